@@ -3,10 +3,10 @@
 
 use std::borrow::Cow;
 
+use capstan_formats::spec::JobSignature;
 use capstan_model::requests::{
     build::graph::{CreateError, CreateOutput},
     json::JsonMap,
-    spec::JobSignature,
 };
 use capstan_node::work::jobs::{Description, JobType, Run, RunInput, shell_command::ShellCommand};
 use futures::future::BoxFuture;

@@ -3,10 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use capstan_formats::spec::{JobTypes, lint};
 use capstan_model::{
     machine::{command::Command, rejection::Rejection, reply::CommandOutput, versions::V4},
     requests::{
-        spec::{Finding, JobTypes, Specs, lint},
+        spec::{Finding, Specs},
         spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
         triggers::TRIGGERS_MAX,
     },

@@ -59,7 +59,9 @@ impl SpecsInUse {
         }
         let files: Vec<_> =
             state.specs.files(version).map(|(path, text)| (path.clone(), text.clone())).collect();
-        let built = runtime::spawn_blocking(move || Specs::load(files)).await.map_err(ArchiveError::Task)?;
+        let built = runtime::spawn_blocking(move || capstan_formats::spec::load(files))
+            .await
+            .map_err(ArchiveError::Task)?;
         let specs = Arc::new(built.map_err(|findings| {
             let first = findings.iter().find(|finding| finding.is_error());
             let reason = first.map(ToString::to_string).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Reads JSON bodies. The header `Content-Type` does not matter, because `curl -d` declares a form. Pages of
 //! other sites can send plain text without a preflight, but [`crate::http::browsers`] refuses their calls.
 
-use capstan_model::text_file::json_error;
+use capstan_formats::text_file::json_error;
 use serde::de::DeserializeOwned;
 
 use crate::http::error::InputError;

@@ -6,7 +6,7 @@
 
 mod lenient;
 
-use capstan_model::text_file::json_error;
+use capstan_formats::text_file::json_error;
 use serde::de::DeserializeOwned;
 
 use crate::http::json_body;

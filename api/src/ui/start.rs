@@ -123,7 +123,6 @@ fn accepted(sequence: &Sequence, arg: &str) -> Option<Accepted> {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::requests::spec::Specs;
 
     use super::*;
 
@@ -180,7 +179,7 @@ sequences:
             given: host
         deps: []
 ";
-        let specs = Specs::load([("upgrade.yaml", text)]).unwrap();
+        let specs = capstan_formats::spec::load([("upgrade.yaml", text)]).unwrap();
         let upgrade = specs.sequence("upgrade").unwrap();
         assert!(is_list(upgrade, "hosts"));
         assert!(!is_list(upgrade, "command"));

@@ -214,7 +214,8 @@ impl InstanceUsage for SameUsage {
 }
 
 fn specs() -> Specs {
-    Specs::load([("specs.yaml", include_str!("specs.yaml"))]).unwrap_or_else(|errors| panic!("{errors:?}"))
+    capstan_formats::spec::load([("specs.yaml", include_str!("specs.yaml"))])
+        .unwrap_or_else(|errors| panic!("{errors:?}"))
 }
 
 struct HostClock(Instant);

@@ -39,7 +39,7 @@ mod keys;
 mod login;
 mod lrp;
 pub mod machines;
-pub mod manifest;
+mod manifest;
 mod node;
 mod options;
 pub mod ports;

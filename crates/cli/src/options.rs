@@ -15,7 +15,7 @@ use std::{
 };
 
 use capstan_client::{Ca, Client, ClientOptions, is_on_this_machine};
-use capstan_model::text_file;
+use capstan_formats::text_file;
 use clap::{
     ValueHint,
     builder::{OsStringValueParser, TypedValueParser},

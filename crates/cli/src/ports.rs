@@ -2,13 +2,8 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use capstan_model::{
-    requests::{
-        build::graph::{CreateCall, Created},
-        spec::JobSignature,
-    },
-    text_file::Malformed,
-};
+use capstan_formats::{spec::JobSignature, text_file::Malformed};
+use capstan_model::requests::build::graph::{CreateCall, Created};
 use futures::future::BoxFuture;
 
 /// Reads spec files and creates jobs as a node does.

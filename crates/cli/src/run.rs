@@ -13,10 +13,11 @@ use capstan_client::{
     cluster::{RunFile, SpecText},
     input,
 };
+use capstan_formats::spec::lint_ad_hoc;
 use capstan_model::{
     cluster::labels::Selector,
     requests::{
-        spec::{self, Sequence, lint_ad_hoc},
+        spec::{self, Sequence},
         steps::{Action, Step},
     },
 };

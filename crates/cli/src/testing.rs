@@ -9,13 +9,8 @@ use std::{
 };
 
 use capstan_client::spin_cycle::UtcTime;
-use capstan_model::{
-    requests::{
-        build::graph::{CreateCall, CreateError, CreateOutput, Created},
-        spec::JobSignature,
-    },
-    text_file,
-};
+use capstan_formats::{spec::JobSignature, text_file};
+use capstan_model::requests::build::graph::{CreateCall, CreateError, CreateOutput, Created};
 use clap::Parser;
 use futures::future::{BoxFuture, ready};
 use tokio::{

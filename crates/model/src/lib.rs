@@ -96,7 +96,6 @@ macro_rules! failpoint {
 pub mod auth;
 pub mod cluster;
 pub mod history;
-pub mod ids;
 pub mod machine;
 #[cfg(feature = "simulation")]
 pub mod mutants;
@@ -106,6 +105,6 @@ pub mod probes;
 pub mod processes;
 pub mod requests;
 pub mod secrets;
-pub mod text_file;
-pub mod time;
 pub mod variables;
+
+pub use capstan_base::{ids, time};

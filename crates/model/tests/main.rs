@@ -30,6 +30,7 @@ mod lrp_golden;
 mod lrp_properties;
 mod lrp_secrets;
 mod members;
+mod outline;
 mod placement;
 mod properties;
 mod restarts;

@@ -32,7 +32,6 @@ use capstan_model::{
         build::graph::{self, Builder, CreateOutput, Created},
         command::CreateRequest,
         json::JsonMap,
-        spec::Specs,
     },
     time::Timestamp,
 };
@@ -188,7 +187,7 @@ fn request() -> Arc<CreateRequest> {
 /// The same with another number and job.
 fn request_with(number: u8, job: &str) -> Arc<CreateRequest> {
     let text = format!("sequences: {{r: {{request: true, nodes: {{a: {job}}}}}}}");
-    let specs = Specs::load([("specs.yaml", text)]).unwrap();
+    let specs = capstan_formats::spec::load([("specs.yaml", text)]).unwrap();
     let mut next = 0;
     let draw = move || {
         next += 1;

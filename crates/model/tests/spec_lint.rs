@@ -3,10 +3,11 @@
 mod mutations;
 mod rules;
 
-use capstan_model::{
-    requests::spec::{Finding, JobTypes, Level, Rule, Specs, Work, lint},
+use capstan_formats::{
+    spec::{JobTypes, lint},
     text_file::Malformed,
 };
+use capstan_model::requests::spec::{Finding, Level, Rule, Work};
 
 /// Takes files as path and text.
 fn findings(files: &[(&str, &str)], jobs: &JobTypes) -> Vec<Finding> {
@@ -146,7 +147,7 @@ fn the_aliases_of_all_files_have_one_limit_but_stored_specs_stay_readable() {
     assert_eq!(findings(&files[..1], &JobTypes::default()), []);
     let [found] = &findings(&files, &JobTypes::default())[..] else { panic!("not one finding") };
     assert!(found.is_error() && found.message.contains("more than 16 MiB"), "{found}");
-    assert!(Specs::load(files).is_ok());
+    assert!(capstan_formats::spec::load(files).is_ok());
 }
 
 #[test]
@@ -157,7 +158,7 @@ fn a_long_chain_keeps_one_dependent_and_one_setter_for_each_node() {
     let text = format!(
         "sequences:\n  s:\n    _: &job {{category: job, type: t}}\n    nodes:\n{nodes}      n0: {{<<: *job, sets: [{{arg: a}}]}}\n"
     );
-    let specs = Specs::load([("a", text)]).unwrap();
+    let specs = capstan_formats::spec::load([("a", text)]).unwrap();
     let nodes = &specs.sequence("s").unwrap().nodes;
     assert_eq!((&*nodes[0].name, nodes.len()), ("n0", 9_000));
     assert!(nodes[1..].iter().all(|node| node.dependents.len() <= 1 && node.setters.values().eq([&0])));
@@ -168,7 +169,7 @@ fn keys_that_are_the_same_number_are_different_choices() {
     let text = "sequences: {A: {args: {required: [{name: c}]}, nodes: {
         x: {category: conditional, if: c, eq: {8: noop, 010: noop, 0x8 : noop, +8: noop, 9: A, 9: noop}},
         y: {category: job, type: 1.50}}}}";
-    let specs = Specs::load([("a", text)]).unwrap();
+    let specs = capstan_formats::spec::load([("a", text)]).unwrap();
     let nodes = &specs.sequence("A").unwrap().nodes;
     let Work::Conditional(condition) = &nodes[0].work else { panic!("{nodes:?}") };
     assert!(condition.branches.keys().map(|key| &**key).eq(["+8", "010", "0x8", "8", "9"]), "{condition:?}");

@@ -17,7 +17,6 @@ use capstan_model::{
         build::graph::{BuildProgress, Builder, CreateOutput, Created},
         command::{CreateRequest, StopRequest},
         json::JsonMap,
-        spec::Specs,
         spec_store::{
             FILE_BYTES_MAX, FILES_MAX, PushSpecs, RevertSpecs, SpecFile, SpecsId, TEXT_BYTES_KEPT,
             VERSION_BYTES_MAX, VERSIONS_KEPT, VERSIONS_MAX, VersionNumber,
@@ -105,7 +104,7 @@ fn revert(to: SpecsId, expected: Option<SpecsId>) -> Command {
 /// A request that no node can run.
 fn request(id: RequestId, specs: Option<SpecsId>) -> CreateRequest {
     let spec = "sequences: {R: {request: true, nodes: {a: {category: job, type: nowhere}}}}";
-    let loaded = Arc::new(Specs::load([("a.yaml", spec)]).unwrap());
+    let loaded = Arc::new(capstan_formats::spec::load([("a.yaml", spec)]).unwrap());
     let mut ids = 0..;
     let draw = move || format!("{:04}", ids.next().unwrap()).parse::<JobId>().unwrap();
     let mut builder = Builder::new(loaded, "R", &JsonMap::new(), draw);

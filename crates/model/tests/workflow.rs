@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use capstan_model::requests::{json::JsonMap, spec::Specs};
+use capstan_model::requests::json::JsonMap;
 
 use crate::{script_common::run_all, workflow_common::build, workflow_runner::Runner};
 
@@ -24,7 +24,7 @@ fn the_examples_are_valid() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/specs");
     let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
     let texts = files.map(|path| (path.display().to_string(), std::fs::read_to_string(&path).unwrap()));
-    let specs = Specs::load(texts).unwrap();
+    let specs = capstan_formats::spec::load(texts).unwrap();
     assert_eq!(specs.warnings(), []);
     let built = build(&Arc::new(specs), "test", &JsonMap::new(), |calls| calls.drain(..).collect()).unwrap();
     assert_eq!(built.chain.len(), 15);

@@ -21,7 +21,6 @@ use capstan_model::{
         },
         json::{JsonMap, JsonText},
         output::{Output, Tail},
-        spec::Specs,
         terms::{JobData, RetryOf},
         trace::TraceParent,
     },
@@ -203,7 +202,7 @@ fn rows_beyond() -> Vec<(Bytes, Bytes)> {
 
 /// An approval beside a job with a timeout. With `again`, it is a retry of the third request.
 fn create_beyond(number: u8, again: bool) -> Command {
-    let specs = Arc::new(Specs::load([("specs.yaml", BEYOND)]).unwrap());
+    let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", BEYOND)]).unwrap());
     let built = build(&specs, "B", &JsonMap::new(), |calls| calls.drain(..).collect()).unwrap();
     let mut command = built.into_command(request(number), "Ann".into());
     if let Command::CreateWithTerms(create) = &mut command
@@ -242,7 +241,7 @@ sequences:
 
 /// A chain with each kind of label, and the result of one of its tries.
 fn labelled_rows() -> Vec<(Bytes, Bytes)> {
-    let specs = Arc::new(Specs::load([("specs.yaml", LABELLED)]).unwrap());
+    let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", LABELLED)]).unwrap());
     let list = |text: &str| JsonText::try_from(Arc::from(text)).unwrap();
     let args = JsonMap::from([("l".into(), list("[1,2]")), ("m".into(), list("[]"))]);
     let builder = Builder::new(specs, "L", &args, ids()).with_outline();
@@ -270,7 +269,7 @@ fn of_requests(replica: &Replica) -> Vec<(Bytes, Bytes)> {
 }
 
 fn create(number: u8) -> Arc<CreateRequest> {
-    let specs = Arc::new(Specs::load([("specs.yaml", SPECS)]).unwrap());
+    let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", SPECS)]).unwrap());
     let args = JsonMap::from([("host".into(), JsonText::string("db7")), ("n".into(), JsonText::string("5"))]);
     let built = build(&specs, "R", &args, |calls| calls.drain(..).collect()).unwrap();
     Arc::new(built.into_request(request(number), "Ann".into()))
@@ -278,7 +277,7 @@ fn create(number: u8) -> Arc<CreateRequest> {
 
 /// Two expansions, one at a time.
 fn create_expanded(number: u8) -> Arc<CreateRequest> {
-    let specs = Arc::new(Specs::load([("specs.yaml", SPECS)]).unwrap());
+    let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", SPECS)]).unwrap());
     let args = JsonMap::from([("l".into(), JsonText::try_from(Arc::from("[1,2]")).unwrap())]);
     let built = build(&specs, "P", &args, |calls| calls.drain(..).collect()).unwrap();
     Arc::new(built.into_request(request(number), "Ann".into()))

@@ -10,13 +10,11 @@ use std::{
 
 use capstan_api::ports::JobTypes as _;
 use capstan_cli::ports::{JobFactory, LocalNode, SpecFiles, SpecTools};
+use capstan_formats::spec::JobSignature;
 use capstan_guardian::Guardian;
 use capstan_model::{
     ids::{Incarnation, NodeId},
-    requests::{
-        build::graph::{CreateCall, Created},
-        spec::JobSignature,
-    },
+    requests::build::graph::{CreateCall, Created},
 };
 use futures::future::{BoxFuture, FutureExt};
 

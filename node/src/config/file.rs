@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_model::text_file::{self, Malformed};
+use capstan_formats::text_file::{self, Malformed};
 
 use super::{parse_message, place::SourceLocation, settings::Settings};
 

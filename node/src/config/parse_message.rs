@@ -1,6 +1,6 @@
 //! Rewrites serde's messages about a configuration file without names of Rust types.
 
-use capstan_model::text_file::wrong_value::{self, Format};
+use capstan_formats::text_file::wrong_value::{self, Format};
 
 /// Rewrites one message. An unknown message stays as it is.
 pub(super) fn plain(message: &str) -> String {

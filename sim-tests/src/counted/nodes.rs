@@ -9,7 +9,6 @@ use capstan_client::spin_cycle;
 use capstan_model::{
     cluster::settings::PlainHttp,
     machine::versions::{self, UpgradeChoice},
-    requests::spec::Specs,
 };
 use capstan_node::{
     actors::{self, Alarm, Tools, callbacks::HttpCallbacks, leader::liveness},
@@ -43,7 +42,8 @@ pub(super) struct Nodes {
 impl Nodes {
     /// Starts a new cluster with the newest version. Call it in a `LocalSet`.
     pub(super) async fn start() -> anyhow::Result<Self> {
-        let specs = Specs::load([("requests.yaml", SPECS)]).expect("a test of the benchmarks checks them");
+        let specs = capstan_formats::spec::load([("requests.yaml", SPECS)])
+            .expect("a test of the benchmarks checks them");
         let (specs, jobs) = (FixedSpecs(Arc::new(specs)), JobTypes::built_in());
         let entropy: Arc<dyn Entropy> = Arc::new(FixedEntropy::default());
         let mut cluster = Cluster::down_on(SerialDisk::open);

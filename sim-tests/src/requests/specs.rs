@@ -18,7 +18,10 @@ const NODES_MAX: [usize; 3] = [3, 4, 6];
 
 /// The specs of all runs, and perhaps one more file. Panics if they are wrong.
 pub(crate) fn load(seed: u64, more: Option<(String, String)>) -> Arc<Specs> {
-    Arc::new(Specs::load(files(seed).into_iter().chain(more)).expect("the simulation's specs are right"))
+    Arc::new(
+        capstan_formats::spec::load(files(seed).into_iter().chain(more))
+            .expect("the simulation's specs are right"),
+    )
 }
 
 /// The paths and texts of the files.

@@ -30,7 +30,7 @@ impl Directories {
         let of = |node: Place| {
             let files = marked::files(specs_seed, &format!("node-{node}"));
             let texts = files.iter().map(|file| (&*file.path, &*file.text));
-            let specs = Specs::load(texts).expect("the simulation's specs are right");
+            let specs = capstan_formats::spec::load(texts).expect("the simulation's specs are right");
             Directory { specs: Arc::new(specs), files: files.into() }
         };
         Self((1..=nodes).map(|node| (node, of(node))).collect())

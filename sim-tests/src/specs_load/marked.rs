@@ -92,7 +92,6 @@ pub(crate) fn built(chain: &ValidChain) -> Vec<&str> {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::requests::spec::Specs;
 
     use super::*;
 
@@ -101,7 +100,7 @@ mod tests {
         for mark in ["node-1", "3x17", "again-0"] {
             let files = files(7, mark);
             let texts = || files.iter().map(|file| (&*file.path, &*file.text));
-            let specs = Specs::load(texts()).expect("the specs are right");
+            let specs = capstan_formats::spec::load(texts()).expect("the specs are right");
             assert!(specs.sequence(MARKED).is_some_and(|spec| spec.is_request), "{mark}");
             let named = named(texts());
             assert!((1..=NODES_MAX).contains(&named.len()), "{named:?}");

@@ -113,7 +113,6 @@ impl Generator<'_> {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::requests::spec::Specs;
 
     use crate::{requests::specs, steps_load};
 
@@ -121,7 +120,7 @@ mod tests {
     fn random_files_are_valid() {
         for seed in 0..100 {
             let files = steps_load::files(seed);
-            let loaded = Specs::load(specs::files(seed).into_iter().chain(files.clone()));
+            let loaded = capstan_formats::spec::load(specs::files(seed).into_iter().chain(files.clone()));
             assert!(loaded.is_ok(), "{:?} in {files:?}", loaded.err());
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, path::PathBuf, time::Instant};
 
-use capstan_model::requests::spec::{JobTypes, lint};
+use capstan_formats::spec::{JobTypes, lint};
 use serde::Serialize;
 
 use crate::report::{finish, table, write_json};

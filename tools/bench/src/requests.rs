@@ -351,7 +351,7 @@ mod tests {
 
     #[test]
     fn the_specs_are_valid() {
-        let specs = capstan_model::requests::spec::Specs::load([("requests.yaml", SPECS)]).unwrap();
+        let specs = capstan_formats::spec::load([("requests.yaml", SPECS)]).unwrap();
         assert_eq!(specs.request_list().len(), 4);
         assert_eq!(specs.warnings(), []);
     }

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use capstan_formats::spec::{JobTypes, lint_ad_hoc};
 use capstan_model::{
     auth::Acl,
     requests::{
         build::graph::{BuildError, Built},
-        spec::{Finding, JobTypes, Specs, lint_ad_hoc},
+        spec::{Finding, Specs},
         spec_store::{self, SpecFile},
         steps::{Action, Step},
     },

@@ -3,7 +3,7 @@
 use std::fs;
 
 use capstan_client::cluster::Endpoint;
-use capstan_model::text_file;
+use capstan_formats::text_file;
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
 use serde::Serialize;
 

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_model::text_file;
+use capstan_formats::text_file;
 
 use super::{Manifest, wrong};
 use crate::{

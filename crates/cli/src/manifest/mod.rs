@@ -1,17 +1,9 @@
-//! Manifests: files in YAML or JSON that describe LRPs and tasks.
-//!
-//! The API ignores unknown fields, as Diego's does, so a misspelled one would have no effect there. The
-//! commands refuse unknown fields at every depth (`value`), and expand the short forms (`forms`).
+//! Manifests from files and standard input. [`capstan_formats::manifest`] reads their fields.
 
 mod files;
-mod forms;
-mod json;
 mod set;
 #[cfg(test)]
 mod tests;
-mod value;
-#[cfg(test)]
-mod yaml;
 
 use std::path::Path;
 
@@ -20,11 +12,12 @@ use capstan_client::{
     cluster::LrpManifest,
     receptor::{DesiredLrpCreate, TaskCreate},
 };
-use capstan_model::{
-    processes::lrp::guid::Guid,
-    requests::spec::yaml::{Tree, Value},
-    text_file::{self, Malformed, Position},
+use capstan_formats::{
+    manifest::{COMMAND_LINE, forms, tree_of, value},
+    spec::yaml::{Tree, Value},
+    text_file::{Malformed, Position},
 };
+use capstan_model::processes::lrp::guid::Guid;
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::{files::open_all, set::Assignment};
@@ -39,35 +32,6 @@ pub(crate) struct Manifest {
     name: String,
     text: String,
     tree: Tree,
-}
-
-/// Reads the manifest of an LRP from a text. The `modification_tag` of an LRP from the API is ignored.
-///
-/// # Errors
-/// The text is neither YAML nor JSON, or has other members than an LRP.
-pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, Malformed> {
-    let mut tree = tree_of(text)?;
-    if let Value::Mapping(members) = &mut tree.value {
-        members.retain(|(name, _)| name.value != "modification_tag");
-    }
-    forms::lrp(&tree, text)
-}
-
-/// Reads the manifest of an LRP with versions from a text.
-///
-/// # Errors
-/// The text is neither YAML nor JSON, or has other members than such a manifest.
-pub fn versioned_lrp_of_text(text: &str) -> Result<Extended<LrpManifest>, Malformed> {
-    forms::versioned_lrp(&tree_of(text)?, text)
-}
-
-/// JSON is read as YAML, too, because that reader knows the places of values. It would take a comment for a
-/// part of the next key or value.
-fn tree_of(text: &str) -> Result<Tree, Malformed> {
-    match json::first_comment(text) {
-        None => text_file::yaml::read(text),
-        at => Err(Malformed { at, reason: "JSON has no comments; remove this one".to_owned() }),
-    }
 }
 
 impl Manifest {
@@ -144,7 +108,7 @@ impl Manifest {
                 message.text = format!("{}\n  {}", message.text, self.place());
             }
             message.text.extend(found.into_iter().map(|(member, at)| match at {
-                set::COMMAND_LINE => format!("\n  --set {member}"),
+                COMMAND_LINE => format!("\n  --set {member}"),
                 Position { line, column } => {
                     format!("\n  {}, line {line}, column {column}: {member}", self.name)
                 }
@@ -184,7 +148,7 @@ fn wrong(name: &str, error: &Malformed) -> Failure {
 
 fn located(name: &str, error: &Malformed) -> String {
     match error.at {
-        Some(set::COMMAND_LINE) => format!("{name} with --set: {}", error.reason),
+        Some(COMMAND_LINE) => format!("{name} with --set: {}", error.reason),
         _ => format!("{name}: {error}"),
     }
 }

@@ -2,16 +2,14 @@
 
 use std::str::FromStr;
 
-use capstan_model::{
-    requests::spec::yaml::{Text, Tree, Value},
+use capstan_formats::{
+    manifest::COMMAND_LINE,
+    spec::yaml::{Text, Tree, Value},
     text_file::{Position, yaml},
 };
 
 use super::Manifest;
 use crate::failure::{Exit, Failure};
-
-/// The position of values from the command line. Lines of a file count from 1.
-pub(super) const COMMAND_LINE: Position = Position { line: 0, column: 0 };
 
 /// A value for the field at a path such as `env.LOG_LEVEL` or `volumes.0.name`.
 #[derive(Debug, Clone)]

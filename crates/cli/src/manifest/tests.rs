@@ -1,5 +1,7 @@
 use std::io;
 
+use capstan_formats::manifest::lrp_of_text;
+
 use super::*;
 use crate::console::Terminal;
 

@@ -6,10 +6,9 @@ use std::{
     sync::Arc,
 };
 
+use capstan_formats::spec::{JobTypes, Linted, OtherTypes, lint, lint_ad_hoc, lint_alone};
 use capstan_model::{
-    requests::spec::{
-        Finding, JobTypes, Level, Linted, OtherTypes, Rule, did_you_mean, lint, lint_ad_hoc, lint_alone,
-    },
+    requests::spec::{Finding, Level, Rule, did_you_mean},
     time::Timestamp,
 };
 use serde_json::{Value, json};

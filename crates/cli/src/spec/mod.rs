@@ -14,7 +14,8 @@ mod tests;
 
 use std::{io, path::Path};
 
-use capstan_model::requests::spec::{Finding, JobTypes, Specs, lint};
+use capstan_formats::spec::{JobTypes, lint};
+use capstan_model::requests::spec::{Finding, Specs};
 
 use crate::{
     console::Console,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use capstan_client::cluster::{SpecText, SpecsPush, SpecsPushed};
-use capstan_model::requests::spec::lint;
+use capstan_formats::spec::lint;
 
 use super::{
     cluster::{self, Files},

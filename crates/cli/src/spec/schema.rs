@@ -29,7 +29,7 @@ pub(super) fn run(schema: Schema, tools: &dyn SpecTools, console: &mut Console) 
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::requests::spec::steps::{ACTIONS, ARG_KEYS, FILE_KEYS, HTTP_KEYS, OPTION_KEYS};
+    use capstan_formats::spec::steps::{ACTIONS, ARG_KEYS, FILE_KEYS, HTTP_KEYS, OPTION_KEYS};
     use serde_json::Value;
 
     use super::*;

@@ -1,7 +1,8 @@
 //! `capstan spec show`.
 
 use capstan_client::cluster::{SpecText, SpecsContent};
-use capstan_model::requests::spec::{did_you_mean, lint_accepted};
+use capstan_formats::spec::lint_accepted;
+use capstan_model::requests::spec::did_you_mean;
 
 use super::cluster;
 use crate::{

@@ -26,7 +26,7 @@ use crate::{
 
 /// Whether work cannot choose the value of an environment variable. Capstan keeps `CAPSTAN_*` for itself,
 /// except the variables with which `capstan` finds a cluster and authenticates.
-pub(crate) fn is_reserved_variable(name: &str) -> bool {
+pub fn is_reserved_variable(name: &str) -> bool {
     name.starts_with("CAPSTAN_") && !matches!(name, "CAPSTAN_TOKEN" | "CAPSTAN_ADDR" | "CAPSTAN_CA")
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn is_reserved_variable(name: &str) -> bool {
 pub const SECRET_BYTES_MAX: usize = 64 * 1024;
 pub const SECRETS_MAX: usize = 10_000;
 /// The most entries of `secrets`, and of `secret_files`.
-pub(crate) const SECRETS_USED_MAX: usize = 64;
+pub const SECRETS_USED_MAX: usize = 64;
 /// Nodes keep a key for this time after its last use, for backups that were begun before.
 pub const RETIRED_KEY_KEPT: Duration = Duration::from_secs(24 * 3_600);
 

@@ -113,7 +113,7 @@ pub(crate) struct World {
 impl World {
     /// Creates and ends requests in the order of their times.
     pub(crate) fn of(made: &[Made]) -> Self {
-        let specs = Arc::new(Specs::load([("specs.yaml", SPECS)]).unwrap());
+        let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", SPECS)]).unwrap());
         let mut world = Self { replica: Replica::default(), expected: vec![], at: 0, seq: 0, specs };
         let mut node = joined(1, 1);
         node.slots = 1_000;

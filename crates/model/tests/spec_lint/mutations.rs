@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use capstan_model::requests::spec::{
-    JobSignature, JobTypes, OtherTypes,
-    Rule::{self, *},
-};
+use capstan_formats::spec::{JobSignature, JobTypes, OtherTypes};
+use capstan_model::requests::spec::Rule::{self, *};
 
 use super::findings;
 

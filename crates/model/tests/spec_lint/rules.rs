@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use capstan_model::requests::spec::{JobSignature, JobTypes, OtherTypes, Rule};
+use capstan_formats::spec::{JobSignature, JobTypes, OtherTypes};
+use capstan_model::requests::spec::Rule;
 
 use super::{brief, findings};
 

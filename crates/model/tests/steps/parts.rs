@@ -24,7 +24,6 @@ use capstan_model::{
         build::graph::Builder,
         command::{FailUnmatched, FinishTry, PauseRequest, ResumeRequest, StopRequest, TryEnd, TryId},
         json::JsonMap,
-        spec::Specs,
         steps,
     },
 };
@@ -280,7 +279,8 @@ fn one_create_serves_all_machines_of_everywhere() {
     let text = "sequences:
   all: {request: true, nodes: {a: {category: sequence, type: two, everywhere: {role: db}}}}
   two: {nodes: {b: {category: job, type: set/k=v, sets: [{arg: k}]}, c: {category: job, type: ok, args: [{expected: k}], deps: [b]}}}";
-    let (specs, world) = (Arc::new(Specs::load([("all.yaml", text)]).unwrap()), world_with(&SPECS, 2));
+    let (specs, world) =
+        (Arc::new(capstan_formats::spec::load([("all.yaml", text)]).unwrap()), world_with(&SPECS, 2));
     let mut created = Vec::new();
     let builder = Builder::new(specs, "all", &JsonMap::new(), ids()).with_machines(world.state());
     let built = finish(builder, |calls| {

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
+use capstan_formats::spec::{JobTypes, lint};
 use capstan_model::{
     cluster::{labels::SetLabels, workers::WorkersCommand},
     ids::{NodeId, RequestId},
@@ -18,7 +19,7 @@ use capstan_model::{
         job::Phase,
         json::{JsonMap, JsonText},
         request::LiveRequest,
-        spec::{Finding, JobTypes, lint},
+        spec::Finding,
         steps::{CONTAINER, Data, Scope, Template, Work},
         terms::RequestPolicy,
         triggers::{Cause, TriggerCommand, TriggerEvent},
@@ -179,7 +180,8 @@ impl goldenscript::Runner for Runner {
             }
             Command::Eval { text, args } => {
                 let scope = Scope { args: json_map(args), ..Scope::default() };
-                let value = Template::parse(text).and_then(|text| Data::Text(text).render(&scope));
+                let value = Template::parse(text).map_err(|error| error.to_string());
+                let value = value.and_then(|text| Data::Text(text).render(&scope).map_err(|e| e.to_string()));
                 value.map_or_else(|error| format!("error: {error}"), |value| value.to_string())
             }
             Command::Work { request, step } => self.work(request.0, step)?,

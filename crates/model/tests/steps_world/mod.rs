@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use capstan_formats::spec::{JobTypes, lint};
 use capstan_model::{
     cluster::{
         members::{KeyHash, Raise},
@@ -23,7 +24,7 @@ use capstan_model::{
         build::graph::{Builder, Built},
         command::{FinishTry, StartChild, StartRetry, TryEnd, TryId, TryReport},
         json::{JsonMap, JsonText},
-        spec::{Finding, JobTypes, Specs, lint},
+        spec::{Finding, Specs},
         spec_store::{PushSpecs, SpecFile},
         steps::{self, Scope, StepTry, Work},
         triggers::{self, Cause, Declared, Fire, TriggerCommand, TriggerSpec},
@@ -180,7 +181,8 @@ impl World {
         };
         let secrets =
             step.environment.secrets.env.keys().map(|name| (name.clone(), "s/cret".into())).collect();
-        if step.is_skipped()? { Ok(None) } else { step.work(&secrets).map(Some) }
+        let work = step.is_skipped().and_then(|skipped| (!skipped).then(|| step.work(&secrets)).transpose());
+        work.map_err(|error| error.to_string())
     }
 
     /// Ends a try. Only the outputs that other steps read are reported.
@@ -322,7 +324,9 @@ impl World {
     pub(crate) fn fire(&mut self, trigger: &str, cause: Cause, scope: &Scope) -> Reply {
         let args =
             self.specs.trigger(trigger).map_or(Ok(JsonMap::new()), |spec| spec.args.render_fields(scope));
-        let built = args.and_then(|args| self.build(triggers::request_type(trigger), &args));
+        let built = args
+            .map_err(|error| error.to_string())
+            .and_then(|args| self.build(triggers::request_type(trigger), &args));
         let id = request(101 + self.fired);
         let request = built.map(|built| built.with_terms(id, "".into())).map_err(Arc::from);
         let fire = Fire { trigger: trigger.into(), cause, request };

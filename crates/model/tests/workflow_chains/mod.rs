@@ -9,7 +9,7 @@ use capstan_model::requests::{
         graph::Builder,
     },
     json::{JsonMap, JsonText},
-    spec::{Specs, Wait},
+    spec::Wait,
 };
 use proptest::{collection::vec, prelude::*, sample::Index};
 
@@ -132,7 +132,7 @@ pub(crate) fn any_built_chain() -> impl Strategy<Value = ValidChain> {
     let chain = (vec(any_placed(any_node()), 1..4), any::<bool>()).prop_map(|(nodes, has_outline)| {
         let mut text = String::from("sequences:\n");
         write_sequence("R", &nodes, &mut text);
-        let specs = Arc::new(Specs::load([("specs.yaml", text)]).unwrap());
+        let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", text)]).unwrap());
         let list = JsonText::try_from(Arc::from("[1,2,3]")).unwrap();
         let builder = Builder::new(specs, "R", &JsonMap::from([("l".into(), list)]), ids());
         let builder = if has_outline { builder.with_outline() } else { builder };

@@ -12,7 +12,6 @@ use capstan_model::requests::{
         graph::CreateCall,
     },
     json::{JsonMap, JsonText},
-    spec::Specs,
 };
 use proptest::{collection::vec, prelude::*, sample::Index};
 
@@ -53,7 +52,7 @@ proptest! {
     /// The graph does not depend on the order in which job types answer.
     #[test]
     fn answers_may_come_in_any_order(picks in vec(any::<Index>(), 40)) {
-        let specs = Arc::new(Specs::load([("specs.yaml", SPECS)]).unwrap());
+        let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", SPECS)]).unwrap());
         let first = shape(&build(&specs, "R", &JsonMap::new(), |calls| calls.drain(..).collect()).unwrap().chain);
         let mut picks = picks.into_iter();
         let one_at_random = |calls: &mut VecDeque<CreateCall>| -> Vec<CreateCall> {
@@ -117,7 +116,7 @@ fn expanded(node: &str, count: usize) -> Result<usize, String> {
         "sequences: {{R: {{request: true, args: {{required: [{{name: l}}]}}, nodes: {{n: {node}}}}}, \
          S: {{args: {{required: [{{name: l}}]}}, nodes: {{n: {{category: job, type: ok, each: ['l:e']}}}}}}}}"
     );
-    let specs = Arc::new(Specs::load([("specs.yaml", text)]).unwrap());
+    let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", text)]).unwrap());
     let list = format!("[{}]", vec!["7"; count].join(","));
     let args = JsonMap::from([("l".into(), JsonText::try_from(Arc::from(list)).unwrap())]);
     build(&specs, "R", &args, |calls| calls.drain(..).collect()).map(|built| built.chain.len())

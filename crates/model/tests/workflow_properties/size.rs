@@ -17,7 +17,7 @@ use capstan_model::{
         json::JsonMap,
         outline::Outline,
         request::RequestState,
-        spec::{Specs, Wait},
+        spec::Wait,
     },
     time::Timestamp,
 };
@@ -189,7 +189,7 @@ fn deep_calls_are_no_recursion() {
         };
         writeln!(text, "  S{level}: {{request: true, nodes: {{n: {node}}}}}").unwrap();
     }
-    let specs = Arc::new(Specs::load([("specs.yaml", text)]).unwrap());
+    let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", text)]).unwrap());
     let built = build(&specs, "S0", &JsonMap::new(), |calls| calls.drain(..).collect()).unwrap();
     let jobs = u32::try_from(built.chain.len()).unwrap();
     assert_eq!(jobs, 4 * depth + 1);

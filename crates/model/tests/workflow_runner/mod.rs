@@ -231,7 +231,7 @@ impl goldenscript::Runner for Runner {
 impl Runner {
     fn load(&mut self, texts: &[String]) -> String {
         let files = texts.iter().enumerate().map(|(at, text)| (format!("{}.yaml", at + 1), text));
-        match Specs::load(files) {
+        match capstan_formats::spec::load(files) {
             Ok(specs) => {
                 let names: Vec<_> = specs.sequences().map(|sequence| sequence.name.to_string()).collect();
                 let warnings: String =

@@ -9,12 +9,13 @@ use std::{
 };
 
 use capstan_cli::ports::{SpecFile, SpecFiles};
-use capstan_model::{
-    requests::{
-        spec::{self, Finding, Specs},
-        spec_store::{FILES_MAX, VERSION_BYTES_MAX},
-    },
+use capstan_formats::{
+    spec,
     text_file::{self, Malformed},
+};
+use capstan_model::requests::{
+    spec::{Finding, Specs},
+    spec_store::{FILES_MAX, VERSION_BYTES_MAX},
 };
 
 #[derive(Debug, thiserror::Error)]

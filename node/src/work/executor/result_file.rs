@@ -14,12 +14,10 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 use bytes::Bytes;
-use capstan_model::{
-    requests::{
-        command::TryEnd,
-        json::{JsonMap, JsonText},
-    },
-    text_file::{self, Malformed, json_error},
+use capstan_formats::text_file::{self, Malformed, json_error};
+use capstan_model::requests::{
+    command::TryEnd,
+    json::{JsonMap, JsonText},
 };
 use nix::fcntl::OFlag;
 use serde::{Deserialize, Deserializer, de::Error};

@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
+use capstan_formats::spec::JobSignature;
 use capstan_model::requests::{
     build::graph::{CreateError, CreateOutput},
     json::JsonMap,
     run::approval::MESSAGE_BYTES_MAX,
-    spec::JobSignature,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 

@@ -5,11 +5,11 @@
 use std::borrow::Cow;
 
 use capstan_container::request::Launch;
+use capstan_formats::spec::JobSignature;
 use capstan_model::requests::{
     build::graph::{CreateError, CreateOutput},
     job::CONTAINER_JOB,
     json::{JsonMap, JsonText},
-    spec::JobSignature,
     steps::{JobImage, Process},
 };
 use futures::future::{BoxFuture, FutureExt, ready};

@@ -48,10 +48,8 @@ mod tests {
         sync::atomic::{AtomicUsize, Ordering},
     };
 
-    use capstan_model::{
-        ids::JobId,
-        requests::{json::JsonMap, spec::JobSignature},
-    };
+    use capstan_formats::spec::JobSignature;
+    use capstan_model::{ids::JobId, requests::json::JsonMap};
     use futures::future::ready;
     use ports::JobTypes as _;
 

@@ -19,12 +19,12 @@ pub mod step;
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use capstan_formats::spec::JobSignature;
 use capstan_model::{
     machine::state::State,
     requests::{
         build::graph::{CreateError, CreateOutput},
         json::JsonMap,
-        spec::JobSignature,
         steps,
     },
 };

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
+use capstan_formats::spec::JobSignature;
 use capstan_model::{
     requests::{
         build::graph::{CreateError, CreateOutput},
         command::TryEnd,
         json::JsonMap,
-        spec::JobSignature,
     },
     time::Timestamp,
 };

@@ -3,10 +3,10 @@
 
 use std::borrow::Cow;
 
+use capstan_formats::spec::JobSignature;
 use capstan_model::requests::{
     build::graph::{CreateError, CreateOutput},
     json::JsonMap,
-    spec::JobSignature,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};

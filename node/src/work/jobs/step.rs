@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
+use capstan_formats::spec::JobSignature;
 use capstan_model::requests::{
     build::graph::{CreateError, CreateOutput},
     json::JsonMap,
-    spec::JobSignature,
     steps,
 };
 use futures::{

@@ -13,14 +13,12 @@ use std::{
 };
 
 use capstan_container::PROGRAM;
+use capstan_formats::text_file;
 use capstan_guardian::{client::start_failure, memory_file, protocol::End};
-use capstan_model::{
-    requests::{
-        command::TryEnd,
-        job::JOB_DATA_BYTES_MAX,
-        json::{self, JsonMap, JsonText},
-    },
-    text_file,
+use capstan_model::requests::{
+    command::TryEnd,
+    job::JOB_DATA_BYTES_MAX,
+    json::{self, JsonMap, JsonText},
 };
 use serde::{Deserialize, Serialize};
 

@@ -24,7 +24,7 @@ use capstan_model::{
         command::{CreateRequest, FinishTry, RequestArg, StopRequest, TryEnd, TryId, TryReport},
         json::{JsonMap, JsonText},
         output::{Output, Tail},
-        spec::{ArgKind, Specs},
+        spec::ArgKind,
     },
     time::Timestamp,
 };
@@ -219,7 +219,9 @@ fn arg(name: &str, value: &str) -> RequestArg {
 
 /// The jobs of every request: one job between the noops that begin and end a sequence.
 fn chain() -> anyhow::Result<ValidChain> {
-    let specs = Arc::new(Specs::load([("specs.yaml", SPECS)]).expect("the specs of this file are valid"));
+    let specs = Arc::new(
+        capstan_formats::spec::load([("specs.yaml", SPECS)]).expect("the specs of this file are valid"),
+    );
     let mut drawn = 0_u32;
     let draw = move || {
         drawn += 1;

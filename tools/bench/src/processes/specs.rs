@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn the_specs_are_valid() {
-        let specs = capstan_model::requests::spec::Specs::load(files()).unwrap();
+        let specs = capstan_formats::spec::load(files()).unwrap();
         assert_eq!(specs.request_list().len(), 8);
         assert_eq!(specs.warnings(), []);
     }

@@ -1,11 +1,11 @@
 //! Expands the short forms of manifests: in YAML as the commands do, and in JSON as the API does.
 
-use capstan_cli::manifest::versioned_lrp_of_text;
 use capstan_client::{
     Extended,
     cluster::LrpManifest,
     short::{InvalidShortForm, ShortForms, without_env_map},
 };
+use capstan_formats::manifest::versioned_lrp_of_text;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{Seed, Target, Verdict};

@@ -25,7 +25,7 @@ fn run(input: &[u8]) -> Verdict {
     let Ok(text) = std::str::from_utf8(input) else { return Verdict::Refused };
     let files =
         || (0..).zip(text.split(END)).map(|(number, text): (u32, _)| (format!("{number}.yaml"), text));
-    let load = || Specs::load(files());
+    let load = || capstan_formats::spec::load(files());
     let specs = match (load(), load()) {
         (Ok(specs), Ok(again)) => {
             assert_eq!(format!("{specs:?}"), format!("{again:?}"), "the same files have two meanings");

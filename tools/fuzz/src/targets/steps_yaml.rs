@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 
+use capstan_formats::spec::{JobTypes, lint};
 use capstan_model::{
     machine::encoding,
-    requests::{
-        json::JsonMap,
-        spec::{JobTypes, lint},
-        steps::Frame,
-    },
+    requests::{json::JsonMap, steps::Frame},
 };
 
 use super::spec_yaml;

@@ -33,7 +33,6 @@ use capstan_model::{
         command::{CreateRequest, FinishTry, StartRetry, StopRequest, TryEnd, TryId, TryReport},
         json::{JsonMap, JsonText},
         output::{Output, Tail},
-        spec::Specs,
     },
     time::Timestamp,
 };
@@ -377,7 +376,8 @@ fn finish(id: TryId, end: TryEnd) -> Command {
 }
 
 fn create(number: u8, request_type: &str) -> Arc<CreateRequest> {
-    let specs = Arc::new(Specs::load([("specs.yaml", SPECS)]).expect("these specs are valid"));
+    let specs =
+        Arc::new(capstan_formats::spec::load([("specs.yaml", SPECS)]).expect("these specs are valid"));
     let args = match request_type {
         "expanded" => JsonMap::from([("l".into(), JsonText::try_from(Arc::from("[1,2]")).expect("a list"))]),
         _ => JsonMap::from([("host".into(), JsonText::string("db7"))]),

@@ -12,7 +12,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use capstan_model::text_file;
+use capstan_formats::text_file;
 use clap::ValueHint;
 
 pub(super) use self::{

@@ -3,8 +3,8 @@
 
 use std::{collections::BTreeMap, mem, slice, str::FromStr};
 
-use capstan_model::{
-    requests::spec::yaml::{Tree, Value as Yaml},
+use capstan_formats::{
+    spec::yaml::{Tree, Value as Yaml},
     text_file::{Malformed, Position, yaml},
 };
 

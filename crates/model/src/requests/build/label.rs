@@ -55,3 +55,15 @@ pub(crate) fn is_name(value: &JsonText) -> bool {
     let text = value.as_str();
     text.len() <= NAME_BYTES_MAX && text.matches(['[', '{']).count() <= NAME_PARTS_MAX
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_short_values_are_names() {
+        assert!(is_name(&JsonText::string(&"x".repeat(200))));
+        assert!(!is_name(&JsonText::string(&"x".repeat(300))));
+        assert!(!is_name(&JsonText::try_from(Arc::from("[".repeat(20) + &"]".repeat(20))).unwrap()));
+    }
+}

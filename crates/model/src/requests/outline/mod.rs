@@ -4,8 +4,6 @@
 //! `frame` finds these `noop`s, and `waits` the reasons why a step does not run yet.
 
 mod frame;
-#[cfg(test)]
-mod tests;
 mod waits;
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};

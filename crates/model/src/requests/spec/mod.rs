@@ -1,65 +1,25 @@
-//! Request specs: the definitions of requests and sequences, read from YAML and checked before a request is
-//! built from them.
-//!
-//! [`lint()`] runs the same phases as Spin Cycle when it starts: parse every file, check every sequence by
-//! itself, check the graphs. Unlike there, errors do not stop the next phase. Later phases leave out a
-//! sequence with an error, and check its callers as far as possible without it.
-//!
-//! A file in the [`steps`] format defines one request. Both formats share `options` and `triggers`.
-//!
-//! The result of [`Specs::load`] is valid: nodes are in an order that their dependencies allow, every name
-//! resolves, and every arg that a node needs is set by a real ancestor.
+//! Request specs: the checked definitions of requests and sequences. `capstan_formats::spec` reads them from YAML.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 mod backoff;
-mod build;
-mod call_checks;
-mod call_order;
-mod checks;
-mod decode;
 mod duration;
-mod each_checks;
 mod finding;
-mod grammar;
-mod graph_checks;
-mod job_checks;
-mod lint;
-mod mention_checks;
 mod nearest;
-mod node_checks;
-mod node_order;
-mod options;
-mod parse;
 mod request_list;
-mod retry_checks;
 mod rule;
 mod sequence;
-mod sequence_options;
-mod setters;
-pub mod steps;
-mod strict;
-mod timing_checks;
-mod triggers;
-mod words;
-pub mod yaml;
 
 pub use self::{
     backoff::{Backoff, Factor, InvalidFactor},
     duration::{InvalidWait, Wait, unit_hint},
-    finding::{Finding, Level},
-    job_checks::{JobSignature, JobTypes, OtherTypes},
-    lint::{ALIAS_BYTES_MAX, Linted, LintedSequence, lint, lint_accepted, lint_ad_hoc, lint_alone},
+    finding::{Finding, Level, Position},
     nearest::{did_you_mean, nearest},
-    options::RequestOptions,
     request_list::{ListedArg, ListedRequest},
     rule::Rule,
-    sequence::{AclRule, Arg, ArgKind, Condition, Node, Placement, Rename, Sequence, Work},
+    sequence::{AclRule, Arg, ArgKind, Condition, Node, Placement, Rename, RequestOptions, Sequence, Work},
 };
-use crate::{
-    requests::triggers::{TriggerSpec, request_type},
-    text_file::Position,
-};
+use crate::requests::triggers::{TriggerSpec, request_type};
 
 /// The valid specs of one load, by sequence name.
 #[derive(Debug, Clone)]
@@ -80,18 +40,8 @@ impl Default for Specs {
 }
 
 impl Specs {
-    /// Reads spec files that were accepted before, given as path and text. The error lists all findings by
-    /// file and place, including warnings.
-    pub fn load<P, T>(files: impl IntoIterator<Item = (P, T)>) -> Result<Self, Vec<Finding>>
-    where
-        P: AsRef<str>,
-        T: AsRef<str>,
-    {
-        let files = files.into_iter().map(|(path, text)| (path, Ok(text)));
-        lint_accepted(files).into_specs()
-    }
-
-    fn new(sequences: BTreeMap<Arc<str>, Sequence>, warnings: Vec<Finding>) -> Self {
+    /// The sequences must have passed the linter.
+    pub fn new(sequences: BTreeMap<Arc<str>, Sequence>, warnings: Vec<Finding>) -> Self {
         Self { sequences, noop: Sequence::empty(NOOP.into()), warnings }
     }
 

@@ -9,12 +9,12 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Backoff, RequestOptions, Wait};
+use super::{Backoff, Wait};
 use crate::{
     requests::{
         placement::locks::LockRule,
         steps::{ArgRules, Data, Frame},
-        triggers::When,
+        triggers::{TriggerSpec, When},
     },
     secrets::{JobSecrets, SecretName, SecretRefs},
 };
@@ -45,7 +45,7 @@ pub struct Sequence {
 
 impl Sequence {
     /// A sequence that does nothing, and is not a request.
-    pub(super) fn empty(name: Arc<str>) -> Self {
+    pub fn empty(name: Arc<str>) -> Self {
         let (args, acl, nodes, description, options) = Default::default();
         Self {
             name,
@@ -88,6 +88,21 @@ impl Sequence {
     pub fn ancestors(&self, node: &Node) -> impl Iterator<Item = usize> {
         let mut left: BTreeSet<usize> = node.deps.iter().copied().collect();
         iter::from_fn(move || left.pop_last().inspect(|place| left.extend(&self.nodes[*place].deps)))
+    }
+}
+
+/// The options of a request type.
+#[derive(Debug, Clone, Default)]
+pub struct RequestOptions {
+    /// Bounds the requests of the type that run at a time.
+    pub limit: Option<LockRule>,
+    pub priority: Option<u8>,
+    pub triggers: Vec<TriggerSpec>,
+}
+
+impl RequestOptions {
+    pub fn is_empty(&self) -> bool {
+        self.limit.is_none() && self.priority.is_none() && self.triggers.is_empty()
     }
 }
 

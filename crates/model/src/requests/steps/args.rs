@@ -68,15 +68,32 @@ impl ArgType {
 impl ArgRules {
     /// # Errors
     /// The pattern is not a regular expression.
-    pub(crate) fn matcher(pattern: &str) -> Result<regex_lite::Regex, regex_lite::Error> {
+    pub fn matcher(pattern: &str) -> Result<regex_lite::Regex, regex_lite::Error> {
         let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(64 * 1024).build();
         // Alone first, because `a)|(b` would be valid inside the group.
         build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
     }
 }
 
-/// Returns the value in the type of its arg. The error continues a sentence that begins with the arg.
-pub(crate) fn check_arg(rules: &ArgRules, value: &JsonText) -> Result<JsonText, String> {
+/// The message continues a sentence that begins with the arg.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidArg {
+    #[error("is {0}: expected {1}")]
+    Type(String, &'static str),
+    #[error("is nested more than {} levels deep", json::DEPTH_MAX)]
+    TooDeep,
+    #[error("contains the character NUL")]
+    Nul,
+    #[error(transparent)]
+    Pattern(#[from] regex_lite::Error),
+    #[error("is {0}: expected one of {choices}", choices = .1.join(", "))]
+    NotAChoice(String, Vec<Arc<str>>),
+    #[error("is {0}: expected a value that matches {1}")]
+    NoMatch(String, Arc<str>),
+}
+
+/// Returns the value in the type of its arg.
+pub fn check_arg(rules: &ArgRules, value: &JsonText) -> Result<JsonText, InvalidArg> {
     let shown = |value: &JsonText| value.as_str()[..value.as_str().floor_char_boundary(100)].to_owned();
     let value = rules.value_type.convert(value).ok_or_else(|| {
         let expected = match rules.value_type {
@@ -85,27 +102,27 @@ pub(crate) fn check_arg(rules: &ArgRules, value: &JsonText) -> Result<JsonText, 
             ArgType::Boolean => "true or false",
             ArgType::List => r#"a list such as ["a","b"]"#,
         };
-        format!("is {}: expected {expected}", shown(value))
+        InvalidArg::Type(shown(value), expected)
     })?;
     if json::depth(value.as_str()) > json::DEPTH_MAX {
-        return Err(format!("is nested more than {} levels deep", json::DEPTH_MAX));
+        return Err(InvalidArg::TooDeep);
     }
     if rules.value_type == ArgType::String && value.to_plain().contains('\0') {
-        return Err("contains the character NUL".to_owned());
+        return Err(InvalidArg::Nul);
     }
     if rules.choices.is_empty() && rules.pattern.is_none() {
         return Ok(value);
     }
-    let matcher = rules.pattern.as_deref().map(ArgRules::matcher).transpose().map_err(|e| e.to_string())?;
+    let matcher = rules.pattern.as_deref().map(ArgRules::matcher).transpose()?;
     for element in value.elements().unwrap_or_else(|_| vec![value.clone()]) {
         let text = element.to_plain();
         if !rules.choices.is_empty() && rules.choices.iter().all(|choice| **choice != text) {
-            return Err(format!("is {}: expected one of {}", shown(&element), rules.choices.join(", ")));
+            return Err(InvalidArg::NotAChoice(shown(&element), rules.choices.clone()));
         }
         if let Some((pattern, matcher)) = rules.pattern.as_ref().zip(matcher.as_ref())
             && (text.len() > MATCHED_BYTES_MAX || !matcher.is_match(&text))
         {
-            return Err(format!("is {}: expected a value that matches {pattern}", shown(&element)));
+            return Err(InvalidArg::NoMatch(shown(&element), pattern.clone()));
         }
     }
     Ok(value)

@@ -1,6 +1,6 @@
 //! Requests in the steps format: their stored form, their expressions, and the work of each step.
 //!
-//! [`crate::requests::spec`] reads and checks the files. A request runs one [`Frame`]: a flat list of steps, or the
+//! `capstan_formats::spec` reads and checks the files. A request runs one [`Frame`]: a flat list of steps, or the
 //! items of one step. A step with steps of its own is a job that starts a child request with the next frame.
 //! So retries, timeouts and conditions work the same for every kind of step
 //! (`docs/design/adr/0038-steps-are-frames.md`).
@@ -14,6 +14,7 @@ mod args;
 mod body;
 mod build;
 mod chain;
+mod error;
 mod expression;
 mod placement;
 mod run;
@@ -27,21 +28,17 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{
-    args::check_arg,
-    build::StepsBuilder,
-    expression::{Reference, request_outputs},
-    run::check_network,
-};
 pub use self::{
-    args::{ArgRules, ArgType},
+    args::{ArgRules, ArgType, InvalidArg, check_arg},
     body::FORM_TYPE,
     chain::{CONTAINER, EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
-    expression::{Expression, ExpressionError, Scope, WITHHELD},
-    run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun},
+    error::{StepError, SyntaxError},
+    expression::{Expression, ExpressionError, Reference, Scope, WITHHELD},
+    run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun, check_network},
     template::{Data, Template},
     work::{REQUEST_ID, StepTry, Work, url_of_request},
 };
+pub(crate) use self::{build::StepsBuilder, expression::request_outputs};
 use crate::{
     ids::RequestId,
     machine::encoding::added,
@@ -308,7 +305,7 @@ impl Step {
     }
 
     /// Changes the step and all steps inside it.
-    pub(crate) fn change_all(&mut self, change: &mut impl FnMut(&mut Self)) {
+    pub fn change_all(&mut self, change: &mut impl FnMut(&mut Self)) {
         change(self);
         if let Action::Group { steps, .. } = &mut self.action {
             steps.iter_mut().for_each(|step| step.change_all(change));

@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Action, CONTAINER, Data, Frame, ITEMS_MAX, RUN, Scope, Shape, Step, Template, Workspace};
+use super::{
+    Action, CONTAINER, Data, Frame, ITEMS_MAX, RUN, Scope, Shape, Step, StepError, Template, Workspace,
+};
 use crate::{
     cluster::labels::{NAME, Selector},
     machine::state::State,
@@ -16,17 +18,17 @@ use crate::{
 
 impl Data {
     /// The value of `where` or `everywhere`: a mapping from labels to a value or a list of values.
-    pub(crate) fn render_selector(&self, scope: &Scope) -> Result<Selector, String> {
+    pub fn render_selector(&self, scope: &Scope) -> Result<Selector, StepError> {
         let mut labels = capstan_types::Selector::default();
         for (key, value) in self.fields() {
             let value = value.render(scope)?;
             let values = value.elements().unwrap_or_else(|_| vec![value]);
             if values.iter().any(|value| value.as_str() == "null") {
-                return Err(format!("the label {key} needs a value"));
+                return Err(StepError::NullLabel(key.clone()));
             }
             labels.0.insert(key.to_string(), values.iter().map(JsonText::to_plain).collect());
         }
-        Selector::try_from(&labels)
+        Ok(Selector::try_from(&labels)?)
     }
 
     /// A selector without expressions.
@@ -43,10 +45,10 @@ pub(super) fn everywhere(
     selector: &Selector,
     skip_down: bool,
     parallel: Option<u32>,
-) -> Result<(Shape, Data), String> {
+) -> Result<(Shape, Data), StepError> {
     let targets = state.targets(selector, skip_down)?;
     if targets.len() > ITEMS_MAX {
-        return Err(format!("everywhere: {} machines match; the most is {ITEMS_MAX}", targets.len()));
+        return Err(StepError::TooManyMachines(targets.len()));
     }
     let items = targets.iter().map(|target| JsonText::string(&target.name)).collect();
     let skipped =
@@ -54,7 +56,7 @@ pub(super) fn everywhere(
     // The other labels stay, because a reserved worker requires them.
     let mut labels = Data::of_selector(selector).fields().to_vec();
     labels.retain(|(key, _)| **key != *NAME);
-    labels.push((NAME.into(), Data::Text(Template::parse("${{ item }}")?)));
+    labels.push((NAME.into(), Data::Text(Template::parse("${{ item }}").expect("the template is valid"))));
     Ok((Shape::Each { items, parallel, skipped }, Data::Mapping(labels)))
 }
 
@@ -70,9 +72,9 @@ impl Frame {
         step: &Step,
         job_type: &Arc<str>,
         scope: &Scope,
-    ) -> Result<(Needs, Sharing), String> {
+    ) -> Result<(Needs, Sharing), StepError> {
         let selector = self.selector(step).map(|selector| selector.render_selector(scope)).transpose();
-        let selector = selector.map_err(|invalid| format!("where: {invalid}"))?.unwrap_or_default();
+        let selector = selector.map_err(StepError::in_field("where"))?.unwrap_or_default();
         let (job_types, sharing) = match self.workspace {
             Workspace::None => (vec![job_type.clone()], Sharing::Alone),
             // After a loss it needs no more than its own type.

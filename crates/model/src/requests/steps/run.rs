@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    Action, Expression, Scope, Step, Template, Work,
+    Action, Expression, Scope, Step, StepError, Template, Work,
     expression::budget::Budget,
     work::{outputs_read, sleep_args},
 };
@@ -56,26 +56,25 @@ pub struct JobImage {
 impl JobImage {
     /// # Errors
     /// The image or the network has an invalid name.
-    pub fn new(image: &str, network: Option<String>) -> Result<Self, String> {
+    pub fn new(image: &str, network: Option<String>) -> Result<Self, StepError> {
         network.as_deref().map_or(Ok(()), check_network)?;
-        let parsed = image.parse().map_err(|invalid| format!("image {image:.300}: {invalid}"))?;
+        let parsed = image.parse().map_err(|invalid| StepError::Image(image.into(), invalid))?;
         Ok(Self { image: parsed, network })
     }
 }
 
-pub(crate) fn check_network(name: &str) -> Result<(), String> {
+pub fn check_network(name: &str) -> Result<(), StepError> {
     // Cells name a file after it, as they do for a volume.
-    let refused = |_| format!("network {name:.300}: use A-Z a-z 0-9 _ . - and begin with a letter or digit");
-    name.parse::<VolumeName>().map(drop).map_err(refused)
+    name.parse::<VolumeName>().map(drop).map_err(|_| StepError::Network(name.into()))
 }
 
 impl StepRun {
     /// # Errors
     /// Its `if` has no boolean value.
-    pub fn is_skipped(&self) -> Result<bool, String> {
+    pub fn is_skipped(&self) -> Result<bool, StepError> {
         match &self.step.condition {
             Some(condition) => Ok(!condition.holds(&self.scope)?),
-            None => self.skipped.clone(),
+            None => self.skipped.clone().map_err(StepError::Assigned),
         }
     }
 
@@ -119,7 +118,7 @@ impl StepRun {
     ///
     /// # Errors
     /// An expression fails. Another try would fail in the same way.
-    pub fn work(&mut self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, String> {
+    pub fn work(&mut self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, StepError> {
         if matches!(self.step.action, Action::Job { .. }) {
             self.scope.others.insert("secrets".into(), (&json!(secrets)).into());
         }
@@ -138,9 +137,7 @@ impl StepRun {
                     if action.has_process() { self.process(scope)? } else { Process::default() },
                 ))
             }
-            Action::Approve(_) | Action::Request { .. } | Action::Group { .. } => {
-                Err("only the owner of the request can run this step".to_owned())
-            }
+            Action::Approve(_) | Action::Request { .. } | Action::Group { .. } => Err(StepError::NotOwner),
         }
     }
 
@@ -160,7 +157,7 @@ impl StepRun {
         words.into_iter().map(str::to_owned).collect()
     }
 
-    fn process_of_run(&self, scope: &Scope) -> Result<Process, String> {
+    fn process_of_run(&self, scope: &Scope) -> Result<Process, StepError> {
         let render = |value: &Option<Template>| value.as_ref().map(|text| text.render(scope)).transpose();
         let network = render(&self.step.environment.network)?;
         let image =
@@ -168,7 +165,7 @@ impl StepRun {
         Ok(Process { image, ..self.process(scope)? })
     }
 
-    fn process(&self, scope: &Scope) -> Result<Process, String> {
+    fn process(&self, scope: &Scope) -> Result<Process, StepError> {
         let item = self.scope.others.get_key_value("item");
         let exported = self.scope.args.iter().chain(item);
         let exported = exported.filter(|(_, value)| is_exported(value));
@@ -177,9 +174,7 @@ impl StepRun {
         for (name, value) in &self.step.environment.env {
             let value = value.render(scope)?;
             if name.len() + value.len() > VARIABLE_BYTES_MAX {
-                return Err(format!(
-                    "env: {name} has more than 128 KiB with its name; pass a file in a workspace"
-                ));
+                return Err(StepError::VariableTooLarge(name.clone()));
             }
             env.insert(name.to_string(), value);
         }

@@ -8,7 +8,10 @@ use std::sync::Arc;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
-use super::expression::{Expression, Scope, VALUE_BYTES_MAX, without_strings};
+use super::{
+    StepError, SyntaxError,
+    expression::{Expression, Scope, VALUE_BYTES_MAX, without_strings},
+};
 use crate::requests::json::{JsonMap, JsonText};
 
 /// The bytes of a value that a URL encodes: all but the unreserved characters of RFC 3986.
@@ -41,11 +44,10 @@ impl Template {
         Self(vec![Part::Text(text.into())])
     }
 
-    pub fn parse(mut text: &str) -> Result<Self, String> {
+    pub fn parse(mut text: &str) -> Result<Self, SyntaxError> {
         let mut parts = Vec::new();
         while let Some((before, rest)) = text.split_once("${{") {
-            let end =
-                closing_braces(rest).ok_or("'${{' has no '}}'; write ${{ '${{' }} for the text itself")?;
+            let end = closing_braces(rest).ok_or(SyntaxError::Unclosed)?;
             parts.extend((!before.is_empty()).then(|| Part::Text(before.into())));
             parts.push(Part::Expression(Expression::parse(&rest[..end])?));
             text = &rest[end + 2..];
@@ -62,18 +64,18 @@ impl Template {
     }
 
     /// The expression, if the string has nothing else.
-    pub(crate) fn only_expression(&self) -> Option<&Expression> {
+    pub fn only_expression(&self) -> Option<&Expression> {
         self.expressions().next().filter(|_| self.0.len() == 1)
     }
 
     /// # Errors
     /// An expression fails, or the string is too long.
-    pub fn render(&self, scope: &Scope) -> Result<String, String> {
+    pub fn render(&self, scope: &Scope) -> Result<String, StepError> {
         self.render_with(|_, part| Ok(part.text(scope)?))
     }
 
     /// As [`Self::render`], for a URL. A value can be the whole URL, its beginning or its host.
-    pub fn render_url(&self, scope: &Scope) -> Result<String, String> {
+    pub fn render_url(&self, scope: &Scope) -> Result<String, StepError> {
         self.render_with(|before, part| {
             let value = part.text(scope)?;
             let behind_scheme = before.split_once("://").map_or(before, |(_, rest)| rest);
@@ -82,7 +84,7 @@ impl Template {
             }
             // No encoding keeps these from changing the path.
             if matches!(&*value, "." | "..") && !behind_scheme.contains(['?', '#']) {
-                return Err(format!("the value '{value}' cannot be a part of a URL's path"));
+                return Err(StepError::DotSegment(value));
             }
             Ok(utf8_percent_encode(&value, IN_URL).to_string())
         })
@@ -91,8 +93,8 @@ impl Template {
     /// `insert` gets the string so far, and the next expression.
     pub(super) fn render_with(
         &self,
-        mut insert: impl FnMut(&str, &Expression) -> Result<String, String>,
-    ) -> Result<String, String> {
+        mut insert: impl FnMut(&str, &Expression) -> Result<String, StepError>,
+    ) -> Result<String, StepError> {
         let mut text = String::new();
         for part in &self.0 {
             match part {
@@ -121,9 +123,9 @@ fn closing_braces(rest: &str) -> Option<usize> {
     })
 }
 
-fn check_size(text: &str) -> Result<(), String> {
+fn check_size(text: &str) -> Result<(), StepError> {
     if text.len() > VALUE_BYTES_MAX {
-        return Err(format!("a value has more than {VALUE_BYTES_MAX} bytes; pass a URL or a file instead"));
+        return Err(StepError::ValueTooLarge);
     }
     Ok(())
 }
@@ -148,18 +150,18 @@ impl Data {
 
     /// # Errors
     /// An expression fails, or the value is too large.
-    pub fn render(&self, scope: &Scope) -> Result<JsonText, String> {
+    pub fn render(&self, scope: &Scope) -> Result<JsonText, StepError> {
         let mut json = String::new();
         self.write(scope, &mut json)?;
-        JsonText::try_from(Arc::from(json)).map_err(|invalid| invalid.to_string())
+        Ok(JsonText::try_from(Arc::from(json))?)
     }
 
     /// As [`Self::render`], for each field of a mapping.
-    pub fn render_fields(&self, scope: &Scope) -> Result<JsonMap, String> {
+    pub fn render_fields(&self, scope: &Scope) -> Result<JsonMap, StepError> {
         Ok(self.render(scope)?.fields().unwrap_or_default())
     }
 
-    fn write(&self, scope: &Scope, json: &mut String) -> Result<(), String> {
+    fn write(&self, scope: &Scope, json: &mut String) -> Result<(), StepError> {
         match self {
             Self::Literal(value) => json.push_str(value.as_str()),
             Self::Text(text) => match text.only_expression() {

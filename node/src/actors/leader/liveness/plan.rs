@@ -146,7 +146,6 @@ mod tests {
         requests::{
             build::graph::{BuildProgress, Builder, Created},
             json::JsonMap,
-            spec::Specs,
         },
     };
     use capstan_raft_store::peer::NodeFacts;
@@ -298,7 +297,7 @@ mod tests {
     /// A request with a timeout of an hour, and a job with one of a minute.
     fn timed(id: RequestId) -> Command {
         let text = "sequences: {R: {request: true, timeout: 1h, nodes: {a: {category: job, type: sleep, timeout: 1m}}}}";
-        let specs = Arc::new(Specs::load([("specs.yaml", text)]).unwrap());
+        let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", text)]).unwrap());
         let mut next = 0_u8;
         let draw = move || {
             next += 1;

@@ -15,10 +15,11 @@ use std::{
     time::Duration,
 };
 
+use capstan_formats::spec::JobSignature;
 use capstan_model::requests::{
     build::graph::{CreateError, CreateOutput},
     json::{JsonMap, JsonText},
-    spec::{JobSignature, Wait},
+    spec::Wait,
     steps::FORM_TYPE,
 };
 use futures::future::{BoxFuture, FutureExt, ready};

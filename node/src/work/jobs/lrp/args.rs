@@ -2,12 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_cli::manifest;
 use capstan_client::receptor::DesiredLrpUpdate;
+use capstan_formats::{manifest, text_file::json_error};
 use capstan_model::{
     processes::lrp::{guid::ProcessGuid, validate},
     requests::{json::JsonMap, spec::Wait},
-    text_file::json_error,
 };
 use serde::de::DeserializeOwned;
 

@@ -12,12 +12,12 @@ mod surface;
 
 use std::{borrow::Cow, time::Duration};
 
+use capstan_formats::spec::JobSignature;
 use capstan_model::{
     machine::state::State,
     requests::{
         build::graph::{CreateError, CreateOutput},
         json::JsonMap,
-        spec::JobSignature,
     },
 };
 use futures::future::{BoxFuture, FutureExt, ready};

@@ -1,7 +1,7 @@
 //! The output of `TYPE describe`.
 
-use capstan_model::{
-    requests::spec::JobSignature,
+use capstan_formats::{
+    spec::JobSignature,
     text_file::{self, json_error},
 };
 use serde::Deserialize;

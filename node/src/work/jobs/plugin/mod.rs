@@ -20,12 +20,12 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_formats::spec::JobSignature;
 use capstan_guardian::client::start_failure;
 use capstan_model::requests::{
     build::graph::{CreateError, CreateOutput},
     command::TryEnd,
     json::JsonMap,
-    spec::JobSignature,
 };
 use capstan_raft_store::runtime;
 use futures::future::{BoxFuture, FutureExt, Shared};

@@ -36,8 +36,9 @@ pub(super) struct Node {
 impl Node {
     /// Starts the node and waits until it serves.
     pub(super) async fn start() -> Self {
-        static LOADED: LazyLock<Arc<Specs>> =
-            LazyLock::new(|| Arc::new(Specs::load([("specs.yaml", SPECS)]).expect("these specs are valid")));
+        static LOADED: LazyLock<Arc<Specs>> = LazyLock::new(|| {
+            Arc::new(capstan_formats::spec::load([("specs.yaml", SPECS)]).expect("these specs are valid"))
+        });
         let clock = Arc::new(VirtualClock::default());
         let disk = Arc::new(VolatileDisk::default());
         let cluster = alone::start(disk, Arc::clone(&clock) as _, &["noop", "sleep"]).await;

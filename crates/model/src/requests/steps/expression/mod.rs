@@ -19,6 +19,7 @@ use self::{
     evaluate::{Evaluation, Role},
     filters::{ENGINE, FILTERS, TESTS},
 };
+use super::SyntaxError;
 use crate::requests::json::JsonText;
 
 /// The longest expression, in bytes.
@@ -40,7 +41,7 @@ const ROOTS: [&str; 7] = ["args", "steps", "item", "request", "secrets", "body",
 pub struct Expression(Arc<str>);
 
 /// A name and the fields behind it, as in `steps.build.image`.
-pub(crate) type Reference<'a> = Vec<&'a str>;
+pub type Reference<'a> = Vec<&'a str>;
 
 /// Why a part of an expression has no value.
 enum Fault {
@@ -60,10 +61,10 @@ pub enum ExpressionError {
 
 impl Expression {
     /// Checks the syntax. The error says what to write instead.
-    pub fn parse(source: &str) -> Result<Self, String> {
+    pub fn parse(source: &str) -> Result<Self, SyntaxError> {
         let expression = Self(source.trim().into());
         if source.len() > SOURCE_BYTES_MAX || expression.references().len() > REFERENCES_MAX {
-            return Err("the expression is too long; compute the value in a step".to_owned());
+            return Err(SyntaxError::TooLong);
         }
         let code = without_strings(source).replace("!=", "");
         let habits = [
@@ -75,34 +76,32 @@ impl Expression {
             ("*", "expressions cannot multiply; compute the value in a step"),
         ];
         if let Some((_, remedy)) = habits.iter().find(|(habit, _)| code.contains(habit)) {
-            return Err((*remedy).to_owned());
+            return Err(SyntaxError::Operator { remedy });
         }
         if has_slice_step(&code) {
-            return Err("a slice cannot have a step; use | reverse".to_owned());
+            return Err(SyntaxError::SliceStep);
         }
-        let compiled = ENGINE.compile_expression(source).map_err(|error| reason(&error))?;
+        let compiled =
+            ENGINE.compile_expression(source).map_err(|error| SyntaxError::Parser(reason(&error)))?;
         let is_unknown = |name: &String| name != "range" && !ROOTS.contains(&name.as_str());
         if let Some(name) = compiled.undeclared_variables(false).into_iter().filter(is_unknown).min() {
-            return Err(format!("'{name}' is unknown; {}", instead_of(&name)));
+            return Err(SyntaxError::UnknownName(name));
         }
         for filter in code.split('|').skip(1).map(|rest| word(rest.trim_start())) {
             if !filter.is_empty() && FILTERS.split(' ').all(|known| known != filter) {
-                return Err(format!("there is no filter '{filter}'"));
+                return Err(SyntaxError::UnknownFilter(filter.into()));
             }
         }
         let words: Vec<&str> =
             code.split(|c| !is_in_word(c) && c != '.').filter(|word| !matches!(*word, "" | "not")).collect();
         for test in words.windows(2).filter(|pair| pair[0] == "is").map(|pair| pair[1]) {
             if TESTS.split(' ').all(|known| known != test) {
-                return Err(format!("there is no test '{test}'; compare with == or !="));
+                return Err(SyntaxError::UnknownTest(test.into()));
             }
         }
         let mut behind_dots = code.split('.').skip(1);
         if let Some(call) = behind_dots.find(|rest| rest[word(rest).len()..].starts_with('(')) {
-            return Err(format!(
-                "values have no methods such as {}(); write x | lower, x | split(',') or x is startingwith 'y'",
-                word(call)
-            ));
+            return Err(SyntaxError::Method(word(call).into()));
         }
         Ok(expression)
     }
@@ -112,7 +111,7 @@ impl Expression {
     }
 
     /// The values that it names. minijinja's own list misses those before a slice.
-    pub(crate) fn references(&self) -> Vec<Reference<'_>> {
+    pub fn references(&self) -> Vec<Reference<'_>> {
         let code = without_strings(&self.0);
         let mut found = Vec::new();
         let mut at = 0;
@@ -130,7 +129,7 @@ impl Expression {
 
     /// The source of the two operands of each comparison, in both orders. Parentheses and commas cut an operand
     /// short.
-    pub(crate) fn comparisons(&self) -> Vec<(&str, &str)> {
+    pub fn comparisons(&self) -> Vec<(&str, &str)> {
         const OPERATOR: [char; 4] = ['=', '!', '<', '>'];
         let mut code = without_strings(&self.0).replace('\n', " ");
         for separator in [" and ", " or ", " if ", " else ", "not ", "(", ")"] {
@@ -149,7 +148,7 @@ impl Expression {
     }
 
     /// Whether it handles values that are missing.
-    pub(crate) fn has_default(&self) -> bool {
+    pub fn has_default(&self) -> bool {
         let code = without_strings(&self.0);
         code.split(|c| !is_in_word(c)).any(|word| matches!(word, "default" | "defined" | "undefined"))
     }
@@ -168,15 +167,12 @@ impl Expression {
     }
 
     /// Parses an `if`, which may have `${{ }}` around it.
-    pub(crate) fn parse_condition(text: &str) -> Result<Self, String> {
+    pub fn parse_condition(text: &str) -> Result<Self, SyntaxError> {
         if !text.contains("${{") {
             return Self::parse(text);
         }
         let template = super::Template::parse(text.trim())?;
-        template
-            .only_expression()
-            .cloned()
-            .ok_or_else(|| "'if' is one expression; remove ${{ and }}".to_owned())
+        template.only_expression().cloned().ok_or(SyntaxError::ConditionWithText)
     }
 
     /// Evaluates an `if`.
@@ -238,12 +234,6 @@ impl From<Error> for Fault {
     }
 }
 
-impl From<ExpressionError> for String {
-    fn from(error: ExpressionError) -> Self {
-        error.to_string()
-    }
-}
-
 /// The source with a space for each byte of its string literals, so that offsets stay the same.
 pub(super) fn without_strings(source: &str) -> String {
     let (mut quote, mut is_escaped) = (None, false);
@@ -290,7 +280,7 @@ fn word(text: &str) -> &str {
 }
 
 /// The remedy for a name from another system.
-fn instead_of(name: &str) -> String {
+pub(super) fn instead_of(name: &str) -> String {
     match name {
         "inputs" | "params" | "parameters" | "workflow" | "github" | "vars" | "env" => {
             "write args.NAME".into()

@@ -1,12 +1,12 @@
-use super::*;
-use crate::{
+use capstan_model::{
     ids::JobId,
     requests::{
         build::graph::{BuildProgress, Builder, Created},
         json::JsonText,
-        spec::Specs,
     },
 };
+
+use super::*;
 
 /// The order in which the ids of a chain are drawn.
 #[derive(Clone, Copy)]
@@ -17,7 +17,7 @@ enum Ids {
 
 /// The chain of request `R` with args in JSON; every job type creates its jobs.
 fn chain(text: &str, args: &[(&str, &str)], ids: Ids) -> ValidChain {
-    let specs = Arc::new(Specs::load([("specs.yaml", text)]).unwrap());
+    let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", text)]).unwrap());
     let args = args
         .iter()
         .map(|(name, value)| (Arc::from(*name), JsonText::from(&serde_json::from_str(value).unwrap())))
@@ -35,7 +35,10 @@ fn chain(text: &str, args: &[(&str, &str)], ids: Ids) -> ValidChain {
     let mut created = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut created)) {
-            BuildProgress::Done(built) => return built.chain,
+            BuildProgress::Done(built) => {
+                // The specs, and so the chain, have the types of the library build of this crate.
+                return rmp_serde::from_slice(&rmp_serde::to_vec_named(&built.chain).unwrap()).unwrap();
+            }
             BuildProgress::Refused(refused) => panic!("{refused}"),
             BuildProgress::Need(calls) => {
                 let answer = |job| Created { job, result: Ok(Default::default()) };

@@ -1,0 +1,188 @@
+//! Reads the kinds of manifests. Each has several wire types side by side: the short forms, Diego's fields, and
+//! for an LRP with versions those of Capstan.
+
+use capstan_types::{
+    Extended, Extras,
+    cluster::{LrpManifest, OwnMembers, member_names},
+    receptor::{DesiredLrpCreate, TaskCreate},
+    short::{InvalidShortForm, ShortForms},
+};
+use serde::de::DeserializeOwned;
+
+use super::{COMMAND_LINE, value};
+use crate::{
+    spec::yaml::{Tree, Value},
+    text_file::{Malformed, Position},
+};
+
+/// `text` is the manifest that `tree` was read from.
+///
+/// # Errors
+/// Names the first field that is unknown, has the wrong type, or contradicts another.
+pub fn lrp(tree: &Tree, text: &str) -> Result<DesiredLrpCreate, Malformed> {
+    expanded(tree, text, &[], ShortForms::expand_lrp)
+}
+
+pub fn task(tree: &Tree, text: &str) -> Result<Extended<TaskCreate>, Malformed> {
+    let task = expanded(tree, text, member_names::<Extras>(), ShortForms::expand_task)?;
+    let read = [member_names::<ShortForms>(), member_names::<TaskCreate>()].concat();
+    Ok(Extended::new(task, value::read(tree, text, &read)?))
+}
+
+pub fn versioned_lrp(tree: &Tree, text: &str) -> Result<Extended<LrpManifest>, Malformed> {
+    let (of_own, of_extras) = (member_names::<OwnMembers>(), member_names::<Extras>());
+    let lrp = expanded(tree, text, &[of_own, of_extras].concat(), ShortForms::expand_lrp)?;
+    let beside = |others| [member_names::<ShortForms>(), member_names::<DesiredLrpCreate>(), others].concat();
+    let own = value::read(tree, text, &beside(of_extras))?;
+    Ok(Extended::new(LrpManifest { lrp, own }, value::read(tree, text, &beside(of_own))?))
+}
+
+fn expanded<T: DeserializeOwned>(
+    tree: &Tree,
+    text: &str,
+    others: &[&str],
+    expand: fn(ShortForms, &mut T) -> Result<(), InvalidShortForm>,
+) -> Result<T, Malformed> {
+    let short: ShortForms = value::read(tree, text, &[member_names::<T>(), others].concat())?;
+    let mut long = value::read(tree, text, &[member_names::<ShortForms>(), others].concat())?;
+    let place = |field: &str| {
+        let Value::Mapping(fields) = &tree.value else { return None };
+        let (name, value) = fields.iter().find(|(name, _)| name.value == field)?;
+        Some(if value.at == COMMAND_LINE { value.at } else { name.at })
+    };
+    // An unset variable of a template must not turn a container into a host process, or change what it runs.
+    for (field, is_null) in
+        [("image", short.image.is_none()), ("run", short.run.is_none()), ("user", short.user.is_none())]
+    {
+        if let at @ Some(_) = place(field).filter(|_| is_null) {
+            return Err(Malformed {
+                at,
+                reason: format!("{field} has no value; give it one, or remove the field"),
+            });
+        }
+    }
+    expand(short, &mut long)
+        .map_err(|invalid| Malformed { at: place(invalid.field), reason: invalid.message })?;
+    Ok(long)
+}
+
+/// The members that a message names, such as `update.order`, with their places. The cluster checks the rules
+/// of a manifest, but does not know the file.
+pub fn named(tree: &Tree, message: &str) -> Vec<(String, Position)> {
+    let mut found = Vec::new();
+    search(tree, "", message, &mut found);
+    // The cluster gets the long form, so in its messages these are ordinary words.
+    found.retain(|(path, _)| !matches!(path.as_str(), "name" | "run" | "user"));
+    found
+}
+
+fn search(tree: &Tree, path: &str, message: &str, found: &mut Vec<(String, Position)>) {
+    match &tree.value {
+        Value::Mapping(members) => {
+            for (name, member) in members {
+                let dot = if path.is_empty() { "" } else { "." };
+                let path = format!("{path}{dot}{}", name.value);
+                if has_name(message, &path) {
+                    found.push((path.clone(), name.at));
+                }
+                search(member, &path, message, found);
+            }
+        }
+        Value::List(items) => {
+            for (index, item) in items.iter().enumerate() {
+                search(item, &format!("{path}[{index}]"), message, found);
+            }
+        }
+        Value::Null | Value::Bool(_) | Value::Count(_) | Value::Number(_) | Value::Text(_) => {}
+    }
+}
+
+/// Whether a text has this path as a whole, and not as a part of a longer one.
+fn has_name(text: &str, path: &str) -> bool {
+    let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-');
+    text.match_indices(path).any(|(start, _)| {
+        let before = text[..start].chars().next_back();
+        let mut after = text[start + path.len()..].chars();
+        let is_end = match after.next() {
+            // A full stop may end the sentence.
+            Some('.' | '[') => !after.next().is_some_and(is_part),
+            next => !next.is_some_and(is_part),
+        };
+        is_end && !before.is_some_and(|c| is_part(c) || c == '.')
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::text_file::yaml;
+
+    use super::*;
+
+    fn given(text: &str) -> Result<LrpManifest, String> {
+        let tree: Tree = yaml::read(text).unwrap();
+        versioned_lrp(&tree, text).map(|manifest| manifest.base).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_manifest_is_read_as_people_write_it() {
+        let text = "process_guid: web\r\ndomain: shop\r\ninstances: 0\r\nports: [8080]\r\naction:\r\n  run: {path: /web, user: web}\r\n\
+            routes: {names: [web]}\r\nhealth: {http: /ready}\r\nstop: {after: 5, within: 1m}\r\nupdate:\r\n  canaries: 1\r\n";
+        let manifest = given(text).unwrap();
+        assert_eq!((&*manifest.lrp.domain, manifest.own.instances), ("shop", Some(0)));
+        assert_eq!(manifest.lrp.routes["names"].get(), r#"["web"]"#);
+        // The cluster refuses a duration without a unit.
+        assert_eq!(manifest.own.stop.unwrap().after.as_deref(), Some("5"));
+        assert_eq!(manifest.own.update.unwrap().canaries, Some(1));
+        assert_eq!(given("domain: shop\n").unwrap().own, OwnMembers::default());
+    }
+
+    #[test]
+    fn a_wrong_member_is_named_with_its_place_and_the_right_form() {
+        let cases = [
+            ("helth: {http: /}\n", "line 1, column 1: the manifest has no field helth; did you mean health?"),
+            ("domian: shop\n", "line 1, column 1: the manifest has no field domian; did you mean domain?"),
+            (
+                "update:\n  at-once: 2\n",
+                "line 2, column 3: update has no field at-once; did you mean at_once?",
+            ),
+            (
+                "action:\n  run: {pth: sh}\n",
+                "line 2, column 9: action.run has no field pth; did you mean path?",
+            ),
+            (
+                "update: {at_once: \"2\"}\n",
+                "line 1, column 19: update.at_once must be a whole number without quotes, not text \"2\"",
+            ),
+            (
+                "health: {tcp: http}\n",
+                "line 1, column 15: health.tcp must be a whole number from 0 to 65535, not text \"http\"",
+            ),
+            (
+                "stop: 30s\n",
+                "line 1, column 7: stop must be a mapping with keys such as after, within, not text \"30s\"",
+            ),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(given(text).unwrap_err(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn members_in_a_message_are_found_in_the_file() {
+        let text = "monitor: {run: {path: m}}\nhealth: {http: /}\nstop:\n  after: 5\naction:\n  serial:\n    actions: [{run: {path: a}}]\n";
+        let tree: Tree = yaml::read(text).unwrap();
+        let lines = |message: &str| -> Vec<(String, u64)> {
+            named(&tree, message).into_iter().map(|(path, at)| (path, at.line)).collect()
+        };
+        let found = |path: &str, line: u64| (path.to_owned(), line);
+        let cases = [
+            ("stop.after must be a duration such as 5s, not \"5\"", vec![found("stop.after", 4)]),
+            ("remove health or monitor.", vec![found("monitor", 1), found("health", 2)]),
+            ("action.serial.actions[0].run.path: wrong", vec![found("action.serial.actions[0].run.path", 7)]),
+            ("unhealthy monitors, stop_after, on-stop", vec![]),
+        ];
+        for (message, expected) in cases {
+            assert_eq!(lines(message), expected, "{message}");
+        }
+    }
+}

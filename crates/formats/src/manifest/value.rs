@@ -1,0 +1,283 @@
+//! Reads the wire types from a manifest.
+//!
+//! Unlike the API, this reader refuses unknown members. Where a text belongs, it takes a number or `yes` as
+//! written in the file, as in request specs.
+
+use std::fmt;
+
+use capstan_model::requests::spec::did_you_mean;
+use serde::{
+    Deserializer,
+    de::{DeserializeOwned, DeserializeSeed, Error, IntoDeserializer, MapAccess, SeqAccess, Visitor},
+    forward_to_deserialize_any,
+};
+
+use super::json;
+use crate::{
+    spec::yaml::{Text, Tree, Value},
+    text_file::{Malformed, Position},
+};
+
+/// `text` is the manifest that `tree` was read from. `others` are its fields that other types read.
+///
+/// # Errors
+/// Names the first member that is unknown or has the wrong type.
+pub fn read<T: DeserializeOwned>(tree: &Tree, text: &str, others: &[&str]) -> Result<T, Malformed> {
+    T::deserialize(Node { tree, text, path: &Path::Whole, others }).map_err(|wrong| wrong.0)
+}
+
+#[derive(Clone, Copy)]
+struct Node<'a> {
+    tree: &'a Tree,
+    text: &'a str,
+    path: &'a Path<'a>,
+    /// The members of this mapping that another type reads.
+    others: &'a [&'a str],
+}
+
+/// Shown as `action.run.args[1]`.
+enum Path<'a> {
+    Whole,
+    Member(&'a Self, &'a str),
+    Item(&'a Self, usize),
+}
+
+impl Path<'_> {
+    /// Whether it is the one field that may be a list or a map.
+    fn is_env(&self) -> bool {
+        matches!(self, Self::Member(Self::Whole, "env"))
+    }
+}
+
+impl fmt::Display for Path<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Whole => f.write_str("the manifest"),
+            Self::Member(Self::Whole, name) => f.write_str(name),
+            Self::Member(parent, name) => write!(f, "{parent}.{name}"),
+            Self::Item(parent, index) => write!(f, "{parent}[{index}]"),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Wrong(Malformed);
+
+impl Wrong {
+    fn at(line: u64, column: u64, reason: String) -> Self {
+        Self(Malformed { at: Some(Position { line, column }), reason })
+    }
+}
+
+impl fmt::Display for Wrong {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl std::error::Error for Wrong {}
+
+impl Error for Wrong {
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        Self(Malformed { at: None, reason: message.to_string() })
+    }
+}
+
+impl<'a> Node<'a> {
+    fn wrong(self, wanted: &str) -> Wrong {
+        let Self { tree, text, path, .. } = self;
+        let reason = match &tree.value {
+            Value::Null => format!("{path} has no value; it must be {wanted}"),
+            _ => format!("{path} must be {wanted}, not {}", tree.describe(text)),
+        };
+        Wrong::at(tree.at.line, tree.at.column, reason)
+    }
+
+    fn string(self) -> Result<&'a str, Wrong> {
+        self.tree.literal(self.text).ok_or_else(|| self.wrong("a string; an empty one is \"\""))
+    }
+
+    fn whole_number(self, least: i128, most: i128) -> Result<i128, Wrong> {
+        let number = match self.tree.value {
+            Value::Count(number) => Some(i128::from(number)),
+            // Negative numbers are among these. Fractions do not parse.
+            Value::Number(_) => self.tree.literal(self.text).and_then(|literal| literal.parse().ok()),
+            _ => None,
+        };
+        number.filter(|number| (least..=most).contains(number)).ok_or_else(|| {
+            let is_quoted = matches!(&self.tree.value, Value::Text(text) if text.parse::<i128>().is_ok());
+            let wanted = match (least, most) {
+                _ if is_quoted => "a whole number without quotes".to_owned(),
+                (..0, 0x1_0000_0000..) => "a whole number".to_owned(),
+                (0, 0x1_0000_0000..) => "a whole number, 0 or more".to_owned(),
+                _ => format!("a whole number from {least} to {most}"),
+            };
+            self.wrong(&wanted)
+        })
+    }
+
+    fn members(self, known: Option<&[&str]>) -> Result<Members<'a>, Wrong> {
+        let Value::Mapping(members) = &self.tree.value else {
+            let wanted = match known {
+                Some(known) => format!("a mapping with keys such as {}", known.join(", ")),
+                None => "a mapping".to_owned(),
+            };
+            return Err(self.wrong(&wanted));
+        };
+        let is_known = |name: &Text| {
+            known.is_none_or(|known| known.iter().chain(self.others).any(|known| *known == name.value))
+        };
+        if let Some((name, _)) = members.iter().find(|(name, _)| !is_known(name)) {
+            let own = known.unwrap_or_default();
+            let known: Vec<_> =
+                own.iter().chain(self.others.iter().filter(|name| !own.contains(name))).copied().collect();
+            let near = did_you_mean(&name.value, known.iter().copied());
+            let near = if near.is_empty() { format!("; it can have {}", known.join(", ")) } else { near };
+            let reason = format!("{} has no field {}{near}", self.path, name.value);
+            return Err(Wrong::at(name.at.line, name.at.column, reason));
+        }
+        Ok(Members { parent: self, rest: members.iter(), value: None })
+    }
+}
+
+macro_rules! whole_numbers {
+    ($($method:ident: $number:ident, $visit:ident;)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+            let number = self.whole_number($number::MIN.into(), $number::MAX.into())?;
+            visitor.$visit($number::try_from(number).expect("its range was checked"))
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Node<'_> {
+    type Error = Wrong;
+
+    whole_numbers! {
+        deserialize_i8: i8, visit_i8;
+        deserialize_i16: i16, visit_i16;
+        deserialize_i32: i32, visit_i32;
+        deserialize_i64: i64, visit_i64;
+        deserialize_u8: u8, visit_u8;
+        deserialize_u16: u16, visit_u16;
+        deserialize_u32: u32, visit_u32;
+        deserialize_u64: u64, visit_u64;
+    }
+
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        match self.tree.value {
+            Value::Bool(value) => visitor.visit_bool(value),
+            _ => Err(self.wrong("true or false")),
+        }
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        visitor.visit_str(self.string()?)
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        match self.tree.value {
+            Value::Null => visitor.visit_none(),
+            _ => visitor.visit_some(self),
+        }
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        match &self.tree.value {
+            Value::List(items) => visitor.visit_seq(Items { parent: self, rest: items.iter().enumerate() }),
+            // The short forms read it.
+            Value::Mapping(_) if self.path.is_env() => {
+                visitor.visit_seq(Items { parent: self, rest: [].iter().enumerate() })
+            }
+            _ => Err(self.wrong("a list")),
+        }
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        visitor.visit_map(self.members(None)?)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        known: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Wrong> {
+        visitor.visit_map(self.members(Some(known))?)
+    }
+
+    /// Any JSON, kept as text: a route, or a variable in a map.
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Wrong> {
+        let text = match self.path {
+            Path::Member(parent, _) if parent.is_env() => serde_json::Value::from(self.string()?).to_string(),
+            _ => json::of(self.tree, self.text),
+        };
+        let mut reader = serde_json::Deserializer::from_reader(text.as_bytes());
+        reader.deserialize_newtype_struct(name, visitor).map_err(Wrong::custom)
+    }
+
+    /// Only the short fields with two types use this.
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        let read = match self.tree.value {
+            Value::Null => visitor.visit_unit(),
+            Value::List(_) => self.deserialize_seq(visitor),
+            Value::Mapping(_) => self.deserialize_map(visitor),
+            _ if self.path.is_env() => Err(self.wrong("a mapping such as {NAME: value}")),
+            _ => self.deserialize_str(visitor),
+        };
+        read.map_err(|Wrong(wrong)| Wrong(Malformed { at: wrong.at.or(Some(self.tree.at)), ..wrong }))
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        visitor.visit_unit()
+    }
+
+    forward_to_deserialize_any! {
+        i128 u128 f32 f64 char bytes byte_buf unit unit_struct tuple tuple_struct enum identifier
+    }
+}
+
+struct Members<'a> {
+    parent: Node<'a>,
+    rest: std::slice::Iter<'a, (Text, Tree)>,
+    /// The member whose name was read last.
+    value: Option<&'a (Text, Tree)>,
+}
+
+impl<'de> MapAccess<'de> for Members<'_> {
+    type Error = Wrong;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Wrong> {
+        self.value = self.rest.next();
+        let name = self.value.map(|(name, _)| name.value.as_str().into_deserializer());
+        name.map(|name| seed.deserialize(name)).transpose()
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Wrong> {
+        let (name, tree) = self.value.expect("serde reads the name of a member before its value");
+        let path = &Path::Member(self.parent.path, &name.value);
+        seed.deserialize(Node { tree, path, others: &[], ..self.parent })
+    }
+}
+
+struct Items<'a> {
+    parent: Node<'a>,
+    rest: std::iter::Enumerate<std::slice::Iter<'a, Tree>>,
+}
+
+impl<'de> SeqAccess<'de> for Items<'_> {
+    type Error = Wrong;
+
+    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Wrong> {
+        let Some((index, tree)) = self.rest.next() else { return Ok(None) };
+        let path = &Path::Item(self.parent.path, index);
+        seed.deserialize(Node { tree, path, others: &[], ..self.parent }).map(Some)
+    }
+}

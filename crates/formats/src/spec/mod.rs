@@ -1,0 +1,58 @@
+//! Request specs: the definitions of requests and sequences, read from YAML and checked before a request is
+//! built from them.
+//!
+//! [`lint()`] runs the same phases as Spin Cycle when it starts: parse every file, check every sequence by
+//! itself, check the graphs. Unlike there, errors do not stop the next phase. Later phases leave out a
+//! sequence with an error, and check its callers as far as possible without it.
+//!
+//! A file in the [`steps`] format defines one request. Both formats share `options` and `triggers`.
+//!
+//! The result of [`load`] is valid: nodes are in an order that their dependencies allow, every name
+//! resolves, and every arg that a node needs is set by a real ancestor.
+
+mod build;
+mod call_checks;
+mod call_order;
+mod checks;
+mod decode;
+mod each_checks;
+mod finding;
+mod grammar;
+mod graph_checks;
+mod job_checks;
+mod lint;
+mod mention_checks;
+mod node_checks;
+mod node_order;
+mod options;
+mod parse;
+mod retry_checks;
+mod sequence_options;
+mod setters;
+pub mod steps;
+mod strict;
+mod timing_checks;
+mod triggers;
+mod words;
+pub mod yaml;
+
+use capstan_model::requests::spec::{
+    AclRule, Arg, ArgKind, Backoff, Condition, Factor, Finding, Level, NOOP, Node, Placement, Position,
+    Rename, RequestOptions, Rule, Sequence, Specs, Wait, Work, did_you_mean, nearest,
+};
+
+pub use self::{
+    job_checks::{JobSignature, JobTypes, OtherTypes},
+    lint::{ALIAS_BYTES_MAX, Linted, LintedSequence, lint, lint_accepted, lint_ad_hoc, lint_alone},
+};
+
+/// Reads spec files that were accepted before, given as path and text. The error lists all findings by
+/// file and place, including warnings.
+pub fn load<P, T>(files: impl IntoIterator<Item = (P, T)>) -> Result<Specs, Vec<Finding>>
+where
+    P: AsRef<str>,
+    T: AsRef<str>,
+{
+    let files = files.into_iter().map(|(path, text)| (path, Ok(text)));
+    lint_accepted(files).into_specs()
+}

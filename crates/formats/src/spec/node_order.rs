@@ -1,0 +1,82 @@
+//! `G4`: orders nodes so that each comes after those it depends on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    Position, Rule, did_you_mean,
+    finding::SequenceFindings,
+    grammar::{Node, Sequence},
+    words::invalid,
+    yaml::Text,
+};
+
+pub(super) type NamedNode<'a> = (&'a Text, &'a Node);
+
+/// Puts each node after those it depends on, otherwise in the order of the file. `None` if a dependency does
+/// not exist, or there is a cycle.
+pub(super) fn order_nodes<'a>(
+    body: &'a Sequence,
+    findings: &mut SequenceFindings<'a>,
+) -> Option<Vec<NamedNode<'a>>> {
+    let names: BTreeMap<&str, usize> = nodes(body).map(|(name, _)| name.value.as_str()).zip(0..).collect();
+    for (name, node) in nodes(body) {
+        findings.at_node(&name.value);
+        for (dep, at) in deps(node).filter(|(dep, _)| !names.contains_key(dep)) {
+            let others = names.keys().copied().filter(|other| *other != name.value);
+            let message = invalid("deps", dep, "the name of a node of this sequence");
+            findings.error(Rule::G4, at, message + &did_you_mean(dep, others));
+        }
+    }
+    findings.at_sequence();
+    // Kahn's algorithm. Unknown names were reported, and are ignored here.
+    let nodes: Vec<_> = nodes(body).collect();
+    let known =
+        |(_, node): &NamedNode<'_>| deps(node).filter_map(|(dep, _)| names.get(dep).copied()).collect();
+    let before: Vec<Vec<usize>> = nodes.iter().map(known).collect();
+    let mut after = vec![Vec::new(); nodes.len()];
+    for (place, deps) in before.iter().enumerate() {
+        deps.iter().for_each(|dep| after[*dep].push(place));
+    }
+    let order = sorted(&before, &after);
+    if order.len() == nodes.len() {
+        return findings.is_clean().then(|| order.into_iter().map(|place| nodes[place]).collect());
+    }
+    // Nodes in a cycle or between two cycles can be sorted from neither end.
+    let outside: BTreeSet<usize> = order.into_iter().chain(sorted(&after, &before)).collect();
+    let cycle: Vec<&Text> =
+        (0..nodes.len()).filter(|place| !outside.contains(place)).map(|place| nodes[place].0).collect();
+    let names: Vec<&str> = cycle.iter().map(|name| name.value.as_str()).collect();
+    findings.error(
+        Rule::G4,
+        cycle[0].at,
+        format!("cyclical dependencies found amongst: [{}]", names.join(" ")),
+    );
+    None
+}
+
+/// The positions of the nodes that no cycle precedes, each after those `before` it, otherwise ascending.
+fn sorted(before: &[Vec<usize>], after: &[Vec<usize>]) -> Vec<usize> {
+    let mut awaited: Vec<usize> = before.iter().map(Vec::len).collect();
+    let mut ready: BTreeSet<usize> = (0..before.len()).filter(|place| awaited[*place] == 0).collect();
+    let mut order = Vec::new();
+    while let Some(place) = ready.pop_first() {
+        order.push(place);
+        for next in &after[place] {
+            awaited[*next] -= 1;
+            if awaited[*next] == 0 {
+                ready.insert(*next);
+            }
+        }
+    }
+    order
+}
+
+/// The nodes of a sequence that are not empty.
+pub(super) fn nodes(body: &Sequence) -> impl Iterator<Item = NamedNode<'_>> {
+    body.nodes.iter().flat_map(|nodes| &nodes.0).filter_map(|(name, node)| Some((name, node.as_ref()?)))
+}
+
+/// The names of the nodes that a node depends on, with their positions.
+pub(super) fn deps(node: &Node) -> impl Iterator<Item = (&str, Position)> {
+    node.deps.iter().flatten().filter_map(|dep| Some((dep.value.as_deref()?, dep.at)))
+}

@@ -1,0 +1,179 @@
+//! The options that both formats have: `limit`, `priority` and `triggers` of a request, and `lock`,
+//! `where`, `everywhere` and the secrets of a job.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use capstan_model::{
+    cluster::labels::WORKER,
+    requests::{
+        json::JsonText,
+        placement::locks::{LockRule, PRIORITY_MAX},
+        steps::{Data, Scope},
+    },
+    secrets::{SECRETS_USED_MAX, SecretName, SecretRefs, is_reserved_variable},
+};
+
+use super::{
+    Arg, Position, RequestOptions, Rule,
+    decode::Reader,
+    did_you_mean,
+    strict::{CheckReferences, Fields},
+    triggers,
+    yaml::{Marked, Text, Tree, Value},
+};
+
+impl Reader<'_> {
+    /// `get` finds a key of the request.
+    pub(super) fn request_options<'t>(
+        &mut self,
+        request_type: &Arc<str>,
+        args: &[Arg],
+        get: impl Fn(&str) -> Option<&'t Tree>,
+    ) -> RequestOptions {
+        let names: Vec<&str> = args.iter().map(|arg| &*arg.name).collect();
+        let limit = get("limit").and_then(|tree| match tree.value {
+            Value::Mapping(_) => {
+                let fields = self.fields(tree, "limit", &["max", "by"], &[]);
+                self.lock_rule(request_type.clone(), &fields, &names)
+            }
+            _ => Some(LockRule {
+                name: request_type.clone(),
+                by: Vec::new(),
+                max: self.count(tree, "limit", 1, u32::MAX)?,
+            }),
+        });
+        let priority = get("priority").and_then(|tree| self.count(tree, "priority", 0, PRIORITY_MAX.into()));
+        let triggers = triggers::read(self, request_type, args, get("schedule"), get("triggers"));
+        RequestOptions {
+            limit,
+            priority: priority.and_then(|priority| u8::try_from(priority).ok()),
+            triggers,
+        }
+    }
+
+    /// `names` has the values that `by` may name.
+    pub(super) fn lock(&mut self, tree: &Tree, names: &[&str]) -> Option<LockRule> {
+        let (name, fields) = match tree.value {
+            Value::Mapping(_) => {
+                let fields = self.fields(tree, "lock", &["name", "by", "max"], &[]);
+                (fields.get("name"), fields)
+            }
+            _ => (Some(tree), Fields::default()),
+        };
+        let Some(name) = name else {
+            self.fail(Rule::P1, tree.at, "'lock' has no name; write lock: {name: database, …}");
+            return None;
+        };
+        if name.literal(self.source).is_some_and(|name| name.contains("${{")) {
+            self.fail(
+                Rule::P3,
+                name.at,
+                "the name of a lock is literal; write lock: {name: NAME, by: [ARG]}",
+            );
+            return None;
+        }
+        let text = self.text(name, "lock")?;
+        let name = self.label(&text, name.at, "a lock");
+        let rule = self.lock_rule(name, &fields, names)?;
+        self.mentions.locks.push(Marked { value: rule.clone(), at: tree.at });
+        Some(rule)
+    }
+
+    fn lock_rule(&mut self, name: Arc<str>, fields: &Fields<'_>, names: &[&str]) -> Option<LockRule> {
+        let before = self.failures;
+        let max = fields.get("max").map_or(Some(1), |max| self.count(max, "max", 1, u32::MAX));
+        let by = fields.get("by").map(|by| self.texts(by, "by")).unwrap_or_default();
+        for unknown in by.iter().filter(|arg| !names.contains(&&*arg.value)) {
+            let near = did_you_mean(&unknown.value, names.iter().copied());
+            self.fail(
+                Rule::P4,
+                unknown.at,
+                format!("'by' names '{}', which is not an arg{near}", unknown.value),
+            );
+        }
+        let by = by.into_iter().map(|arg| arg.value.into()).collect();
+        Some(LockRule { name, by, max: max.filter(|_| self.failures == before)? })
+    }
+
+    /// The value of `where` or `everywhere`. Values with expressions are checked when they are known.
+    pub(super) fn selector(&mut self, tree: &Tree, field: &str, check: &mut CheckReferences<'_>) -> Data {
+        if !matches!(tree.value, Value::Mapping(_)) {
+            self.unexpected(tree, field, "labels such as {role: db}, or {} for any machine");
+            return Data::Mapping(Vec::new());
+        }
+        let before = self.failures;
+        let selector = self.data(tree, field, Some(check));
+        let known = selector.fields().iter().map(|(key, value)| {
+            let any = Data::Literal(JsonText::string(WORKER));
+            (key.clone(), if value.expressions().is_empty() { value.clone() } else { any })
+        });
+        if self.failures == before
+            && let Err(invalid) = Data::Mapping(known.collect()).render_selector(&Scope::default())
+        {
+            self.fail(Rule::P1, tree.at, format!("'{field}': {invalid}"));
+        }
+        selector
+    }
+
+    pub(super) fn secret_refs(&mut self, env: Option<&Tree>, files: Option<&Tree>) -> SecretRefs {
+        SecretRefs {
+            env: self.secrets_by(env, "secrets", "{DATABASE_URL: shop/db}", Self::variable),
+            files: self.secrets_by(files, "secret_files", "{tls.key: shop/tls}", |reader, name| {
+                reader.label(&name.value, name.at, "a file")
+            }),
+        }
+    }
+
+    fn secrets_by(
+        &mut self,
+        tree: Option<&Tree>,
+        field: &str,
+        example: &str,
+        key: impl Fn(&mut Self, &Text) -> Arc<str>,
+    ) -> BTreeMap<Arc<str>, SecretName> {
+        let entries = tree.map(|tree| self.entries(tree, field, example)).unwrap_or_default();
+        if let Some((beyond, _)) = entries.get(SECRETS_USED_MAX) {
+            self.fail(Rule::P1, beyond.at, format!("'{field}' has more than {SECRETS_USED_MAX} entries"));
+        }
+        entries
+            .into_iter()
+            .filter_map(|(name, tree)| Some((key(self, name), self.secret_name(tree, field)?)))
+            .collect()
+    }
+
+    pub(super) fn secret_name(&mut self, tree: &Tree, field: &str) -> Option<SecretName> {
+        self.literal(tree, field)?.parse().inspect_err(|invalid| self.fail(Rule::P2, tree.at, invalid)).ok()
+    }
+
+    /// Checks the name of an environment variable.
+    pub(super) fn variable(&mut self, name: &Text) -> Arc<str> {
+        if is_reserved_variable(&name.value) {
+            self.fail(
+                Rule::P2,
+                name.at,
+                format!("'{}': Capstan sets the variables CAPSTAN_*; use another name", name.value),
+            );
+        }
+        self.identifier(name, "an environment variable")
+    }
+}
+
+/// The names in one file that only all files together can check.
+#[derive(Debug, Default)]
+pub(super) struct Mentions {
+    pub(super) locks: Vec<Marked<LockRule>>,
+    /// The request types that steps start.
+    pub(super) requests: Vec<Call>,
+    pub(super) job_types: Vec<Call>,
+    /// The request types that `after` names.
+    pub(super) awaited: Vec<Text>,
+}
+
+/// A step with `with`.
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) from: Arc<str>,
+    pub(super) called: Arc<str>,
+    pub(super) at: Position,
+    pub(super) args: Vec<Arc<str>>,
+}

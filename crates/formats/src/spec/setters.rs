@@ -1,0 +1,91 @@
+//! Finds the ancestor that sets each arg of a node.
+//!
+//! The ancestors of all nodes would need quadratic memory, so this searches backwards through `deps`. A chain
+//! needs no search, and a search does not pass a node that has looked for the same arg.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{Node, Work};
+
+/// The positions of the nodes that set each arg, ascending.
+pub(super) fn by_arg(nodes: &[Node]) -> BTreeMap<Arc<str>, Vec<usize>> {
+    let mut setters = BTreeMap::<_, Vec<_>>::new();
+    for (place, node) in nodes.iter().enumerate() {
+        node.sets.iter().for_each(|set| setters.entry(set.to.clone()).or_default().push(place));
+    }
+    setters
+}
+
+/// Fills in [`Node::setters`]. Each node must come after those it depends on.
+pub(super) fn record(nodes: &mut [Node]) {
+    let by_arg = by_arg(nodes);
+    // All nodes from this position up to the present one are its ancestors.
+    let mut chain_start = 0;
+    for place in 0..nodes.len() {
+        let node = &nodes[place];
+        if node.deps.last().is_none_or(|dep| dep + 1 != place) {
+            chain_start = place;
+        }
+        let condition =
+            if let Work::Conditional(condition) = &node.work { Some(&condition.arg) } else { None };
+        let used = node.args.iter().chain(&node.each).map(|arg| &arg.from).chain(condition);
+        let found = used.filter_map(|arg| {
+            let setters = by_arg.get(arg)?;
+            let earlier = &setters[..setters.partition_point(|setter| *setter < place)];
+            let last = *earlier.last()?;
+            let setter = if last >= chain_start { last } else { search(nodes, node, arg, earlier)? };
+            Some((arg.clone(), setter))
+        });
+        let found = found.collect();
+        nodes[place].setters = found;
+    }
+}
+
+/// The last of these setters of an arg that is an ancestor of the node.
+fn search(nodes: &[Node], node: &Node, arg: &str, setters: &[usize]) -> Option<usize> {
+    let mut left: BTreeSet<usize> = node.deps.iter().copied().collect();
+    loop {
+        let place = left.pop_last().filter(|place| *place >= setters[0])?;
+        if setters.binary_search(&place).is_ok() {
+            return Some(place);
+        }
+        match nodes[place].setters.get(arg) {
+            Some(setter) => left.extend([setter]),
+            None => left.extend(&nodes[place].deps),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn in_all_graphs_of_five_nodes_the_setter_is_the_last_ancestor_that_sets_the_arg() {
+        let node = |place| {
+            format!("n{place}: {{category: job, type: t, args: [{{expected: a}}], sets: [{{arg: a}}]}}")
+        };
+        let nodes = (0..5).map(node).collect::<Vec<_>>().join(", ");
+        let text = format!("sequences: {{s: {{args: {{required: [{{name: a}}]}}, nodes: {{{nodes}}}}}}}");
+        let specs = crate::spec::load([("a.yaml", text)]).unwrap();
+        // Ten bits choose the edges, four the nodes that set the arg, and two those that use it.
+        for mut bits in 0..1_u32 << 16 {
+            let mut next_bit = || {
+                bits = bits.rotate_right(1);
+                bits >> 31 == 1
+            };
+            let mut sequence = specs.sequence("s").unwrap().clone();
+            for (place, node) in sequence.nodes.iter_mut().enumerate() {
+                node.deps = (0..place).filter(|_| next_bit()).collect();
+                node.sets.retain(|_| place < 4 && next_bit());
+                node.args.retain(|_| !matches!(place, 2 | 3) || next_bit());
+            }
+            super::record(&mut sequence.nodes);
+            for node in sequence.nodes.iter().filter(|node| !node.args.is_empty()) {
+                let last = sequence.ancestors(node).find(|place| !sequence.nodes[*place].sets.is_empty());
+                assert_eq!(node.setters.get("a").copied(), last, "{sequence:#?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,321 @@
+//! Reads the action of a step.
+
+use std::sync::Arc;
+
+use capstan_model::requests::{
+    job::runs_process,
+    steps::{Action, Data, Scope, Template},
+};
+use capstan_types::{DesiredLrpCreate, OwnMembers, member_names, short::ShortForms};
+
+use super::{
+    StepsReader, files,
+    visible::{EndedSteps, Visible},
+};
+use crate::spec::{
+    Level, Rule, Wait,
+    decode::Reader,
+    did_you_mean,
+    options::Call,
+    strict::Fields,
+    words::quote,
+    yaml::{self, Text, Tree, Value},
+};
+
+pub(super) const COMPOSE_RECIPE: &str =
+    "write run: capstan compose up, as in docs/guides/compose.md#deploying-from-a-pipeline";
+
+/// A step has one of these keys.
+pub const ACTIONS: [&str; 8] = ["run", "http", "approve", "sleep", "apply", "uses", "request", "steps"];
+/// The keys of `http`.
+pub const HTTP_KEYS: [&str; 6] = ["url", "method", "headers", "body", "expected_status", "timeout"];
+/// The longest script, in bytes. It is an argument of its shell, and Linux takes 128 KiB.
+const SCRIPT_BYTES_MAX: usize = 100 * 1024;
+
+impl StepsReader<'_, '_> {
+    /// Also returns the steps inside a group.
+    pub(super) fn action(
+        &mut self,
+        name: &Text,
+        step: &Tree,
+        fields: &Fields<'_>,
+        visible: &Visible,
+    ) -> (Action, EndedSteps) {
+        let mut keys = fields.keys().filter(|key| ACTIONS.contains(&&*key.value));
+        let (key, tree) = match (&step.value, keys.next()) {
+            (_, Some(key)) => (&*key.value, fields.get(&key.value).expect("it is a key")),
+            (Value::Mapping(_) | Value::Null, None) => {
+                if !fields.has_unknown {
+                    self.reader.fail(
+                        Rule::P1,
+                        name.at,
+                        format!(
+                            "the step does nothing; indent its keys, or add one of {}",
+                            ACTIONS.join(", ")
+                        ),
+                    );
+                }
+                return (Action::Script(Arc::default()), EndedSteps::new());
+            }
+            _ => ("run", step),
+        };
+        for second in keys {
+            self.reader.fail(
+                Rule::P1,
+                second.at,
+                format!("a step has one action; make '{}' a step of its own", second.value),
+            );
+        }
+        let action = match key {
+            "run" => self.run(tree, visible),
+            "http" => self.http(tree, &Visible { is_http: true, ..visible.clone() }),
+            "approve" if matches!(tree.value, Value::Null) => Action::Approve(Template::default()),
+            "approve" => Action::Approve(self.template(tree, key, visible)),
+            "sleep" => self.sleep(tree, visible),
+            "apply" => self.apply(tree, visible),
+            "uses" | "request" => self.call(key, tree, fields.get("with"), visible),
+            _ => {
+                let has_workspace = self.reader.flag(fields.get("workspace"), "workspace");
+                let mut inside = Visible { depth: visible.depth + 1, ..visible.clone() };
+                inside.has_workspace |= has_workspace;
+                let (steps, ended) = self.group(tree, key, &inside);
+                return (Action::Group { steps, has_workspace }, ended);
+            }
+        };
+        (action, EndedSteps::new())
+    }
+
+    fn run(&mut self, tree: &Tree, visible: &Visible) -> Action {
+        if let Value::List(words) = &tree.value {
+            let first = words.first().and_then(|first| first.literal(self.reader.source));
+            if first
+                .is_none_or(|first| first.is_empty() || first.contains(' ') && !first.contains(['/', '$']))
+            {
+                let message = "a list is a program and its arguments, such as [make, test]; write a script after '|', or in quotes";
+                self.reader.fail(Rule::P1, tree.at, message);
+            }
+            return Action::Program(words.iter().map(|word| self.template(word, "run", visible)).collect());
+        }
+        let script = self.reader.text(tree, "run").unwrap_or_default();
+        check_script(self.reader, &script, tree);
+        self.reader.check_braces(&script, tree.at, |name| visible.args.contains(name));
+        Action::Script(script)
+    }
+
+    fn http(&mut self, tree: &Tree, visible: &Visible) -> Action {
+        let habits: [(&[&str], &str); 2] =
+            [(&["expectedStatus", "status"], "write 'expected_status'"), (&["json", "data"], "write 'body'")];
+        let (url, fields) = match tree.value {
+            Value::Mapping(_) => {
+                let fields = self.reader.fields(tree, "http", &HTTP_KEYS, &habits);
+                (fields.get("url"), fields)
+            }
+            _ => (Some(tree), Fields::default()),
+        };
+        let mut args = Vec::new();
+        match url {
+            Some(url) => args.push(("url".into(), Data::Url(self.template(url, "url", visible)))),
+            None if fields.has_unknown => {}
+            None => self.reader.fail(Rule::P1, tree.at, "'http' needs a 'url'"),
+        }
+        for key in HTTP_KEYS.into_iter().filter(|key| *key != "url") {
+            let arg = if key == "expected_status" { "expectedStatus" } else { key };
+            let Some(tree) = fields.get(key) else { continue };
+            let value = self.data(tree, key, visible);
+            // In lines of text, a value with a line break would add a header.
+            if key == "headers" && !matches!(value, Data::Mapping(_)) {
+                self.reader.unexpected(tree, key, "a mapping such as {Accept: text/plain}");
+            }
+            args.push((arg.into(), value));
+        }
+        Action::Job { job_type: "http-request".into(), args: Data::Mapping(args) }
+    }
+
+    fn sleep(&mut self, tree: &Tree, visible: &Visible) -> Action {
+        let before = self.reader.failures;
+        let duration = self.template(tree, "sleep", visible);
+        if self.reader.failures == before
+            && duration.expressions().next().is_none()
+            && let Ok(Err(invalid)) =
+                duration.render(&Scope::default()).map(|text| Wait::try_from(Arc::from(text)))
+        {
+            self.reader.fail(Rule::P1, tree.at, format!("'sleep': {invalid}"));
+        }
+        Action::Sleep(duration)
+    }
+
+    fn apply(&mut self, tree: &Tree, visible: &Visible) -> Action {
+        let manifest = match (&tree.value, tree.get("file")) {
+            (Value::Mapping(_), None) => {
+                let manifest = self.data(tree, "apply", visible);
+                if let Err(reason) = check_manifest(&manifest) {
+                    self.reader.fail(Rule::P1, tree.at, format!("'apply': {reason}"));
+                }
+                Some(manifest)
+            }
+            (_, None) => self.manifest(tree),
+            (_, Some(file)) => {
+                let fields = self.reader.fields(tree, "apply", &["file", "set"], &[]);
+                let mut manifest = self.manifest(file);
+                let changes = fields.get("set").map(|set| self.reader.entries(set, "set", "{instances: 3}"));
+                for (path, tree) in changes.into_iter().flatten() {
+                    let value = self.data(tree, &path.value, visible);
+                    if let Some(Err(reason)) =
+                        manifest.as_mut().map(|manifest| set(manifest, &path.value, value))
+                    {
+                        self.reader.fail(
+                            Rule::P7,
+                            path.at,
+                            format!("cannot set '{}': {reason}", quote(&path.value)),
+                        );
+                    }
+                }
+                manifest
+            }
+        };
+        let args = Data::Mapping(manifest.map(|manifest| ("lrp".into(), manifest)).into_iter().collect());
+        Action::Job { job_type: "lrp/apply".into(), args }
+    }
+
+    /// The content of a file. It is data, so its strings are not templates.
+    fn manifest(&mut self, file: &Tree) -> Option<Data> {
+        let name = self.reader.literal(file, "file")?;
+        let text = files::beside(self.path, &name).and_then(|path| self.texts.get(&*path));
+        let read = text.ok_or_else(|| "there is no such file beside the spec".to_owned()).and_then(|text| {
+            let read = yaml::read(text).map_err(|malformed| malformed.to_string())?;
+            let mut reader = Reader::new(&read.source, Level::Error);
+            let manifest = reader.data(&read.tree, "the manifest", None);
+            match reader.problems.pop() {
+                Some(problem) => Err(format!("line {}: {}", problem.at.line, problem.message)),
+                None => check_manifest(&manifest).map(|()| manifest),
+            }
+        });
+        read.inspect_err(|reason| {
+            self.reader.fail(Rule::P7, file.at, format!("'{}': {reason}", quote(&name)));
+        })
+        .ok()
+    }
+
+    fn call(&mut self, key: &str, tree: &Tree, with: Option<&Tree>, visible: &Visible) -> Action {
+        let called = self.reader.literal(tree, key).unwrap_or_default();
+        let entries = with.map(|with| self.reader.entries(with, "with", "{NAME: value}")).unwrap_or_default();
+        let args: Vec<(Arc<str>, Data)> = entries
+            .into_iter()
+            .map(|(name, tree)| (name.value.as_str().into(), self.data(tree, &name.value, visible)))
+            .collect();
+        let names = args.iter().map(|(name, _)| name.clone()).collect();
+        let call = Call { from: self.request_type.clone(), called: called.clone(), at: tree.at, args: names };
+        if key == "request" {
+            self.reader.mentions.requests.push(call);
+            return Action::Request { request_type: called, args: Data::Mapping(args) };
+        }
+        if called.contains('@') {
+            self.reader.fail(
+                Rule::P1,
+                tree.at,
+                "'uses' names a job type of Capstan, not an action of GitHub; use 'run'",
+            );
+        } else if !runs_process(&called) || called.starts_with("step/") {
+            self.reader.fail(
+                Rule::P1,
+                tree.at,
+                format!("a step cannot use '{called}'; write 'run', 'approve' or 'sleep'"),
+            );
+        } else {
+            self.reader.mentions.job_types.push(call);
+        }
+        Action::Job { job_type: called, args: Data::Mapping(args) }
+    }
+}
+
+/// Checks only the names of the top-level fields. The job checks the values, which `set` may still change.
+fn check_manifest(manifest: &Data) -> Result<(), String> {
+    let known = [
+        member_names::<ShortForms>(),
+        member_names::<DesiredLrpCreate>(),
+        member_names::<OwnMembers>(),
+        member_names::<capstan_types::Extras>(),
+    ]
+    .concat();
+    let names: Vec<&str> = manifest.fields().iter().map(|(name, _)| &**name).collect();
+    if names.contains(&"services") {
+        return Err(format!("this is a compose file, not a manifest; {COMPOSE_RECIPE}"));
+    }
+    match names.iter().copied().find(|name| !known.contains(name)) {
+        Some(name) => {
+            let near = did_you_mean(name, known.iter().copied());
+            Err(format!("a manifest has no field '{}'{near}", quote(name)))
+        }
+        None if names.is_empty() => Err("expected a manifest such as {name: web, image: nginx}".to_owned()),
+        None => Ok(()),
+    }
+}
+
+fn check_script(reader: &mut Reader<'_>, script: &str, tree: &Tree) {
+    if script.len() > SCRIPT_BYTES_MAX {
+        reader.fail(
+            Rule::P1,
+            tree.at,
+            format!("a script has at most {SCRIPT_BYTES_MAX} bytes; put it into 'files'"),
+        );
+    }
+    for (_, rest) in script.match_indices("${{").map(|(at, _)| script.split_at(at)).take(10) {
+        let expression = rest[3..].split("}}").next().unwrap_or_default().trim();
+        let name = expression.rsplit('.').next().unwrap_or_default();
+        let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        let name = if is_name { name } else { "value" };
+        let remedy = match expression.strip_suffix(name) {
+            Some("args." | "inputs." | "") => format!("write \"${name}\""),
+            Some("secrets.") => format!("add secrets: {{{name}: SECRET}}, and write \"${name}\""),
+            _ => format!(
+                "add env: {{{name}: \"${{{{ {} }}}}\"}}, and write \"${name}\"",
+                quote(expression).replace("\\'", "'")
+            ),
+        };
+        reader.fail(
+            Rule::P3,
+            tree.at,
+            format!("a script cannot have expressions, because a value would become code; {remedy}"),
+        );
+    }
+    if script.contains("GITHUB_OUTPUT") && !script.contains("CAPSTAN_OUTPUT") {
+        let message = "Capstan does not set $GITHUB_OUTPUT; write $CAPSTAN_OUTPUT".to_owned();
+        reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
+    }
+    if tree.is_folded(reader.source) {
+        let message = "YAML joins these lines into one command; write them after '|'".to_owned();
+        reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
+    }
+    if let Some(comment) = tree.comment_behind(reader.source) {
+        let has_open_quote = ['"', '\''].iter().any(|quote| script.matches(*quote).count() % 2 == 1);
+        if has_open_quote || !comment.starts_with(char::is_whitespace) {
+            let message = "YAML ends this script at ' #'; write it after '|' on a line of its own".to_owned();
+            reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
+        }
+    }
+}
+
+/// Sets a value in a manifest by a path such as `env.0.value`. Missing fields are added.
+fn set(manifest: &mut Data, path: &str, value: Data) -> Result<(), String> {
+    const PARTS_MAX: usize = 16;
+    let mut place = manifest;
+    for (number, part) in path.split('.').enumerate() {
+        place = match place {
+            _ if number == PARTS_MAX => return Err(format!("it has more than {PARTS_MAX} parts")),
+            Data::Mapping(fields) => {
+                let at = fields.iter().position(|(name, _)| **name == *part).unwrap_or_else(|| {
+                    fields.push((part.into(), Data::Mapping(Vec::new())));
+                    fields.len() - 1
+                });
+                &mut fields[at].1
+            }
+            Data::List(list) => {
+                let element = part.parse().ok().and_then(|at: usize| list.get_mut(at));
+                element.ok_or_else(|| format!("the list has no element '{part}'; they count from 0"))?
+            }
+            _ => return Err(format!("the value before '{part}' has no fields")),
+        };
+    }
+    *place = value;
+    Ok(())
+}

@@ -1,0 +1,90 @@
+//! The files beside a spec that its steps get. They are data, and never read as specs.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{Texts, is_steps};
+use crate::spec::{
+    Rule,
+    decode::Reader,
+    words::quote,
+    yaml::{self, Tree, Value},
+};
+
+/// The files and directories that a spec needs, as paths from the same directory as its own `path`. Empty
+/// for other files.
+pub fn data_paths(path: &str, text: &str) -> Vec<String> {
+    let read = text.contains("steps").then(|| yaml::read(text).ok()).flatten();
+    read.map(|read| listed_in(&read.tree, &read.source, path)).unwrap_or_default()
+}
+
+/// As [`data_paths`], for a file that was parsed.
+fn listed_in(file: &Tree, source: &str, path: &str) -> Vec<String> {
+    if !is_steps(file) {
+        return Vec::new();
+    }
+    let mut listed: Vec<&Tree> = match file.get("files") {
+        Some(Tree { value: Value::List(list), .. }) => list.iter().collect(),
+        one => one.into_iter().collect(),
+    };
+    let mut groups: Vec<&Tree> = ["steps", "finally"].iter().filter_map(|key| file.get(key)).collect();
+    while let Some(group) = groups.pop() {
+        for (_, step) in group.fields() {
+            groups.extend(step.get("steps"));
+            listed.extend(step.get("apply").map(|apply| apply.get("file").unwrap_or(apply)));
+        }
+    }
+    listed.into_iter().filter_map(|tree| beside(path, tree.literal(source)?)).collect()
+}
+
+/// The path of a file that a spec names; `None` unless it is below the spec's directory.
+pub(super) fn beside(spec: &str, named: &str) -> Option<String> {
+    let parts: Vec<&str> = named.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let is_below = !named.starts_with('/') && !parts.is_empty() && !parts.contains(&"..");
+    is_below.then(|| format!("{}{}", directory_of(spec), parts.join("/")))
+}
+
+/// With its last slash.
+fn directory_of(path: &str) -> &str {
+    &path[..path.rfind('/').map_or(0, |slash| slash + 1)]
+}
+
+/// The listed files, by their paths from the spec.
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    tree: &Tree,
+    spec: &str,
+    texts: &Texts<'_>,
+) -> BTreeMap<Arc<str>, Arc<str>> {
+    let mut files = BTreeMap::new();
+    for named in reader.texts(tree, "files") {
+        let name = quote(&named.value);
+        let Some(path) = beside(spec, &named.value) else {
+            reader.fail(
+                Rule::P7,
+                named.at,
+                format!("'{name}' is not below the directory of the spec; move it there"),
+            );
+            continue;
+        };
+        let inside = format!("{path}/");
+        let below = texts.range(&*inside..).take_while(|(found, _)| found.starts_with(&inside));
+        let found: Vec<_> = texts.get_key_value(&*path).into_iter().chain(below).collect();
+        if found.is_empty() {
+            let message = format!(
+                "there is no file '{name}' beside the spec, and no directory with files; name each without *"
+            );
+            reader.fail(Rule::P7, named.at, message);
+        }
+        for (path, text) in found {
+            if text.starts_with("#!") && text.split('\n').next().is_some_and(|line| line.ends_with('\r')) {
+                reader.fail(
+                    Rule::P7,
+                    named.at,
+                    format!("the script {path} has Windows line endings; save it with LF"),
+                );
+            }
+            files.entry(path[directory_of(spec).len()..].into()).or_insert_with(|| Arc::from(*text));
+        }
+    }
+    files
+}

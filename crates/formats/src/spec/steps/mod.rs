@@ -1,0 +1,203 @@
+//! Reads a file in the steps format, and checks it in the same pass.
+//!
+//! * `args`, `files`: the keys of these names. `step`: a step and its options. `action`: what a step does.
+//! * `visible`: the values that an expression may read at its place.
+
+mod action;
+mod args;
+mod files;
+mod step;
+mod visible;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use self::visible::Visible;
+pub use self::{
+    action::{ACTIONS, HTTP_KEYS},
+    args::ARG_KEYS,
+    files::data_paths,
+    step::OPTION_KEYS,
+};
+use super::{
+    AclRule, Rule, Sequence,
+    decode::Reader,
+    yaml::{Tree, Value},
+};
+use capstan_model::requests::steps::{
+    Action, Data, Expression, FINALLY, Frame, GUARDED, STATE, Shape, Step, Workspace,
+};
+
+/// The keys of a file.
+pub const FILE_KEYS: [&str; 21] = [
+    "steps",
+    "name",
+    "description",
+    "args",
+    "env",
+    "secrets",
+    "secret_files",
+    "shell",
+    "dir",
+    "image",
+    "network",
+    "files",
+    "workspace",
+    "where",
+    "timeout",
+    "limit",
+    "priority",
+    "acl",
+    "triggers",
+    "schedule",
+    "finally",
+];
+const HABITS: [(&[&str], &str); 10] = [
+    (&["everywhere"], "put it on a step, or on a group with all steps"),
+    (
+        &["jobs", "stages", "tasks", "templates"],
+        "write 'steps', a mapping from names to steps; a step with 'steps' is a group",
+    ),
+    (&["on"], "write schedule: \"30 2 * * *\", or 'triggers'; callers can start every request"),
+    (&["inputs", "params", "parameters", "arguments"], "write args: {NAME: {default: VALUE}}"),
+    (&["concurrency", "synchronization", "maxActiveRuns"], "write limit: 1, or limit: {max: 1, by: [ARG]}"),
+    (&["onExit", "handlerOn", "post", "after_script"], "write 'finally'"),
+    (&["cron"], "write schedule: \"30 2 * * *\""),
+    (&["variables", "environment"], "write 'env'"),
+    (&["apiVersion", "kind", "metadata", "spec"], "a file has no envelope: begin with 'steps'"),
+    (&["sequences"], "a file is in one format: move 'sequences' to a file of its own"),
+];
+/// The time limit of the steps of `finally`, unless they have their own.
+const FINALLY_TIMEOUT: &str = "10m";
+
+/// The texts of all files, by path.
+pub(super) type Texts<'a> = BTreeMap<&'a str, &'a str>;
+
+/// Reads the steps of one file.
+struct StepsReader<'r, 'a> {
+    reader: &'r mut Reader<'a>,
+    request_type: Arc<str>,
+    /// The path of the file.
+    path: &'r str,
+    texts: &'r Texts<'r>,
+    /// The names of all steps so far.
+    names: BTreeSet<Arc<str>>,
+    /// The outputs that expressions read, by step.
+    read: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
+}
+
+/// Whether a file is in this format.
+pub(super) fn is_steps(file: &Tree) -> bool {
+    let has = |key| file.fields().any(|(known, _)| known == key);
+    has("steps") && !has("sequences")
+}
+
+/// The request type of a file. It is incomplete if the reader has failures.
+pub(super) fn read(reader: &mut Reader<'_>, file: &Tree, path: &str, texts: &Texts<'_>) -> Sequence {
+    let fields = reader.fields(file, "the file", &FILE_KEYS, &HABITS);
+    let name = match fields.get("name") {
+        Some(tree) => reader.literal(tree, "name").map(|name| reader.label(&name, tree.at, "a request type")),
+        None => None,
+    };
+    let name = name.unwrap_or_else(|| name_of(path));
+    reader.sequence = Some(name.clone());
+    for at in super::yaml::tagged(reader.source) {
+        let message = "YAML drops this '!'; write 'not' in an expression, and put a script in quotes";
+        reader.fail(Rule::P1, at, message);
+    }
+    let args = fields.get("args").map(|args| args::read(reader, args)).unwrap_or_default();
+    let timeout = fields.get("timeout").and_then(|timeout| reader.duration(timeout, "timeout"));
+    let mut sequence = Sequence {
+        description: fields
+            .get("description")
+            .and_then(|text| reader.text(text, "description"))
+            .unwrap_or_default(),
+        acl: fields.get("acl").map(|acl| read_acl(reader, acl)).unwrap_or_default(),
+        options: reader.request_options(&name, &args, |key| fields.get(key)),
+        args,
+        timeout,
+        is_request: true,
+        ..Sequence::empty(name.clone())
+    };
+    let workspace =
+        if reader.flag(fields.get("workspace"), "workspace") { Workspace::Own } else { Workspace::None };
+    let files =
+        fields.get("files").map(|listed| files::read(reader, listed, path, texts)).unwrap_or_default();
+    let (names, read) = Default::default();
+    let mut steps = StepsReader { reader, request_type: name, path, texts, names, read };
+    let mut visible = Visible { has_workspace: workspace == Workspace::Own, ..Visible::new(&sequence.args) };
+    let environment = steps.environment(&fields, &mut visible);
+    let mut read = environment.selector.iter().flat_map(Data::expressions).flat_map(Expression::references);
+    if let Some(tree) = fields.get("where").filter(|_| read.any(|path| path[0] == "request")) {
+        steps.reader.fail(Rule::P4, tree.at, "the 'where' of a file can read only args");
+    }
+    drop(read);
+    let mut frame = Frame { environment, workspace, files, ..Frame::default() };
+    let (main, ended) =
+        fields.get("steps").map(|tree| steps.group(tree, "steps", &visible)).unwrap_or_default();
+    if fields.get("steps").is_none() && !fields.has_unknown {
+        steps.reader.fail(Rule::P1, file.at, "the file has no steps; write steps: {hello: echo hello}");
+    }
+    frame.steps = main;
+    if let Some(tree) = fields.get("finally") {
+        let (last, _) = steps.group(tree, "finally", &visible.in_finally(ended));
+        guard(&mut frame, last);
+    }
+    for step in &mut frame.steps {
+        step.change_all(&mut |step| step.outputs.extend(steps.read.remove(&step.name).into_iter().flatten()));
+    }
+    sequence.frame = Some(Arc::new(frame));
+    sequence
+}
+
+/// Makes two groups of a frame's steps and those of `finally`.
+fn guard(frame: &mut Frame, mut last: Vec<Step>) {
+    for step in &mut last {
+        step.change_all(&mut |step| {
+            if step.inner().is_empty() && step.timeout.is_none() {
+                step.timeout = Arc::<str>::from(FINALLY_TIMEOUT).try_into().ok();
+            }
+        });
+    }
+    let group = |name: &str, steps| Step::new(name.into(), Action::Group { steps, has_workspace: false });
+    let outputs = [STATE.into(), "error".into()].into();
+    let main = Step { outputs, ..group(GUARDED, std::mem::take(&mut frame.steps)) };
+    (frame.shape, frame.steps) =
+        (Shape::Guarded, vec![main, Step { needs: vec![0], ..group(FINALLY, last) }]);
+}
+
+/// The file's name without its directory and its extension.
+fn name_of(path: &str) -> Arc<str> {
+    let file = path.rsplit('/').next().unwrap_or(path);
+    file.rsplit_once('.').map(|(stem, _)| stem).filter(|stem| !stem.is_empty()).unwrap_or(file).into()
+}
+
+fn read_acl(reader: &mut Reader<'_>, tree: &Tree) -> Vec<AclRule> {
+    let Value::List(entries) = &tree.value else {
+        reader.unexpected(tree, "acl", "a list such as [{role: release, ops: [start, stop]}]");
+        return Vec::new();
+    };
+    let mut rules = Vec::new();
+    for entry in entries {
+        let fields = reader.fields(entry, "acl", &["role", "ops", "admin"], &[]);
+        let ops = fields.get("ops").map(|ops| reader.texts(ops, "ops")).unwrap_or_default();
+        let admin = reader.flag(fields.get("admin"), "admin") || ops.iter().any(|op| op.value == "admin");
+        for op in ops.iter().filter(|op| op.value != "admin" && !AclRule::OPERATIONS.contains(&&*op.value)) {
+            reader.fail(
+                Rule::P1,
+                op.at,
+                format!("there is no operation '{}'; write start or stop", op.value),
+            );
+        }
+        match fields.get("role").and_then(|role| reader.literal(role, "role")) {
+            Some(role) => {
+                rules.push(AclRule { role, admin, ops: ops.into_iter().map(|op| op.value.into()).collect() });
+            }
+            None if fields.has_unknown => {}
+            None => reader.fail(Rule::P1, entry.at, "an entry of 'acl' needs a 'role'"),
+        }
+    }
+    rules
+}

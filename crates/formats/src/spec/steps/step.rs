@@ -1,0 +1,418 @@
+//! Reads a group of steps, and the options of each.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use capstan_model::requests::{
+    job::runs_process,
+    steps::{
+        Action, Data, Each, Environment, Expression, FINALLY, GUARDED, JobImage, Retry, Scope, Step,
+        StepError, Template, check_network,
+    },
+};
+
+use super::{
+    StepsReader,
+    action::ACTIONS,
+    visible::{EndedStep, EndedSteps, Visible},
+};
+use crate::spec::{
+    Backoff, Factor, Level, Rule, did_you_mean,
+    strict::Fields,
+    yaml::{Text, Tree, Value},
+};
+
+/// The most steps of one file.
+const STEPS_MAX: usize = 1_000;
+/// The deepest nesting of groups.
+const GROUP_DEPTH_MAX: usize = 8;
+/// The most retries of a step.
+const RETRIES_MAX: u32 = 10_000;
+
+/// The keys of a step beside its action.
+pub const OPTION_KEYS: [&str; 22] = [
+    "with",
+    "needs",
+    "if",
+    "each",
+    "parallel",
+    "fail_fast",
+    "retry",
+    "timeout",
+    "lock",
+    "continue_on_error",
+    "idempotent",
+    "env",
+    "secrets",
+    "secret_files",
+    "dir",
+    "shell",
+    "image",
+    "network",
+    "workspace",
+    "where",
+    "everywhere",
+    "skip_down",
+];
+const HABITS: [(&[&str], &str); 16] = [
+    (&["depends_on", "dependsOn", "depends", "dependencies", "deps", "after"], "write needs: [STEP]"),
+    (&["script", "command", "cmd", "commands"], "write 'run'"),
+    (&["when", "condition", "preconditions"], "write if: args.NAME == 'value'"),
+    (
+        &["matrix", "strategy", "withItems", "withParam", "for_each", "loop"],
+        "write each: [a, b], and read \"$item\"",
+    ),
+    (&["retries", "retryStrategy", "retryPolicy"], "write retry: 3, or retry: {times: 3, wait: 5s}"),
+    (
+        &["until", "repeatPolicy"],
+        "let the script fail until it is so, and write retry: {times: 60, wait: 5s}",
+    ),
+    (&["timeout-minutes", "activeDeadlineSeconds"], "write timeout: 10m"),
+    (&["continue-on-error", "continueOn", "allow_failure"], "write continue_on_error: true"),
+    (&["working-directory", "working_dir", "workingDir", "cwd"], "write 'dir'"),
+    (&["environment", "variables"], "write 'env'"),
+    (&["name", "id", "description"], "the key of a step is its name; use a comment for more"),
+    (&["outputs", "output"], "a step appends NAME=VALUE to \"$CAPSTAN_OUTPUT\", and has stdout and lines"),
+    (&["runs-on", "tags", "nodeSelector", "agent", "hosts"], "write where: {LABEL: VALUE}, or 'everywhere'"),
+    (&["container"], "write image: NAME:TAG"),
+    (&["compose", "docker-compose", "stack"], super::action::COMPOSE_RECIPE),
+    (&["concurrency", "synchronization", "mutex"], "write lock: NAME"),
+];
+
+impl StepsReader<'_, '_> {
+    /// The steps of a mapping, and what later steps can read of them.
+    pub(super) fn group(&mut self, tree: &Tree, field: &str, outer: &Visible) -> (Vec<Step>, EndedSteps) {
+        let entries = self.reader.entries(
+            tree,
+            field,
+            "{build: make, test: make test}: each step has its name as its key, without '-'",
+        );
+        if matches!(&tree.value, Value::Mapping(entries) if entries.is_empty()) {
+            self.reader.fail(Rule::P1, tree.at, format!("'{field}' is empty; add a step, or remove it"));
+        }
+        let mut steps: Vec<Step> = Vec::new();
+        // By step: the steps that have ended when it has, itself too; and those that it shows to others.
+        let (mut behind, mut shown) = (Vec::<BTreeSet<u32>>::new(), Vec::<EndedSteps>::new());
+        // The steps that no other needs yet.
+        let mut last = BTreeSet::new();
+        for (number, (name, tree)) in (0..).zip(entries) {
+            if self.names.len() >= STEPS_MAX || outer.depth > GROUP_DEPTH_MAX {
+                let message = format!(
+                    "a file has at most {STEPS_MAX} steps, {GROUP_DEPTH_MAX} groups deep; use 'each' or 'request'"
+                );
+                self.reader.fail(Rule::P1, name.at, message);
+                break;
+            }
+            let around = self.reader.node.replace(name.value.as_str().into());
+            let needs = tree.get("needs").map_or_else(|| last.clone(), |needs| self.needs(needs, &steps));
+            let mut before: BTreeSet<u32> =
+                needs.iter().flat_map(|at| &behind[*at as usize]).copied().collect();
+            let mut visible = outer.clone();
+            visible.steps.extend(before.iter().flat_map(|at| shown[*at as usize].clone()));
+            let (step, ended) = self.step(name, tree, visible);
+            last.retain(|at| !before.contains(at));
+            last.insert(number);
+            before.insert(number);
+            steps.push(Step { needs: needs.into_iter().collect(), ..step });
+            behind.push(before);
+            shown.push(ended);
+            self.reader.node = around;
+        }
+        (steps, shown.into_iter().flatten().collect())
+    }
+
+    fn needs(&mut self, tree: &Tree, before: &[Step]) -> BTreeSet<u32> {
+        let names = self.reader.texts(tree, "needs");
+        let position = |name: Text| {
+            let found = (0..).zip(before).find(|(_, step)| *step.name == name.value);
+            if found.is_none() {
+                let near = did_you_mean(&name.value, before.iter().map(|step| &*step.name));
+                let help = if near.is_empty() { "; move that step up, or name its group" } else { &near };
+                self.reader.fail(
+                    Rule::P4,
+                    name.at,
+                    format!("no step '{}' comes before this one in its group{help}", name.value),
+                );
+            }
+            found.map(|(at, _)| at)
+        };
+        names.into_iter().filter_map(position).collect()
+    }
+
+    fn step(&mut self, name: &Text, tree: &Tree, mut visible: Visible) -> (Step, EndedSteps) {
+        let own = self.reader.identifier(name, "a step");
+        if [GUARDED, FINALLY].contains(&&*own) {
+            self.reader.fail(
+                Rule::P2,
+                name.at,
+                format!("'{own}' cannot name a step; check the indentation, or rename it"),
+            );
+        } else if !self.names.insert(own.clone()) {
+            self.reader.fail(Rule::P2, name.at, format!("the file has another step '{own}'; rename one"));
+        }
+        let keys: Vec<&str> = ACTIONS.into_iter().chain(OPTION_KEYS).collect();
+        let fields = match tree.value {
+            Value::Mapping(_) => self.reader.fields(tree, &own, &keys, &HABITS),
+            _ => Fields::default(),
+        };
+        let machines = fields.get("everywhere").map(|tree| self.selector(tree, "everywhere", &visible));
+        let is_everywhere = machines.is_some();
+        let items = machines.or_else(|| fields.get("each").map(|each| self.items(each, &visible)));
+        let skip_down = self.reader.flag(fields.get("skip_down"), "skip_down");
+        visible.has_item |= items.is_some();
+        let mut condition = fields.get("if").and_then(|condition| self.condition(condition, &visible));
+        visible.conditions.extend(condition.clone());
+        let parallel =
+            fields.get("parallel").and_then(|tree| self.reader.count(tree, "parallel", 1, u32::MAX));
+        let runs_all = fields.get("fail_fast").is_some_and(|tree| !self.reader.flag(Some(tree), "fail_fast"));
+        let each = items.map(|items| {
+            let reads_item =
+                |condition: &mut Expression| condition.references().iter().any(|path| path[0] == "item");
+            Each {
+                items,
+                parallel,
+                condition: condition.take_if(reads_item),
+                runs_all,
+                is_everywhere,
+                skip_down,
+            }
+        });
+        let environment = self.environment(&fields, &mut visible);
+        let (action, inner) = self.action(name, tree, &fields, &visible);
+        let names: Vec<&str> =
+            visible.args.iter().map(|arg| &**arg).chain(visible.has_item.then_some("item")).collect();
+        let step = Step {
+            condition,
+            each,
+            retry: fields.get("retry").map(|retry| self.retry(retry)).unwrap_or_default(),
+            timeout: fields.get("timeout").and_then(|timeout| self.reader.duration(timeout, "timeout")),
+            lock: fields.get("lock").and_then(|lock| self.reader.lock(lock, &names)),
+            continue_on_error: self.reader.flag(fields.get("continue_on_error"), "continue_on_error"),
+            idempotent: self.reader.flag(fields.get("idempotent"), "idempotent") || is_idempotent(&action),
+            environment,
+            ..Step::new(own, action)
+        };
+        self.refuse_idle_options(&step, &fields);
+        self.check_machines(&step, &fields, &visible);
+        let ended = ended(&step, inner);
+        (step, ended)
+    }
+
+    /// An option without an effect is a mistake.
+    fn refuse_idle_options(&mut self, step: &Step, fields: &Fields<'_>) {
+        let (is_script, is_program) =
+            (matches!(step.action, Action::Script(_)), matches!(step.action, Action::Program(_)));
+        let is_group = matches!(step.action, Action::Group { .. });
+        let job_type = if let Action::Job { job_type, .. } = &step.action { &**job_type } else { "noop" };
+        let is_process = is_script || is_program || runs_process(job_type);
+        let has_secrets = is_group || is_process && !job_type.starts_with("lrp/");
+        for key in fields.keys() {
+            let is_for = match &*key.value {
+                "fail_fast" if step.continue_on_error => "a step without 'continue_on_error'",
+                "parallel" | "fail_fast" if step.each.is_none() => "a step with 'each' or 'everywhere'",
+                "skip_down" if fields.get("everywhere").is_none() => "a step with 'everywhere'",
+                "where" | "everywhere" if !has_secrets => "'run', 'http', plugins and groups",
+                "with" if fields.get("uses").or(fields.get("request")).is_none() => "'uses' and 'request'",
+                "workspace" if !is_group => "a group, or the whole file",
+                "shell" if !is_script && !is_group => "a script",
+                "image" | "network" if !is_script && !is_program && !is_group => "'run'",
+                "lock" | "idempotent" if !is_process => "a step that runs a process",
+                "secrets" if !has_secrets => "'run', 'http' and plugins",
+                "env" | "dir" | "secret_files" if !has_secrets || job_type == "http-request" => {
+                    "'run' and plugins"
+                }
+                _ => continue,
+            };
+            if !fields.has_unknown {
+                self.reader.fail(
+                    Rule::P1,
+                    key.at,
+                    format!("'{}' has no effect here; it is for {is_for}", key.value),
+                );
+            }
+        }
+    }
+
+    /// Refuses keys that contradict each other about the machine of a step.
+    fn check_machines(&mut self, step: &Step, fields: &Fields<'_>, visible: &Visible) {
+        let has_own = matches!(step.action, Action::Group { has_workspace: true, .. });
+        for key in fields.keys() {
+            let message = match &*key.value {
+                "where" | "everywhere" if visible.has_workspace && !has_own => format!(
+                    "the steps of a workspace share one machine; put '{}' beside 'workspace'",
+                    key.value
+                ),
+                "where" if fields.get("everywhere").is_some() => {
+                    "'everywhere' chooses the machines; add the labels of 'where' to it".to_owned()
+                }
+                "each" if fields.get("everywhere").is_some() => {
+                    "a step has 'each' or 'everywhere'; put one of them on a group around it".to_owned()
+                }
+                _ => continue,
+            };
+            self.reader.fail(Rule::P1, key.at, message);
+        }
+    }
+
+    fn selector(&mut self, tree: &Tree, field: &str, visible: &Visible) -> Data {
+        let mut check = |expression: &Expression| visible.check(expression, &self.names, &mut self.read);
+        self.reader.selector(tree, field, &mut check)
+    }
+
+    /// Reads the keys that the file, groups and steps share, and adds the secrets to `visible`.
+    pub(super) fn environment(&mut self, fields: &Fields<'_>, visible: &mut Visible) -> Environment {
+        let secrets = self.reader.secret_refs(fields.get("secrets"), fields.get("secret_files"));
+        let mut env = std::collections::BTreeMap::new();
+        for (name, value) in
+            fields.get("env").map(|env| self.reader.entries(env, "env", "{NAME: value}")).unwrap_or_default()
+        {
+            if secrets.env.contains_key(&*name.value) {
+                self.reader.fail(
+                    Rule::P2,
+                    name.at,
+                    format!("'{}' is in 'secrets' too; remove one", name.value),
+                );
+            }
+            let text = value.literal(self.reader.source).unwrap_or_default();
+            let is_read = |variable: &&str| {
+                text.contains(&format!("${variable}")) || text.contains(&format!("${{{variable}}}"))
+            };
+            if let Some(variable) = [&*name.value, "PATH", "HOME", "PWD"].into_iter().find(is_read) {
+                let message =
+                    format!("'env' does not expand ${variable}; export {} in the script", name.value);
+                self.reader.note_rule(Level::Warning, Rule::P3, value.at, message);
+            }
+            visible.secrets.remove(&*name.value);
+            env.insert(self.reader.variable(name), self.template(value, &name.value, visible));
+        }
+        visible.secrets.extend(secrets.env.keys().cloned());
+        let shell = fields.get("shell").and_then(|tree| {
+            let shell = self.reader.literal(tree, "shell")?;
+            if shell.trim().is_empty() || shell.contains("{0}") {
+                self.reader.unexpected(
+                    tree,
+                    "shell",
+                    "a program that takes -c SCRIPT, such as sh or python3",
+                );
+            }
+            Some(shell)
+        });
+        visible.has_image |= fields.get("image").is_some();
+        let mut named = |field: &str, check: fn(&str) -> Result<(), StepError>| {
+            let tree = fields.get(field)?;
+            let (before, name) = (self.reader.failures, self.template(tree, field, visible));
+            if self.reader.failures == before
+                && name.expressions().next().is_none()
+                && let Err(problem) = name.render(&Scope::default()).and_then(|name| check(&name))
+            {
+                self.reader.fail(Rule::P1, tree.at, problem);
+            }
+            Some(name)
+        };
+        let image = named("image", |image| JobImage::new(image, None).map(drop));
+        let network = named("network", check_network);
+        if let Some(tree) = fields.get("network").filter(|_| !visible.has_image) {
+            self.reader.fail(Rule::P1, tree.at, "only a container can join a network; add 'image' beside it");
+        }
+        Environment {
+            env,
+            secrets,
+            shell,
+            image,
+            network,
+            selector: fields.get("where").map(|tree| self.selector(tree, "where", visible)),
+            dir: fields.get("dir").map(|dir| self.template(dir, "dir", visible)),
+        }
+    }
+
+    pub(super) fn template(&mut self, tree: &Tree, field: &str, visible: &Visible) -> Template {
+        let mut check = |expression: &Expression| visible.check(expression, &self.names, &mut self.read);
+        self.reader.template(tree, field, &mut check).unwrap_or_default()
+    }
+
+    pub(super) fn data(&mut self, tree: &Tree, field: &str, visible: &Visible) -> Data {
+        let mut check = |expression: &Expression| visible.check(expression, &self.names, &mut self.read);
+        self.reader.data(tree, field, Some(&mut check))
+    }
+
+    fn items(&mut self, tree: &Tree, visible: &Visible) -> Data {
+        let before = self.reader.failures;
+        let items = self.data(tree, "each", visible);
+        let is_list = matches!(&items, Data::List(_))
+            || matches!(&items, Data::Text(text) if text.only_expression().is_some());
+        if !is_list && self.reader.failures == before {
+            self.reader.unexpected(tree, "each", "a list, or one expression such as ${{ steps.NAME.lines }}");
+        }
+        items
+    }
+
+    fn condition(&mut self, tree: &Tree, visible: &Visible) -> Option<Expression> {
+        let text = self.reader.text(tree, "if")?;
+        let parsed = Expression::parse_condition(&text);
+        let condition = parsed.inspect_err(|reason| self.reader.fail(Rule::P3, tree.at, reason)).ok()?;
+        for problem in visible.check(&condition, &self.names, &mut self.read) {
+            self.reader.fail(Rule::P4, tree.at, problem);
+        }
+        let name = condition.source();
+        if name.strip_prefix("args.").is_some_and(|arg| visible.strings.contains(arg)) {
+            let message =
+                format!("{name} is a string; compare it with == or !=, or give the arg 'type: boolean'");
+            self.reader.fail(Rule::P4, tree.at, message);
+        }
+        Some(condition)
+    }
+
+    fn retry(&mut self, tree: &Tree) -> Retry {
+        let reader = &mut *self.reader;
+        if !matches!(tree.value, Value::Mapping(_)) {
+            return Retry {
+                times: reader.count(tree, "retry", 0, RETRIES_MAX).unwrap_or(0),
+                ..Retry::default()
+            };
+        }
+        let habits: [(&[&str], &str); 2] =
+            [(&["limit", "max", "attempts"], "write 'times'"), (&["delay", "interval"], "write 'wait'")];
+        let fields = reader.fields(tree, "retry", &["times", "wait", "backoff", "wait_max"], &habits);
+        for (key, needed) in [("wait", "times"), ("backoff", "wait"), ("wait_max", "backoff")] {
+            if fields.get(key).is_some() && fields.get(needed).is_none() && !fields.has_unknown {
+                reader.fail(Rule::P1, tree.at, format!("'{key}' has no effect without '{needed}'"));
+            }
+        }
+        let factor = fields.get("backoff").and_then(|tree| {
+            let factor = Factor::try_from(reader.literal(tree, "backoff")?);
+            factor.inspect_err(|invalid| reader.fail(Rule::P1, tree.at, format!("'backoff': {invalid}"))).ok()
+        });
+        let wait_max = fields.get("wait_max").and_then(|wait| reader.duration(wait, "wait_max"));
+        Retry {
+            times: fields
+                .get("times")
+                .and_then(|times| reader.count(times, "times", 0, RETRIES_MAX))
+                .unwrap_or(0),
+            wait: fields.get("wait").and_then(|wait| reader.duration(wait, "wait")),
+            backoff: factor.map(|factor| Backoff { factor, wait_max }),
+        }
+    }
+}
+
+fn is_idempotent(action: &Action) -> bool {
+    match action {
+        Action::Sleep(_) | Action::Approve(_) => true,
+        Action::Job { job_type, .. } => job_type.starts_with("lrp/"),
+        _ => false,
+    }
+}
+
+/// What later steps can read of a step, and of the steps inside it.
+fn ended(step: &Step, mut ended: EndedSteps) -> EndedSteps {
+    let has_outputs = matches!(step.action, Action::Script(_) | Action::Program(_) | Action::Job { .. });
+    ended.insert(Arc::clone(&step.name), EndedStep { has_outputs, is_uncertain: false, condition: None });
+    for inside in ended.values_mut() {
+        // The outputs of an `each` are lists, with null for those that are missing.
+        let was_certain = !inside.is_uncertain || step.each.is_some();
+        if step.condition.is_some() || step.continue_on_error {
+            inside.condition = step.condition.clone().filter(|_| was_certain && !step.continue_on_error);
+        }
+        inside.is_uncertain =
+            !was_certain || step.condition.is_some() || step.continue_on_error && step.each.is_none();
+    }
+    ended
+}

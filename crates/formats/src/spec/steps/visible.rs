@@ -1,0 +1,183 @@
+//! The values that an expression may read at its place in a file.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_model::requests::steps::{ArgType, Expression, Reference, STATE};
+
+use crate::spec::{Arg, did_you_mean};
+
+const REQUEST_FIELDS: [&str; 5] = ["id", "type", "user", "url", "scheduled_at"];
+const STATES: [&str; 5] = ["COMPLETE", "FAIL", "SKIPPED", "STOPPED", "PENDING"];
+
+/// Steps that have ended, by name.
+pub(super) type EndedSteps = BTreeMap<Arc<str>, EndedStep>;
+
+#[derive(Debug, Clone)]
+pub(super) struct EndedStep {
+    /// Whether it has other outputs than its state.
+    pub(super) has_outputs: bool,
+    /// Whether it may have been skipped, or may have failed.
+    pub(super) is_uncertain: bool,
+    /// Its own `if`, if that is the only reason for which it may have no outputs.
+    pub(super) condition: Option<Expression>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Visible {
+    pub(super) args: Arc<BTreeSet<Arc<str>>>,
+    /// The args of the type `string`.
+    pub(super) strings: Arc<BTreeSet<Arc<str>>>,
+    pub(super) steps: EndedSteps,
+    pub(super) has_item: bool,
+    pub(super) has_image: bool,
+    pub(super) has_workspace: bool,
+    /// The variables of the secrets at this place.
+    pub(super) secrets: BTreeSet<Arc<str>>,
+    /// Whether `secrets.NAME` is allowed.
+    pub(super) is_http: bool,
+    /// The `if` of the step and of the groups around it.
+    pub(super) conditions: Vec<Expression>,
+    /// The groups around the place.
+    pub(super) depth: usize,
+    pub is_finally: bool,
+}
+
+impl Visible {
+    pub(super) fn new(args: &[Arg]) -> Self {
+        let is_string =
+            |arg: &&Arg| arg.rules.as_ref().is_some_and(|rules| rules.value_type == ArgType::String);
+        Self {
+            args: Arc::new(args.iter().map(|arg| arg.name.clone()).collect()),
+            strings: Arc::new(args.iter().filter(is_string).map(|arg| arg.name.clone()).collect()),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn in_finally(self, mut steps: EndedSteps) -> Self {
+        steps.values_mut().for_each(|step| (step.is_uncertain, step.condition) = (true, None));
+        Self { steps, is_finally: true, ..self }
+    }
+
+    /// Returns the problems of an expression, and adds the outputs that it reads. `names` has all steps so far.
+    pub(super) fn check(
+        &self,
+        expression: &Expression,
+        names: &BTreeSet<Arc<str>>,
+        read: &mut BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
+    ) -> Vec<String> {
+        let references = expression.references();
+        for path in &references {
+            if let ["steps", step, output, ..] = path[..] {
+                read.entry(step.into()).or_default().insert(output.into());
+            }
+        }
+        let compared =
+            expression.comparisons().into_iter().filter_map(|(name, other)| self.mismatch(name, other));
+        references.iter().filter_map(|path| self.problem(expression, path, names)).chain(compared).collect()
+    }
+
+    /// Finds a comparison with a state that does not exist, or of a number with a value that is always a string.
+    fn mismatch(&self, name: &str, other: &str) -> Option<String> {
+        let is_number = other.parse::<f64>().is_ok();
+        let path: Reference<'_> = name.split('.').collect();
+        let word = other.strip_prefix(['\'', '"']).and_then(|rest| rest.strip_suffix(['\'', '"']));
+        let is_no_state = word.is_some_and(|word| !STATES.contains(&word) && !word.contains(['\'', '"']));
+        let remedy = match path[..] {
+            ["steps", _, STATE] | ["request", STATE] if is_no_state => {
+                return Some(format!("{name} is never {other}; the states are {}", STATES.join(", ")));
+            }
+            ["args", arg] if is_number && self.strings.contains(arg) => {
+                format!("write {name} | int, or give the arg 'type: number'")
+            }
+            ["steps", _, "stdout" | "body"] if is_number => format!("write {name} | int"),
+            ["steps", _, STATE] | ["request", STATE] if is_number => {
+                "compare it with 'COMPLETE' or 'FAIL'".to_owned()
+            }
+            _ => return None,
+        };
+        Some(format!("{name} is a string, and {other} is a number; {remedy}"))
+    }
+
+    fn problem(
+        &self,
+        expression: &Expression,
+        path: &Reference<'_>,
+        names: &BTreeSet<Arc<str>>,
+    ) -> Option<String> {
+        Some(match path[..] {
+            ["args"] | ["request"] => return None,
+            ["args", name, ..] if self.args.contains(name) => return None,
+            ["args", name, ..] => {
+                let near = did_you_mean(name, self.args.iter().map(|arg| &**arg));
+                format!(
+                    "there is no arg '{name}'{}",
+                    if near.is_empty() { "; declare it under 'args'" } else { &near }
+                )
+            }
+            ["item", ..] if self.has_item => return None,
+            ["item", ..] => "'item' exists only in a step with 'each' or 'everywhere'".to_owned(),
+            ["request", field, ..] if REQUEST_FIELDS.contains(&field) => return None,
+            ["request", "state" | "error", ..] if self.is_finally => return None,
+            ["request", field @ ("state" | "error"), ..] => {
+                format!("request.{field} exists only under 'finally'")
+            }
+            ["request", field, ..] => {
+                format!("a request has no '{field}'; it has {}", REQUEST_FIELDS.join(", "))
+            }
+            ["secrets", name] if self.is_http && self.secrets.contains(name) => return None,
+            ["secrets", name, ..] if self.is_http => {
+                format!("name the secret first: secrets: {{{name}: SECRET}}")
+            }
+            ["secrets", ..] => {
+                "only 'http' can read secrets.NAME; others get a variable with secrets: {NAME: SECRET}"
+                    .to_owned()
+            }
+            ["steps", step, "outputs", output, ..] => {
+                format!("write steps.{step}.{output}, without 'outputs'")
+            }
+            ["steps", step, "outcome" | "conclusion"] => {
+                format!("write steps.{step}.state, which is 'COMPLETE', 'FAIL' or 'SKIPPED'")
+            }
+            ["steps", step, output, ..] => return self.output_problem(expression, step, output, names),
+            ["steps", ..] => "name one output, as in steps.NAME.OUTPUT".to_owned(),
+            _ => format!("'{}' exists only in the args of a trigger", path[0]),
+        })
+    }
+
+    fn output_problem(
+        &self,
+        expression: &Expression,
+        step: &str,
+        output: &str,
+        names: &BTreeSet<Arc<str>>,
+    ) -> Option<String> {
+        let Some(ended) = self.steps.get(step) else {
+            return Some(match names.contains(step) {
+                true => format!("step '{step}' may not have ended here; add it to 'needs'"),
+                false => format!(
+                    "no step '{step}' comes before this one{}",
+                    did_you_mean(step, names.iter().map(|name| &**name))
+                ),
+            });
+        };
+        let is_checked = |condition: &Expression| {
+            ended.condition.as_ref() == Some(condition)
+                || condition.references().iter().any(|path| path[..] == ["steps", step, STATE])
+        };
+        if output == STATE {
+            None
+        } else if !ended.has_outputs {
+            Some(format!("step '{step}' has only 'state'; name a step inside a group by itself"))
+        } else if ended.is_uncertain
+            && !expression.has_default()
+            && !self.conditions.iter().chain([expression]).any(is_checked)
+        {
+            Some(format!("step '{step}' may not complete; write steps.{step}.{output} | default('')"))
+        } else {
+            None
+        }
+    }
+}

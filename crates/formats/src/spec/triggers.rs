@@ -1,0 +1,221 @@
+//! Reads `triggers` and `schedule`.
+
+use std::sync::Arc;
+
+use capstan_model::requests::{
+    steps::{Data, Expression, Scope, check_arg},
+    triggers::{Overlap, Schedule, TriggerSpec, When},
+};
+
+use super::{
+    Arg, ArgKind, Level, Position, Rule, Wait,
+    decode::Reader,
+    did_you_mean,
+    strict::Fields,
+    yaml::{Text, Tree, Value},
+};
+
+/// Each kind of trigger with its other keys.
+const KINDS: [(&str, &[&str]); 3] =
+    [("cron", &["zone", "overlap", "late"]), ("webhook", &["if"]), ("after", &["state"])];
+const KEYS: [&str; 9] = ["cron", "webhook", "after", "args", "if", "zone", "overlap", "late", "state"];
+const HABITS: [(&[&str], &str); 5] = [
+    (&["branches", "tags", "filter", "when"], "write if: body.ref == 'refs/heads/main'"),
+    (&["timezone", "timeZone", "time_zone", "tz"], "write 'zone'"),
+    (&["schedule", "schedules"], "write 'cron'"),
+    (&["concurrencyPolicy"], "write overlap: skip, wait or together"),
+    (&["startingDeadlineSeconds"], "write late: 10m"),
+];
+/// What `after` can wait for, with the ends of each.
+const SUBJECTS: [(&str, &[&str]); 4] = [
+    ("request", &["COMPLETE", "FAIL", "STOPPED"]),
+    ("lrp", &["UPDATED", "REVERTED", "CRASHED"]),
+    ("node", &["LOST"]),
+    ("trigger", &["MISSED"]),
+];
+
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    request_type: &Arc<str>,
+    args: &[Arg],
+    schedule: Option<&Tree>,
+    triggers: Option<&Tree>,
+) -> Vec<TriggerSpec> {
+    let example = "{nightly: {cron: \"30 2 * * *\"}}";
+    let entries = triggers.map(|tree| reader.entries(tree, "triggers", example)).unwrap_or_default();
+    let short = schedule.map(|tree| (Text { value: "schedule".to_owned(), at: tree.at }, tree));
+    if let Some((twice, _)) = entries.iter().find(|(name, _)| name.value == "schedule" && short.is_some()) {
+        reader.fail(Rule::P2, twice.at, "the key 'schedule' makes a trigger of this name; rename this one");
+    }
+    let all = short.into_iter().chain(entries.into_iter().map(|(name, tree)| (name.clone(), tree)));
+    all.filter_map(|(name, tree)| {
+        let before = reader.failures;
+        let own = reader.label(&name.value, name.at, "a trigger");
+        let (when, args) = trigger(reader, &name, tree, args)?;
+        let condition = tree.get("if").filter(|_| matches!(when, When::Webhook { .. }));
+        let condition = condition.and_then(|tree| self::condition(reader, tree));
+        (reader.failures == before).then(|| TriggerSpec {
+            name: format!("{request_type}/{own}").into(),
+            when,
+            args,
+            condition,
+        })
+    })
+    .collect()
+}
+
+fn trigger(reader: &mut Reader<'_>, name: &Text, tree: &Tree, declared: &[Arg]) -> Option<(When, Data)> {
+    if matches!(tree.value, Value::List(_)) {
+        reader.unexpected(
+            tree,
+            &name.value,
+            "one cron expression; give several their own names under 'triggers'",
+        );
+        return None;
+    }
+    if !matches!(tree.value, Value::Mapping(_)) {
+        let when = cron(reader, tree, &Fields::default());
+        return when.zip(Some(args(reader, None, name.at, &[], declared)));
+    }
+    let fields = reader.fields(tree, &name.value, &KEYS, &HABITS);
+    let Some((kind, others, main)) =
+        KINDS.iter().find_map(|(kind, others)| Some((*kind, *others, fields.get(kind)?)))
+    else {
+        if !fields.has_unknown {
+            reader.fail(Rule::P1, name.at, "a trigger needs one of 'cron', 'webhook' and 'after'");
+        }
+        return None;
+    };
+    for key in fields.keys().filter(|key| ![kind, "args"].iter().chain(others).any(|own| **own == key.value))
+    {
+        reader.fail(Rule::P1, key.at, format!("'{}' has no effect beside '{kind}'; remove it", key.value));
+    }
+    let roots: &[&str] = match kind {
+        "cron" => &[],
+        "webhook" => &["body"],
+        _ => &["args", "event"],
+    };
+    let args = args(reader, fields.get("args"), name.at, roots, declared);
+    let when = match kind {
+        "cron" => cron(reader, main, &fields)?,
+        "webhook" => When::Webhook { secret: reader.secret_name(main, "webhook")? },
+        _ => after(reader, main, fields.get("state"), &args)?,
+    };
+    Some((when, args))
+}
+
+fn condition(reader: &mut Reader<'_>, tree: &Tree) -> Option<Expression> {
+    let parsed = Expression::parse_condition(&reader.text(tree, "if")?);
+    let condition = parsed.inspect_err(|reason| reader.fail(Rule::P3, tree.at, reason)).ok()?;
+    for problem in unreadable(&condition, &["body"]) {
+        reader.fail(Rule::P4, tree.at, problem);
+    }
+    Some(condition)
+}
+
+fn cron(reader: &mut Reader<'_>, tree: &Tree, fields: &Fields<'_>) -> Option<When> {
+    let cron = reader.literal(tree, "cron");
+    let zone = fields.get("zone").map_or(Some("UTC".into()), |zone| reader.literal(zone, "zone"));
+    let overlaps = [("skip", Overlap::Skip), ("wait", Overlap::Wait), ("together", Overlap::Together)];
+    let overlap =
+        fields.get("overlap").map_or(Some(Overlap::Skip), |tree| reader.choice(tree, "overlap", &overlaps));
+    let late =
+        fields.get("late").map_or(Wait::try_from(Arc::from("1h")).ok(), |late| reader.duration(late, "late"));
+    let (cron, zone) = cron.zip(zone)?;
+    if let Err(reason) = Schedule::new("@daily", &zone) {
+        reader.fail(Rule::P6, fields.get("zone").map_or(tree.at, |zone| zone.at), reason);
+        return None;
+    }
+    let schedule =
+        Schedule::new(&cron, &zone).inspect_err(|reason| reader.fail(Rule::P6, tree.at, reason)).ok()?;
+    if let Some(warning) = schedule.doubt() {
+        reader.note_rule(Level::Warning, Rule::P6, tree.at, warning);
+    }
+    Some(When::Cron { cron, zone, overlap: overlap?, late: late? })
+}
+
+fn after(reader: &mut Reader<'_>, tree: &Tree, state: Option<&Tree>, args: &Data) -> Option<When> {
+    let subject = reader.literal(tree, "after")?;
+    let (kind, name) = subject.split_once('/').unwrap_or_default();
+    let is_name = name == "*" || !name.is_empty() && !name.contains('*');
+    let Some((_, ends)) = SUBJECTS.iter().find(|(known, _)| *known == kind && is_name) else {
+        reader.unexpected(
+            tree,
+            "after",
+            "request/NAME, lrp/NAME, node/ID or trigger/REQUEST/NAME; NAME may be *",
+        );
+        return None;
+    };
+    if kind == "request" && name != "*" {
+        reader.mentions.awaited.push(Text { value: name.to_owned(), at: tree.at });
+    }
+    let states = state.map(|state| reader.texts(state, "state")).unwrap_or_default();
+    for wrong in states.iter().filter(|state| !ends.contains(&&*state.value)) {
+        reader.fail(
+            Rule::P1,
+            wrong.at,
+            format!("a {kind} does not end as '{}'; write {}", wrong.value, ends.join(", ")),
+        );
+    }
+    let references = args.expressions().into_iter().flat_map(Expression::references);
+    let args = references
+        .filter(|path| path[0] == "args")
+        .filter_map(|path| Some(Arc::from(*path.get(1)?)))
+        .collect();
+    Some(When::After { subject, states: states.into_iter().map(|state| state.value.into()).collect(), args })
+}
+
+/// `roots` has the names that expressions may read.
+fn args(
+    reader: &mut Reader<'_>,
+    tree: Option<&Tree>,
+    at: Position,
+    roots: &[&str],
+    declared: &[Arg],
+) -> Data {
+    let mut check = |expression: &Expression| unreadable(expression, roots);
+    let mut given = Vec::new();
+    let settable = || declared.iter().filter(|arg| arg.kind != ArgKind::Static);
+    for (name, tree) in tree.map(|tree| reader.entries(tree, "args", "{NAME: VALUE}")).unwrap_or_default() {
+        let value = reader.data(tree, &name.value, Some(&mut check));
+        match settable().find(|arg| *arg.name == name.value) {
+            None => {
+                let near = did_you_mean(&name.value, settable().map(|arg| &*arg.name));
+                reader.fail(Rule::P4, name.at, format!("the request has no arg '{}'{near}", name.value));
+            }
+            Some(Arg { rules: Some(rules), .. }) if value.expressions().is_empty() => {
+                let value = value.render(&Scope::default()).map_err(|error| error.to_string());
+                if let Err(problem) =
+                    value.and_then(|value| check_arg(rules, &value).map_err(|e| e.to_string()))
+                {
+                    reader.fail(Rule::P1, tree.at, format!("arg '{}' {problem}", name.value));
+                }
+            }
+            Some(_) => {}
+        }
+        given.push((Arc::from(name.value.as_str()), value));
+    }
+    for arg in declared.iter().filter(|arg| arg.kind == ArgKind::Required) {
+        if given.iter().all(|(name, _)| *name != arg.name) {
+            reader.fail(
+                Rule::P4,
+                at,
+                format!("the trigger must set the required arg; add args: {{{}: …}}", arg.name),
+            );
+        }
+    }
+    Data::Mapping(given)
+}
+
+/// A message for each name outside of `roots` that an expression reads.
+fn unreadable(expression: &Expression, roots: &[&str]) -> Vec<String> {
+    let problem = |path: &Vec<&str>| match path[..] {
+        ["args"] => Some("name one arg, as in args.NAME".to_owned()),
+        _ if roots.contains(&path[0]) => None,
+        _ if roots.is_empty() => {
+            Some(format!("a schedule cannot read '{}'; steps can read request.scheduled_at", path[0]))
+        }
+        _ => Some(format!("this trigger cannot read '{}', only {}", path[0], roots.join(" and "))),
+    };
+    expression.references().iter().filter_map(problem).collect()
+}

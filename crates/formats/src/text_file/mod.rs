@@ -1,0 +1,133 @@
+//! Text files as editors save them. Every reader of users' files starts here.
+//!
+//! * [`decode`] turns the bytes of a file into text, in any encoding that editors write.
+//! * [`yaml`] reads the one document of a YAML text, and reports characters that only look like indentation.
+//! * [`json_error`] describes errors in JSON, also in the bodies of calls.
+//! * [`wrong_value`] rewords errors about values, for JSON and TOML.
+//!
+//! The first two report errors as [`Malformed`]: the place in the file, the reason and the remedy.
+
+use std::fmt;
+
+pub use capstan_model::requests::spec::Position;
+
+pub mod json_error;
+pub mod wrong_value;
+pub mod yaml;
+
+/// The reason why a file cannot be read, and the place in it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub struct Malformed {
+    /// `None` if it is unknown.
+    pub at: Option<Position>,
+    /// The fault and the remedy.
+    pub reason: String,
+}
+
+impl Malformed {
+    fn new(at: Position, reason: impl Into<String>) -> Self {
+        Self { at: Some(at), reason: reason.into() }
+    }
+}
+
+impl fmt::Display for Malformed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(at) = self.at {
+            write!(f, "line {}, column {}: ", at.line, at.column)?;
+        }
+        f.write_str(&self.reason)
+    }
+}
+
+/// Decodes the bytes of a text file: UTF-8 with or without a byte-order mark, or UTF-16 with one. The mark is
+/// not part of the text. The error names the first byte that is not text. A null byte is refused, since it
+/// shows UTF-16 without a mark.
+pub fn decode(bytes: &[u8]) -> Result<String, Malformed> {
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes)?,
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => decode_utf8(rest)?,
+    };
+    match text.split_once('\0') {
+        Some((before, _)) => {
+            Err(Malformed::new(Position::after(before), "a null byte is not text; save the file as UTF-8"))
+        }
+        None => Ok(text),
+    }
+}
+
+fn decode_utf8(bytes: &[u8]) -> Result<String, Malformed> {
+    let valid_bytes = match std::str::from_utf8(bytes) {
+        Ok(text) => return Ok(text.to_owned()),
+        Err(error) => error.valid_up_to(),
+    };
+    let (valid, rest) = bytes.split_at(valid_bytes);
+    let byte = rest.first().copied().unwrap_or_default();
+    // Below this, Latin-1 and the Windows code pages differ.
+    let letter = if byte >= 0xa0 { format!(" ({} in Latin-1)", char::from(byte)) } else { String::new() };
+    Err(Malformed::new(
+        Position::after(&String::from_utf8_lossy(valid)),
+        format!("byte 0x{byte:02x}{letter} is not UTF-8; save the file as UTF-8"),
+    ))
+}
+
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Malformed> {
+    let (pairs, odd) = bytes.as_chunks::<2>();
+    let mut text = String::with_capacity(bytes.len());
+    for decoded in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
+        let wrong =
+            |_| Malformed::new(Position::after(&text), "half a character of UTF-16; save the file as UTF-8");
+        let character = decoded.map_err(wrong)?;
+        text.push(character);
+    }
+    if odd.is_empty() {
+        return Ok(text);
+    }
+    Err(Malformed::new(Position::after(&text), "UTF-16 ends within a character; save the file as UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Text as UTF-16 with a byte-order mark.
+    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        std::iter::once(0xfeff).chain(text.encode_utf16()).flat_map(bytes).collect()
+    }
+
+    #[test]
+    fn text_is_the_same_in_every_marked_encoding() {
+        let text = "a: é\r\nb: 𝄞\n";
+        let marked = [&[0xef, 0xbb, 0xbf], text.as_bytes()].concat();
+        for bytes in [text.into(), marked, utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes)] {
+            assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:x?}");
+        }
+        for bytes in [&b""[..], b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"] {
+            assert_eq!(decode(bytes).as_deref(), Ok(""), "{bytes:x?}");
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_no_text_are_named_with_their_place() {
+        let cases: [(&[u8], &str); 7] = [
+            (
+                b"a: 1\nb: caf\xe9\n",
+                "line 2, column 7: byte 0xe9 (é in Latin-1) is not UTF-8; save the file as UTF-8",
+            ),
+            (
+                "é\u{301}\n".as_bytes().split_last().unwrap().1.split_last().unwrap().1,
+                "line 1, column 2: byte 0xcc",
+            ),
+            (b"\x93quoted\x94", "line 1, column 1: byte 0x93 is not UTF-8"),
+            (b"a\0:\0", "line 1, column 2: a null byte is not text"),
+            (b"\xff\xfea\0b", "line 1, column 2: UTF-16 ends within a character"),
+            (b"\xff\xfea\0\n\0\0\xd8a\0", "line 2, column 1: half a character of UTF-16"),
+            // UTF-32 begins like UTF-16.
+            (b"\xff\xfe\0\0a\0\0\0", "line 1, column 1: a null byte"),
+        ];
+        for (bytes, expected) in cases {
+            let error = decode(bytes).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{bytes:x?}: {error}");
+        }
+    }
+}
