@@ -7,8 +7,7 @@
 //!
 //! So the leader ends its term. openraft has no call for that, and ignores a request to stand for election.
 //! But a leader grants its vote in a transfer of leadership. So this module sends it such a vote request for
-//! the next term in the name of another node. (With a vote for itself, it would stay a leader without
-//! followers.)
+//! the next term in the name of [`NOBODY`].
 //!
 //! The same goes for a leader whose heartbeats reach a quorum while its entries do not, as with a wrong MTU.
 //! `docs/design/adr/0011-a-leader-without-a-quorum-steps-down.md` has the safety argument.
@@ -22,8 +21,12 @@ use tokio::time::Instant;
 use crate::{
     membership::replication::SendErrors,
     timing::Timing,
-    type_config::{Raft, Vote},
+    type_config::{LogId, Raft, Vote},
 };
+
+/// The id of no node. Votes spread in responses, and a leader that learns a newer vote in its own name stays a
+/// leader without followers.
+const NOBODY: u64 = u64::MAX;
 
 /// Checks for as long as Raft runs.
 pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendErrors>) {
@@ -35,7 +38,7 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
     let mut waiting = (None, Instant::now());
     loop {
         tokio::time::sleep(timing.election_max).await;
-        let (term, silence, is_stuck) = {
+        let (vote, silence, is_stuck) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
             if metrics.running_state.is_err() {
@@ -63,8 +66,9 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
             let is_stuck = lacks_quorum && waiting.1.max(since).elapsed() > 2 * timing.lag_max();
             // Before the first acknowledgement, and after a loss of leadership that went unnoticed, the
             // term's own age counts.
-            (metrics.current_term, silence.min(since.elapsed()), is_stuck)
+            (metrics.vote, silence.min(since.elapsed()), is_stuck)
         };
+        let term = vote.leader_id.term;
         if silence > silence_max {
             let silence_ms = silence.as_millis() as u64;
             tracing::warn!(term, silence_ms, "no quorum responds to this leader: giving up leadership");
@@ -76,9 +80,7 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
         } else {
             continue;
         }
-        if let Err(error) = end_term(&raft, term).await {
-            tracing::debug!(%error, "leadership was not given up");
-        }
+        end_term(&raft, vote).await;
         if is_stuck {
             // This node has the longest log and its vote requests are small, so it would win again.
             raft.runtime_config().elect(false);
@@ -88,19 +90,18 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
     }
 }
 
-/// Makes this node vote for another one in the next term, as if the other one stood for election.
-async fn end_term(raft: &Raft, term: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    let me = *raft.node_id();
-    let (last, other) = raft
-        .with_raft_state(move |state| {
-            let mut voters = state.membership_state.effective().voter_ids();
-            (state.log_ids.last().copied(), voters.find(|voter| *voter != me))
-        })
-        .await?;
-    if let Some(other) = other {
-        // Without this flag a leader refuses the request while a quorum answers its heartbeats.
-        let request = VoteRequest::new(Vote::new(term + 1, other), last);
-        raft.vote(VoteRequest { leadership_transfer: true, ..request }).await?;
+/// Makes this node give up its vote in the term after that of `led`. Does nothing if it has a newer vote.
+async fn end_term(raft: &Raft, led: Vote) {
+    let next = led.leader_id.term + 1;
+    // Newer than any entry that the leader appends before it sees the request.
+    let last = LogId::new(next.into(), 0);
+    let request = VoteRequest::new(Vote::new(next, NOBODY), Some(last));
+    // A leader rejects any other request while a quorum responds to its heartbeats.
+    let transfer = VoteRequest { leadership_transfer: true, ..request };
+    if let Err(error) = raft.vote(transfer).await {
+        tracing::debug!(%error, "leadership was not given up");
     }
-    Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -419,4 +419,4 @@ pub(crate) fn failed(attempted: &'static str) -> impl Fn(io::Error) -> OpenError
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -45,10 +45,10 @@ pub(super) const NODE: NodeId = NodeId(1);
 const INCARNATION: Incarnation = Incarnation { node: NODE, boot: 1, nonce: 7 };
 
 /// A data directory that is removed at the end.
-pub(super) struct Directory(TempDir);
+pub(crate) struct Directory(TempDir);
 
 impl Directory {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(TempDir::new().unwrap())
     }
 
@@ -66,7 +66,7 @@ impl Directory {
         (disk, controls)
     }
 
-    pub(super) async fn open(&self) -> Opened {
+    pub(crate) async fn open(&self) -> Opened {
         self.try_open().await.unwrap()
     }
 

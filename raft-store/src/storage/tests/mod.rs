@@ -9,7 +9,7 @@ mod failures;
 mod found;
 mod from_backup;
 mod golden;
-mod harness;
+pub(crate) mod harness;
 mod heal;
 mod install;
 mod killed_then_cut;
