@@ -194,7 +194,7 @@ async fn open_and_start(options: Options, parts: Parts) -> Result<Started, Start
     };
     let raft = Raft::new(
         options.node.0,
-        raft_config::make(&options.timing).map_err(StartError::Raft)?,
+        raft_config::make(&options.timing).map_err(|error| StartError::Raft(error.to_string()))?,
         network,
         log.clone(),
         machine,

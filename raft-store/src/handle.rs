@@ -21,7 +21,7 @@ use tokio::{sync::watch, time::Instant};
 pub use self::measures::{APPLY_SECONDS, COMMIT_SECONDS};
 use crate::{cluster::Shared, write::changed_requests::RequestChanges};
 pub use crate::{
-    membership::{ChangeError, heartbeat::SeenNode},
+    membership::{ChangeError, heartbeat::SeenNode, leadership::LeadError},
     read::view::View,
     status::{RaftStatus, Readiness, Role},
 };

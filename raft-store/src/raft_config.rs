@@ -2,12 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use crate::timing::Timing;
 
-/// Makes the settings and lets openraft check them. The error is openraft's.
-pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, String> {
+/// Makes the settings and lets openraft check them.
+pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     let mut config = Config {
         cluster_name: "capstan".into(),
@@ -36,5 +36,5 @@ pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, String> {
     if capstan_model::mutant!("leader-restored") {
         config.enable_leader_restore = Some(true);
     }
-    config.validate().map(Arc::new).map_err(|error| error.to_string())
+    config.validate().map(Arc::new)
 }

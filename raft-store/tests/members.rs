@@ -98,7 +98,7 @@ async fn a_member_joins_votes_and_leads_and_another_leaves() {
     let outdated = leading.change_members(&RaftMembers::default(), &MembershipChange::Finish).await;
     assert_eq!(outdated, Err(ChangeError::Changed));
 
-    let refusal = cluster.node(stays).lead(NodeId(leaves)).await.unwrap_err();
+    let refusal = cluster.node(stays).lead(NodeId(leaves)).await.unwrap_err().to_string();
     assert!(refusal.ends_with("it does not vote"), "{refusal}");
     assert_eq!(cluster.node(stays).lead(NodeId(4)).await, Ok(()));
     until("node 4 leads", || joined.leadership().borrow().is_some()).await;

@@ -56,7 +56,7 @@ pub(crate) async fn lead(api: &Context, id: &str) -> Result<Response, ApiError> 
         return Err(InputError::NoSuchNode { id: node.to_string() }.into());
     }
     if cluster.status().leader_id != Some(node) {
-        cluster.lead(node).await.map_err(|reason| Refusal::NotFit { node, reason })?;
+        cluster.lead(node).await.map_err(|error| Refusal::NotFit { node, reason: error.to_string() })?;
     }
     Ok(response::json(StatusCode::ACCEPTED, &NodeLead { id: node.0 }))
 }

@@ -12,7 +12,7 @@ use capstan_model::{
 };
 use tokio::time::Instant;
 
-use super::{CLIENT_DEADLINE, ClusterHandle, PROGRESS_DEADLINE, ProposeError};
+use super::{CLIENT_DEADLINE, ClusterHandle, LeadError, PROGRESS_DEADLINE, ProposeError};
 use crate::{
     membership::ChangeError,
     peer::{Channel, ForwardError, JoinRefusal, KnownPeer, PeerReply, PeerRequest, network::unexpected},
@@ -91,23 +91,21 @@ impl ClusterHandle {
         self.shared.seen_members()
     }
 
-    /// Asks a voter to lead. Works on any node. The error says why the voter is not fit to lead, or that no
-    /// leader answers.
-    pub async fn lead(&self, node: NodeId) -> Result<(), String> {
+    /// Asks a voter to lead. Works on any node.
+    pub async fn lead(&self, node: NodeId) -> Result<(), LeadError> {
         let leader = *self.shared.leader.borrow();
-        let leader = leader.ok_or("no node leads at the moment: try again")?;
+        let leader = leader.ok_or(LeadError::NoLeader)?;
         if leader == self.node_id() {
             return self.shared.lead(node).await;
         }
         if !self.shared.peers.understands_members(self.view().state(), leader) {
-            return Err(format!("node {leader} leads, and its binary is too old for this call"));
+            return Err(LeadError::OldLeader(leader));
         }
-        let transport = self.shared.transport.upgrade().ok_or("the node is shutting down")?;
+        let transport = self.shared.transport.upgrade().ok_or(LeadError::ShuttingDown)?;
         let request = PeerRequest::Lead(node);
-        match transport.call(leader, Channel::Forward, request, CLIENT_DEADLINE).await {
-            Ok(PeerReply::Lead(result)) => result,
-            Ok(other) => Err(unexpected(&other)),
-            Err(error) => Err(error.to_string()),
+        match transport.call(leader, Channel::Forward, request, CLIENT_DEADLINE).await? {
+            PeerReply::Lead(result) => result.map_err(LeadError::Remote),
+            other => Err(LeadError::Remote(unexpected(&other))),
         }
     }
 

@@ -9,12 +9,33 @@ use tokio::sync::watch;
 use crate::{
     cluster::Shared,
     membership::heartbeat::{Heartbeats, SILENCE_MAX, SeenNode},
+    peer::PeerError,
     status::CAUGHT_UP_WITHIN,
     type_config::Raft,
 };
 
 /// The delay of a late notice, in simulations.
 const NOTICED_LATE: Duration = Duration::from_millis(30);
+
+/// The reason why a voter was not asked to lead.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LeadError {
+    #[error("no node leads at the moment: try again")]
+    NoLeader,
+    #[error("the leader has changed meanwhile: try again")]
+    LeaderChanged,
+    #[error("node {0} leads, and its binary is too old for this call")]
+    OldLeader(NodeId),
+    #[error("node {node} is not fit to lead: {flaw}")]
+    Unfit { node: NodeId, flaw: &'static str },
+    #[error("the node is shutting down")]
+    ShuttingDown,
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    /// The error of a leader on another node, which the protocol carries as a string.
+    #[error("{0}")]
+    Remote(String),
+}
 
 pub(crate) struct Senders {
     /// The term, while this node leads and has applied its own first entry.
@@ -94,9 +115,9 @@ impl Shared {
     }
 
     /// Asks this voter to lead. Fails if it is not fit to, or if this node does not lead.
-    pub(crate) async fn lead(&self, node: NodeId) -> Result<(), String> {
+    pub(crate) async fn lead(&self, node: NodeId) -> Result<(), LeadError> {
         if !self.leads() {
-            return Err("the leader has changed meanwhile: try again".to_owned());
+            return Err(LeadError::LeaderChanged);
         }
         if node == self.incarnation.node {
             return Ok(());
@@ -117,7 +138,7 @@ impl Shared {
             Some(seen) => flaw_of(&seen),
         };
         if let Some(flaw) = flaw {
-            return Err(format!("node {node} is not fit to lead: {flaw}"));
+            return Err(LeadError::Unfit { node, flaw });
         }
         self.hand_to(node, "it was chosen to lead").await;
         Ok(())

@@ -99,7 +99,10 @@ impl Shared {
             MembershipChange::SetVoters(nodes) => ChangeMembers::ReplaceAllVoters(ids(nodes)),
             MembershipChange::Drop(nodes) => ChangeMembers::RemoveNodes(ids(nodes)),
             MembershipChange::HandLeadershipTo(node) => {
-                return self.lead(*node).await.map_err(|reason| ChangeError::Refused { reason });
+                return self
+                    .lead(*node)
+                    .await
+                    .map_err(|error| ChangeError::Refused { reason: error.to_string() });
             }
             MembershipChange::Dismiss(node) | MembershipChange::Forget(node) => {
                 let reason = format!("node {node} is a member in State, which only a command can change");

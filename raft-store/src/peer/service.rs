@@ -156,7 +156,9 @@ impl PeerService for Service {
                 PeerRequest::IsEmpty => PeerReply::IsEmpty(shared.is_empty().await),
                 PeerRequest::Ready(ready) => PeerReply::Ready(shared.take_report(from, ready).await),
                 PeerRequest::Members => PeerReply::Members(shared.list_members()),
-                PeerRequest::Lead(node) => PeerReply::Lead(shared.lead(node).await),
+                PeerRequest::Lead(node) => {
+                    PeerReply::Lead(shared.lead(node).await.map_err(|e| e.to_string()))
+                }
                 PeerRequest::FetchSnapshot(step) => {
                     PeerReply::FetchedSnapshot(shared.send_snapshot(from, step).await)
                 }

@@ -8,7 +8,11 @@ use std::{
 use capstan_model::{buggify, sometimes};
 use tokio::sync::{Notify, oneshot};
 
-use crate::{handle::ReadError, write::gather::Gathering};
+use crate::{
+    handle::ReadError,
+    peer::{ForwardError, PeerError},
+    write::gather::Gathering,
+};
 
 /// The pause after a failed round.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -19,10 +23,26 @@ pub(crate) struct ReadIndexer {
     ready: Notify,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RoundError {
+    #[error("no leader is known")]
+    NoLeader,
+    #[error("another node leads now")]
+    LeaderChanged,
+    #[error("this node does not lead, or not for long enough")]
+    NotLeader,
+    #[error("no quorum confirms this leader")]
+    NoQuorum,
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error(transparent)]
+    Leader(#[from] ForwardError),
+}
+
 /// Confirms an index in one round.
 pub(crate) trait Confirm: Send + Sync {
     /// Returns an index that a quorum confirms after this call, or the reason for the failure.
-    fn confirm(&self) -> impl Future<Output = Result<u64, String>> + Send;
+    fn confirm(&self) -> impl Future<Output = Result<u64, RoundError>> + Send;
 }
 
 impl ReadIndexer {
@@ -94,13 +114,13 @@ mod tests {
 
     use super::*;
 
-    type Answer = oneshot::Sender<Result<u64, String>>;
+    type Answer = oneshot::Sender<Result<u64, RoundError>>;
 
     /// Rounds that a test ends by hand.
     struct ByHand(mpsc::UnboundedSender<Answer>);
 
     impl Confirm for ByHand {
-        async fn confirm(&self) -> Result<u64, String> {
+        async fn confirm(&self) -> Result<u64, RoundError> {
             let (answer, round) = oneshot::channel();
             self.0.send(answer).expect("the test sees every round");
             round.await.expect("the test ends every round")
@@ -145,7 +165,7 @@ mod tests {
         let (reads, mut begun) = indexer();
         let impatient = read(&reads, Duration::from_millis(10)).await;
         let patient = read(&reads, TIMEOUT).await;
-        begun.recv().await.unwrap().send(Err("no leader".to_owned())).unwrap();
+        begun.recv().await.unwrap().send(Err(RoundError::NoLeader)).unwrap();
         let again = begun.recv().await.unwrap();
         assert!(matches!(impatient.await.unwrap(), Err(ReadError::NoLeader { .. })));
         again.send(Ok(9)).unwrap();
@@ -158,7 +178,7 @@ mod tests {
         let read = read(&reads, Duration::from_millis(10)).await;
         let round = begun.recv().await.unwrap();
         assert!(read.await.unwrap().is_err());
-        round.send(Err("no leader".to_owned())).unwrap();
+        round.send(Err(RoundError::NoLeader)).unwrap();
         tokio::time::sleep(TIMEOUT).await;
         assert!(begun.is_empty());
     }

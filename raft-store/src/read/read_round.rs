@@ -19,8 +19,8 @@ use tokio::sync::watch;
 
 use crate::{
     membership::new_leader,
-    peer::{Channel, GivenVote, PeerReply, PeerRequest, Transport, network},
-    read::read_index::Confirm,
+    peer::{Channel, ForwardError, GivenVote, PeerReply, PeerRequest, Transport, network},
+    read::read_index::{Confirm, RoundError},
     storage::log::LogStore,
     type_config::{Raft, StoredMembership},
     write::publish::Publisher,
@@ -52,8 +52,8 @@ struct Leader {
 }
 
 impl Confirm for Rounds {
-    async fn confirm(&self) -> Result<u64, String> {
-        let leader = (*self.leader.borrow()).ok_or("no leader is known")?;
+    async fn confirm(&self) -> Result<u64, RoundError> {
+        let leader = (*self.leader.borrow()).ok_or(RoundError::NoLeader)?;
         let counts_votes = self.publisher.view().state().allows(versions::UPDATES);
         if leader == self.node {
             return if counts_votes { self.count_votes().await } else { self.send_heartbeats().await };
@@ -67,22 +67,20 @@ impl Confirm for Rounds {
             biased;
             answer = call => answer,
             () = new_leader::other_than(self.leader.clone(), leader) => {
-                return Err("another node leads now".to_owned());
+                return Err(RoundError::LeaderChanged);
             }
         };
-        match answer {
-            Ok(PeerReply::ReadIndex(Ok(index))) => Ok(index),
-            Ok(PeerReply::ReadIndex(Err(error))) => Err(error.to_string()),
-            Ok(other) => Err(network::unexpected(&other)),
-            Err(error) => Err(error.to_string()),
+        match answer? {
+            PeerReply::ReadIndex(index) => Ok(index?),
+            other => Err(ForwardError::Unknown { reason: network::unexpected(&other) }.into()),
         }
     }
 }
 
 impl Rounds {
     /// Confirms an index on this node, if it leads.
-    async fn count_votes(&self) -> Result<u64, String> {
-        let leader = Leader::this(&self.raft).await?;
+    async fn count_votes(&self) -> Result<u64, RoundError> {
+        let leader = Leader::this(&self.raft).await.ok_or(RoundError::NotLeader)?;
         let mut voters: Vec<NodeId> = leader.membership.voter_ids().map(NodeId).collect();
         voters.retain(|voter| *voter != self.node);
         {
@@ -109,7 +107,7 @@ impl Rounds {
                 answers.extend(voters[asked..].iter().map(ask));
                 asked = voters.len();
             } else if let Ok(None) = answer {
-                return Err("no quorum has this leader as its newest choice".to_owned());
+                return Err(RoundError::NoQuorum);
             }
         }
         *self.last_supporters.lock().expect("no holder of this lock panics") = supporters;
@@ -117,19 +115,18 @@ impl Rounds {
     }
 
     /// Confirms an index with a round of heartbeats. Older programs do not answer questions for their votes.
-    async fn send_heartbeats(&self) -> Result<u64, String> {
+    async fn send_heartbeats(&self) -> Result<u64, RoundError> {
         let round = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
         match tokio::time::timeout(ROUND_TIMEOUT, round).await {
             Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_elapsed) => Err("the read round took too long".to_owned()),
+            Ok(Err(_)) | Err(_) => Err(RoundError::NoQuorum),
         }
     }
 }
 
 /// Confirms an index on this node, if it leads and needs only the vote of `voter` for that.
 pub(crate) async fn confirmed_by(raft: &Raft, voter: NodeId, vote: GivenVote) -> Option<u64> {
-    let leader = Leader::this(raft).await.ok()?;
+    let leader = Leader::this(raft).await?;
     let is_confirmed = leader.is_choice(vote) && leader.has_quorum(NodeId(*raft.node_id()), &[voter]);
     sometimes!("a voter's question for an index confirms it", is_confirmed);
     is_confirmed.then_some(leader.committed)
@@ -137,7 +134,7 @@ pub(crate) async fn confirmed_by(raft: &Raft, voter: NodeId, vote: GivenVote) ->
 
 impl Leader {
     /// This node, if it leads.
-    async fn this(raft: &Raft) -> Result<Self, String> {
+    async fn this(raft: &Raft) -> Option<Self> {
         let me = *raft.node_id();
         let leader = raft.with_raft_state(move |state| {
             let vote = state.vote_ref();
@@ -150,8 +147,7 @@ impl Leader {
                 membership: Arc::clone(state.membership_state.effective()),
             })
         });
-        let leader = leader.await.map_err(|error| error.to_string())?;
-        leader.ok_or_else(|| "this node does not lead, or not for long enough".to_owned())
+        leader.await.ok()?
     }
 
     /// Whether a voter still has this leader as its newest choice.

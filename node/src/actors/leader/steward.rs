@@ -173,7 +173,9 @@ impl Work {
             }
             Self::Change(raft, step) => {
                 match &step {
-                    MembershipChange::HandLeadershipTo(node) => cluster.lead(*node).await?,
+                    MembershipChange::HandLeadershipTo(node) => {
+                        cluster.lead(*node).await.map_err(|error| error.to_string())?;
+                    }
                     MembershipChange::Dismiss(node) => {
                         let leave = MembersCommand::SetRole {
                             node: *node,
