@@ -63,10 +63,8 @@ pub(crate) fn free_slots(machines: &State, live: &LiveRequests, owner: Incarnati
 
 /// The slots of an incarnation that no try takes.
 pub(crate) fn slots_left(machines: &State, live: &LiveRequests, owner: Incarnation) -> u32 {
-    let Some(mut slots) = machines.record(owner.node).map(|record| record.slots) else { return 0 };
-    if mutant!("slots-off-by-one") {
-        slots += 1;
-    }
+    let surplus = u32::from(mutant!("slots-off-by-one"));
+    let slots = machines.record(owner.node).map_or(0, |record| record.slots + surplus);
     slots.saturating_sub(live.slots_taken(owner))
 }
 
@@ -225,17 +223,9 @@ impl Draft<'_> {
 
     /// Ends the tries that ran on a lost node, and gives the request to another.
     fn take_over(&mut self, request: RequestId, lost: NodeId) {
-        let live = self.request(request);
-        let is_lost = |job: &JobPlace| {
-            lost_try(live.job_at(*job).phase).is_some()
-                && (!live.is_placed(*job) || mutant!("take-over-ends-placed-tries"))
-        };
-        let lost_tries: Vec<JobPlace> = live.chain().places().filter(is_lost).collect();
+        let lost_tries = tries_on_owner(self.request(request));
         sometimes!("a takeover ends tries that ran", !lost_tries.is_empty());
         sometimes!("a takeover finds no try that ran", lost_tries.is_empty());
-        if mutant!("lost-tries-not-ended") {
-            return self.hand_over(request);
-        }
         lost_tries.into_iter().for_each(|job| self.lose_try(request, job, lost));
         self.hand_over(request);
     }
@@ -269,6 +259,18 @@ impl Draft<'_> {
             self.find_owner(request);
         }
     }
+}
+
+/// The jobs whose tries are lost with the owner of their request.
+fn tries_on_owner(live: &LiveRequest) -> Vec<JobPlace> {
+    if mutant!("lost-tries-not-ended") {
+        return vec![];
+    }
+    let is_placed = |job| live.is_placed(job) && !mutant!("take-over-ends-placed-tries");
+    live.chain()
+        .places()
+        .filter(|job| lost_try(live.job_at(*job).phase).is_some() && !is_placed(*job))
+        .collect()
 }
 
 /// The start of a try that is lost with its node, and the cause of its end; `None` for a job that runs
