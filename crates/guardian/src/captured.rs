@@ -1,6 +1,6 @@
 //! Captures a stream: reads it whole, and keeps its last [`STREAM_BYTES_MAX`] bytes.
 
-pub use capstan_model::requests::output::STREAM_BYTES_MAX;
+pub use capstan_base::STREAM_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::drain::Sink;

@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_model::processes::lrp::isolation::{Limit, Unlimited};
+use capstan_base::isolation::{Limit, Unlimited};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{ids::Incarnation, time::Timestamp};
+use capstan_base::{ids::Incarnation, time::Timestamp};
 use nix::{errno::Errno, poll::PollFlags, unistd::Pid};
 
 use crate::{

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_model::ids::Incarnation;
+use capstan_base::ids::Incarnation;
 use nix::{
     sys::resource::{Resource, getrlimit},
     unistd::{User, geteuid},
@@ -92,8 +92,7 @@ impl ProcessDefaults {
         variables.extend(user.map(|user| ("USER".into(), user.into())));
         // A step in a child request brings the id of its root.
         if let ProcessKey::Try(key) = &spec.key {
-            variables
-                .push((capstan_model::requests::steps::REQUEST_ID.into(), key.request.to_string().into()));
+            variables.push((capstan_base::REQUEST_ID.into(), key.request.to_string().into()));
         }
         variables.extend(spec.env.iter().map(|(name, value)| (name.into(), value.into())));
         let mut set = |name: &str, value: OsString| variables.push((name.into(), value));

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{ids::Incarnation, processes::lrp::isolation::Unlimited};
+use capstan_base::{ids::Incarnation, isolation::Unlimited};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use capstan_model::time::Timestamp;
+use capstan_base::time::Timestamp;
 
 use crate::{
     captured::{Captured, STREAM_BYTES_MAX, Tail},

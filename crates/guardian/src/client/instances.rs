@@ -2,7 +2,7 @@
 
 use std::{io, path::Path, time::Duration};
 
-use capstan_model::processes::lrp::isolation::Unlimited;
+use capstan_base::isolation::Unlimited;
 use tokio::sync::oneshot;
 
 use super::{Client, GuardianGone, GuardianReply, StartRefused};

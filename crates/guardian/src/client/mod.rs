@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{ids::Incarnation, processes::lrp::isolation::Unlimited};
+use capstan_base::{ids::Incarnation, isolation::Unlimited};
 use tokio::{
     io::AsyncWriteExt,
     net::{UnixStream, unix::OwnedWriteHalf},

@@ -16,7 +16,7 @@ mod purge;
 
 use std::{io, os::fd::AsFd, time::Duration};
 
-use capstan_model::ids::Incarnation;
+use capstan_base::ids::Incarnation;
 use nix::{
     errno::Errno,
     poll::{PollFd, PollFlags, PollTimeout, poll},

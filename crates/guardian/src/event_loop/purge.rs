@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, mem, time::Duration};
 
-use capstan_model::ids::Incarnation;
+use capstan_base::ids::Incarnation;
 use nix::unistd::Pid;
 
 use super::{Ending, EventLoop};

@@ -17,7 +17,7 @@ use std::{
     path::PathBuf,
 };
 
-use capstan_model::ids::Incarnation;
+use capstan_base::ids::Incarnation;
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use capstan_model::time::Timestamp;
+use capstan_base::time::Timestamp;
 
 use super::{
     record::{Record, Stream},

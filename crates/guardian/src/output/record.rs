@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use capstan_model::time::Timestamp;
+use capstan_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -2,10 +2,7 @@
 
 use std::fmt;
 
-use capstan_model::{
-    ids::{Epoch, JobId, RequestId, TryNo},
-    requests::command::TryId,
-};
+use capstan_base::ids::{Epoch, JobId, RequestId, TryId, TryNo};
 use serde::{Deserialize, Serialize};
 
 /// Identifies one start: a key is started at most once in an incarnation. New variants go at the end.

@@ -12,7 +12,7 @@ pub mod process;
 
 use std::{path::PathBuf, time::Duration};
 
-use capstan_model::{ids::Incarnation, processes::lrp::isolation::Unlimited};
+use capstan_base::{ids::Incarnation, isolation::Unlimited};
 use serde::{Deserialize, Serialize};
 
 pub use self::process::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_model::time::Timestamp;
+use capstan_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::key::ProcessKey;

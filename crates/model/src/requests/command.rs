@@ -12,8 +12,9 @@ use super::{
     terms::{JobData, RequestPolicy},
     trace::TraceParent,
 };
+pub use crate::ids::TryId;
 use crate::{
-    ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
+    ids::{Incarnation, JobId, RequestId, TryNo},
     machine::encoding::added,
     requests::{spec::ArgKind, spec_store::SpecsId},
     time::Timestamp,
@@ -58,18 +59,6 @@ impl RequestArg {
     pub fn by_name(args: &[Self]) -> JsonMap {
         args.iter().map(|arg| (arg.name.clone(), arg.value.clone())).collect()
     }
-}
-
-/// Identifies one try and its owner, as the sender saw them. Apply refuses it if either has changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TryId {
-    pub request: RequestId,
-    pub job: JobId,
-    pub try_no: TryNo,
-    /// The request's epoch; for a placed try, that of its host.
-    pub epoch: Epoch,
-    /// The request's owner; for a placed try, its host.
-    pub incarnation: Incarnation,
 }
 
 /// Reports the end of a try. Its natural key is the try: a repeat is refused and changes nothing.

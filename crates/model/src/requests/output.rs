@@ -5,11 +5,10 @@
 use std::io::{Read, Write};
 
 use bytes::Bytes;
+pub use capstan_base::STREAM_BYTES_MAX;
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use serde::{Deserialize, Serialize};
 
-/// The most bytes kept of one stream of one try.
-pub const STREAM_BYTES_MAX: usize = 64 * 1024;
 /// The same, once the request holds [`REQUEST_OUTPUT_BYTES_MAX`].
 pub const STREAM_BYTES_LEFT: usize = 1024;
 /// From this many stored bytes of output on, a request's tries keep only [`STREAM_BYTES_LEFT`] of each

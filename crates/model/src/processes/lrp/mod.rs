@@ -51,7 +51,6 @@ pub mod egress;
 pub mod endpoints;
 pub mod event;
 pub mod guid;
-pub mod isolation;
 pub mod network;
 pub mod publish;
 pub mod restart;
@@ -61,6 +60,8 @@ pub mod system;
 pub mod tag;
 pub mod validate;
 pub mod version;
+
+pub use capstan_base::isolation;
 
 pub(crate) use self::{
     check::check,

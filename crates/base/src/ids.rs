@@ -55,6 +55,18 @@ pub struct TryNo(pub u32);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch(pub u64);
 
+/// Identifies one try and its owner, as the sender saw them. Apply refuses it if either has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TryId {
+    pub request: RequestId,
+    pub job: JobId,
+    pub try_no: TryNo,
+    /// The request's epoch; for a placed try, that of its host.
+    pub epoch: Epoch,
+    /// The request's owner; for a placed try, its host.
+    pub incarnation: Incarnation,
+}
+
 /// A variable's name: 1 to 256 characters of `[A-Za-z0-9._-]`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "SmolStr", into = "SmolStr")]
@@ -199,12 +211,12 @@ impl FromStr for JobId {
     }
 }
 
-pub(crate) fn invalid(text: &str, expected: &'static str) -> InvalidId {
+pub fn invalid(text: &str, expected: &'static str) -> InvalidId {
     InvalidId { text: text.chars().take(300).collect(), expected }
 }
 
 /// The bytes of exactly `2 * N` hexadecimal digits, in either case.
-pub(crate) fn from_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
+pub fn from_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
     if digits.len() != 2 * N {
         return None;
     }
@@ -217,7 +229,7 @@ pub(crate) fn from_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
 }
 
 /// As [`from_hex`], but refuses capital letters, so that an id has only one text.
-pub(crate) fn from_lower_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
+pub fn from_lower_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
     from_hex(digits).filter(|_| !digits.bytes().any(|digit| digit.is_ascii_uppercase()))
 }
 
