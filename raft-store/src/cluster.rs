@@ -276,7 +276,7 @@ fn start_tasks(options: &Options, parts: &Parts, shared: &Arc<Shared>, senders: 
     let facts = options.facts.clone();
     let reporter = Reporter {
         heartbeats: Arc::clone(&shared.heartbeats),
-        raft: raft(),
+        leader: shared.leader.clone(),
         node: options.node,
         transport: transport(),
         describe: Box::new(move |wall| Heartbeat {

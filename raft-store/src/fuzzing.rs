@@ -6,16 +6,13 @@ use std::{collections::BTreeSet, fmt::Debug, io, sync::Arc};
 use bytes::Bytes;
 use openraft::{
     EntryPayload, Membership,
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-        VoteResponse,
-    },
+    raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse},
     vote::RaftLeaderId,
 };
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    peer::raft_wire::{self, Message},
+    peer::raft_wire::{self, Appended, Message},
     storage::{
         engine::Disk,
         rows::{self, Applied},
@@ -58,7 +55,7 @@ pub fn manifest(value: &Bytes) -> bool {
 pub fn raft_messages(bytes: &[u8]) -> bool {
     [
         is_message::<AppendEntriesRequest<TypeConfig>>(bytes),
-        is_message::<AppendEntriesResponse<TypeConfig>>(bytes),
+        is_message::<Appended>(bytes),
         is_message::<VoteRequest<TypeConfig>>(bytes),
         is_message::<VoteResponse<TypeConfig>>(bytes),
         is_message::<TransferLeaderRequest<TypeConfig>>(bytes),
@@ -80,11 +77,8 @@ pub fn sample_messages() -> Vec<(&'static str, Bytes)> {
     let meta = SnapshotMeta { last_log_id: Some(log_id()), last_membership: membership() };
     vec![
         ("append", raft_wire::encode(append)),
-        ("appended", raft_wire::encode(AppendEntriesResponse::<TypeConfig>::Success)),
-        (
-            "appended-in-part",
-            raft_wire::encode(AppendEntriesResponse::<TypeConfig>::PartialSuccess(Some(log_id()))),
-        ),
+        ("appended", raft_wire::encode(Appended::Success)),
+        ("appended-in-part", raft_wire::encode(Appended::PartialSuccess(Some(log_id().into())))),
         ("vote", raft_wire::encode::<VoteRequest<TypeConfig>>(vote)),
         ("voted", raft_wire::encode(VoteResponse::<TypeConfig>::new(self::vote(), Some(log_id()), true))),
         (

@@ -9,7 +9,7 @@ use crate::timing::Timing;
 /// Makes the settings and lets openraft check them.
 pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
     let millis = |duration: Duration| duration.as_millis() as u64;
-    let mut config = Config {
+    let config = Config {
         cluster_name: "capstan".into(),
         heartbeat_interval: millis(timing.raft_heartbeat),
         election_timeout_min: millis(timing.election_min),
@@ -18,8 +18,7 @@ pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
         enable_pre_vote: Some(true),
         // Heals elections that deadlock under a bridge partition.
         quorum_loss_probe_interval: Some((millis(timing.election_max) * 5 / 2).max(1)),
-        // The default lets a restarted leader resume its term without a vote. It could use a log id a second
-        // time if a power cut took its unsynced tail.
+        // By default a restarted leader stands for election without a pre-vote, which can depose its successor.
         enable_leader_restore: Some(false),
         // A follower whose disk was rolled back gets its entries again, as it would from the next leader. The
         // default repeats one refused append for ever. Until it has them its vote is unsafe, so sooner is better.
@@ -30,11 +29,8 @@ pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
         purge_batch_size: 64,
         max_payload_entries: 64,
         install_snapshot_timeout: millis(timing.snapshot_step),
-        backoff: "50ms".into(),
+        backoff: Some("50ms".into()),
         ..Config::default()
     };
-    if capstan_model::mutant!("leader-restored") {
-        config.enable_leader_restore = Some(true);
-    }
     config.validate().map(Arc::new)
 }

@@ -21,11 +21,6 @@ use tokio::{
     sync::Semaphore,
 };
 
-pub(crate) use self::limit::ends_by_itself;
-pub use self::limit::{Late, Limited};
-
-mod limit;
-
 /// With this nice value, a thread gets about a quarter of a busy core. With a higher one, backups took longer
 /// and cost more writes.
 const PATIENT_NICE: i32 = 5;
@@ -147,8 +142,7 @@ where
     spawn_blocking(wait).await.flatten()
 }
 
-/// tokio's runtime for openraft, with two differences. The simulator controls its tasks and its randomness.
-/// And calls with their own time limit may outlast openraft's.
+/// tokio's runtime for openraft, except that the simulator controls its tasks and its randomness.
 #[derive(Debug)]
 pub struct NodeRuntime(TokioRuntime);
 
@@ -195,8 +189,8 @@ impl AsyncRuntime for NodeRuntime {
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
-    type TimeoutError = Late;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = Limited<T>;
+    type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = NodeRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
@@ -223,14 +217,14 @@ impl AsyncRuntime for NodeRuntime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Limited::new(TokioRuntime::sleep(duration), future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Limited::new(TokioRuntime::sleep_until(deadline), future)
+        TokioRuntime::timeout_at(deadline, future)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {

@@ -48,15 +48,14 @@ pub(crate) async fn watch_clock(shared: Arc<Shared>) {
 
 /// Stops the node when Raft has died.
 pub(crate) async fn watch_raft(shared: Arc<Shared>, fatal: Arc<dyn FatalSink>) {
-    // When Raft ends, it puts the reason into its metrics and then drops their senders. This follows the
-    // metrics of the server, because they change only with its role, and all others with every write.
-    let mut server = shared.raft.server_metrics();
-    while server.changed().await.is_ok() {}
+    // When Raft ends, it puts the reason into its metrics and then drops all senders. The vote changes least often.
+    let mut vote = shared.raft.watch_vote_progress();
+    while vote.changed().await.is_ok() {}
     let died = shared.raft.metrics().borrow_watched().running_state.as_ref().err().cloned();
     match died {
-        Some(Fatal::Stopped) => {}
+        // Raft also reports `Stopped` when the task of the state machine has died.
+        Some(Fatal::Stopped) | None if shared.outbox.is_closed() => {}
         Some(error) => fatal.fatal(&format!("raft has stopped: {error}")),
-        None if shared.outbox.is_closed() => {}
         None => fatal.fatal("raft has stopped unexpectedly"),
     }
 }

@@ -130,7 +130,7 @@ impl Shared {
             snapshot: index(metrics.snapshot.map(|id| id.index)),
             purged: index(metrics.purged.map(|id| id.index)),
             voters: membership.voter_ids().map(NodeId).collect(),
-            learners: membership.learner_ids().map(NodeId).collect(),
+            learners: membership.non_write_voter_ids().map(NodeId).collect(),
             quorum_acked_ms: quorum_acked_ms.filter(|_| metrics.state == ServerState::Leader),
             clock_skew_ms: self.heartbeats.verdict().skew_ms,
             checksum: self.store.checksums().last().copied(),

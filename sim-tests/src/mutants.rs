@@ -163,7 +163,6 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("install-not-flushed", "A node switches to a new database before that is durable."),
     ]),
     (Area::Raft, &[
-        ("leader-restored", "A leader resumes its term after a restart without a vote."),
         ("led-before-applied", "A leader acts before it has applied its own first entry."),
     ]),
     (Area::Session, &[

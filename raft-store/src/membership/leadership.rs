@@ -46,16 +46,16 @@ pub(crate) struct Senders {
 
 /// Follows Raft for as long as it runs. Also keeps the voters of the heartbeats current.
 ///
-/// All metrics change with every write, but those of the server only with its role. Unless a change is about
-/// to happen, only the metrics of the server wake this task.
+/// All metrics change several times for each write, and those of the server with each message from the leader.
+/// Unless a change is about to happen, this task waits for another role or membership.
 pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbeats>) {
     let mut server = raft.server_metrics();
     let mut metrics = raft.metrics();
     loop {
-        let role = {
+        let (role, membership) = {
             let now = server.borrow_and_update();
             heartbeats.set_voters(now.membership_config.voter_ids().map(NodeId));
-            (now.state, now.current_leader, now.vote)
+            ((now.state, now.current_leader, now.vote), *now.membership_config.log_id())
         };
         let (term, leader, is_settled) = {
             let now = metrics.borrow_and_update();
@@ -80,7 +80,19 @@ pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbe
         if buggify!("buggify: a change of leadership is noticed late") {
             tokio::time::sleep(NOTICED_LATE).await;
         }
-        let changed = if is_settled { server.changed().await } else { metrics.changed().await };
+        let changed = if is_settled {
+            loop {
+                let changed = server.changed().await;
+                let now = server.borrow_watched();
+                let is_same = role == (now.state, now.current_leader, now.vote)
+                    && membership == *now.membership_config.log_id();
+                if changed.is_err() || !is_same {
+                    break changed;
+                }
+            }
+        } else {
+            metrics.changed().await
+        };
         if changed.is_err() {
             senders.leader.send_replace(None);
             senders.leadership.send_replace(None);

@@ -23,7 +23,7 @@ use capstan_model::{
 };
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
-    ChangeMembers, EmptyNode, Precondition,
+    ChangeMembers, EmptyNode, EntryPayload, Membership, Precondition,
     async_runtime::WatchReceiver as _,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
 };
@@ -115,15 +115,28 @@ impl Shared {
         if members_of(&membership) != *planned_for {
             return Err(ChangeError::Changed);
         }
+        let after = |last_membership_log_id| {
+            [
+                Precondition::CommittedLeaderId { committed_leader_id: leader },
+                Precondition::LastMembershipLogId { last_membership_log_id },
+            ]
+        };
+        let mut last = *membership.log_id();
         if let MembershipChange::SetVoters(voters) = step {
             self.check_majority_responds(voters).await?;
+            // openraft skips joint consensus if the quorums overlap. We keep one protocol for all changes and releases.
+            if let [old] = membership.get_joint_config().as_slice()
+                && *old != ids(voters)
+            {
+                let nodes: BTreeSet<u64> = membership.nodes().map(|(node, _)| *node).collect();
+                let joint = Membership::new(vec![old.clone(), ids(voters)], nodes)
+                    .map_err(|error| ChangeError::Refused { reason: error.to_string() })?;
+                let appended = self.raft.append_membership(joint, EntryPayload::Blank, after(last)).await;
+                last = Some(appended.map_err(explain)?.log_id);
+            }
         }
-        let preconditions = [
-            Precondition::CommittedLeaderId { committed_leader_id: leader },
-            Precondition::LastMembershipLogId { last_membership_log_id: *membership.log_id() },
-        ];
         // Former voters stay as learners until the steward drops them.
-        match self.raft.change_membership_if(change, true, preconditions).await {
+        match self.raft.change_membership_if(change, true, after(last)).await {
             Ok(_committed) => Ok(()),
             Err(error) => Err(explain(error)),
         }
@@ -188,7 +201,7 @@ impl Shared {
 
 fn members_of(membership: &StoredMembership) -> RaftMembers {
     let voters = membership.get_joint_config();
-    let learners = membership.membership().learner_ids();
+    let learners = membership.membership().non_write_voter_ids();
     RaftMembers {
         voters: voters.iter().map(|voters| voters.iter().copied().map(NodeId).collect()).collect(),
         learners: learners.map(NodeId).collect(),

@@ -97,7 +97,7 @@ async fn end_term(raft: &Raft, led: Vote) {
     let last = LogId::new(next.into(), 0);
     let request = VoteRequest::new(Vote::new(next, NOBODY), Some(last));
     // A leader rejects any other request while a quorum responds to its heartbeats.
-    let transfer = VoteRequest { leadership_transfer: true, ..request };
+    let transfer = VoteRequest { leadership_transfer_from: Some(led), ..request };
     if let Err(error) = raft.vote(transfer).await {
         tracing::debug!(%error, "leadership was not given up");
     }

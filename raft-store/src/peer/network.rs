@@ -10,24 +10,22 @@ use crate::{
     },
     peer::{
         Channel, PeerError, PeerReply, PeerRequest, SnapshotStep, Transport,
-        raft_wire::{self, Message},
+        raft_wire::{self, Appended, Message},
     },
-    runtime::ends_by_itself,
     storage::snapshot::SnapshotHandle,
     timing::{SYNC_MAX, Timing},
     type_config::{TypeConfig, Vote},
 };
 use bytes::Bytes;
 use capstan_model::{buggify, failpoint, ids::NodeId};
-use futures::{Stream, StreamExt, future::BoxFuture, stream::BoxStream};
+use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream::BoxStream};
 use openraft::{
     EmptyNode, RaftNetworkFactory, RaftNetworkV2,
-    entry::RaftEntry,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, VoteRequest,
+        VoteResponse,
     },
     type_config::alias::SnapshotOf,
 };
@@ -130,6 +128,31 @@ impl PeerNetwork {
         }
     }
 
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
+        let is_heartbeat = self.channel == Channel::Heartbeat;
+        let call =
+            self.call::<Appended>(PeerRequest::Append(raft_wire::encode(request)), self.sync_timeout());
+        // openraft sends no heartbeat while it waits for one, so a single lost one would cause an election.
+        let appended =
+            if is_heartbeat { within(self.timing.raft_heartbeat, call).await? } else { call.await? };
+        match appended {
+            Appended::Success if last != previous => self.send_errors.clear(self.to),
+            // A heartbeat names the last entry that the follower has acknowledged.
+            Appended::Conflict if is_heartbeat => tracing::warn!(
+                peer = self.to.0,
+                "a peer has lost entries that it had acknowledged, as after a rollback of its disk: sending \
+                 them again"
+            ),
+            _ => {}
+        }
+        let result = appended.into_result(previous, last);
+        result.ok_or_else(|| NetworkError::from_string("a conflict before the first entry").into())
+    }
+
     async fn snapshot_step(&self, step: SnapshotStep) -> Result<Option<Bytes>, StreamingError<TypeConfig>> {
         match self.send(PeerRequest::Snapshot(step), self.timing.snapshot_step).await {
             Ok(PeerReply::Snapshot(answer)) => Ok(answer),
@@ -178,8 +201,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerRequest::Append(raft_wire::encode(rpc)), self.sync_timeout()).await
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        self.append(rpc).await
     }
 
     /// Sends appends without waiting for the answers of earlier ones. Answers come back in order.
@@ -193,60 +216,21 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         _option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
-            RPCError<TypeConfig>,
-        >,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let network = &*self;
-        let timeout = self.sync_timeout();
         let in_flight = if buggify!("buggify: one append is under way") { 1 } else { APPENDS_IN_FLIGHT };
-        let answers = input
-            .map(move |request| {
-                let last = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
-                let previous = request.prev_log_id;
-                let call = network.call::<AppendEntriesResponse<TypeConfig>>(
-                    PeerRequest::Append(raft_wire::encode(request)),
-                    timeout,
-                );
-                async move {
-                    let answer = call.await;
-                    match answer {
-                        Ok(AppendEntriesResponse::Success) if last != previous => {
-                            network.send_errors.clear(network.to);
-                        }
-                        // A heartbeat names the last entry that the follower has acknowledged.
-                        Ok(AppendEntriesResponse::Conflict) if network.channel == Channel::Heartbeat => {
-                            tracing::warn!(
-                                peer = network.to.0,
-                                "a peer has lost entries that it had acknowledged, as after a rollback of its \
-                                 disk: sending them again"
-                            );
-                        }
-                        _ => {}
-                    }
-                    (previous, last, answer)
-                }
-            })
-            .buffered(in_flight);
-        let answers = answers.scan(false, move |ended, (previous, last, answer)| {
-            let item = match answer {
-                _ if *ended => None,
-                Err(error) => {
-                    *ended = true;
-                    Some(Err(error))
-                }
-                Ok(answer) => {
-                    let partial =
-                        matches!(&answer, AppendEntriesResponse::PartialSuccess(upto) if *upto != last);
-                    let result = answer.into_stream_result(previous, last);
-                    *ended = partial || result.is_err();
-                    Some(Ok(result))
-                }
-            };
+        let answers = input.map(move |request| {
+            let last = request.last_log_id();
+            network.append(request).map(move |answer| (last, answer))
+        });
+        let answers = answers.buffered(in_flight).scan(false, |ended, (last, answer)| {
+            let is_complete = matches!(&answer, Ok(Ok(upto)) if *upto == last);
+            let item = (!*ended).then_some(answer);
+            *ended = !is_complete;
             futures::future::ready(item)
         });
         Box::pin(futures::future::ready(Ok(answers.boxed())))
@@ -257,11 +241,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let asked = self.ballots.begin(Voter::Other(self.to));
-        let answer =
-            ends_by_itself(self.call(PeerRequest::Vote(raft_wire::encode(rpc)), self.sync_timeout())).await;
-        drop(asked);
-        answer
+        let _asked = self.ballots.begin(Voter::Other(self.to));
+        self.call(PeerRequest::Vote(raft_wire::encode(rpc)), self.sync_timeout()).await
     }
 
     async fn pre_vote(
@@ -270,7 +251,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         if self.ballots.may_ask(self.to) {
-            let answer = self.call(PeerRequest::PreVote(raft_wire::encode(rpc)), self.sync_timeout()).await;
+            let call = self.call(PeerRequest::PreVote(raft_wire::encode(rpc)), self.sync_timeout());
+            // openraft would count a late grant for the next round.
+            let answer = within(self.timing.election_min, call).await;
             // On a slow disk openraft starts a vote and the next pre-vote together, as two tasks. So the vote
             // may have started only after the first check.
             if self.ballots.may_ask(self.to) {
@@ -303,6 +286,14 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     ) -> Result<openraft::raft::TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.call(PeerRequest::TransferLeader(raft_wire::encode(request)), self.sync_timeout()).await
     }
+}
+
+/// Stops waiting for a call before the transport counts it as failed.
+async fn within<A>(
+    limit: Duration,
+    call: impl Future<Output = Result<A, RPCError<TypeConfig>>>,
+) -> Result<A, RPCError<TypeConfig>> {
+    tokio::time::timeout(limit, call).await.map_err(|late| RPCError::Network(NetworkError::new(&late)))?
 }
 
 fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {

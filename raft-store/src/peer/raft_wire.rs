@@ -10,7 +10,7 @@ use bytes::Bytes;
 use openraft::{
     EntryPayload,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
         TransferLeaderRequest, VoteRequest, VoteResponse,
     },
     vote::RaftLeaderId,
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     storage::rows::{Members, MembersAt, StoredLogId},
-    type_config::{self, EntryData, RaftEntry, SnapshotMeta, TypeConfig},
+    type_config::{self, EntryData, LogId, RaftEntry, SnapshotMeta, TypeConfig},
 };
 
 /// A message of openraft that travels between nodes.
@@ -126,8 +126,8 @@ impl Message for AppendEntriesRequest<TypeConfig> {
     type Wire = Append;
 }
 
-impl Message for AppendEntriesResponse<TypeConfig> {
-    type Wire = Appended;
+impl Message for Appended {
+    type Wire = Self;
 }
 
 impl Message for VoteRequest<TypeConfig> {
@@ -210,25 +210,30 @@ impl From<Append> for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl From<AppendEntriesResponse<TypeConfig>> for Appended {
-    fn from(response: AppendEntriesResponse<TypeConfig>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(upto) => Self::PartialSuccess(upto.map(Into::into)),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
+impl From<AppendResult<TypeConfig>> for Appended {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            // Raft accepts all entries of an append, or none.
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }
 }
 
-impl From<Appended> for AppendEntriesResponse<TypeConfig> {
-    fn from(appended: Appended) -> Self {
-        match appended {
-            Appended::Success => Self::Success,
-            Appended::PartialSuccess(upto) => Self::PartialSuccess(upto.map(Into::into)),
-            Appended::Conflict => Self::Conflict,
-            Appended::HigherVote(vote) => Self::HigherVote(vote.into()),
-        }
+impl Appended {
+    /// Adds the log ids of the request. `None` for a conflict before the first entry, which cannot exist.
+    pub(crate) fn into_result(
+        self,
+        previous: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Option<AppendResult<TypeConfig>> {
+        Some(match self {
+            Self::Success => Ok(last),
+            Self::PartialSuccess(upto) => Ok(upto.map(Into::into)),
+            Self::Conflict => Err(AppendError::Conflict { log_id: previous?, hint: None }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
+        })
     }
 }
 
@@ -237,17 +242,19 @@ impl From<VoteRequest<TypeConfig>> for Candidacy {
         Self {
             vote: request.vote.into(),
             last: request.last_log_id.map(Into::into),
-            is_transfer: request.leadership_transfer,
+            is_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }
 
 impl From<Candidacy> for VoteRequest<TypeConfig> {
     fn from(candidacy: Candidacy) -> Self {
+        let vote = candidacy.vote.into();
         Self {
-            vote: candidacy.vote.into(),
+            vote,
             last_log_id: candidacy.last.map(Into::into),
-            leadership_transfer: candidacy.is_transfer,
+            // The message does not say which leader hands over. The receiver replaces this by its own vote.
+            leadership_transfer_from: candidacy.is_transfer.then_some(vote),
         }
     }
 }

@@ -11,8 +11,9 @@ use capstan_model::{
 };
 use futures::{future::BoxFuture, poll};
 use openraft::{
+    async_runtime::WatchReceiver as _,
     errors::RaftError,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
+    raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteRequest},
     type_config::alias::SnapshotOf,
 };
 
@@ -23,7 +24,7 @@ use crate::{
     peer::{
         ForwardError, GivenVote, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, Joined,
         PeerIdentity, PeerReply, PeerRequest, PeerService, SnapshotStep,
-        raft_wire::{self, Message},
+        raft_wire::{self, Appended, Message},
     },
     read::read_round,
     storage::snapshot::SnapshotHandle,
@@ -91,10 +92,14 @@ impl PeerService for Service {
             }
             match request {
                 PeerRequest::Append(bytes) => {
-                    raft_call(&bytes, |rpc| async move { shared.append(rpc).await }).await
+                    raft_call(&bytes, |rpc| async move { shared.append(rpc).await.map(Appended::from) }).await
                 }
                 PeerRequest::Vote(bytes) => {
-                    let vote = |rpc: VoteRequest<TypeConfig>| {
+                    let vote = |mut rpc: VoteRequest<TypeConfig>| {
+                        // A transfer overrides the lease of the leader that this node follows.
+                        if let Some(from) = &mut rpc.leadership_transfer_from {
+                            *from = shared.raft.metrics().borrow_watched().vote;
+                        }
                         let raft = shared.raft.clone();
                         let voting = shared.ballots.begin(Voter::This);
                         async move {
@@ -228,9 +233,9 @@ impl Shared {
 
     /// Gives an append to Raft.
     ///
-    /// openraft answers an append once everything before it is durable. On a slow disk that takes longer than
-    /// a leader may be without a quorum. So an append without entries, such as a heartbeat, is answered as
-    /// soon as its answer is certain:
+    /// openraft's response can queue behind work that waits for the disk, such as the installation of a snapshot.
+    /// That takes longer than a leader may be without a quorum. So an append without entries, such as a heartbeat,
+    /// gets its response as soon as that is certain:
     ///
     /// * This node follows the sender now. The sender's leadership and its reads rest on that.
     /// * The entries that the sender counts as replicated are durable here. Comparing indexes is not enough:
@@ -239,7 +244,7 @@ impl Shared {
     async fn append(
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RaftError<TypeConfig>> {
         let (sender, replicated) = (rpc.vote, rpc.prev_log_id);
         self.heartbeats.note_append();
         let has_entries = !rpc.entries.is_empty();
@@ -259,7 +264,7 @@ impl Shared {
             Poll::Ready(answer) => answer,
             Poll::Pending if is_durable && follows.is_ok_and(|follows| follows) => {
                 sometimes!("a heartbeat is answered before a sync has ended");
-                Ok(AppendEntriesResponse::Success)
+                Ok(Ok(replicated))
             }
             Poll::Pending => appending.await,
         }

@@ -3,13 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{buggify, ids::NodeId, sometimes, time::Timestamp};
-use openraft::async_runtime::WatchReceiver as _;
+use tokio::sync::watch;
 
 use super::Heartbeats;
 use crate::{
     peer::{Channel, Heartbeat, HeartbeatReply, PeerReply, PeerRequest, Transport},
     storage::last_leader::LastLeader,
-    type_config::Raft,
 };
 
 /// The pause before an unacknowledged report is repeated. A new leader acknowledges no reports, not even its
@@ -18,7 +17,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Reporter {
     pub(crate) heartbeats: Arc<Heartbeats>,
-    pub(crate) raft: Raft,
+    /// The leader as far as this node knows.
+    pub(crate) leader: watch::Receiver<Option<NodeId>>,
     pub(crate) node: NodeId,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) describe: Box<dyn Fn(Timestamp) -> Heartbeat + Send + Sync>,
@@ -28,13 +28,12 @@ pub(crate) struct Reporter {
 impl Reporter {
     /// Reports until the node stops. A report never waits longer than the period, so one lost answer delays
     /// nothing.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(mut self) {
         self.heartbeats.begun().await;
         let period = self.heartbeats.timing.node_heartbeat;
-        let mut server = self.raft.server_metrics();
         let mut was_stalled = false;
         loop {
-            let leader = self.raft.current_leader().await.map(NodeId);
+            let leader = *self.leader.borrow_and_update();
             if leader == Some(self.node) {
                 self.heartbeats.note_append();
             }
@@ -62,7 +61,7 @@ impl Reporter {
             // Report to a new leader at once: it cannot admit nodes before a majority has reported.
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
-                changed = server.changed() => if changed.is_err() { return },
+                changed = self.leader.changed() => if changed.is_err() { return },
             }
         }
     }

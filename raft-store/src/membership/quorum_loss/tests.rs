@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::OnceLock};
 use futures::future::{self, BoxFuture};
 use openraft::{
     EmptyNode,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteResponse},
+    raft::{AppendEntriesRequest, VoteResponse},
 };
 
 use super::*;
@@ -14,7 +14,7 @@ use crate::{
     peer::{
         Channel, KnownPeer, PeerError, PeerReply, PeerRequest, Transport,
         network::Network,
-        raft_wire::{decode, encode},
+        raft_wire::{Appended, decode, encode},
     },
     raft_config,
     storage::tests::harness::Directory,
@@ -45,8 +45,8 @@ impl Transport for Peers {
                 encode(VoteResponse::<TypeConfig>::new(request.vote, None, true))
             }
             PeerRequest::Append(bytes) if is_heartbeat(&bytes) => match self.newer_vote.get() {
-                Some(vote) => encode(AppendEntriesResponse::<TypeConfig>::HigherVote(*vote)),
-                None => encode(AppendEntriesResponse::<TypeConfig>::Success),
+                Some(vote) => encode(Appended::HigherVote((*vote).into())),
+                None => encode(Appended::Success),
             },
             _ => return Box::pin(future::pending()),
         };

@@ -3,7 +3,7 @@
 use openraft::Membership;
 
 use super::*;
-use crate::type_config::{LogId, StoredMembership};
+use crate::type_config::StoredMembership;
 
 fn vote(term: u64, candidate: u64) -> type_config::Vote {
     type_config::Vote::new(term, candidate)
@@ -21,13 +21,11 @@ fn joint() -> Membership<u64, openraft::EmptyNode> {
     Membership::new_with_defaults(vec![[1, 2, 3].into(), [2, 3, 4].into()], [5])
 }
 
-/// Checks that a message has these bytes, that openraft encodes it in the same way, and that it can be read.
-fn check<M: Message + Serialize + Clone>(name: &str, message: M, expected: &str) {
+/// Checks that a message has these bytes, and that it can be read.
+fn check<M: Message>(name: &str, message: M, expected: &str) {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let bytes = encode(message.clone());
+    let bytes = encode(message);
     assert_eq!(hex(&bytes), expected, "{name}");
-    let by_openraft = postcard::to_stdvec(&message).unwrap();
-    assert_eq!(hex(&by_openraft), expected, "{name}: openraft 0.10.0-alpha.37 sends this");
     assert_eq!(encode(decode::<M>(&bytes).unwrap()), bytes, "{name}");
     let is_cut = decode::<M>(&bytes[..bytes.len() - 1]).is_err();
     assert!(is_cut, "{name}: a cut message is refused");
@@ -59,17 +57,26 @@ fn appends() {
         "ac020102010102ac020302ad020002ae0201035a5a5a02af02020203010203030203040501020304050102ac02",
     );
     check("heartbeat", heartbeat, "ac02010201000000");
-    type Response = AppendEntriesResponse<TypeConfig>;
-    check("success", Response::Success, "00");
-    check("partial success", Response::PartialSuccess(Some(log_id(300))), "010102ac02");
-    check("conflict", Response::Conflict, "02");
-    check("higher vote", Response::HigherVote(leader()), "03ac02010201");
+    check("success", Appended::Success, "00");
+    check("partial success", Appended::PartialSuccess(Some(log_id(300).into())), "010102ac02");
+    check("conflict", Appended::Conflict, "02");
+    check("higher vote", Appended::HigherVote(leader().into()), "03ac02010201");
+}
+
+#[test]
+fn the_response_to_an_append_gets_its_log_ids_from_the_request() {
+    let (previous, last) = (log_id(3), Some(log_id(5)));
+    let conflict = AppendError::<TypeConfig>::Conflict { log_id: previous, hint: None };
+    for result in [Ok(last), Err(conflict), Err(AppendError::HigherVote(leader()))] {
+        assert_eq!(Appended::from(result.clone()).into_result(Some(previous), last), Some(result));
+    }
+    assert_eq!(Appended::Conflict.into_result(None, last), None);
 }
 
 #[test]
 fn votes() {
     let mut request = VoteRequest::<TypeConfig>::new(vote(300, 2), Some(log_id(300)));
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(type_config::Vote::new_committed(299, 1));
     check("vote", request, "ac020102000102ac0201");
     let response = VoteResponse::<TypeConfig>::new(leader(), Some(log_id(300)), true);
     check("voted", response, "ac02010201010102ac02");

@@ -35,8 +35,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(start, end, read_bytes_max())
     }
 
-    /// Reads step by step, because a follower that returns after a long time applies more than fits into
-    /// memory.
+    /// Reads step by step, which bounds the memory while a starting node applies its log again.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
