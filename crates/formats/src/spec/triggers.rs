@@ -7,13 +7,8 @@ use capstan_model::requests::{
     triggers::{Overlap, Schedule, TriggerSpec, When},
 };
 
-use super::{
-    Arg, ArgKind, Level, Position, Rule, Wait,
-    decode::Reader,
-    did_you_mean,
-    strict::Fields,
-    yaml::{Text, Tree, Value},
-};
+use super::{Arg, ArgKind, Level, Position, Rule, Wait, decode::Reader, did_you_mean, strict::Fields};
+use crate::yaml::{Text, Tree, Value};
 
 /// Each kind of trigger with its other keys.
 const KINDS: [(&str, &[&str]); 3] =
@@ -35,7 +30,7 @@ const SUBJECTS: [(&str, &[&str]); 4] = [
 ];
 
 pub(super) fn read(
-    reader: &mut Reader<'_>,
+    reader: &mut Reader,
     request_type: &Arc<str>,
     args: &[Arg],
     schedule: Option<&Tree>,
@@ -64,7 +59,7 @@ pub(super) fn read(
     .collect()
 }
 
-fn trigger(reader: &mut Reader<'_>, name: &Text, tree: &Tree, declared: &[Arg]) -> Option<(When, Data)> {
+fn trigger(reader: &mut Reader, name: &Text, tree: &Tree, declared: &[Arg]) -> Option<(When, Data)> {
     if matches!(tree.value, Value::List(_)) {
         reader.unexpected(
             tree,
@@ -104,7 +99,7 @@ fn trigger(reader: &mut Reader<'_>, name: &Text, tree: &Tree, declared: &[Arg]) 
     Some((when, args))
 }
 
-fn condition(reader: &mut Reader<'_>, tree: &Tree) -> Option<Expression> {
+fn condition(reader: &mut Reader, tree: &Tree) -> Option<Expression> {
     let parsed = Expression::parse_condition(&reader.text(tree, "if")?);
     let condition = parsed.inspect_err(|reason| reader.fail(Rule::P3, tree.at, reason)).ok()?;
     for problem in unreadable(&condition, &["body"]) {
@@ -113,7 +108,7 @@ fn condition(reader: &mut Reader<'_>, tree: &Tree) -> Option<Expression> {
     Some(condition)
 }
 
-fn cron(reader: &mut Reader<'_>, tree: &Tree, fields: &Fields<'_>) -> Option<When> {
+fn cron(reader: &mut Reader, tree: &Tree, fields: &Fields<'_>) -> Option<When> {
     let cron = reader.literal(tree, "cron");
     let zone = fields.get("zone").map_or(Some("UTC".into()), |zone| reader.literal(zone, "zone"));
     let overlaps = [("skip", Overlap::Skip), ("wait", Overlap::Wait), ("together", Overlap::Together)];
@@ -134,7 +129,7 @@ fn cron(reader: &mut Reader<'_>, tree: &Tree, fields: &Fields<'_>) -> Option<Whe
     Some(When::Cron { cron, zone, overlap: overlap?, late: late? })
 }
 
-fn after(reader: &mut Reader<'_>, tree: &Tree, state: Option<&Tree>, args: &Data) -> Option<When> {
+fn after(reader: &mut Reader, tree: &Tree, state: Option<&Tree>, args: &Data) -> Option<When> {
     let subject = reader.literal(tree, "after")?;
     let (kind, name) = subject.split_once('/').unwrap_or_default();
     let is_name = name == "*" || !name.is_empty() && !name.contains('*');
@@ -166,13 +161,7 @@ fn after(reader: &mut Reader<'_>, tree: &Tree, state: Option<&Tree>, args: &Data
 }
 
 /// `roots` has the names that expressions may read.
-fn args(
-    reader: &mut Reader<'_>,
-    tree: Option<&Tree>,
-    at: Position,
-    roots: &[&str],
-    declared: &[Arg],
-) -> Data {
+fn args(reader: &mut Reader, tree: Option<&Tree>, at: Position, roots: &[&str], declared: &[Arg]) -> Data {
     let mut check = |expression: &Expression| unreadable(expression, roots);
     let mut given = Vec::new();
     let settable = || declared.iter().filter(|arg| arg.kind != ArgKind::Static);

@@ -19,7 +19,11 @@ use crate::{common::joined, placement::rebalance_command};
 
 /// `all` is the empty selector.
 pub(super) fn selector(text: &str) -> Result<Selector, String> {
-    if text == "all" { Ok(Selector::default()) } else { text.parse() }
+    if text == "all" {
+        Ok(Selector::default())
+    } else {
+        text.parse::<Selector>().map_err(|error| error.to_string())
+    }
 }
 
 impl Runner {

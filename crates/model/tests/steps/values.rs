@@ -1,6 +1,6 @@
 //! An expression has the result that its author means, or it fails and shows the right form.
 
-use std::sync::Arc;
+use std::{error::Error, sync::Arc};
 
 use capstan_model::requests::{
     json::JsonText,
@@ -14,15 +14,16 @@ fn scope(item: &str) -> Scope {
     }
 }
 
-fn render(text: &str, scope: &Scope) -> Result<String, String> {
+fn render(text: &str, scope: &Scope) -> Result<String, Box<dyn Error>> {
     Ok(Data::Text(Template::parse(text)?).render(scope)?.to_string())
 }
 
 /// Each line is `ITEM ; SOURCE ; RESULT`, where `!` begins a part of an error.
-fn check(table: &str, evaluate: impl Fn(&str, &Scope) -> Result<String, String>) {
+fn check(table: &str, evaluate: impl Fn(&str, &Scope) -> Result<String, Box<dyn Error>>) {
     let wrong = table.trim().lines().filter_map(|line| {
         let [item, source, expected] = Vec::from_iter(line.split(" ; ").map(str::trim)).try_into().unwrap();
-        match (evaluate(source, &scope(item)), expected.strip_prefix('!')) {
+        match (evaluate(source, &scope(item)).map_err(|error| error.to_string()), expected.strip_prefix('!'))
+        {
             (Ok(result), None) if result == expected => None,
             (Err(error), Some(part)) if error.replace(source, "").contains(part) => None,
             (result, _) => Some(format!("{line}: {result:?}\n")),
@@ -155,7 +156,7 @@ fn a_value_in_a_body_stays_one_value() {
         "x&c=d e"      ; a=${{ item }}&${{ item[2:5] }}           ; a=x%26c%3Dd%20e&c=d
     "#;
     let args = [("headers".into(), JsonText::string(&format!("Content-Type: {FORM_TYPE}")))].into();
-    check(table, |text, scope| Template::parse(text)?.render_body(scope, &args));
+    check(table, |text, scope| Ok(Template::parse(text)?.render_body(scope, &args)?));
 }
 
 #[test]
@@ -171,9 +172,9 @@ fn work_is_bounded_but_suffices_for_the_longest_list() {
         "${{ item | length }}".repeat(100),
     ];
     for text in too_much {
-        assert!(render(&text, &hosts.clone()).unwrap_err().contains(" more than "), "{text}");
+        assert!(render(&text, &hosts.clone()).unwrap_err().to_string().contains(" more than "), "{text}");
     }
     let sum = |terms| render(&format!("${{{{ 0{} }}}}", "+1".repeat(terms)), &hosts);
     assert_eq!(sum(200).unwrap(), "200");
-    assert!(sum(1_000).unwrap_err().contains("more than 256 operators"));
+    assert!(sum(1_000).unwrap_err().to_string().contains("more than 256 operators"));
 }

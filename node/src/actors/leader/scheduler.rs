@@ -239,8 +239,9 @@ impl Rounds {
             specs.trigger(name).ok_or_else(|| ("the specs no longer have the trigger".to_owned(), true))?;
         let scope = pending.map(|pending| scope_of(state, pending)).unwrap_or_default();
         let args = trigger.args.clone();
-        let args =
-            runtime::compute(move || args.render_fields(&scope)).await.map_err(|reason| (reason, false))?;
+        let args = runtime::compute(move || args.render_fields(&scope))
+            .await
+            .map_err(|error| (error.to_string(), false))?;
         let Tools { jobs, entropy, clock, .. } = &self.tools;
         let built = build_request(jobs, entropy, specs.clone(), (triggers::request_type(name), &args), state);
         let built = timeout(BUILD_MAX, built)
@@ -284,7 +285,7 @@ fn due(state: &State, name: &str, now: Timestamp) -> (Cause, Option<String>) {
                     passed: 0,
                     next: Some(now.after(Duration::from_secs(3_600))),
                 },
-                Some(reason),
+                Some(reason.to_string()),
             );
         }
     };

@@ -12,7 +12,7 @@ use capstan_model::{
         build::graph::CreateError,
         command::{StartChild, TryEnd, TryId},
         json::{JsonMap, JsonText},
-        steps::{Process, STATE, Scope, StepRun, Work},
+        steps::{Process, STATE, Scope, StepError, StepRun, Work},
     },
     secrets::{JobSecrets, SecretName},
     time::Timestamp,
@@ -111,7 +111,7 @@ struct Preparation<'a> {
 
 impl Preparation<'_> {
     async fn step(&self, run: &StepRun) -> Result<Prepared, Obstacle> {
-        if self.evaluate(run, |run| run.is_skipped()).await? {
+        if self.evaluate(run, |run| run.is_skipped()).await?? {
             return Ok(Prepared::skipped(self.tools.host.clock.wall()));
         }
         let mut launch = self.reveal().await?;
@@ -121,11 +121,12 @@ impl Preparation<'_> {
             is_http: &*self.job.job_type == "http-request",
         });
         let secrets = launch.secrets.variables.clone();
-        let work = self.evaluate(run, move |run| run.work(&secrets)).await;
-        let (run, process) = match work.map_err(|reason| launch.masks().text(&reason))? {
+        let work = self.evaluate(run, move |run| run.work(&secrets)).await?;
+        let (run, process) = match work.map_err(|error| launch.masks().text(&error.to_string()))? {
             Work::Run(words, process) => (self.program(words), process),
             Work::Job(args, process) if self.job_type().needs_images() => {
-                let (words, Process { image, .. }) = container::work(&args)?;
+                let (words, Process { image, .. }) =
+                    container::work(&args).map_err(|error| error.to_string())?;
                 (self.program(words), Process { image, ..process })
             }
             // A step gets the outputs of others only through expressions, not as job data.
@@ -141,15 +142,15 @@ impl Preparation<'_> {
     async fn evaluate<T: Send + 'static>(
         &self,
         run: &StepRun,
-        part: impl Fn(&mut StepRun) -> Result<T, String> + Send + 'static,
-    ) -> Result<T, String> {
+        part: impl Fn(&mut StepRun) -> Result<T, StepError> + Send + 'static,
+    ) -> Result<Result<T, StepError>, Obstacle> {
         if let Some(result) = run.if_quick(&part) {
-            return result;
+            return Ok(result);
         }
         let _turn = self.tools.evaluating.lock().await;
-        self.tools.snapshot().job(self.tools.id(self.key)).ok_or("the try has ended")?;
+        self.tools.snapshot().job(self.tools.id(self.key)).ok_or_else(|| "the try has ended".to_owned())?;
         let mut run = run.clone();
-        runtime::compute(move || part(&mut run)).await
+        Ok(runtime::compute(move || part(&mut run)).await)
     }
 
     fn program(&self, words: Vec<String>) -> Run {
@@ -168,7 +169,7 @@ impl Preparation<'_> {
     ) -> Result<Prepared, Obstacle> {
         let launch = self.reveal().await?;
         if self.job_type().needs_images() {
-            let (words, process) = container::work(args)?;
+            let (words, process) = container::work(args).map_err(|error| error.to_string())?;
             return self.surround(self.program(words), launch, process).await;
         }
         let mut bytes = bytes.clone();
@@ -187,7 +188,7 @@ impl Preparation<'_> {
                 };
                 args.insert(
                     name.clone(),
-                    JsonText::string(&text.map_err(|reason| launch.masks().text(&reason))?),
+                    JsonText::string(&text.map_err(|error| launch.masks().text(&error.to_string()))?),
                 );
             }
             bytes = self.create(args, &launch).await?;
@@ -235,7 +236,8 @@ impl Preparation<'_> {
         }
         let workspace = match workspace {
             Some(request) => {
-                Some(self.tools.host.executor.workspace(request).await.map_err(Obstacle::Passing)?)
+                let path = self.tools.host.executor.workspace(request).await;
+                Some(path.map_err(|error| Obstacle::Passing(error.to_string()))?)
             }
             None => None,
         };
@@ -257,6 +259,12 @@ impl Preparation<'_> {
 
     fn job_type(&self) -> &Arc<dyn JobType> {
         self.tools.host.jobs.get(&self.job.job_type).expect("the actor has found the type")
+    }
+}
+
+impl From<StepError> for Obstacle {
+    fn from(error: StepError) -> Self {
+        Self::Lasting(error.to_string())
     }
 }
 

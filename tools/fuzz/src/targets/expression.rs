@@ -22,7 +22,7 @@ fn run(input: &[u8]) -> Verdict {
         ..Scope::default()
     };
     scope.args.insert("text".into(), JsonText::string(value));
-    let copy = Template::parse("<${{ args.text }}>").and_then(|copy| copy.render(&scope));
+    let copy = Template::parse("<${{ args.text }}>").expect("it is valid").render(&scope);
     assert!(copy.is_err() || copy == Ok(format!("<{value}>")), "a value was read as a template");
 
     let Ok(template) = Template::parse(source) else { return Verdict::Refused };

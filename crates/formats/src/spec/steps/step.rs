@@ -15,9 +15,8 @@ use super::{
     action::ACTIONS,
     visible::{EndedStep, EndedSteps, Visible},
 };
-use crate::spec::{
-    Backoff, Factor, Level, Rule, did_you_mean,
-    strict::Fields,
+use crate::{
+    spec::{Backoff, Factor, Level, Rule, did_you_mean, strict::Fields},
     yaml::{Text, Tree, Value},
 };
 
@@ -78,7 +77,7 @@ const HABITS: [(&[&str], &str); 16] = [
     (&["concurrency", "synchronization", "mutex"], "write lock: NAME"),
 ];
 
-impl StepsReader<'_, '_> {
+impl StepsReader<'_> {
     /// The steps of a mapping, and what later steps can read of them.
     pub(super) fn group(&mut self, tree: &Tree, field: &str, outer: &Visible) -> (Vec<Step>, EndedSteps) {
         let entries = self.reader.entries(
@@ -272,7 +271,7 @@ impl StepsReader<'_, '_> {
                     format!("'{}' is in 'secrets' too; remove one", name.value),
                 );
             }
-            let text = value.literal(self.reader.source).unwrap_or_default();
+            let text = value.literal().unwrap_or_default();
             let is_read = |variable: &&str| {
                 text.contains(&format!("${variable}")) || text.contains(&format!("${{{variable}}}"))
             };

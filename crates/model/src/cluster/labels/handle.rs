@@ -100,12 +100,13 @@ pub(crate) fn check_labels(values: &LabelValues) -> Result<(), Rejection> {
 }
 
 fn check_key(key: &str) -> Result<(), Rejection> {
-    let checked = match key {
-        KIND => Err(format!("the label {KIND} is built in: choose another key")),
-        NAME => Err(format!("the label {NAME} is built in: rename a machine with capstan node label --name")),
-        _ => check_word("the label", key),
-    };
-    checked.map_err(invalid)
+    match key {
+        KIND => Err(invalid(format!("the label {KIND} is built in: choose another key"))),
+        NAME => Err(invalid(format!(
+            "the label {NAME} is built in: rename a machine with capstan node label --name"
+        ))),
+        _ => check_word("the label", key).map_err(invalid),
+    }
 }
 
 /// The row of a machine, or the first row of a server.
@@ -123,6 +124,6 @@ fn changed(state: &State, node: NodeId, now: Labels) -> Vec<Event> {
     is_change.then(|| Event::LabelsChanged { node, now: Some(Arc::new(now)) }).into_iter().collect()
 }
 
-fn invalid(reason: String) -> Rejection {
-    Rejection::InvalidLabels { reason }
+fn invalid(reason: impl std::fmt::Display) -> Rejection {
+    Rejection::InvalidLabels { reason: reason.to_string() }
 }

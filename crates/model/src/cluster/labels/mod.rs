@@ -41,8 +41,29 @@ pub struct Labels {
     pub values: LabelValues,
 }
 
+/// Why a label, a name or a selector is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LabelError {
+    #[error("a selector may have at most {} values", selector::SELECTOR_VALUES_MAX)]
+    TooManyValues,
+    #[error("the label {0} needs at least one value")]
+    NoValue(String),
+    #[error("the label {KIND} is {SERVER} or {WORKER}, not {0}")]
+    UnknownKind(String),
+    #[error("{0}")]
+    Syntax(String),
+    #[error(
+        "{what} \"{}\" must have 1 to {WORD_BYTES_MAX} characters of A-Z a-z 0-9 . _ - / and begin and end \
+         with a letter or digit",
+        .word.escape_debug()
+    )]
+    InvalidWord { what: String, word: String },
+    #[error("the name \"{0}\" must not be a number or contain a /")]
+    InvalidName(String),
+}
+
 /// Checks a key, a value or a name. Such words need no quoting in a shell, a selector or a table.
-fn check_word(what: &str, word: &str) -> Result<(), String> {
+fn check_word(what: &str, word: &str) -> Result<(), LabelError> {
     let is_edge = |c: char| c.is_ascii_alphanumeric();
     if word.len() <= WORD_BYTES_MAX
         && word.starts_with(is_edge)
@@ -51,21 +72,18 @@ fn check_word(what: &str, word: &str) -> Result<(), String> {
     {
         return Ok(());
     }
-    Err(format!(
-        "{what} \"{}\" must have 1 to {WORD_BYTES_MAX} characters of A-Z a-z 0-9 . _ - / and begin and end \
-         with a letter or digit",
-        word[..word.floor_char_boundary(WORD_BYTES_MAX + 1)].escape_debug()
-    ))
+    let word = word[..word.floor_char_boundary(WORD_BYTES_MAX + 1)].into();
+    Err(LabelError::InvalidWord { what: what.into(), word })
 }
 
 /// Checks the name of a machine, which must be safe in a URL, and never looks like an id.
 ///
 /// # Errors
-/// A message for users.
-pub fn check_name(name: &str) -> Result<(), String> {
+/// The name is invalid.
+pub fn check_name(name: &str) -> Result<(), LabelError> {
     check_word("the name", name)?;
     if name.contains('/') || name.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(format!("the name \"{name}\" must not be a number or contain a /"));
+        return Err(LabelError::InvalidName(name.into()));
     }
     Ok(())
 }

@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, fmt, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{KIND, NAME, SERVER, WORKER, check_word};
+use super::{KIND, LabelError, NAME, SERVER, WORKER, check_word};
 
 /// The most values in a selector, for all its labels together.
-const SELECTOR_VALUES_MAX: usize = 256;
+pub(super) const SELECTOR_VALUES_MAX: usize = 256;
 
 /// Chooses machines by their labels: see [`crate::machine::state::State::matches`]. The default names no label.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -38,25 +38,25 @@ impl Selector {
 }
 
 impl TryFrom<&capstan_types::Selector> for Selector {
-    type Error = String;
+    type Error = LabelError;
 
-    fn try_from(given: &capstan_types::Selector) -> Result<Self, String> {
+    fn try_from(given: &capstan_types::Selector) -> Result<Self, LabelError> {
         if given.0.values().map(Vec::len).sum::<usize>() > SELECTOR_VALUES_MAX {
-            return Err(format!("a selector may have at most {SELECTOR_VALUES_MAX} values"));
+            return Err(LabelError::TooManyValues);
         }
         given.0.iter().map(|(key, values)| term(key, values)).collect::<Result<_, _>>().map(Self)
     }
 }
 
-fn term(key: &str, values: &[String]) -> Result<Term, String> {
+fn term(key: &str, values: &[String]) -> Result<Term, LabelError> {
     check_word("the label", key)?;
     if values.is_empty() {
-        return Err(format!("the label {key} needs at least one value"));
+        return Err(LabelError::NoValue(key.into()));
     }
     for value in values {
         check_word(&format!("the {key} value"), value)?;
         if key == KIND && value != SERVER && value != WORKER {
-            return Err(format!("the label {KIND} is {SERVER} or {WORKER}, not {value}"));
+            return Err(LabelError::UnknownKind(value.clone()));
         }
     }
     let sorted: BTreeSet<&str> = values.iter().map(String::as_str).collect();
@@ -77,10 +77,10 @@ impl From<Selector> for capstan_types::Selector {
 }
 
 impl FromStr for Selector {
-    type Err = String;
+    type Err = LabelError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::try_from(&text.parse::<capstan_types::Selector>()?)
+    fn from_str(text: &str) -> Result<Self, LabelError> {
+        Self::try_from(&text.parse::<capstan_types::Selector>().map_err(LabelError::Syntax)?)
     }
 }
 
@@ -94,7 +94,7 @@ impl fmt::Display for Selector {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Selector, String> {
+    fn parse(text: &str) -> Result<Selector, LabelError> {
         text.parse()
     }
 
@@ -121,10 +121,13 @@ mod tests {
             (&format!("role={}", "ä".repeat(5_000)), "must have 1 to 63"),
             (&many(SELECTOR_VALUES_MAX + 1), "at most 256 values"),
         ] {
-            let error = parse(wrong).expect_err(wrong);
+            let error = parse(wrong).expect_err(wrong).to_string();
             assert!(error.contains(reason) && error.len() < 250, "{error}");
         }
         let empty = capstan_types::Selector([("role".to_owned(), vec![])].into());
-        assert_eq!(Selector::try_from(&empty), Err("the label role needs at least one value".to_owned()));
+        assert_eq!(
+            Selector::try_from(&empty).unwrap_err().to_string(),
+            "the label role needs at least one value"
+        );
     }
 }

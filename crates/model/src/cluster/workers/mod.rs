@@ -43,7 +43,7 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
     }
     let mut names = BTreeSet::new();
     for (node, row) in state.labels.iter() {
-        labels::check_name(&row.name)?;
+        labels::check_name(&row.name).map_err(|error| error.to_string())?;
         labels::check_labels(&row.values).map_err(|rejection| rejection.to_string())?;
         if !names.insert(&row.name) || !state.is_known(node) {
             return Err(format!("node {node} was removed, or another one has its name {}", row.name));

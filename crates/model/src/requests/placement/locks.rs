@@ -75,17 +75,23 @@ struct Queue {
     waiters: OrdMap<Claim, u32>,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the values of {} in 'by' have more than {BY_BYTES_MAX} bytes", .by.join(", "))]
+pub struct LockNameTooLong {
+    by: Vec<Arc<str>>,
+}
+
 impl LockRule {
     /// # Errors
     /// The values are too long.
-    pub fn resolve<'a>(&self, value_of: impl Fn(&str) -> Option<&'a JsonText>) -> Result<Lock, String> {
+    pub fn resolve<'a>(
+        &self,
+        value_of: impl Fn(&str) -> Option<&'a JsonText>,
+    ) -> Result<Lock, LockNameTooLong> {
         let values: Vec<String> =
             self.by.iter().map(|arg| value_of(arg).map(JsonText::to_plain).unwrap_or_default()).collect();
         if values.iter().map(String::len).sum::<usize>() > BY_BYTES_MAX {
-            return Err(format!(
-                "the values of {} in 'by' have more than {BY_BYTES_MAX} bytes",
-                self.by.join(", ")
-            ));
+            return Err(LockNameTooLong { by: self.by.clone() });
         }
         let values: String = values.iter().map(|value| format!(" {}", JsonText::string(value))).collect();
         Ok(Lock { name: format!("{}{values}", self.name).into(), max: self.max })

@@ -65,6 +65,17 @@ pub(crate) struct PartList {
     known: BTreeMap<Part, PartPlace>,
 }
 
+/// Why `everywhere` cannot run, with a description of the machines.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TargetsError {
+    #[error("everywhere: {0}")]
+    NoneMatches(String),
+    #[error("everywhere: no matching machine is up: {0}")]
+    AllDown(String),
+    #[error("everywhere: {0}; skip_down leaves such machines out")]
+    SomeDown(String),
+}
+
 /// A machine on which `everywhere` runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
@@ -201,18 +212,14 @@ impl State {
     ///
     /// # Errors
     /// None of them is up, or one is down without `skip_down`.
-    pub(crate) fn targets(&self, selector: &Selector, skip_down: bool) -> Result<Vec<Target>, String> {
+    pub(crate) fn targets(&self, selector: &Selector, skip_down: bool) -> Result<Vec<Target>, TargetsError> {
         let target = |node| Target { name: self.name(node), is_down: !self.takes_parts(node) };
         let mut targets: Vec<Target> = self.matching(selector).map(target).collect();
         targets.sort_by(|a, b| a.name.cmp(&b.name));
         match self.obstacles(selector, &[]) {
-            None if targets.is_empty() => Err(format!("everywhere: {}", self.why_unmatched(selector))),
-            Some(down) if targets.iter().all(|target| target.is_down) => {
-                Err(format!("everywhere: no matching machine is up: {down}"))
-            }
-            Some(down) if !skip_down => {
-                Err(format!("everywhere: {down}; skip_down leaves such machines out"))
-            }
+            None if targets.is_empty() => Err(TargetsError::NoneMatches(self.why_unmatched(selector))),
+            Some(down) if targets.iter().all(|target| target.is_down) => Err(TargetsError::AllDown(down)),
+            Some(down) if !skip_down => Err(TargetsError::SomeDown(down)),
             _ => Ok(targets),
         }
     }

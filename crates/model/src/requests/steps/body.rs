@@ -3,7 +3,7 @@
 use percent_encoding::utf8_percent_encode;
 use serde::de::IgnoredAny;
 
-use super::{Data, Expression, Scope, Template, template::IN_URL};
+use super::{Data, Expression, Scope, StepError, Template, template::IN_URL};
 use crate::requests::json::{JsonMap, JsonText};
 
 /// The media type of HTML forms.
@@ -11,7 +11,7 @@ pub const FORM_TYPE: &str = "application/x-www-form-urlencoded";
 
 impl Data {
     /// The args of a job of this type.
-    pub(super) fn render_args(&self, job_type: &str, scope: &Scope) -> Result<JsonMap, String> {
+    pub(super) fn render_args(&self, job_type: &str, scope: &Scope) -> Result<JsonMap, StepError> {
         if job_type != "http-request" {
             return self.render_fields(scope);
         }
@@ -31,7 +31,7 @@ impl Template {
     ///
     /// # Errors
     /// An expression fails, or a value does not fit its place in JSON.
-    pub fn render_body(&self, scope: &Scope, args: &JsonMap) -> Result<String, String> {
+    pub fn render_body(&self, scope: &Scope, args: &JsonMap) -> Result<String, StepError> {
         let outline = self.render_with(|_, _| Ok("0".to_owned()))?;
         if outline.trim_start().starts_with(['{', '[']) && is_json(&outline) {
             let mut quotes = Quotes::default();
@@ -47,16 +47,13 @@ impl Template {
     }
 }
 
-fn in_json(part: &Expression, scope: &Scope, is_in_string: bool) -> Result<String, String> {
+fn in_json(part: &Expression, scope: &Scope, is_in_string: bool) -> Result<String, StepError> {
     if !is_in_string {
         let value = part.evaluate(scope)?.to_plain();
         // It may be several elements of a list.
-        return serde_json::from_str(&format!("[{value}]")).map(|IgnoredAny| value).map_err(|_| {
-            format!(
-                "body: ${{{{ {} }}}} is not JSON; put it in quotes, or write the body as a mapping",
-                part.source()
-            )
-        });
+        return serde_json::from_str(&format!("[{value}]"))
+            .map(|IgnoredAny| value)
+            .map_err(|_| StepError::BodyNotJson(part.source().into()));
     }
     let value = part.text(scope)?;
     let is_escaped_by_author = ["tojson", r"\\"].iter().any(|sign| part.source().contains(sign))

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    Action, Expression, Frame, JobImage, Scope, Step, args,
+    Action, Expression, Frame, JobImage, Scope, Step, StepError, args,
     work::{items, sleep_args},
 };
 use crate::{
@@ -71,17 +71,14 @@ impl StepsBuilder {
                 step.idempotent |= matches!(&step.action, Action::Job { job_type, .. } if is_of(job_type));
             });
         }
-        let (chain, terms) =
-            frame.into_chain(&self.request_type, self.scope.clone()).map_err(BuildError::Invalid)?;
+        let (chain, terms) = frame.into_chain(&self.request_type, self.scope.clone())?;
         let (request_type, args) = (self.request_type.clone(), self.args.clone());
         Ok(BuildProgress::Done(Box::new(Built { request_type, args, chain, terms, specs: None })))
     }
 
     fn check_all(&mut self, steps: &[Step]) -> Result<(), BuildError> {
         for step in steps {
-            let runs =
-                self.check(step).map_err(|e| BuildError::Invalid(format!("step {}: {e}", step.name)))?;
-            if runs {
+            if self.check(step).map_err(StepError::in_step(step))? {
                 self.check_all(step.inner())?;
             }
         }
@@ -89,7 +86,7 @@ impl StepsBuilder {
     }
 
     /// Returns whether the step is sure to run. Others may have values that are wrong for this request.
-    fn check(&mut self, step: &Step) -> Result<bool, String> {
+    fn check(&mut self, step: &Step) -> Result<bool, StepError> {
         let scope = &self.scope;
         let is_known = |expression: &Expression| self.frame.knows(expression, scope);
         if let Some(condition) = &step.condition
@@ -100,7 +97,7 @@ impl StepsBuilder {
         if let Some(each) = &step.each {
             let is_listed = each.items.expressions().into_iter().all(is_known);
             if is_listed && each.is_everywhere {
-                each.items.render_selector(scope).map_err(|invalid| format!("everywhere: {invalid}"))?;
+                each.items.render_selector(scope).map_err(StepError::in_field("everywhere"))?;
             } else if !is_listed || items(&each.items, scope)?.is_empty() {
                 return Ok(false);
             }
@@ -114,7 +111,7 @@ impl StepsBuilder {
         if let Some(selector) =
             self.frame.selector(step).filter(|data| data.expressions().into_iter().all(is_known))
         {
-            selector.render_selector(scope).map_err(|invalid| format!("where: {invalid}"))?;
+            selector.render_selector(scope).map_err(StepError::in_field("where"))?;
         }
         if let Some(image) = step.environment.image.as_ref().filter(|image| image.expressions().all(is_known))
         {

@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Action, Expression, Frame, Scope, Shape, Step, Workspace, expression::budget::Budget};
+use super::{
+    Action, Expression, Frame, Scope, Shape, Step, StepError, Workspace, expression::budget::Budget,
+};
 use crate::{
     ids::JobId,
     requests::{
@@ -42,7 +44,7 @@ impl Frame {
         mut self,
         name: &str,
         mut scope: Scope,
-    ) -> Result<(ValidChain, RequestPolicy), String> {
+    ) -> Result<(ValidChain, RequestPolicy), StepError> {
         if self.workspace == Workspace::Own {
             self.workspace_types = self.find_workspace_types();
         }
@@ -59,7 +61,7 @@ impl Frame {
             let step = self.step(place).expect("each place between the noops has a step");
             scope.others.extend(self.item(place).map(|item| ("item".into(), item.clone())));
             let (job, of_job) =
-                self.job(step, place, &scope, &mut parts).map_err(|e| format!("step {}: {e}", step.name))?;
+                self.job(step, place, &scope, &mut parts).map_err(StepError::in_step(step))?;
             jobs.push(job);
             terms.extend((of_job != JobTerms::default()).then_some((place, of_job)));
             let before =
@@ -92,7 +94,7 @@ impl Frame {
         place: JobPlace,
         scope: &Scope,
         parts: &mut PartList,
-    ) -> Result<(JobSpec, JobTerms), String> {
+    ) -> Result<(JobSpec, JobTerms), StepError> {
         let job_type = if self.skips(place) { GROUP.into() } else { self.job_type(step, scope) };
         let mut job = new_job(place, step.name.clone(), job_type);
         let mut terms = JobTerms::default();
@@ -120,10 +122,7 @@ impl Frame {
         {
             let message = message.render(scope)?;
             if message.len() > MESSAGE_BYTES_MAX {
-                return Err(format!(
-                    "the message has {} bytes; the most is {MESSAGE_BYTES_MAX}",
-                    message.len()
-                ));
+                return Err(StepError::MessageTooLong(message.len()));
             }
             job.args.insert("message".into(), JsonText::string(&message));
         }

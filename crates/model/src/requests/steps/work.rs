@@ -5,12 +5,13 @@ use std::{
     sync::Arc,
 };
 
+pub use capstan_base::REQUEST_ID;
 use capstan_types::cluster::is_loopback;
 use serde_json::json;
 
 use super::{
-    Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope, Shape, Step, StepRun,
-    Template, Workspace, expression::budget::Budget, placement, request_outputs,
+    Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope, Shape, Step, StepError,
+    StepRun, Template, Workspace, expression::budget::Budget, placement, request_outputs,
 };
 use crate::{
     ids::RequestId,
@@ -25,8 +26,6 @@ use crate::{
     },
 };
 
-/// The variable with the id of the request that users see.
-pub const REQUEST_ID: &str = "CAPSTAN_REQUEST_ID";
 /// The most outputs that one step reads. They travel to its machine.
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
@@ -82,7 +81,7 @@ impl<'a> StepTry<'a> {
     ///
     /// # Errors
     /// The `if` has no boolean value.
-    pub fn is_skipped(&self) -> Result<bool, String> {
+    pub fn is_skipped(&self) -> Result<bool, StepError> {
         if self.frame.skips(self.job) {
             return Ok(true);
         }
@@ -98,7 +97,7 @@ impl<'a> StepTry<'a> {
     ///
     /// # Errors
     /// An expression fails, or `everywhere` lacks machines. Another try would fail in the same way.
-    pub fn work(self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, String> {
+    pub fn work(self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, StepError> {
         if !self.is_child() {
             return self.into_run().work(secrets);
         }
@@ -109,7 +108,8 @@ impl<'a> StepTry<'a> {
             let mut item =
                 Step { each: None, condition, continue_on_error, needs: Vec::new(), ..step.clone() };
             let shape = if each.is_everywhere {
-                let selector = each.items.render_selector(scope).map_err(|e| format!("everywhere: {e}"))?;
+                let selector =
+                    each.items.render_selector(scope).map_err(StepError::in_field("everywhere"))?;
                 let (shape, of_item) =
                     placement::everywhere(self.state, &selector, each.skip_down, each.parallel)?;
                 item.environment.selector = Some(of_item);
@@ -137,7 +137,7 @@ impl<'a> StepTry<'a> {
     /// Cuts a step that starts no child out of its request.
     pub fn into_run(self) -> StepRun {
         let (mut skipped, condition) = match self.decide_early() {
-            Some(skipped) => (skipped, None),
+            Some(skipped) => (skipped.map_err(|error| error.to_string()), None),
             None => (Ok(false), self.step.condition.clone()),
         };
         let has_process = self.step.action.has_process() && skipped == Ok(false);
@@ -161,21 +161,21 @@ impl<'a> StepTry<'a> {
 
     /// [`Self::is_skipped`] for a worker, which should not get the values and secrets of a skipped step. Assignments
     /// must be quick, so servers decide when they start the try, and so do workers if the `if` is expensive.
-    fn decide_early(&self) -> Option<Result<bool, String>> {
+    fn decide_early(&self) -> Option<Result<bool, StepError>> {
         let worker = self.state.workers.get(self.live.runs_on(self.job)?.node)?;
         let Some(condition) = self.step.condition.as_ref().filter(|_| worker.newest >= versions::V5) else {
             return Some(self.is_skipped());
         };
         let scope = Scope { budget: Budget::quick(), ..self.scope.clone() };
-        let skipped = condition.holds(&scope).map(|holds| !holds).map_err(String::from);
+        let skipped = condition.holds(&scope).map(|holds| !holds).map_err(StepError::from);
         scope.budget.has_sufficed().then_some(skipped)
     }
 
-    fn alone(&self) -> Result<Work, String> {
+    fn alone(&self) -> Result<Work, StepError> {
         self.child(Shape::Single, vec![Step { condition: None, needs: Vec::new(), ..self.step.clone() }])
     }
 
-    fn child(&self, shape: Shape, steps: Vec<Step>) -> Result<Work, String> {
+    fn child(&self, shape: Shape, steps: Vec<Step>) -> Result<Work, StepError> {
         let is_group = matches!(shape, Shape::Steps | Shape::Finally);
         let workspace = match (self.frame.workspace, &self.step.action) {
             (_, Action::Group { has_workspace: true, .. }) if is_group => Workspace::Own,
@@ -226,12 +226,13 @@ impl<'a> StepTry<'a> {
     }
 
     /// The defaults for the steps of a group. They keep their values, whatever `item` means further inside.
-    fn rendered_environment(&self) -> Result<Environment, String> {
+    fn rendered_environment(&self) -> Result<Environment, StepError> {
         let mut environment = self.environment.clone();
         let Environment { env, dir, image, network, selector, .. } = &mut environment;
         if let Some(selector) = selector {
-            *selector =
-                Data::of_selector(&selector.render_selector(&self.scope).map_err(|e| format!("where: {e}"))?);
+            *selector = Data::of_selector(
+                &selector.render_selector(&self.scope).map_err(StepError::in_field("where"))?,
+            );
         }
         for template in env.values_mut().chain(dir).chain(image).chain(network) {
             *template = Template::literal(&template.render(&self.scope)?);
@@ -277,20 +278,17 @@ fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
 }
 
 /// The items of an `each`.
-pub(super) fn items(list: &Data, scope: &Scope) -> Result<Vec<JsonText>, String> {
-    let items = list.render(scope)?.elements().map_err(|kind| {
-        format!("each: the value is a {kind}, not a list; use .lines, | split(',') or | fromjson")
-    })?;
+pub(super) fn items(list: &Data, scope: &Scope) -> Result<Vec<JsonText>, StepError> {
+    let items = list.render(scope)?.elements().map_err(StepError::NotAList)?;
     if items.len() > ITEMS_MAX {
-        return Err(format!("each: the list has {} items; the most is {ITEMS_MAX}", items.len()));
+        return Err(StepError::TooManyItems(items.len()));
     }
     Ok(items)
 }
 
 /// The args of the job type `sleep`, which counts milliseconds.
-pub(super) fn sleep_args(duration: &Template, scope: &Scope) -> Result<JsonMap, String> {
-    let wait =
-        Wait::try_from(Arc::from(duration.render(scope)?)).map_err(|invalid| format!("sleep: {invalid}"))?;
+pub(super) fn sleep_args(duration: &Template, scope: &Scope) -> Result<JsonMap, StepError> {
+    let wait = Wait::try_from(Arc::from(duration.render(scope)?))?;
     Ok([("duration".into(), JsonText::string(&wait.duration().as_millis().to_string()))].into())
 }
 

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     command::{Cause, Declared, Fire, TriggerCommand, TriggerEvent},
-    schedule::{Schedule, rfc3339},
+    schedule::{Schedule, ScheduleError, rfc3339},
     webhook::Delivery,
 };
 pub(crate) use self::{ends::follow, handle::handle, overlap::overlapped_by_retry};

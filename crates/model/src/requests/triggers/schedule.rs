@@ -27,6 +27,24 @@ use crate::time::Timestamp;
 const PASSED_MAX: u32 = 10_080;
 /// Each with the number of its values.
 const FIELDS: [(&str, u32); 5] = [("minute", 60), ("hour", 24), ("day", 31), ("month", 12), ("weekday", 7)];
+const FORM: &str = "a schedule has five fields: minute, hour, day, month and weekday, as in \"30 2 * * *\"";
+
+/// Why a schedule is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ScheduleError {
+    #[error("there is no time zone '{0:.64}'; write a name such as Europe/Berlin or UTC")]
+    UnknownZone(String),
+    #[error("write the zone beside it: {{cron: \"30 2 * * *\", zone: Europe/Berlin}}")]
+    InlineZone,
+    #[error("{FORM}; remove the seconds, the year or the command")]
+    SixFields,
+    #[error("{FORM}; or write @hourly, @daily, @weekly, @monthly or @yearly")]
+    NotFiveFields,
+    #[error("{0}; {FORM}")]
+    InvalidField(String),
+    #[error("this date never occurs; check the day and the month")]
+    NeverDue,
+}
 
 #[derive(Debug, Clone)]
 pub struct Schedule {
@@ -43,14 +61,12 @@ pub struct Schedule {
 impl Schedule {
     /// # Errors
     /// The message says what to write instead.
-    pub fn new(cron: &str, zone: &str) -> Result<Self, String> {
+    pub fn new(cron: &str, zone: &str) -> Result<Self, ScheduleError> {
         let found = TimeZone::get(zone)
             .or_else(|_| TimeZoneDatabase::bundled().get(zone))
             .ok()
             .filter(|zone| !zone.is_unknown());
-        let zone = found.ok_or_else(|| {
-            format!("there is no time zone '{zone:.64}'; write a name such as Europe/Berlin or UTC")
-        })?;
+        let zone = found.ok_or_else(|| ScheduleError::UnknownZone(zone.into()))?;
         let fields: Vec<&str> = match cron.trim() {
             "@hourly" => "0 * * * *",
             "@daily" | "@midnight" => "0 0 * * *",
@@ -61,16 +77,13 @@ impl Schedule {
         }
         .split_whitespace()
         .collect();
-        let form = "a schedule has five fields: minute, hour, day, month and weekday, as in \"30 2 * * *\"";
         match fields[..] {
             [first, ..] if first.contains("TZ=") => {
-                return Err(
-                    "write the zone beside it: {cron: \"30 2 * * *\", zone: Europe/Berlin}".to_owned()
-                );
+                return Err(ScheduleError::InlineZone);
             }
             [_, _, _, _, _] if cron.len() <= 512 => {}
-            [_, _, _, _, _, _] => return Err(format!("{form}; remove the seconds, the year or the command")),
-            _ => return Err(format!("{form}; or write @hourly, @daily, @weekly, @monthly or @yearly")),
+            [_, _, _, _, _, _] => return Err(ScheduleError::SixFields),
+            _ => return Err(ScheduleError::NotFiveFields),
         }
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
@@ -80,13 +93,12 @@ impl Schedule {
             .dom_and_dow(fields[2].starts_with('*') || fields[4].starts_with('*'))
             .build();
         let cron = parser.parse(&fields.join(" ")).map_err(|error| {
-            format!(
-                "{}; {form}",
+            ScheduleError::InvalidField(
                 error
                     .to_string()
                     .trim_start_matches("Component error: ")
                     .trim_end_matches('.')
-                    .to_lowercase()
+                    .to_lowercase(),
             )
         })?;
         let schedule = Self {
@@ -99,10 +111,7 @@ impl Schedule {
                 steps.any(|step: u32| step > values).then_some(name)
             }),
         };
-        schedule
-            .after(Timestamp::ZERO)
-            .map(|_| schedule)
-            .ok_or_else(|| "this date never occurs; check the day and the month".to_owned())
+        schedule.after(Timestamp::ZERO).map(|_| schedule).ok_or(ScheduleError::NeverDue)
     }
 
     /// The first due time after a moment.

@@ -26,7 +26,7 @@ use crate::{
         json::{self, JsonMap, JsonText},
         placement::locks::Lock,
         spec::{Backoff, Node, Placement, RequestOptions, Sequence, Specs, Wait, Work},
-        steps::StepsBuilder,
+        steps::{StepError, StepsBuilder},
         terms::JobTerms,
     },
 };
@@ -153,7 +153,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let RequestOptions { limit, priority, .. } = &sequence.options;
         let value_of = |name: &str| self.args.iter().find(|arg| *arg.name == *name).map(|arg| &arg.value);
         self.limit =
-            limit.as_ref().map(|limit| limit.resolve(value_of)).transpose().map_err(BuildError::Invalid)?;
+            limit.as_ref().map(|limit| limit.resolve(value_of)).transpose().map_err(StepError::from)?;
         (self.timeout, self.priority) = (sequence.timeout.clone(), *priority);
         if self.steps.is_some() {
             return Ok(());
@@ -419,7 +419,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
             JobTerms {
                 timeout,
                 backoff,
-                lock: lock.map_err(BuildError::Invalid)?,
+                lock: lock.map_err(StepError::from)?,
                 secrets,
                 part: own.or(shared),
                 is_skipped: false,

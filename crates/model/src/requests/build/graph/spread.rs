@@ -9,7 +9,7 @@ use crate::{
     machine::state::State,
     requests::{
         json::JsonMap,
-        placement::parts::Target,
+        placement::parts::{Target, TargetsError},
         steps::{Data, Scope},
     },
 };
@@ -38,7 +38,7 @@ pub(super) fn machines(
     state: Option<&State>,
     selector: Selector,
     skip_down: bool,
-) -> Result<Vec<Machine>, String> {
+) -> Result<Vec<Machine>, TargetsError> {
     let Some(state) = state else { return Ok(vec![Machine::Any(selector)]) };
     let machine = |Target { name, is_down }| match is_down {
         true => Machine::Skipped(name),
