@@ -42,7 +42,7 @@ pub(crate) fn version(query: &str) -> Result<Option<u32>, InputError> {
 /// The pattern that lines must match, once it is known to be valid.
 pub(crate) fn grep(query: &str) -> Result<Option<String>, InputError> {
     let Some(pattern) = query::first(query, "grep") else { return Ok(None) };
-    OutputPattern::new(&pattern).map_err(|fault| query::refused("grep", &pattern, &fault))?;
+    OutputPattern::new(&pattern).map_err(|fault| query::refused("grep", &pattern, &fault.to_string()))?;
     Ok(Some(pattern.into_owned()))
 }
 

@@ -25,6 +25,9 @@ pub struct ReadOutput {
     /// in an RPC of its own, so that an older node refuses it instead of ignoring it.
     #[serde(skip)]
     pub grep: Option<String>,
+    /// Leaves out the lines of other versions. It also travels beside the released fields.
+    #[serde(skip)]
+    pub version: Option<u32>,
 }
 
 impl ReadOutput {
@@ -46,18 +49,27 @@ pub enum OutputPattern {
     Regex(Regex),
 }
 
+/// The message completes a sentence that begins with the pattern.
+#[derive(Debug, thiserror::Error)]
+pub enum PatternError {
+    #[error("is longer than {PATTERN_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("is not a valid regular expression: {0}")]
+    Invalid(regex_lite::Error),
+}
+
 impl OutputPattern {
     /// # Errors
-    /// The pattern is invalid or too large. The message completes a sentence that begins with the pattern.
-    pub fn new(pattern: &str) -> Result<Self, String> {
+    /// The pattern is invalid or too large.
+    pub fn new(pattern: &str) -> Result<Self, PatternError> {
         if pattern.len() > PATTERN_BYTES_MAX {
-            return Err(format!("is longer than {PATTERN_BYTES_MAX} bytes"));
+            return Err(PatternError::TooLong);
         }
         if !pattern.contains(|c| r"\.+*?()|[]{}^$".contains(c)) {
             return Ok(Self::Literal(pattern.to_owned()));
         }
         let built = RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build();
-        built.map(Self::Regex).map_err(|error| format!("is not a valid regular expression: {error}"))
+        built.map(Self::Regex).map_err(PatternError::Invalid)
     }
 
     pub fn is_match(&self, line: &str) -> bool {
@@ -112,6 +124,11 @@ pub struct OutputLine {
     pub source: String,
     /// The line without its end.
     pub text: String,
+    /// As in [`wire::OutputLine`]. This field and the next travel beside the released ones.
+    #[serde(skip)]
+    pub version: Option<u32>,
+    #[serde(skip)]
+    pub event: Option<wire::OutputEvent>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

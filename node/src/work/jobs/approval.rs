@@ -11,7 +11,7 @@ use capstan_model::requests::{
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 
-use super::{Description, JobType, Run, RunInput, optional_text_arg};
+use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg};
 use crate::work::executor::Outcome;
 
 /// Its optional arg `message` is a text for the caller who decides.
@@ -28,7 +28,7 @@ impl JobType for Approval {
     }
 
     fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
-        ready(check(&args).map_err(CreateError::Failed)).boxed()
+        ready(check(&args).map_err(CreateError::from)).boxed()
     }
 
     fn run(&self, _input: RunInput) -> Run {
@@ -36,10 +36,10 @@ impl JobType for Approval {
     }
 }
 
-fn check(args: &JsonMap) -> Result<CreateOutput, String> {
+fn check(args: &JsonMap) -> Result<CreateOutput, ArgError> {
     let message = optional_text_arg(args, "message")?.unwrap_or_default();
     if message.len() > MESSAGE_BYTES_MAX {
-        return Err(format!("arg message has {} bytes, the most is {MESSAGE_BYTES_MAX}", message.len()));
+        return Err(ArgError::MessageTooLong(message.len()));
     }
     Ok(CreateOutput::default())
 }
@@ -56,8 +56,14 @@ mod tests {
         {
             assert_eq!(check(&args(good)), Ok(CreateOutput::default()), "{good}");
         }
-        assert_eq!(check(&args(r#"{"message":[1]}"#)), Err("arg message is [1]: expected text".to_owned()));
+        assert_eq!(
+            check(&args(r#"{"message":[1]}"#)).unwrap_err().to_string(),
+            "arg message is [1]: expected text"
+        );
         let long = format!(r#"{{"message":"{}"}}"#, "x".repeat(MESSAGE_BYTES_MAX + 1));
-        assert_eq!(check(&args(&long)), Err("arg message has 4097 bytes, the most is 4096".to_owned()));
+        assert_eq!(
+            check(&args(&long)).unwrap_err().to_string(),
+            "arg message has 4097 bytes, the most is 4096"
+        );
     }
 }

@@ -15,7 +15,7 @@ use capstan_model::requests::{
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde_json::Value;
 
-use super::{Description, JobType, Run, RunInput, optional_text_arg, text_arg};
+use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg, text_arg};
 use crate::work::{executor::Outcome, images::Images};
 
 /// A plugin may have this name too, because 0.2.0 had no such type. It then replaces this one.
@@ -56,7 +56,7 @@ impl JobType for Container {
     }
 
     fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
-        ready(work(&args).map(|_| CreateOutput::default()).map_err(CreateError::Failed)).boxed()
+        ready(work(&args).map(|_| CreateOutput::default()).map_err(CreateError::from)).boxed()
     }
 
     fn needs_images(&self) -> bool {
@@ -72,13 +72,12 @@ impl JobType for Container {
 ///
 /// # Errors
 /// An arg is wrong.
-pub(crate) fn work(args: &JsonMap) -> Result<(Vec<String>, Process), String> {
+pub(crate) fn work(args: &JsonMap) -> Result<(Vec<String>, Process), ArgError> {
     let image = JobImage::new(&text_arg(args, "image")?, optional_text_arg(args, "network")?)?;
     let program = optional_text_arg(args, "cmd")?.filter(|cmd| !cmd.trim().is_empty());
     let words: Vec<String> = match args.get("args").map(JsonText::to_value) {
-        Some(list @ Value::Array(_)) => {
-            serde_json::from_value(list).map_err(|_| "arg args: expected a list of strings".to_owned())?
-        }
+        Some(list @ Value::Array(_)) => serde_json::from_value(list)
+            .map_err(|_| ArgError::content("args", "expected a list of strings"))?,
         _ => optional_text_arg(args, "args")?
             .unwrap_or_default()
             .split_whitespace()
@@ -86,7 +85,7 @@ pub(crate) fn work(args: &JsonMap) -> Result<(Vec<String>, Process), String> {
             .collect(),
     };
     if program.is_none() && !words.is_empty() {
-        return Err("arg args is set without cmd: name the program".to_owned());
+        return Err(ArgError::ArgsWithoutCommand);
     }
     let command = program.map(|program| program.trim_end().to_owned()).into_iter().chain(words).collect();
     Ok((command, Process { image: Some(image), ..Process::default() }))
@@ -98,7 +97,7 @@ mod tests {
     use crate::work::jobs::tests::args;
 
     fn command(object: &str) -> Result<Vec<String>, String> {
-        work(&args(object)).map(|(command, _)| command)
+        work(&args(object)).map(|(command, _)| command).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -5,9 +5,9 @@
 //! has its timers. So both can be stopped, logged and simulated in one place.
 
 pub mod approval;
+mod arg_error;
 pub mod container;
 mod create;
-pub(crate) mod ending;
 pub mod http_request;
 pub mod lrp;
 pub mod noop;
@@ -32,11 +32,9 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use serde_json::Value;
 use tokio::sync::watch;
 
+pub(crate) use self::arg_error::ArgError;
 use self::container::Containers;
 use crate::work::executor::{Outcome, StartSpec, TryKey};
-
-/// The variable with the name of the machine, for placed tries. It is no setting, because a job may start a node.
-pub const MACHINE_NAME: &str = "CAPSTAN_MACHINE_NAME";
 
 pub trait JobType: Send + Sync {
     fn describe(&self) -> Description;
@@ -181,12 +179,12 @@ impl JobTypes {
 }
 
 /// A required arg. A number counts as text, because users write both.
-fn text_arg(args: &JsonMap, name: &str) -> Result<String, String> {
-    optional_text_arg(args, name)?.ok_or_else(|| format!("required arg {name} is not set"))
+fn text_arg(args: &JsonMap, name: &'static str) -> Result<String, ArgError> {
+    optional_text_arg(args, name)?.ok_or(ArgError::Missing(name))
 }
 
 /// An arg that may be missing or null.
-fn optional_text_arg(args: &JsonMap, name: &str) -> Result<Option<String>, String> {
+fn optional_text_arg(args: &JsonMap, name: &'static str) -> Result<Option<String>, ArgError> {
     let Some(arg) = args.get(name) else { return Ok(None) };
     match arg.to_value() {
         Value::Null => Ok(None),
@@ -194,7 +192,7 @@ fn optional_text_arg(args: &JsonMap, name: &str) -> Result<Option<String>, Strin
         // As the user wrote it: 1000.0 must not become 1e3.
         Value::Number(_) => Ok(Some(arg.as_str().to_owned())),
         Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
-            Err(format!("arg {name} is {arg}: expected text"))
+            Err(ArgError::value(name, arg, "expected text"))
         }
     }
 }
@@ -245,7 +243,7 @@ mod tests {
         assert_eq!(text_arg(&args, "t"), Ok("x".into()));
         assert_eq!(text_arg(&args, "n"), Ok("5".into()));
         assert_eq!(optional_text_arg(&args, "nil"), Ok(None));
-        assert_eq!(text_arg(&args, "none"), Err("required arg none is not set".into()));
-        assert_eq!(text_arg(&args, "list"), Err("arg list is [1]: expected text".into()));
+        assert_eq!(text_arg(&args, "none").unwrap_err().to_string(), "required arg none is not set");
+        assert_eq!(text_arg(&args, "list").unwrap_err().to_string(), "arg list is [1]: expected text");
     }
 }

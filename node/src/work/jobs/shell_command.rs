@@ -11,7 +11,7 @@ use capstan_model::requests::{
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};
 
-use super::{Description, JobType, Run, RunInput, optional_text_arg, text_arg};
+use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg, text_arg};
 use crate::work::executor::{Outcome, StartSpec};
 
 #[derive(Debug, Clone, Copy)]
@@ -39,7 +39,7 @@ impl JobType for ShellCommand {
             let bytes = serde_json::to_vec(&stored).expect("texts are serialisable");
             CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
         });
-        ready(created.map_err(CreateError::Failed)).boxed()
+        ready(created.map_err(CreateError::from)).boxed()
     }
 
     fn run(&self, input: RunInput) -> Run {
@@ -50,16 +50,16 @@ impl JobType for ShellCommand {
     }
 }
 
-fn parse(args: &JsonMap) -> Result<Stored, String> {
+fn parse(args: &JsonMap) -> Result<Stored, ArgError> {
     let mut cmd = text_arg(args, "cmd")?;
     // Text blocks in YAML and lines of Windows files end with these characters.
     cmd.truncate(cmd.trim_end_matches(['\r', '\n']).len());
     if cmd.trim().is_empty() {
-        return Err("arg cmd is empty: expected a program".into());
+        return Err(ArgError::EmptyCommand);
     }
     let words = optional_text_arg(args, "args")?.unwrap_or_default();
     if cmd.contains('\0') || words.contains('\0') {
-        return Err("args cmd and args must not contain the character NUL".into());
+        return Err(ArgError::Nul);
     }
     Ok(Stored { cmd, args: words.split_whitespace().map(str::to_owned).collect() })
 }

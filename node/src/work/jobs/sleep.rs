@@ -10,7 +10,7 @@ use capstan_model::requests::{
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};
 
-use super::{Description, JobType, Run, RunInput, quoted, text_arg};
+use super::{ArgError, Description, JobType, Run, RunInput, quoted, text_arg};
 use crate::work::executor::Outcome;
 
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +37,7 @@ impl JobType for Sleep {
             let bytes = serde_json::to_vec(&Stored { duration }).expect("a number is serialisable");
             CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
         });
-        ready(created.map_err(CreateError::Failed)).boxed()
+        ready(created.map_err(CreateError::from)).boxed()
     }
 
     fn run(&self, input: RunInput) -> Run {
@@ -51,11 +51,12 @@ impl JobType for Sleep {
 }
 
 /// Turns milliseconds, with or without a fraction, into nanoseconds.
-fn parse_millis(text: &str) -> Result<u64, String> {
+fn parse_millis(text: &str) -> Result<u64, ArgError> {
     const NANOS_PER_MILLI: u64 = 1_000_000;
     const FRACTION_DIGITS: usize = 6;
-    let refused =
-        |why| format!("arg duration is {}: {why}, expected milliseconds such as \"1000\"", quoted(text));
+    let refused = |why| {
+        ArgError::value("duration", quoted(text), format!("{why}, expected milliseconds such as \"1000\""))
+    };
     if text.starts_with('-') {
         return Err(refused("negative"));
     }
@@ -114,7 +115,7 @@ mod tests {
             ("99999999999999999999", "too long"),
         ];
         for (text, why) in refused {
-            let error = parse_millis(text).unwrap_err();
+            let error = parse_millis(text).unwrap_err().to_string();
             assert!(error.contains(why) && error.contains(&format!("\"{text}\"")), "{text}: {error}");
         }
     }

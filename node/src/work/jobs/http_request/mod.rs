@@ -28,11 +28,11 @@ use serde_json::Value;
 use ureq::http::{HeaderName, HeaderValue, Method, Uri, header};
 
 use self::expected::Expected;
-use super::{Description, JobType, Run, RunInput, optional_text_arg, quoted, text_arg};
-use crate::work::executor::{Outcome, StartSpec};
-
-/// The first argument of this program for one call.
-pub const ARGUMENT: &str = "__http-request";
+use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg, quoted, text_arg};
+use crate::work::{
+    executor::{Outcome, StartSpec},
+    helper::Subcommand,
+};
 
 /// The time limit of a call, unless the spec has another one.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,13 +74,13 @@ impl JobType for HttpRequest {
             let bytes = serde_json::to_vec(&stored).expect("texts and numbers are serialisable");
             CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
         });
-        ready(created.map_err(CreateError::Failed)).boxed()
+        ready(created.map_err(CreateError::from)).boxed()
     }
 
     fn run(&self, input: RunInput) -> Run {
         match serde_json::from_slice::<Stored>(&input.bytes) {
             Ok(stored) => Run::Process(StartSpec {
-                args: vec![ARGUMENT.to_owned()],
+                args: Subcommand::HttpRequest.args(),
                 stdin: input.bytes.to_vec(),
                 deadline: Some(Duration::from_millis(stored.timeout_ms).saturating_add(PROCESS_SLACK)),
                 ..StartSpec::new(input.key, "/proc/self/exe")
@@ -90,29 +90,29 @@ impl JobType for HttpRequest {
     }
 }
 
-fn parse(args: &JsonMap) -> Result<Stored, String> {
+fn parse(args: &JsonMap) -> Result<Stored, ArgError> {
     let url = text_arg(args, "url")?;
-    let parsed: Uri = url.parse().map_err(|error| format!("arg url is {}: {error}", quoted(&url)))?;
+    let parsed: Uri = url.parse().map_err(|error| ArgError::value("url", quoted(&url), error))?;
     if !matches!(parsed.scheme_str(), Some("http" | "https")) || parsed.host().is_none_or(str::is_empty) {
-        return Err(format!("arg url is {}: expected http://host/path or https://host/path", quoted(&url)));
+        return Err(ArgError::value("url", quoted(&url), "expected http://host/path or https://host/path"));
     }
     let method = optional_text_arg(args, "method")?.unwrap_or_else(|| "GET".to_owned());
     let parsed = Method::from_bytes(method.as_bytes());
-    let parsed = parsed.map_err(|error| format!("arg method is {}: {error}", quoted(&method)))?;
+    let parsed = parsed.map_err(|error| ArgError::value("method", quoted(&method), error))?;
     let mut headers = headers(args)?;
     let body = optional_body(args, &mut headers);
     if body.is_some() && matches!(parsed, Method::HEAD | Method::CONNECT) {
-        return Err(format!("arg body is set: a {method} has none"));
+        return Err(ArgError::value("body", "set", format!("a {method} has none")));
     }
     let timeout = match optional_text_arg(args, "timeout")? {
         None => TIMEOUT,
         Some(text) => {
-            Wait::try_from(Arc::from(text)).map_err(|error| format!("arg timeout is {error}"))?.duration()
+            Wait::try_from(Arc::from(text)).map_err(|error| ArgError::Duration("timeout", error))?.duration()
         }
     };
     if timeout.is_zero() || timeout > TIMEOUT_MAX {
         let timeout = humantime::format_duration(timeout);
-        return Err(format!("arg timeout is {timeout}: expected more than 0s and at most 1h"));
+        return Err(ArgError::value("timeout", timeout, "expected more than 0s and at most 1h"));
     }
     Ok(Stored {
         method,
@@ -122,7 +122,7 @@ fn parse(args: &JsonMap) -> Result<Stored, String> {
         expected_status: match optional_text_arg(args, "expectedStatus")? {
             None => Expected::default(),
             Some(text) => {
-                text.parse().map_err(|error| format!("arg expectedStatus is {}: {error}", quoted(&text)))?
+                text.parse().map_err(|error| ArgError::value("expectedStatus", quoted(&text), error))?
             }
         },
         timeout_ms: u64::try_from(timeout.as_millis()).expect("an hour at most").max(1),
@@ -151,7 +151,7 @@ fn optional_body(args: &JsonMap, headers: &mut BTreeMap<String, String>) -> Opti
     Some(text.unwrap_or_else(|| body.as_str().to_owned()))
 }
 
-fn headers(args: &JsonMap) -> Result<BTreeMap<String, String>, String> {
+fn headers(args: &JsonMap) -> Result<BTreeMap<String, String>, ArgError> {
     let given: Vec<(String, String)> = match args.get("headers").map(JsonText::to_value) {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Object(members)) => members
@@ -159,7 +159,7 @@ fn headers(args: &JsonMap) -> Result<BTreeMap<String, String>, String> {
             .map(|(name, value)| match value {
                 Value::String(text) => Ok((name, text)),
                 Value::Number(_) | Value::Bool(_) => Ok((name, value.to_string())),
-                other => Err(format!("arg headers: {name} is {other}: expected text")),
+                other => Err(ArgError::HeaderNotText(name, other)),
             })
             .collect::<Result<_, _>>()?,
         Some(Value::String(lines)) => lines
@@ -167,25 +167,26 @@ fn headers(args: &JsonMap) -> Result<BTreeMap<String, String>, String> {
             .filter(|line| !line.trim().is_empty())
             .map(|line| match line.split_once(':') {
                 Some((name, value)) => Ok((name.trim().to_owned(), value.trim().to_owned())),
-                None => Err(format!("arg headers has the line {}: expected \"Name: value\"", quoted(line))),
+                None => Err(ArgError::HeaderLine(quoted(line))),
             })
             .collect::<Result<_, _>>()?,
         Some(other) => {
-            return Err(format!("arg headers is {other}: expected an object or \"Name: value\" lines"));
+            return Err(ArgError::value("headers", other, "expected an object or \"Name: value\" lines"));
         }
     };
     let mut seen = BTreeSet::new();
     for (name, value) in &given {
         let parsed = HeaderName::from_bytes(name.as_bytes());
-        let parsed = parsed.map_err(|error| format!("arg headers: {}: {error}", quoted(name)))?;
+        let parsed =
+            parsed.map_err(|error| ArgError::content("headers", format!("{}: {error}", quoted(name))))?;
         if matches!(parsed, header::CONTENT_LENGTH | header::TRANSFER_ENCODING) {
-            return Err(format!("arg headers: {name} follows from the body and cannot be set"));
+            return Err(ArgError::HeaderOfBody(name.clone()));
         }
         if !seen.insert(parsed.as_str().to_owned()) {
-            return Err(format!("arg headers: {name} is given twice"));
+            return Err(ArgError::HeaderTwice(name.clone()));
         }
         HeaderValue::from_str(value)
-            .map_err(|error| format!("arg headers: {name}: {}: {error}", quoted(value)))?;
+            .map_err(|error| ArgError::content("headers", format!("{name}: {}: {error}", quoted(value))))?;
     }
     Ok(given.into_iter().collect())
 }
@@ -286,7 +287,7 @@ mod tests {
             .unwrap()
             .bytes;
         let Run::Process(spec) = HttpRequest.run(input(&bytes)) else { panic!("no process") };
-        assert_eq!((spec.args, spec.stdin), (vec![ARGUMENT.to_owned()], bytes.to_vec()));
+        assert_eq!((spec.args, spec.stdin), (Subcommand::HttpRequest.args(), bytes.to_vec()));
         assert_eq!(spec.deadline, Some(Duration::from_secs(7)));
         assert!(matches!(HttpRequest.run(input(b"{}")), Run::Done(_)));
     }

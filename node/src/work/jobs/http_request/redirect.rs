@@ -14,6 +14,20 @@ use super::credentials::Target;
 /// The headers that are sent only to the same origin: scheme, host and port.
 const OF_ORIGIN: [ureq::http::HeaderName; 4] = [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE, HOST];
 
+/// Why a redirection is not followed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RedirectError {
+    #[error("redirected to an invalid URL: {0}")]
+    Url(#[from] url::ParseError),
+    #[error("redirected to an invalid URL: {0}")]
+    Request(#[from] ureq::http::Error),
+    #[error(
+        "got {status} with a location at {origin}; use that URL, or expect the status {} if it means success",
+        .status.as_u16()
+    )]
+    NotSafe { status: StatusCode, origin: String },
+}
+
 /// Returns the next call, or `None` if the response is the last one.
 ///
 /// # Errors
@@ -23,7 +37,7 @@ pub(super) fn after<A>(
     last: &Request<()>,
     has_body: bool,
     answer: &Response<A>,
-) -> Result<Option<Request<()>>, String> {
+) -> Result<Option<Request<()>>, RedirectError> {
     let status = answer.status();
     let location = answer.headers().get(LOCATION);
     let Some(location) = location.filter(|_| status.is_redirection() && status != StatusCode::NOT_MODIFIED)
@@ -31,24 +45,18 @@ pub(super) fn after<A>(
         return Ok(None);
     };
     let location = String::from_utf8_lossy(location.as_bytes());
-    let failed = |error: &dyn std::error::Error| format!("redirected to an invalid URL: {error}");
-    let from = Url::parse(&last.uri().to_string()).map_err(|error| failed(&error))?;
-    let to = from.join(&location).map_err(|error| failed(&error))?;
+    let from = Url::parse(&last.uri().to_string())?;
+    let to = from.join(&location)?;
     let method = match status {
         StatusCode::SEE_OTHER if last.method() != Method::HEAD => &Method::GET,
         _ if last.method().is_safe() && !has_body => last.method(),
         _ => {
-            return Err(format!(
-                "got {status} with a location at {}; use that URL, or expect the status {} if it means success",
-                to.origin().ascii_serialization(),
-                status.as_u16()
-            ));
+            return Err(RedirectError::NotSafe { status, origin: to.origin().ascii_serialization() });
         }
     };
     let target = Target::of(to.as_str());
 
-    let request = Request::builder().method(method).uri(&*target.url).body(());
-    let mut request = request.map_err(|error| failed(&error))?;
+    let mut request = Request::builder().method(method).uri(&*target.url).body(())?;
     let headers = request.headers_mut();
     headers.clone_from(last.headers());
     headers.remove(CONTENT_TYPE);
@@ -141,7 +149,7 @@ mod tests {
     fn an_invalid_location_is_an_error() {
         let last = Request::builder().uri("http://h/").body(()).unwrap();
         let answer = Response::builder().status(302).header(LOCATION, "http://[/").body(()).unwrap();
-        let error = after(&last, false, &answer).unwrap_err();
+        let error = after(&last, false, &answer).unwrap_err().to_string();
         assert!(error.starts_with("redirected to an invalid URL: "), "{error}");
     }
 }

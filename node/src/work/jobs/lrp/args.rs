@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use capstan_client::receptor::DesiredLrpUpdate;
 use capstan_formats::{manifest, text_file::json_error};
 use capstan_model::{
-    processes::lrp::{guid::ProcessGuid, validate},
+    processes::lrp::{cell, guid::ProcessGuid, validate},
     requests::{json::JsonMap, spec::Wait},
 };
 use serde::de::DeserializeOwned;
@@ -14,7 +14,7 @@ use super::{
     Kind,
     order::{OnFailure, Order},
 };
-use crate::work::jobs::{optional_text_arg, quoted, text_arg};
+use crate::work::jobs::{ArgError, optional_text_arg, quoted, text_arg};
 
 /// The time limit of a wait, unless the spec has another one.
 const TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -26,8 +26,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// manifest.
 ///
 /// # Errors
-/// The text names the arg and the mistake.
-pub(super) fn order(kind: Kind, args: &JsonMap) -> Result<Order, String> {
+/// An arg is invalid.
+pub(super) fn order(kind: Kind, args: &JsonMap) -> Result<Order, ArgError> {
     Ok(match kind {
         Kind::Desire => desire(args)?,
         Kind::Update => update(args)?,
@@ -38,22 +38,23 @@ pub(super) fn order(kind: Kind, args: &JsonMap) -> Result<Order, String> {
     })
 }
 
-fn desire(args: &JsonMap) -> Result<Order, String> {
-    let text = json_text(args, "lrp").ok_or_else(|| "required arg lrp is not set".to_owned())?;
+fn desire(args: &JsonMap) -> Result<Order, ArgError> {
+    let text = json_text(args, "lrp").ok_or(ArgError::Missing("lrp"))?;
     // Stricter than the API, which ignores misspelt members: a shell would run without its script.
-    let mut lrp = manifest::lrp_of_text(&text).map_err(|error| format!("arg lrp: {error}"))?;
+    let mut lrp = manifest::lrp_of_text(&text).map_err(|error| ArgError::content("lrp", error))?;
     if args.get("processGuid").is_some() {
         lrp.process_guid = guid(args)?;
     }
     if lrp.process_guid.parse::<ProcessGuid>().is_err() {
-        return Err(format!("arg lrp has the process_guid {}: {GUID_RULE}", quoted(&lrp.process_guid)));
+        return Err(ArgError::ManifestGuid(quoted(&lrp.process_guid), GUID_RULE));
     }
     Ok(Order::Desire { lrp: text_of(&lrp) })
 }
 
-fn apply(args: &JsonMap) -> Result<Order, String> {
-    let text = json_text(args, "lrp").ok_or_else(|| "required arg lrp is not set".to_owned())?;
-    let mut manifest = manifest::versioned_lrp_of_text(&text).map_err(|error| format!("arg lrp: {error}"))?;
+fn apply(args: &JsonMap) -> Result<Order, ArgError> {
+    let text = json_text(args, "lrp").ok_or(ArgError::Missing("lrp"))?;
+    let mut manifest =
+        manifest::versioned_lrp_of_text(&text).map_err(|error| ArgError::content("lrp", error))?;
     if args.get("processGuid").is_some() {
         manifest.lrp.process_guid = guid(args)?;
     }
@@ -61,36 +62,36 @@ fn apply(args: &JsonMap) -> Result<Order, String> {
         manifest.lrp.routes = routes;
     }
     // The caller who starts the request learns of all faults at once.
-    validate::extended_manifest(&manifest, &manifest.extras)
-        .map_err(|faults| format!("arg lrp: {faults}"))?;
+    let mut checked = manifest.clone();
+    cell::assume_known(&mut checked.lrp.cell);
+    validate::extended_manifest(&checked, &checked.extras)
+        .map_err(|faults| ArgError::content("lrp", faults))?;
     Ok(Order::Apply { lrp: text_of(&manifest), timeout_ms: timeout_ms(args, UPDATE_TIMEOUT)? })
 }
 
-fn update(args: &JsonMap) -> Result<Order, String> {
+fn update(args: &JsonMap) -> Result<Order, ArgError> {
     let update = DesiredLrpUpdate {
         instances: instances(args)?,
         routes: json_arg(args, "routes")?,
         annotation: optional_text_arg(args, "annotation")?,
     };
     if update.instances.is_none() && update.routes.is_none() && update.annotation.is_none() {
-        return Err(
-            "none of the args instances, routes and annotation is set: nothing would change".to_owned()
-        );
+        return Err(ArgError::NoChange);
     }
     Ok(Order::Update { process_guid: guid(args)?, update: text_of(&update) })
 }
 
-fn scale(args: &JsonMap) -> Result<Order, String> {
-    let instances = instances(args)?.ok_or_else(|| "required arg instances is not set".to_owned())?;
+fn scale(args: &JsonMap) -> Result<Order, ArgError> {
+    let instances = instances(args)?.ok_or(ArgError::Missing("instances"))?;
     let update = DesiredLrpUpdate { instances: Some(instances), ..DesiredLrpUpdate::default() };
     Ok(Order::Update { process_guid: guid(args)?, update: text_of(&update) })
 }
 
-fn wait_running(args: &JsonMap) -> Result<Order, String> {
+fn wait_running(args: &JsonMap) -> Result<Order, ArgError> {
     let (timeout_ms, stable) = (timeout_ms(args, TIMEOUT)?, duration(args, "stableFor")?);
     if let Some(stable) = stable.filter(|stable| millis(*stable) >= timeout_ms) {
         let stable = humantime::format_duration(stable);
-        return Err(format!("arg stableFor is {stable}: expected less than the timeout"));
+        return Err(ArgError::value("stableFor", stable, "expected less than the timeout"));
     }
     Ok(Order::WaitRunning {
         process_guid: guid(args)?,
@@ -102,34 +103,34 @@ fn wait_running(args: &JsonMap) -> Result<Order, String> {
 
 const GUID_RULE: &str = "expected letters, digits, _ and -";
 
-fn guid(args: &JsonMap) -> Result<String, String> {
+fn guid(args: &JsonMap) -> Result<String, ArgError> {
     let text = text_arg(args, "processGuid")?;
     match text.parse::<ProcessGuid>() {
         Ok(_) => Ok(text),
-        Err(_) => Err(format!("arg processGuid is {}: {GUID_RULE}", quoted(&text))),
+        Err(_) => Err(ArgError::value("processGuid", quoted(&text), GUID_RULE)),
     }
 }
 
-fn instances(args: &JsonMap) -> Result<Option<i64>, String> {
+fn instances(args: &JsonMap) -> Result<Option<i64>, ArgError> {
     let Some(text) = optional_text_arg(args, "instances")? else { return Ok(None) };
     let count = text
         .parse::<u32>()
-        .map_err(|_| format!("arg instances is {}: expected a whole number", quoted(&text)))?;
+        .map_err(|_| ArgError::value("instances", quoted(&text), "expected a whole number"))?;
     Ok(Some(count.into()))
 }
 
-fn timeout_ms(args: &JsonMap, default: Duration) -> Result<u64, String> {
+fn timeout_ms(args: &JsonMap, default: Duration) -> Result<u64, ArgError> {
     let Some(timeout) = duration(args, "timeout")? else { return Ok(millis(default)) };
     if timeout.is_zero() || timeout > TIMEOUT_MAX {
         let timeout = humantime::format_duration(timeout);
-        return Err(format!("arg timeout is {timeout}: expected more than 0s and at most 24h"));
+        return Err(ArgError::value("timeout", timeout, "expected more than 0s and at most 24h"));
     }
     Ok(millis(timeout).max(1))
 }
 
-fn duration(args: &JsonMap, name: &str) -> Result<Option<Duration>, String> {
+fn duration(args: &JsonMap, name: &'static str) -> Result<Option<Duration>, ArgError> {
     let Some(text) = optional_text_arg(args, name)? else { return Ok(None) };
-    let given = Wait::try_from(Arc::from(text)).map_err(|error| format!("arg {name} is {error}"))?;
+    let given = Wait::try_from(Arc::from(text)).map_err(|error| ArgError::Duration(name, error))?;
     Ok(Some(given.duration()))
 }
 
@@ -137,17 +138,17 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn on_failure(args: &JsonMap) -> Result<OnFailure, String> {
+fn on_failure(args: &JsonMap) -> Result<OnFailure, ArgError> {
     match optional_text_arg(args, "onFailure")?.as_deref() {
         None | Some("keep") => Ok(OnFailure::Keep),
         Some("delete") => Ok(OnFailure::Delete),
-        Some(other) => Err(format!("arg onFailure is {}: expected keep or delete", quoted(other))),
+        Some(other) => Err(ArgError::value("onFailure", quoted(other), "expected keep or delete")),
     }
 }
 
-fn json_arg<T: DeserializeOwned>(args: &JsonMap, name: &str) -> Result<Option<T>, String> {
+fn json_arg<T: DeserializeOwned>(args: &JsonMap, name: &'static str) -> Result<Option<T>, ArgError> {
     let Some(text) = json_text(args, name) else { return Ok(None) };
-    let wrong = |error| format!("arg {name}: {}", json_error::describe(text.as_bytes(), &error));
+    let wrong = |error| ArgError::content(name, json_error::describe(text.as_bytes(), &error));
     serde_json::from_str(&text).map(Some).map_err(wrong)
 }
 
@@ -170,7 +171,7 @@ mod tests {
     use crate::work::jobs::tests::args;
 
     fn made(kind: Kind, object: &str) -> Result<Order, String> {
-        order(kind, &args(object))
+        order(kind, &args(object)).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -27,10 +27,10 @@ pub use self::surface::Surface;
 pub(crate) use self::surface::{caller_of, node_of};
 use self::{order::Order, surface::Input};
 use super::{Description, JobType, Run, RunInput};
-use crate::work::executor::{Outcome, StartSpec};
-
-/// The first argument of this program for one of these jobs.
-pub const ARGUMENT: &str = "__lrp-job";
+use crate::work::{
+    executor::{Outcome, StartSpec},
+    helper::{self, Subcommand},
+};
 
 /// The time that the process may take beyond its wait: two calls of ten seconds each, reading the output of a
 /// failed instance, and its start.
@@ -108,7 +108,7 @@ impl JobType for LrpJob {
             let bytes = serde_json::to_vec(&order).expect("texts and numbers are serialisable");
             CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
         });
-        ready(created.map_err(CreateError::Failed)).boxed()
+        ready(created.map_err(CreateError::from)).boxed()
     }
 
     fn is_ready(&self, state: &State) -> bool {
@@ -127,8 +127,8 @@ impl JobType for LrpJob {
         let deadline = order.wait_max().saturating_add(PROCESS_SLACK);
         let stdin = Input { surface, order, request: input.key.request.to_string() };
         Run::Process(StartSpec {
-            args: vec![ARGUMENT.to_owned()],
-            stdin: serde_json::to_vec(&stdin).expect("texts and numbers are serialisable"),
+            args: Subcommand::LrpJob.args(),
+            stdin: helper::encode(&stdin),
             deadline: Some(deadline),
             is_trusted: true,
             ..StartSpec::new(input.key, "/proc/self/exe")
@@ -165,7 +165,10 @@ mod tests {
         let Run::Process(spec) = job(Kind::WaitRunning, surface).run(input(&bytes)) else {
             panic!("no process")
         };
-        assert_eq!((&*spec.args, spec.deadline), (&[ARGUMENT.to_owned()][..], Some(Duration::from_secs(32))));
+        assert_eq!(
+            (&*spec.args, spec.deadline),
+            (&*Subcommand::LrpJob.args(), Some(Duration::from_secs(32)))
+        );
         let read: Input = serde_json::from_slice(&spec.stdin).unwrap();
         assert_eq!(
             (&*read.surface.addresses, read.surface.password.as_deref()),

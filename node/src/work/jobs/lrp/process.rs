@@ -3,7 +3,7 @@
 use std::{
     env,
     fs::OpenOptions,
-    io::{self, Read, Write},
+    io::{self, Write},
     process::ExitCode,
 };
 
@@ -11,23 +11,21 @@ use super::{
     steps::{self, Report},
     surface::Input,
 };
-use crate::work::jobs::ending;
+use crate::work::helper;
 
 /// Runs `capstan __lrp-job`. Exits with 0 on success, else with 1 and the reason in the file that
 /// `CAPSTAN_RESULT` names.
 pub fn main() -> ExitCode {
-    ending::conclude(run())
+    helper::serve(|input| helper::end_job(run(&input)))
 }
 
-fn run() -> Result<(), String> {
-    let mut bytes = Vec::new();
-    io::stdin().read_to_end(&mut bytes).map_err(|error| format!("cannot read the order: {error}"))?;
-    let input: Input =
-        serde_json::from_slice(&bytes).map_err(|error| format!("cannot read the order: {error}"))?;
+fn run(input: &Input) -> Result<(), String> {
     let client = input.surface.client().map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
-    runtime.block_on(steps::follow(&client, &input.order, &input.request, &mut ToFiles))
+    runtime
+        .block_on(steps::follow(&client, &input.order, &input.request, &mut ToFiles))
+        .map_err(|error| error.to_string())
 }
 
 /// Writes results to standard output, and the progress to the file that `CAPSTAN_STATUS` names.

@@ -36,6 +36,15 @@ pub enum Create {
     Run,
 }
 
+/// Why the output of `describe` is not a [`Manifest`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ManifestError {
+    #[error("its output is not text: {0}")]
+    NotText(#[from] text_file::Malformed),
+    #[error("its output is not {FORM}: {0}")]
+    Json(String),
+}
+
 impl Manifest {
     /// `create` may set more args than those in `sets`.
     pub fn signature(&self) -> JobSignature {
@@ -49,12 +58,9 @@ impl Manifest {
 
     /// # Errors
     /// The output is not such a description.
-    pub fn parse(printed: &[u8]) -> Result<Self, String> {
-        let text = text_file::decode(printed).map_err(|error| format!("its output is not text: {error}"))?;
-        let wrong = |error| {
-            let reason = json_error::describe(text.as_bytes(), &error);
-            format!("its output is not {FORM}: {reason}")
-        };
+    pub fn parse(printed: &[u8]) -> Result<Self, ManifestError> {
+        let text = text_file::decode(printed)?;
+        let wrong = |error| ManifestError::Json(json_error::describe(text.as_bytes(), &error));
         // Of two members with one name, the last counts.
         let object: Map<String, Value> = serde_json::from_str(&text).map_err(wrong)?;
         // An error gets its place from the text, which is refused for the same reason.
@@ -86,7 +92,7 @@ mod tests {
             (r#"{"args":["a",1]}"#, "member args[1]: found the number 1, expected a text"),
         ];
         for (printed, part) in cases {
-            let error = Manifest::parse(printed.as_bytes()).unwrap_err();
+            let error = Manifest::parse(printed.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(part), "{printed}: {error}");
         }
     }

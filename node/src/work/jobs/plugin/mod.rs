@@ -100,7 +100,7 @@ impl Plugin {
         let answer = async move {
             let outcome = plugin.call("describe", Vec::new()).await?;
             let manifest = Manifest::parse(&outcome.stdout.bytes);
-            manifest.map(Arc::new).map_err(|error| plugin.failure("describe", &error))
+            manifest.map(Arc::new).map_err(|error| plugin.failure("describe", &error.to_string()))
         };
         let answer = answer.boxed().shared();
         // If the caller stops waiting, others still get the answer.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use capstan_client::{
     Client, Extended,
-    cluster::{Course, LrpManifest, LrpUpdate},
+    cluster::{Course, LrpManifest},
     receptor::ActualLrpState,
 };
 use humantime::format_duration;
 use tokio::time::Instant;
 
-use super::{Report, Watch, obstacle, show_output, text_of};
+use super::{LrpJobError, Report, Watch, show_output};
 
 /// A repetition finds the version that an earlier try has created, and waits for the same update.
 pub(super) async fn apply(
@@ -19,18 +19,17 @@ pub(super) async fn apply(
     request: &str,
     wait_max: Duration,
     report: &mut impl Report,
-) -> Result<(), String> {
+) -> Result<(), LrpJobError> {
     let guid = &manifest.lrp.process_guid;
-    let (applied, not_enforced) =
-        client.apply_extended_lrp(manifest, None, Some(request)).await.map_err(text_of)?;
+    let (applied, not_enforced) = client.apply_extended_lrp(manifest, None, Some(request)).await?;
     let version = applied.version;
     report.done(&format!("the current version of {guid} is {version}"));
     if !not_enforced.is_empty() {
         report.done(&format!("stored, but not enforced by the cells: {}", not_enforced.join(", ")));
     }
     let waited = wait(client, guid, version, wait_max, report).await;
-    if let Err(reason) = &waited {
-        show_output(client, guid, Some(version), reason, report).await;
+    if let Some(index) = waited.as_ref().err().and_then(LrpJobError::index) {
+        show_output(client, guid, Some(version), index, report).await;
     }
     waited
 }
@@ -41,20 +40,27 @@ async fn wait(
     version: u32,
     wait_max: Duration,
     report: &mut impl Report,
-) -> Result<(), String> {
+) -> Result<(), LrpJobError> {
     let (started, mut watch) = (Instant::now(), Watch::default());
     loop {
         let seen = client.lrp_versions(guid, Some(1)).await.map(|versions| (versions.update, ()));
         if let Some((update, ())) = watch.poll(seen, report)? {
+            let (now, index) = (update.version, update.cause(guid, version).map(|cause| cause.index));
             match update.course_of(version) {
                 Course::Complete => {
                     report.done(&format!("{guid}: {update}"));
                     return Ok(());
                 }
-                Course::Failed { reason } => return Err(failed(guid, version, &update, reason)),
+                Course::Failed { reason } => {
+                    let (guid, reason) = (guid.into(), reason.into());
+                    return Err(if now == version {
+                        LrpJobError::VersionFailed { guid, version, reason, index }
+                    } else {
+                        LrpJobError::RolledBack { guid, now, version, reason, index }
+                    });
+                }
                 Course::Replaced => {
-                    let now = update.version;
-                    return Err(format!("{guid}: version {now} has replaced version {version}"));
+                    return Err(LrpJobError::Replaced { guid: guid.into(), now, version });
                 }
                 // Without a good version, the cluster tries this one for ever.
                 Course::Runs if update.good.is_none() => check_crashes(client, guid).await?,
@@ -62,30 +68,21 @@ async fn wait(
             }
             if started.elapsed() >= wait_max {
                 let waited = format_duration(wait_max);
-                let why = if update.waits_for.is_empty() {
-                    String::new()
-                } else {
-                    format!("; {}", update.waits_for)
-                };
-                return Err(format!(
-                    "{guid}: timed out after {waited} with {update}{why}; the update continues"
-                ));
+                return Err(LrpJobError::NotUpdated {
+                    guid: guid.into(),
+                    waited,
+                    update: update.into(),
+                    index,
+                });
             }
         }
         watch.pause(started, wait_max).await?;
     }
 }
 
-fn failed(guid: &str, version: u32, update: &LrpUpdate, reason: &str) -> String {
-    match update.version {
-        now if now == version => format!("{guid}: version {version} has failed: {reason}"),
-        now => format!("{guid} is back at version {now}, because version {version} has failed: {reason}"),
-    }
-}
-
-async fn check_crashes(client: &Client, guid: &str) -> Result<(), String> {
+async fn check_crashes(client: &Client, guid: &str) -> Result<(), LrpJobError> {
     // The next look notices an unavailable cluster.
     let instances = client.instances_of(guid).await.unwrap_or_default();
     let crashed = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed);
-    crashed.map_or(Ok(()), |crashed| Err(obstacle(crashed)))
+    crashed.map_or(Ok(()), |crashed| Err(LrpJobError::Crashed(Box::new(crashed.clone()))))
 }

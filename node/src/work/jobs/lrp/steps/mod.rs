@@ -2,13 +2,13 @@
 //! unknown outcome.
 
 mod apply;
+mod error;
 mod steady;
 
 use std::{fmt::Display, time::Duration};
 
 use capstan_client::{
     CallError, Client, LogQuery,
-    cluster::Course,
     receptor::{
         ActualLrp, ActualLrpState, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, OutputLine, Rollout,
     },
@@ -18,7 +18,10 @@ use humantime::format_duration;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use self::steady::{Steady, steady_for};
+use self::{
+    error::LrpJobError,
+    steady::{Steady, steady_for},
+};
 use super::order::{OnFailure, Order};
 
 /// The pause between two looks doubles from this value to the next.
@@ -40,19 +43,19 @@ pub(super) async fn follow(
     order: &Order,
     request: &str,
     report: &mut impl Report,
-) -> Result<(), String> {
+) -> Result<(), LrpJobError> {
     match order {
         Order::Desire { lrp } => desire(client, &read(lrp)?, report).await,
         Order::Update { process_guid, update } => {
-            client.update_lrp(process_guid, &read(update)?).await.map_err(text_of)?;
+            client.update_lrp(process_guid, &read(update)?).await?;
             report.done(&format!("updated {process_guid}: {update}"));
             Ok(())
         }
         Order::WaitRunning { process_guid, stable_ms, on_failure, .. } => {
             let stable_for = stable_ms.map(Duration::from_millis);
             let waited = wait_running(client, process_guid, order.wait_max(), stable_for, report).await;
-            if let Err(reason) = &waited {
-                show_output(client, process_guid, None, reason, report).await;
+            if let Some(index) = waited.as_ref().err().and_then(LrpJobError::index) {
+                show_output(client, process_guid, None, index, report).await;
             }
             match waited {
                 Err(reason) if *on_failure == OnFailure::Delete => {
@@ -68,11 +71,15 @@ pub(super) async fn follow(
     }
 }
 
-fn read<T: serde::de::DeserializeOwned>(body: &str) -> Result<T, String> {
-    serde_json::from_str(body).map_err(|error| format!("cannot read the order: {error}"))
+fn read<T: serde::de::DeserializeOwned>(body: &str) -> Result<T, LrpJobError> {
+    serde_json::from_str(body).map_err(LrpJobError::Order)
 }
 
-async fn desire(client: &Client, create: &DesiredLrpCreate, report: &mut impl Report) -> Result<(), String> {
+async fn desire(
+    client: &Client,
+    create: &DesiredLrpCreate,
+    report: &mut impl Report,
+) -> Result<(), LrpJobError> {
     let guid = &create.process_guid;
     match client.desire_lrp(create).await {
         Ok(not_enforced) => {
@@ -83,20 +90,20 @@ async fn desire(client: &Client, create: &DesiredLrpCreate, report: &mut impl Re
             Ok(())
         }
         Err(error) if error.status() == Some(409) => {
-            let existing = client.desired_lrp(guid).await.map_err(text_of)?;
+            let existing = client.desired_lrp(guid).await?;
             if !is_same_definition(create, &existing.manifest) {
-                return Err(format!("another LRP has the process_guid {guid}: choose a new one"));
+                return Err(LrpJobError::GuidTaken(guid.clone()));
             }
             let update = DesiredLrpUpdate {
                 instances: create.everywhere.is_none().then_some(create.instances),
                 routes: Some(create.routes.clone()),
                 annotation: Some(create.annotation.clone()),
             };
-            client.update_lrp(guid, &update).await.map_err(text_of)?;
+            client.update_lrp(guid, &update).await?;
             report.done(&format!("{guid} existed already"));
             Ok(())
         }
-        Err(error) => Err(text_of(error)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -117,7 +124,7 @@ async fn wait_running(
     wait_max: Duration,
     stable_for: Option<Duration>,
     report: &mut impl Report,
-) -> Result<(), String> {
+) -> Result<(), LrpJobError> {
     let started = Instant::now();
     let (mut watch, mut steady) = (Watch::default(), Steady::default());
     loop {
@@ -130,17 +137,17 @@ async fn wait_running(
             }
             if let Some(crashed) = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed)
             {
-                return Err(obstacle(crashed));
+                return Err(LrpJobError::Crashed(Box::new(crashed.clone())));
             }
             if started.elapsed() >= wait_max {
-                let over = format!("{guid}: timed out after {} with {rollout}", format_duration(wait_max));
-                let short = rollout.is_done().then(|| "not for long enough".to_owned());
-                let waiting = instances.iter().filter(|instance| instance.state != ActualLrpState::Running);
-                return Err(std::iter::once(over)
-                    .chain(short)
-                    .chain(waiting.map(obstacle))
-                    .collect::<Vec<_>>()
-                    .join("; "));
+                let waiting =
+                    instances.into_iter().filter(|it| it.state != ActualLrpState::Running).collect();
+                return Err(LrpJobError::NotRunning {
+                    guid: guid.into(),
+                    waited: format_duration(wait_max),
+                    rollout,
+                    waiting,
+                });
             }
         }
         watch.pause(started, wait_max).await?;
@@ -158,11 +165,11 @@ async fn delete(
     guid: &str,
     wait_max: Duration,
     report: &mut impl Report,
-) -> Result<(), String> {
+) -> Result<(), LrpJobError> {
     match client.remove_lrp(guid).await {
         Ok(()) => report.done(&format!("removed {guid}")),
         Err(error) if error.is_not_found() => report.done(&format!("{guid} did not exist")),
-        Err(error) => return Err(text_of(error)),
+        Err(error) => return Err(error.into()),
     }
     let started = Instant::now();
     let mut watch = Watch::default();
@@ -176,25 +183,21 @@ async fn delete(
             }
             if started.elapsed() >= wait_max {
                 let waited = format_duration(wait_max);
-                return Err(format!(
-                    "{guid}: timed out after {waited} with {} instances still stopping",
-                    rollout.leaving
-                ));
+                return Err(LrpJobError::NotStopped { guid: guid.into(), waited, rollout });
             }
         }
         watch.pause(started, wait_max).await?;
     }
 }
 
-/// Copies the last output of the instance that `reason` names, because the LRP may be gone when a person looks.
+/// Copies the last output of a failed instance, because the LRP may be gone when a person looks.
 async fn show_output(
     client: &Client,
     guid: &str,
     version: Option<u32>,
-    reason: &str,
+    index: u32,
     report: &mut impl Report,
 ) {
-    let Some(index) = Course::index_in(reason, guid) else { return };
     report.done(&CopiedFrom { guid: guid.to_owned(), index, version }.to_string());
     let copied = timeout(OUTPUT_WAIT_MAX, async {
         let query = LogQuery { tail: Some(OUTPUT_LINES_MAX), version, ..LogQuery::default() };
@@ -213,33 +216,12 @@ async fn show_output(
 }
 
 /// Removes an LRP that does not run, and adds the result to the reason.
-async fn roll_back(client: &Client, guid: &str, reason: String) -> String {
+async fn roll_back(client: &Client, guid: &str, reason: LrpJobError) -> LrpJobError {
     match client.remove_lrp(guid).await {
-        Ok(()) => format!("{reason}; removed {guid}"),
+        Ok(()) => LrpJobError::Removed(reason.into(), guid.into()),
         Err(error) if error.is_not_found() => reason,
-        Err(error) => format!("{reason}; cannot remove {guid}: {}", text_of(error)),
+        Err(error) => LrpJobError::NotRemoved(reason.into(), guid.into(), error.into()),
     }
-}
-
-/// The reason that an instance does not run.
-fn obstacle(instance: &ActualLrp) -> String {
-    let index = instance.index;
-    let crashes = match instance.crash_count {
-        0 => String::new(),
-        count => format!("index {index} has crashed {count} times: {}", instance.crash_reason),
-    };
-    match instance.state {
-        ActualLrpState::Unclaimed if !instance.placement_error.is_empty() => {
-            format!("index {index} finds no cell: {}", instance.placement_error)
-        }
-        _ if !crashes.is_empty() => crashes,
-        ActualLrpState::Claimed => format!("index {index} is not healthy yet"),
-        _ => format!("index {index} waits for a cell"),
-    }
-}
-
-fn text_of(error: CallError) -> String {
-    error.to_string()
 }
 
 struct Watch {
@@ -261,7 +243,7 @@ impl Watch {
         &mut self,
         seen: Result<(P, T), CallError>,
         report: &mut impl Report,
-    ) -> Result<Option<(P, T)>, String> {
+    ) -> Result<Option<(P, T)>, LrpJobError> {
         self.answered = seen.is_ok();
         match seen {
             Ok((progress, seen)) => {
@@ -274,14 +256,14 @@ impl Watch {
             }
             Err(CallError::Unreachable { .. } | CallError::Timeout { .. }) => Ok(None),
             Err(CallError::Refused { status: 429 | 503, .. }) => Ok(None),
-            Err(error) => Err(text_of(error)),
+            Err(error) => Err(error.into()),
         }
     }
 
-    async fn pause(&mut self, started: Instant, wait_max: Duration) -> Result<(), String> {
+    async fn pause(&mut self, started: Instant, wait_max: Duration) -> Result<(), LrpJobError> {
         // Without answers, nothing else notices the time limit.
         if !self.answered && started.elapsed() >= wait_max {
-            return Err(format!("no node answered before the time limit of {}", format_duration(wait_max)));
+            return Err(LrpJobError::Unreachable(format_duration(wait_max)));
         }
         tokio::time::sleep(self.pause).await;
         self.pause = (self.pause * 2).min(LOOK_AGAIN_MAX);

@@ -86,7 +86,7 @@ impl Report for Notes {
 async fn followed(node: &Node, order: &Order) -> (Result<(), String>, Vec<String>) {
     let mut notes = Notes::default();
     let result = follow(&node.client, order, "r1", &mut notes).await;
-    (result, notes.0)
+    (result.map_err(|error| error.to_string()), notes.0)
 }
 
 const DESIRED: &str = "GET /v1/desired_lrps/p ";
