@@ -8,11 +8,11 @@ use capstan_model::{
         event::Event,
         rejection::Rejection,
         reply::{CommandOutput, Reply},
+        sha256,
         state::State,
     },
     requests::spec_store::{PushSpecs, RevertSpecs, SpecsId, VERSIONS_KEPT},
 };
-use sha2::{Digest, Sha256};
 
 use crate::ledger::Committed;
 
@@ -120,12 +120,12 @@ fn newest_has_its_content(state: &State) -> Result<(), String> {
 
 /// The SHA-256 over lengths and bytes of all paths and texts, as the documentation defines it.
 fn content<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> SpecsId {
-    let mut hasher = Sha256::new();
+    let mut bytes = Vec::<u8>::new();
     for part in files.flat_map(|(path, text)| [path, text]) {
-        hasher.update(u64::try_from(part.len()).expect("texts are small").to_le_bytes());
-        hasher.update(part);
+        bytes.extend(u64::try_from(part.len()).expect("texts are small").to_le_bytes());
+        bytes.extend(part.bytes());
     }
-    let digits: String = hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits: String = sha256::of(bytes).iter().map(|byte| format!("{byte:02x}")).collect();
     digits.parse().expect("64 hexadecimal digits")
 }
 

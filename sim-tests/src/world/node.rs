@@ -1,7 +1,7 @@
 //! One incarnation of a server: the real store, actors, gateway and API on a simulated machine, and the tasks
 //! that observe it.
 
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{io, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::{
@@ -15,16 +15,21 @@ use capstan_model::{
         settings::PlainHttp,
     },
     ids::NodeId,
-    machine::versions::{self, UpgradeChoice},
+    machine::{
+        sha256,
+        versions::{self, UpgradeChoice},
+    },
     processes::lrp::isolation::Isolation,
     requests::spec_store::SpecFile,
     sometimes,
     time::Timestamp,
 };
-use capstan_node::net::keyring::Keyring;
 use capstan_node::{
     actors::{self, Alarm, Tools, callbacks::Callbacks, leader::liveness},
-    net::gateway::{Gateway, GatewayParts},
+    net::{
+        gateway::{Gateway, GatewayParts},
+        keyring::Keyring,
+    },
     server::{shutdown::lost, specs::seed},
     work::{
         cell::CellTools,
@@ -43,7 +48,6 @@ use capstan_raft_store::{
 };
 use capstan_testing::api::{self, FixedSpecs};
 use futures::future::BoxFuture;
-use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 
 use super::{
@@ -52,7 +56,6 @@ use super::{
     machine::Setup,
     peers::PeerServices,
 };
-use crate::secret_load::keys::SimKeyFile;
 use crate::{
     disk::Loss,
     guardian::{SimContainers, SimDrivers, SimExecutor},
@@ -60,6 +63,7 @@ use crate::{
     net::{Job, Place, Services},
     oracle::{self, Observation},
     repeatable::Repeatable,
+    secret_load::keys::SimKeyFile,
 };
 
 /// Clients may trust a former authority for this time.
@@ -437,7 +441,7 @@ impl Authorities for RandomAuthorities {
         let draw = || -> Bytes { (0..4).flat_map(|_| self.0.u64().to_le_bytes()).collect() };
         let certificate = draw();
         Authority {
-            hash: KeyHash(Sha256::digest(&certificate).into()),
+            hash: KeyHash(sha256::of(&certificate)),
             certificate,
             key: draw(),
             former: former.map(|former| (former.certificate.clone(), now.after(FORMER_AUTHORITY))),
@@ -452,12 +456,12 @@ struct Owners {
 }
 
 impl Callbacks for Owners {
-    fn post(&self, _: &str, _: String) -> BoxFuture<'static, Result<u16, String>> {
+    fn post(&self, _: &str, _: String) -> BoxFuture<'static, io::Result<u16>> {
         let draw = self.entropy.u64();
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(draw % 200)).await;
             match draw / 200 % 6 {
-                0 => Err("nobody is there".to_owned()),
+                0 => Err(io::Error::other("nobody is there")),
                 1 => Ok(503),
                 _ => Ok(200),
             }

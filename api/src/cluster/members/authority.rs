@@ -5,12 +5,11 @@ use std::fmt::Write;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use capstan_model::{
     cluster::members::{Authority, KeyHash, MembersCommand},
-    machine::command::Command,
+    machine::{command::Command, sha256},
     time::Timestamp,
 };
 use capstan_raft_store::handle::{Committed, Consistency, View};
 use http::StatusCode;
-use sha2::{Digest, Sha256};
 
 use super::check_version;
 use crate::{
@@ -59,7 +58,7 @@ fn certificates(authority: &Authority, now: Timestamp) -> String {
     let former = former.map(|(certificate, _)| certificate);
     let mut text = String::new();
     for certificate in [&authority.certificate].into_iter().chain(former) {
-        let hash = KeyHash(Sha256::digest(certificate).into());
+        let hash = KeyHash(sha256::of(certificate));
         // Writing to a String cannot fail.
         let _ = writeln!(text, "# {hash}\n-----BEGIN CERTIFICATE-----");
         let encoded = BASE64_STANDARD.encode(certificate);

@@ -1,8 +1,10 @@
 //! Secrets of tokens. A node draws a secret and shows it once. The cluster stores only its hash.
 
-use capstan_model::auth::token::{SecretHash, TokenId};
+use capstan_model::{
+    auth::token::{SecretHash, TokenId},
+    machine::sha256,
+};
 use capstan_raft_store::ports::Entropy;
-use sha2::{Digest, Sha256};
 
 /// A new token, with its secret in the clear.
 pub struct GeneratedToken {
@@ -29,7 +31,7 @@ impl GeneratedToken {
 }
 
 pub(crate) fn hash(secret: &str) -> SecretHash {
-    SecretHash(Sha256::digest(secret).into())
+    SecretHash(sha256::of(secret))
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{cluster::SecretEntry, receptor::EnvironmentVariable};
+use capstan_model::machine::sha256;
 use serde_json::json;
-use sha2::{Digest, Sha256};
 
 use super::{
     convert::{Condition, Service},
@@ -136,7 +136,8 @@ fn mark(
             }
             service.manifest.lrp.annotation = marker.annotation();
             set_revisions(service, secrets);
-            let sha256 = format!("{:x}", Sha256::digest(json!(service.task()).to_string()));
+            let sha256 =
+                sha256::of(json!(service.task()).to_string()).map(|byte| format!("{byte:02x}")).concat();
             marker
                 .tasks
                 .insert(name.clone(), TaskVersion { rootfs: service.manifest.lrp.rootfs.clone(), sha256 });

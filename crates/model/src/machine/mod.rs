@@ -25,5 +25,6 @@ pub mod rejection;
 pub mod reply;
 pub mod rows;
 pub mod session;
+pub mod sha256;
 pub mod state;
 pub mod versions;

@@ -6,9 +6,9 @@ use std::fmt;
 use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::{Secret, SecretName};
+use crate::machine::sha256;
 
 /// The bytes that [`Key::seal`] adds to a value: the nonce and the tag.
 pub(super) const OVERHEAD_BYTES: usize = NONCE_LEN + 16;
@@ -22,7 +22,7 @@ pub struct KeyId(pub u64);
 
 impl Key {
     pub fn id(&self) -> KeyId {
-        KeyId(u64::from_be_bytes(*Sha256::digest(self.0).first_chunk().expect("a hash has 32 bytes")))
+        KeyId(u64::from_be_bytes(*sha256::of(self.0).first_chunk().expect("a hash has 32 bytes")))
     }
 
     /// `nonce` must be random.

@@ -3,10 +3,8 @@
 
 use std::{fmt, str::FromStr};
 
-use sha2::{Digest, Sha256};
-
 use super::InvitationId;
-use crate::{auth::token::SecretHash, ids::from_hex};
+use crate::{auth::token::SecretHash, ids::from_hex, machine::sha256};
 
 const START: &str = "cap1-";
 const WORKER: &str = "w";
@@ -37,7 +35,7 @@ impl JoinToken {
 
     /// As [`Self::hash`], for the secret of any token.
     pub fn hash_of(secret: &[u8; 16]) -> SecretHash {
-        SecretHash(Sha256::digest(secret).into())
+        SecretHash(sha256::of(secret))
     }
 }
 

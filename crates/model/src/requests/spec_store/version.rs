@@ -3,10 +3,10 @@
 use std::{fmt, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::{
     ids::{InvalidId, from_lower_hex, invalid},
+    machine::sha256,
     time::Timestamp,
 };
 
@@ -53,14 +53,9 @@ impl SpecsId {
 
     /// The id of these files, which are sorted by path.
     pub fn of<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
-        let mut hasher = Sha256::new();
-        for (path, text) in files {
-            for part in [path, text] {
-                hasher.update((part.len() as u64).to_le_bytes());
-                hasher.update(part.as_bytes());
-            }
-        }
-        Self(hasher.finalize().into())
+        let parts = files.into_iter().flat_map(|(path, text)| [path, text]);
+        let with_length = |part: &str| [&(part.len() as u64).to_le_bytes()[..], part.as_bytes()].concat();
+        Self(sha256::of_parts(parts.map(with_length)))
     }
 
     /// The first digits of its hexadecimal form, for people.
@@ -73,7 +68,7 @@ impl SpecsId {
 
 impl TextHash {
     pub fn of(text: &str) -> Self {
-        Self(Sha256::digest(text).into())
+        Self(sha256::of(text))
     }
 }
 
