@@ -27,8 +27,8 @@ pub(super) enum What {
     Member(&'static str),
     /// The list of actions has a null at this place.
     Null(usize),
-    /// A variable of the environment is wrong. This is the whole text of the fault.
-    Variable(String),
+    /// A variable of the environment is wrong.
+    Variable(variable::VariableFault),
 }
 
 /// The faults of the action in this field.
@@ -123,7 +123,7 @@ impl Search {
     }
 
     fn env(&mut self, env: &[EnvVar]) {
-        env.iter().filter_map(variable::fault).for_each(|text| self.add(What::Variable(text)));
+        env.iter().filter_map(variable::fault).for_each(|fault| self.add(What::Variable(fault)));
     }
 
     fn inner(&mut self, action: Option<&Action>) {

@@ -1,63 +1,73 @@
 //! Checks egress rules, in Diego's order and words.
 
-use super::{Faults, destination};
+use super::{destination, faults::quote};
 use crate::processes::lrp::egress::{EgressRule, PortRange};
 
 /// Diego documents this bound, but does not check it.
 const PORT_MAX: u32 = 65_535;
 
-pub(super) fn faults(rule: &EgressRule) -> Faults {
-    let mut faults = Faults::default();
-    match &*rule.protocol {
-        "tcp" => {
-            ports(&mut faults, rule);
-            faults.field_unless("icmp_info", rule.icmp_info.is_none());
-        }
-        "udp" => {
-            ports(&mut faults, rule);
-            faults.field_unless("icmp_info", rule.icmp_info.is_none());
-            faults.field_unless("log", !rule.log);
-        }
-        "icmp" => {
-            no_ports(&mut faults, rule);
-            faults.field_unless("icmp_info", rule.icmp_info.is_some());
-            faults.field_unless("log", !rule.log);
-        }
-        "all" => {
-            no_ports(&mut faults, rule);
-            faults.field_unless("icmp_info", rule.icmp_info.is_none());
-        }
-        _ => faults.field("protocol"),
-    }
-    if let Some(wrong) = destination::faults(&rule.destinations) {
-        faults.field(&format!("destinations [ {wrong} ]"));
-    }
-    faults
+const PORTS: EgressFault = EgressFault::Field("ports", "numbers from 1 to 65535 and only with tcp or udp");
+const RANGE: EgressFault = EgressFault::Field("port_range", "within 1 to 65535 and only with tcp or udp");
+const ICMP: EgressFault = EgressFault::Field("icmp_info", "set with icmp and only then");
+const LOG: EgressFault = EgressFault::Field("log", "false except with tcp");
+
+pub(super) enum EgressFault {
+    Protocol(String),
+    /// A field, and its right form.
+    Field(&'static str, &'static str),
+    Destinations(String),
+    NoPorts,
+    PortsAndRange,
 }
 
-fn no_ports(faults: &mut Faults, rule: &EgressRule) {
-    faults.field_unless("port_range", rule.port_range.is_none());
-    faults.field_unless("ports", rule.ports.is_empty());
-}
-
-/// A rule has either a list of ports or a range. An empty list counts as none.
-fn ports(faults: &mut Faults, rule: &EgressRule) {
-    match rule.port_range {
-        None if rule.ports.is_empty() => {
-            faults.messages.push("Missing required field: ports or port_range".to_owned());
+impl EgressFault {
+    pub(super) fn for_diego(&self) -> String {
+        match self {
+            Self::Protocol(_) => "Invalid field: protocol".to_owned(),
+            Self::Field(name, _) => format!("Invalid field: {name}"),
+            Self::Destinations(wrong) => format!("Invalid field: destinations [ {wrong} ]"),
+            Self::NoPorts => "Missing required field: ports or port_range".to_owned(),
+            Self::PortsAndRange => "Invalid: ports and port_range provided".to_owned(),
         }
-        None => {
-            for port in &rule.ports {
-                faults.field_unless("ports", is_port(*port));
+    }
+
+    pub(super) fn for_manifest(&self, place: &str) -> String {
+        match self {
+            Self::Protocol(found) => {
+                format!("{place}.protocol must be tcp or udp or icmp or all but is {found}")
             }
+            Self::Field(name, form) => format!("{place}.{name} must be {form}"),
+            Self::Destinations(wrong) => format!("{place} has wrong destinations [ {wrong} ]"),
+            Self::NoPorts | Self::PortsAndRange => format!("{place} must have either ports or port_range"),
         }
-        Some(_) if !rule.ports.is_empty() => {
-            faults.messages.push("Invalid: ports and port_range provided".to_owned());
-        }
+    }
+}
+
+pub(super) fn faults(rule: &EgressRule) -> Vec<EgressFault> {
+    let protocol = &*rule.protocol;
+    let mut checks = match protocol {
+        "tcp" | "udp" => ports(rule),
+        "icmp" | "all" => vec![(rule.port_range.is_none(), RANGE), (rule.ports.is_empty(), PORTS)],
+        _ => vec![(false, EgressFault::Protocol(quote(protocol)))],
+    };
+    match protocol {
+        "tcp" | "all" => checks.push((rule.icmp_info.is_none(), ICMP)),
+        "udp" => checks.extend([(rule.icmp_info.is_none(), ICMP), (!rule.log, LOG)]),
+        "icmp" => checks.extend([(rule.icmp_info.is_some(), ICMP), (!rule.log, LOG)]),
+        _ => {}
+    }
+    let failed = checks.into_iter().filter(|(holds, _)| !holds).map(|(_, fault)| fault);
+    failed.chain(destination::faults(&rule.destinations).map(EgressFault::Destinations)).collect()
+}
+
+/// A rule has either a list of ports or a range. Returns whether each condition holds, and its fault.
+fn ports(rule: &EgressRule) -> Vec<(bool, EgressFault)> {
+    match rule.port_range {
+        None if rule.ports.is_empty() => vec![(false, EgressFault::NoPorts)],
+        None => rule.ports.iter().map(|port| (is_port(*port), PORTS)).collect(),
+        Some(_) if !rule.ports.is_empty() => vec![(false, EgressFault::PortsAndRange)],
         Some(PortRange { start, end }) => {
-            faults.field_unless("port_range", is_port(start));
-            faults.field_unless("port_range", is_port(end));
-            faults.field_unless("port_range", start <= end);
+            vec![(is_port(start), RANGE), (is_port(end), RANGE), (start <= end, RANGE)]
         }
     }
 }

@@ -112,7 +112,7 @@ impl Faults {
                 (Wording::Diego, What::NoKind) => "Invalid field: inner-action".to_owned(),
                 (Wording::Diego, What::Member(name)) => format!("Invalid field: {name}"),
                 (Wording::Diego, What::Null(index)) => format!("Invalid field: action at index {index}"),
-                (Wording::Diego, What::Variable(message)) => message,
+                (Wording::Diego, What::Variable(fault)) => fault.for_diego(),
                 (_, What::NoKind) => format!("{place} must have one kind of action such as run"),
                 (_, What::Member("timeout")) => {
                     format!("{place}.timeout must be a number of nanoseconds above 0")
@@ -120,7 +120,7 @@ impl Faults {
                 (_, What::Member("actions")) => format!("{place}.actions must have at least one action"),
                 (_, What::Member(name)) => format!("{place}.{name} is missing"),
                 (_, What::Null(index)) => format!("{place}.actions[{index}] must be an action but is null"),
-                (_, What::Variable(message)) => env_fault(&format!("{place}.env"), &message),
+                (_, What::Variable(fault)) => format!("{place}.env: {fault}"),
             });
         }
     }
@@ -175,28 +175,28 @@ impl Faults {
 
     pub(super) fn egress_rules(&mut self, rules: &[EgressRule]) {
         for (index, rule) in rules.iter().enumerate() {
-            let found = egress::faults(rule).messages;
+            let found = egress::faults(rule);
             if self.wording == Wording::Diego {
                 self.field_unless("egress_rules", found.is_empty());
-                self.messages.extend(found);
+                self.messages.extend(found.iter().map(egress::EgressFault::for_diego));
             } else {
                 let place = format!("egress_rules[{index}]");
-                self.messages.extend(found.iter().map(|message| egress_fault(&place, rule, message)));
+                self.messages.extend(found.iter().map(|fault| fault.for_manifest(&place)));
             }
         }
     }
 
     /// Names only the field, since Diego gives no details for the rules of a task.
     pub(crate) fn egress_rule_of_task(&mut self, rule: &EgressRule) {
-        self.field_unless("egress_rules", egress::faults(rule).messages.is_empty());
+        self.field_unless("egress_rules", egress::faults(rule).is_empty());
     }
 
     pub(crate) fn env(&mut self, env: &[EnvVar]) {
-        for message in env.iter().filter_map(variable::fault) {
+        for fault in env.iter().filter_map(variable::fault) {
             self.messages.push(if self.wording == Wording::Diego {
-                message
+                fault.for_diego()
             } else {
-                env_fault("env", &message)
+                format!("env: {fault}")
             });
         }
     }
@@ -209,31 +209,6 @@ impl Display for Faults {
 }
 
 impl std::error::Error for Faults {}
-
-/// The words for a fault of an egress rule that Diego's checks have found.
-fn egress_fault(place: &str, rule: &EgressRule, text: &str) -> String {
-    let (member, form) = match text.strip_prefix("Invalid field: ") {
-        Some("protocol") => {
-            return format!(
-                "{place}.protocol must be tcp or udp or icmp or all but is {}",
-                quote(&rule.protocol)
-            );
-        }
-        Some("ports") => ("ports", "numbers from 1 to 65535 and only with tcp or udp"),
-        Some("port_range") => ("port_range", "within 1 to 65535 and only with tcp or udp"),
-        Some("icmp_info") => ("icmp_info", "set with icmp and only then"),
-        Some("log") => ("log", "false except with tcp"),
-        Some(other) => return format!("{place} has wrong {other}"),
-        None => return format!("{place} must have either ports or port_range"),
-    };
-    format!("{place}.{member} must be {form}")
-}
-
-/// The text of a fault of a variable, without Diego's first words.
-fn env_fault(place: &str, text: &str) -> String {
-    let text = text.strip_prefix("invalid field: ").unwrap_or(text);
-    format!("{place}: {}", text.strip_prefix("env: ").unwrap_or(text))
-}
 
 pub(super) fn quote(text: &str) -> String {
     if text.is_empty() { "missing".to_owned() } else { format!("\"{}\"", cut(text)) }

@@ -2,26 +2,31 @@
 
 use crate::processes::lrp::action::EnvVar;
 
-pub(super) fn fault(variable: &EnvVar) -> Option<String> {
-    let EnvVar { name, value } = variable;
-    if name.is_empty() {
-        // Diego's words.
-        return Some("invalid field: name cannot be blank".to_owned());
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum VariableFault {
+    #[error("name cannot be blank")]
+    Blank,
+    /// Has only the text before the sign, because the rest may be a secret.
+    #[error("name \"{0}=...\" contains \"=\": put the text after it into value")]
+    EqualsSign(String),
+    #[error("the {0} of \"{1}\" contains a NUL character: remove it")]
+    Nul(&'static str, String),
+}
+
+impl VariableFault {
+    pub(super) fn for_diego(&self) -> String {
+        format!("invalid field: {}{self}", if *self == Self::Blank { "" } else { "env: " })
     }
-    if let Some((before, _)) = name.split_once('=') {
-        // The text after the sign may be a secret.
-        let shown = before.escape_debug();
-        return Some(format!(
-            "invalid field: env: name \"{shown}=...\" contains \"=\": put the text after it into value"
-        ));
+}
+
+pub(super) fn fault(EnvVar { name, value }: &EnvVar) -> Option<VariableFault> {
+    let nul = |holder| VariableFault::Nul(holder, name.escape_debug().to_string());
+    match name.split_once('=') {
+        Some((before, _)) => Some(VariableFault::EqualsSign(before.escape_debug().to_string())),
+        None if name.is_empty() => Some(VariableFault::Blank),
+        None if name.contains('\0') => Some(nul("name")),
+        None => value.contains('\0').then(|| nul("value")),
     }
-    let holder = match (name.contains('\0'), value.contains('\0')) {
-        (true, _) => "name",
-        (_, true) => "value",
-        _ => return None,
-    };
-    let shown = name.escape_debug();
-    Some(format!("invalid field: env: the {holder} of \"{shown}\" contains a NUL character: remove it"))
 }
 
 #[cfg(test)]
@@ -46,7 +51,7 @@ mod tests {
             ("A", "\0", "invalid field: env: the value of \"A\" contains a NUL character: remove it"),
         ];
         for (name, value, text) in cases {
-            assert_eq!(fault(name, value).as_deref(), Some(text));
+            assert_eq!(fault(name, value).unwrap().for_diego(), text);
         }
     }
 }
