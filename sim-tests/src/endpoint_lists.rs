@@ -103,6 +103,8 @@ mod tests {
             },
             crash_count: 0,
             crash_reason: "".into(),
+            crash_cause: None,
+            placement_cause: None,
             since: Timestamp::ZERO,
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,

@@ -44,6 +44,8 @@ fn record(phase: Phase) -> Actual {
         phase,
         crash_count: 2,
         crash_reason: "".into(),
+        crash_cause: None,
+        placement_cause: None,
         since: Timestamp(1_795_184_892_022_392_276),
         tag: TAG,
         version: 1,

@@ -98,7 +98,7 @@ fn about_index(
             LrpCommand::Place(Box::new(AuctionResults { placements: vec![placement], failures: vec![] }))
         }
         "unplaced" => {
-            let failure = PlacementFailure { key, tag: actual.tag, error: text.into() };
+            let failure = PlacementFailure { key, tag: actual.tag, error: text.into(), cause: None };
             LrpCommand::Place(Box::new(AuctionResults { placements: vec![], failures: vec![failure] }))
         }
         "run" => {
@@ -106,7 +106,7 @@ fn about_index(
             let net = NetInfo { address: "10.0.0.1".into(), ports, ..NetInfo::default() };
             LrpCommand::Running { key, instance: instance()?, net: Arc::new(net) }
         }
-        "crash" => LrpCommand::Crashed { key, instance: instance()?, reason: text.into(), draw },
+        "crash" => LrpCommand::Crashed { key, instance: instance()?, reason: text.into(), draw, cause: None },
         "gone" => LrpCommand::Stopped { key, instance: instance()?, draw },
         other => return Err(format!("unknown command {other}").into()),
     })

@@ -10,8 +10,8 @@ mod http;
 
 pub use capstan_types::{
     Container, Extended, Extras, File, IDEMPOTENCY_HEADER, INDEX_HEADER, Image, Mount, NEXT_HEADER, Network,
-    PathOptions, Selector, TIME_ZONE_PATHS, Ulimit, cluster, doctor, input, receptor, short, spin_cycle,
-    words,
+    PathOptions, Selector, TIME_ZONE_PATHS, Ulimit, attention, cluster, doctor, input, legacy, receptor,
+    short, spin_cycle, words,
 };
 #[cfg(feature = "fuzzing")]
 pub use http::fuzzing;

@@ -451,10 +451,16 @@ fn an_index_gets_a_free_address_again_and_old_workers_learn_of_none() {
     assert!(matches!(ask(&mut world, 1, 1), Err(Rejection::TooMany { .. })));
     let second = ask(&mut world, 1, 200).unwrap();
     assert_eq!(given(&world, OLD_WORKER).1.address, Address::None);
+    assert_eq!([0, OLD_WORKER].map(|worker| given(&world, worker).1.tags_output), [true, false]);
     assert_eq!([0, OLD_WORKER].map(|worker| world.assignment(worker).networks["net"]["g0"].len()), [2, 0]);
 
     let (instance_guid, crashed) = given(&world, 1);
-    world.report(1, Report::Crashed { key: crashed.key.clone(), instance_guid, reason: "".into() }).unwrap();
+    world
+        .report(
+            1,
+            Report::Crashed { key: crashed.key.clone(), instance_guid, reason: "".into(), cause: None },
+        )
+        .unwrap();
     world.place();
     assert_eq!((given(&world, 1).1.address, ask(&mut world, 1, 200)), (Address::Missing, Ok(second)));
     world.report(1, world.reports(1).remove(0)).unwrap();

@@ -153,7 +153,7 @@ fn wrong_for_all() -> Vec<(Value, &'static str)> {
             json!({"files": [{"path": "/a", "text": "x".repeat(MANIFEST_BYTES_MAX)}]}),
             "the manifest with its files must be at most 262144",
         ),
-        (json!({"cell": "2"}), "cell must be a cell such as cell-2 but is \"2\""),
+        (json!({"cell": "s9"}), "cell must be a machine of the cluster but is \"s9\""),
         (download("checksum", json!("md5:00")), "action.try.action.download.checksum must be sha256:"),
         (download("headers", json!({"A: b": "c"})), "a key of action.try.action.download.headers must be"),
         (
@@ -262,7 +262,7 @@ fn the_value_of_a_secret_enters_a_header_once() {
     let headers = download.headers_with(|name| (name == "T").then(|| "${T}".to_owned()));
     assert_eq!(headers, Ok(vec![("A".into(), "Bearer ${T}, $5 ${".into())]));
     assert_eq!(download.headers_with(|_| Some("x".to_owned())).unwrap()[0].1, "Bearer x, $5 ${");
-    assert_eq!(download.headers_with(|_| None), Err("T".to_owned()));
+    assert_eq!(download.headers_with(|_| None).unwrap_err().0, "T");
 }
 
 #[test]

@@ -41,6 +41,10 @@ use capstan_model::{
     },
     time::Timestamp,
 };
+use capstan_types::{
+    cluster::{CrashCause, UpdateFailure},
+    legacy,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -68,6 +72,7 @@ fn stored_bytes_of_lrps_are_as_shipped() {
     let (cell, created_at) = (incarnation(2, 1), Some(Timestamp(300)));
     let ended = TaskCommand::Ended { guid: guid("a-task"), cell, outcome: outcome(), created_at };
     lines.push(line(Command::Task(ended)));
+    lines.extend(with_causes());
     compare("lrps.txt", &(lines.join("\n") + "\n"));
 }
 
@@ -106,11 +111,11 @@ fn lrp_after(command: &LrpCommand) -> Option<LrpCommand> {
         LrpCommand::CellSilent { .. } => LrpCommand::CellHeard { incarnation: incarnation(1, 2) },
         LrpCommand::CellHeard { .. } => LrpCommand::Place(Box::new(AuctionResults {
             placements: vec![Placement { key: key.clone(), tag, instance }],
-            failures: vec![PlacementFailure { key, tag, error: "no room".into() }],
+            failures: vec![PlacementFailure { key, tag, error: "no room".into(), cause: None }],
         })),
         LrpCommand::Place(_) => LrpCommand::Running { key, instance, net: net() },
         LrpCommand::Running { .. } => {
-            LrpCommand::Crashed { key, instance, reason: "Exited with status 1".into(), draw }
+            LrpCommand::Crashed { key, instance, reason: "Exited with status 1".into(), draw, cause: None }
         }
         LrpCommand::Crashed { .. } => LrpCommand::Stopped { key, instance, draw },
         LrpCommand::Stopped { .. } => LrpCommand::Converge { draw },
@@ -177,7 +182,7 @@ fn updates() -> Vec<String> {
         was_complete: true,
         label: "".into(),
     };
-    let failed = Failure { version: 8, reason: "no room".into(), at: Timestamp(300) };
+    let failed = Failure { version: 8, reason: "no room".into(), at: Timestamp(300), cause: None };
     let rollout = |stage| Rollout {
         rules: Rules { on_failure: OnFailure::Stop, ..rules() },
         wanted: 7,
@@ -214,6 +219,19 @@ fn updates() -> Vec<String> {
     let version = [value("version", &version)].into_iter();
     let rollouts = stages.map(|stage| value("update", &rollout(stage)));
     version.chain(rollouts).chain(news.map(|news| value("news", &news))).collect()
+}
+
+/// The causes that version 5 stores beside messages.
+fn with_causes() -> [String; 3] {
+    let (error, tag) =
+        (legacy::placement_error("insufficient resources: disk"), ModificationTag { epoch: 1, index: 2 });
+    let cause = Some(UpdateFailure::new(4, Some(error.clone()), true));
+    let failed = Failure { version: 8, reason: "r".into(), at: Timestamp(300), cause };
+    let unplaced = PlacementFailure { key: key(0), tag, error: "r".into(), cause: Some(Arc::new(error)) };
+    let cause = Some(CrashCause::NoKey);
+    let crashed =
+        LrpCommand::Crashed { key: key(0), instance: instance(1), reason: "r".into(), draw: 2, cause };
+    [value("failure", &failed), value("unplaced", &unplaced), line(Command::Lrp(crashed))]
 }
 
 /// The bytes must decode to the value again.
@@ -284,7 +302,7 @@ fn replica() -> Replica {
     });
     let place = AuctionResults {
         placements: placements.collect(),
-        failures: vec![PlacementFailure { key: key(0), tag: tag(0), error: error.into() }],
+        failures: vec![PlacementFailure { key: key(0), tag: tag(0), error: error.into(), cause: None }],
     };
     apply(Command::Lrp(LrpCommand::Place(Box::new(place))));
     // Index 1 stays claimed and has to stop, 2 runs, 3 crashes, 4 has to stop, and 5 evacuates.
@@ -298,7 +316,7 @@ fn replica() -> Replica {
     placed.cell = incarnation(1, 1);
     for crash in 1..=3_u64 {
         let (reason, draw) = (Arc::from("Exited with status 1"), 300);
-        apply(Command::Lrp(LrpCommand::Crashed { key: key(3), instance: placed, reason, draw }));
+        apply(Command::Lrp(LrpCommand::Crashed { key: key(3), instance: placed, reason, draw, cause: None }));
         let tag = ModificationTag { index: 2 * crash, ..tag(3) };
         let place = AuctionResults {
             placements: vec![Placement { key: key(3), tag, instance: placed }],

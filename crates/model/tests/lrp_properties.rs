@@ -278,7 +278,7 @@ impl World {
                 let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ..NetInfo::default() });
                 LrpCommand::Running { key, instance, net }
             }
-            Report::Crashed => LrpCommand::Crashed { key, instance, reason: "x".into(), draw },
+            Report::Crashed => LrpCommand::Crashed { key, instance, reason: "x".into(), draw, cause: None },
             Report::Stopped => LrpCommand::Stopped { key, instance, draw },
         }
     }

@@ -13,7 +13,10 @@ use capstan_model::{
         rejection::Rejection,
         versions,
     },
-    placement::auction::{self, Auction, work::work},
+    placement::{
+        assignment::Report,
+        auction::{self, Auction, work::work},
+    },
     processes::{
         lrp::{
             actual::{ActualKey, InstanceKey},
@@ -29,6 +32,7 @@ use capstan_model::{
     secrets::{KeyId, SecretsCommand},
     time::Timestamp,
 };
+use capstan_types::cluster::CrashCause;
 
 use crate::common::{Replica, command_id, entry, incarnation, joined, sealed};
 
@@ -42,8 +46,8 @@ fn apply(replica: &mut Replica, command: Command) -> Result<(), Rejection> {
     replica.apply(index, &entry(index, vec![], vec![command])).replies[0].1.clone().map(drop)
 }
 
-/// Two cells at version 4.
-fn cluster() -> Replica {
+/// Two cells.
+fn cluster(version: u32) -> Replica {
     let mut replica = Replica::default();
     for node in 1..=2 {
         apply(&mut replica, Command::NodeJoined(joined(node, 1))).unwrap();
@@ -58,7 +62,7 @@ fn cluster() -> Replica {
     }
     apply(&mut replica, Command::FoundCluster { cluster: ClusterId(1) }).unwrap();
     let keys = [1, 2].map(|node: u8| (NodeId(node.into()), KeyHash([node; 32]))).to_vec();
-    let raise = Raise { to: versions::V4, keys, authority: None, plain_http: PlainHttp::Loopback };
+    let raise = Raise { to: version, keys, authority: None, plain_http: PlainHttp::Loopback };
     let raise = Entry::V2 { time: replica.state.log_time(), act: Act::Raise(Box::new(raise)) };
     replica.apply(replica.state.index() + 1, &raise);
     replica
@@ -87,7 +91,7 @@ fn lrps_and_tasks_need_their_secrets() {
     let (guid, definition) = task::validate::task(&serde_json::from_str(BODY).unwrap()).unwrap();
     let task = TaskCommand::Desire(Arc::new(DesireTask { guid, definition: Arc::new(definition) }));
     for command in [desire_lrp(), Command::Task(task)] {
-        let mut replica = cluster();
+        let mut replica = cluster(versions::V4);
         let missing = Rejection::NoSuchSecret { name: "shop/db".parse().unwrap() };
         assert_eq!(apply(&mut replica, command.clone()), Err(missing));
         put_secret(&mut replica);
@@ -97,7 +101,15 @@ fn lrps_and_tasks_need_their_secrets() {
 
 #[test]
 fn an_instance_leaves_a_node_without_the_key() {
-    let mut replica = cluster();
+    let (old, cause) = (crash::reason_without_key(NodeId(1), "no key"), Some(CrashCause::NoKey));
+    assert!(moves_after_crash(versions::V4, &old, cause));
+    assert!(!moves_after_crash(versions::V4, "other words", cause), "version 4 stores no cause");
+    assert!(moves_after_crash(versions::V5, "other words", cause));
+    assert!(!moves_after_crash(versions::V5, &old, None), "version 5 reads no message");
+}
+
+fn moves_after_crash(version: u32, reason: &str, cause: Option<CrashCause>) -> bool {
+    let mut replica = cluster(version);
     put_secret(&mut replica);
     apply(&mut replica, desire_lrp()).unwrap();
     let key = ActualKey { guid: "web".parse().unwrap(), index: 0 };
@@ -108,8 +120,27 @@ fn an_instance_leaves_a_node_without_the_key() {
         replica.state.lrps.group(&key).unwrap().instance.as_ref().unwrap().instance().unwrap()
     };
     let first = place(&mut replica, 1);
-    let reason = crash::reason_without_key(first.cell.node, "no key").into();
-    let refused = LrpCommand::Crashed { key: key.clone(), instance: first, reason, draw: 2 };
-    apply(&mut replica, Command::Lrp(refused)).unwrap();
-    assert_ne!(place(&mut replica, 3).cell, first.cell);
+    assert_eq!(first.cell.node, NodeId(1));
+    let report = Report::Crashed { key: key.clone(), instance_guid: 1, reason: reason.into(), cause };
+    let command = report.into_command(&replica.state, first.cell, 2).unwrap();
+    apply(&mut replica, command).unwrap();
+    place(&mut replica, 3).cell != first.cell
+}
+
+#[test]
+fn the_cause_of_a_placement_error_is_stored_from_version_5_on() {
+    for version in [versions::V4, versions::V5] {
+        let mut replica = cluster(version);
+        put_secret(&mut replica);
+        apply(&mut replica, desire_lrp()).unwrap();
+        let mut work = work(&replica.state, Timestamp::ZERO, 1);
+        work[0].needs.memory_mb = 2_000;
+        let outcomes = auction::plan(&mut Auction::about(&replica.state, &work), work);
+        let command = auction::commands(outcomes, || 1).remove(0);
+        assert_eq!(command.since() == versions::V5, version == versions::V5);
+        apply(&mut replica, command).unwrap();
+        let actual = replica.state.lrps.groups().next().unwrap().1.instance.clone().unwrap();
+        assert_eq!(actual.placement_cause.is_some(), version == versions::V5);
+        assert_eq!(actual.placement_error().unwrap().lacking, ["memory"]);
+    }
 }

@@ -321,7 +321,7 @@ impl World {
                 };
                 self.lrp(match op {
                     Op::Kill { .. } => LrpCommand::Kill { key, draw },
-                    _ => LrpCommand::Crashed { key, instance, reason: "x".into(), draw },
+                    _ => LrpCommand::Crashed { key, instance, reason: "x".into(), draw, cause: None },
                 });
             }
             Op::Auction => {

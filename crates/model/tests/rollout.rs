@@ -409,7 +409,7 @@ fn a_fix_reaches_all_indexes_at_once_that_do_not_run() {
     for _ in 0..3 {
         for (key, instance, _) in world.instances() {
             let (reason, draw) = ("exit status 1".into(), world.draw());
-            world.apply(Command::Lrp(LrpCommand::Crashed { key, instance, reason, draw }));
+            world.apply(Command::Lrp(LrpCommand::Crashed { key, instance, reason, draw, cause: None }));
         }
         settle(&mut world);
     }
@@ -579,7 +579,7 @@ fn the_same_manifest_starts_crashed_instances_again() {
             settle(&mut world);
             let (key, instance, _) = world.instances().remove(0);
             let (reason, draw) = ("exit status 1".into(), world.draw());
-            world.apply(Command::Lrp(LrpCommand::Crashed { key, instance, reason, draw }));
+            world.apply(Command::Lrp(LrpCommand::Crashed { key, instance, reason, draw, cause: None }));
         }
         settle(&mut world);
         assert!(healthy(&world).is_empty());

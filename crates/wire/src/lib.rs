@@ -6,6 +6,8 @@
 //!   tasks and actions are also at the root of this crate, beside [`LrpManifest`], which adds fields to them.
 //! * [`short`]: expands the short forms of manifests, such as `name` and `image`.
 //! * [`doctor`]: finds the problems of a cluster in the status of its nodes.
+//! * [`attention`]: selects what needs a person, for `capstan status` and the web UI.
+//! * [`legacy`]: reads facts out of the messages of older releases.
 //! * [`input`]: parses strings that people type, such as `2h` or `state:FAIL`.
 //! * [`words`]: formats times, durations, sizes and values for people.
 //!
@@ -13,9 +15,11 @@
 
 #![warn(missing_docs)]
 
+pub mod attention;
 pub mod cluster;
 pub mod doctor;
 pub mod input;
+pub mod legacy;
 pub mod receptor;
 pub mod short;
 pub mod spin_cycle;

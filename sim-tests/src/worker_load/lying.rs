@@ -61,6 +61,7 @@ fn lies(state: &State, liar: Place) -> Vec<Report> {
             key: given.key.clone(),
             instance_guid: *guid,
             reason: "a lie".into(),
+            cause: None,
         }));
         lies.extend(theirs.tasks.values().map(|task| Report::TaskEnded {
             guid: task.guid.clone(),

@@ -42,7 +42,8 @@ pub(super) async fn plan(
 
 fn planned(state: &State, apply: &Apply, image: Option<ImageDefaults>) -> Result<LrpPlan, Rejection> {
     let plan = rollout::plan(state, state.log_time(), apply)?;
-    let (unplaced, placement_error) = plan.unplaced.map(|(index, error)| (index, error.to_string())).unzip();
+    let (unplaced, placement_error) =
+        plan.unplaced.as_ref().map(|(index, error, _)| (*index, error.to_string())).unzip();
     let before = plan.replaces.and_then(|version| rollout::manifest(state, &apply.guid, version));
     let (before, before_extras) = before.map(|before| (before.base, before.extras)).unzip();
     let after = rollout::manifest_after(state, apply);
@@ -59,6 +60,7 @@ fn planned(state: &State, apply: &Apply, image: Option<ImageDefaults>) -> Result
         more_memory_mb: plan.more_memory_mb,
         cells: plan.cells.into_iter().map(|cell| cell_id(cell.node)).collect(),
         placement_error: placement_error.unwrap_or_default(),
+        placement_cause: plan.unplaced.map(|(.., cause)| cause),
         unplaced,
         waits_for_promotion: plan.waits_for_promotion,
         lasts_secs: plan.lasts.as_secs(),

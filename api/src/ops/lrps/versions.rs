@@ -48,11 +48,13 @@ pub(crate) fn update(state: &State, desired: &Arc<Desired>) -> Option<LrpUpdate>
         updated: status.updated,
         replacing: status.replacing,
         waits_for: status.waits_for,
+        obstacle: status.obstacle,
         promoted_at: status.promoted_at.map(utc),
         failed: rollout.failed.as_ref().map(|failed| FailedVersion {
             version: failed.version,
             label: label_of(failed.version),
             reason: failed.reason.to_string(),
+            cause: failed.cause.clone(),
             at: utc(failed.at),
         }),
     })

@@ -233,6 +233,8 @@ mod tests {
             phase,
             crash_count,
             crash_reason: "exit 1".into(),
+            crash_cause: None,
+            placement_cause: None,
             since: Timestamp(0),
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,

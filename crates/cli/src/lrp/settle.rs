@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use capstan_client::{
     CallError, Client,
-    cluster::{Course, ExplainedRecord, LrpApplied, LrpUpdate, UpdateStage},
+    cluster::{
+        Course, ExplainedRecord, LrpApplied, LrpUpdate, PlacementErrorKind, UpdateFailure, UpdateStage,
+    },
     receptor::ActualLrpState,
 };
 use serde_json::json;
@@ -223,11 +225,13 @@ async fn failed(client: &Client, guid: &str, version: u32, update: &LrpUpdate, r
     } else {
         format!("{guid} is back at {now}: {reason}")
     };
-    let next = match Course::index_in(reason, guid) {
-        _ if reason.starts_with("no cell ") && is_about_labels(reason) => LABELS.to_owned(),
-        _ if reason.contains(" beside its old copy") => MORE_ROOM.to_owned(),
-        _ if reason.starts_with("no cell ") => ROOM.to_owned(),
-        Some(index) => {
+    let next = match update.cause(guid, version) {
+        Some(UpdateFailure { placement: Some(error), beside_old_copy, .. }) => match error.kind {
+            PlacementErrorKind::Labels => LABELS.to_owned(),
+            _ if beside_old_copy => MORE_ROOM.to_owned(),
+            _ => ROOM.to_owned(),
+        },
+        Some(UpdateFailure { index, .. }) => {
             let output = client.instance_logs(guid, index, last_lines::query(Some(version)));
             last_lines::append(&mut message, output).await;
             format!("capstan lrp logs {guid} --index {index} --version {version}")
@@ -237,15 +241,11 @@ async fn failed(client: &Client, guid: &str, version: u32, update: &LrpUpdate, r
     Failure::new(Exit::Refused, message, next)
 }
 
-/// Whether a placement error is about the selector, so that more room would not help.
-pub(super) fn is_about_labels(error: &str) -> bool {
-    error.contains("found no compatible cell: no machine")
-}
-
 /// `None` if the instance is not healthy.
 fn canary(guid: &str, record: &ExplainedRecord, console: &Console) -> Option<String> {
     let ExplainedRecord { index, version, cell_id, .. } = record;
     let cell = cell_id.as_ref().filter(|_| record.state == ActualLrpState::Running)?;
+    let cell = capstan_client::words::machine(cell, record.cell_name.as_deref());
     let healthy = moment(record.since).and_then(|since| between(since, (console.now)()));
     let healthy = healthy.map_or_else(String::new, |time| format!(", healthy for {}", duration(time)));
     Some(format!("canary {guid}/{index} runs version {version} on {cell}{healthy}"))

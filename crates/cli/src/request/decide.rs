@@ -31,11 +31,11 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let request = client.request_detail(&id, ReadOptions::default()).await.map_err(about_request)?;
+    let request = client.request_detail(&id, ReadOptions::default()).await.map_err(about_request(&id))?;
     let awaited = choose(&request, job.as_deref())?;
     let decide = Decide { comment, try_no: Some(awaited.try_no) };
     let decided = client.decide_approval(&id, &awaited.job_id, approved, &decide).await;
-    let request = decided.map_err(about_request)?;
+    let request = decided.map_err(about_request(&id))?;
     if options.output == Output::Json {
         return Ok(console.json(&request)?);
     }

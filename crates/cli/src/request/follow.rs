@@ -185,7 +185,8 @@ impl Follower<'_> {
             }
         }
         let Some(request) = status.requests.get(id) else {
-            let request = self.client.request(id, ReadOptions::default()).await.map_err(about_request)?;
+            let request =
+                self.client.request(id, ReadOptions::default()).await.map_err(about_request(&self.log.id))?;
             if self.log.is_run && request.state == State::Pending {
                 let waits = self.client.request_detail(id, ReadOptions::default()).await?.waits;
                 if let Some(reason) = waits.and_then(|waits| waits.turn((console.now)())) {
@@ -278,7 +279,7 @@ impl Follower<'_> {
     async fn show_ended(&mut self, console: &mut Console) -> Result<bool, Failure> {
         let begun = Instant::now();
         let read = self.client.request_log(&self.log.id, ReadOptions::default()).await;
-        let mut entries = read.map_err(about_request)?;
+        let mut entries = read.map_err(about_request(&self.log.id))?;
         if self.log.is_run {
             let outline = self.client.request_outline(&self.log.id, ReadOptions::default()).await?;
             self.steps.learn(&outline.items, "");

@@ -144,14 +144,13 @@ pub(crate) async fn started(
 }
 
 /// Adds a next step if the request does not exist. A name that is not an id may be a request type.
-fn about_request(error: CallError) -> Failure {
-    let CallError::Refused { status: 404, message, .. } = &error else { return error.into() };
-    let name = message.strip_prefix("request ").and_then(|rest| rest.strip_suffix(" not found"));
-    let next = match name.filter(|name| name.parse::<RequestId>().is_err()) {
-        Some(name) => {
-            format!("capstan request ls --type {} lists the ids of that request type", quoted(name))
+fn about_request(id: &str) -> impl Fn(CallError) -> Failure {
+    move |error| match error.status() {
+        Some(404) if id.parse::<RequestId>().is_err() => {
+            let next = format!("capstan request ls --type {} lists the ids of that request type", quoted(id));
+            Failure::from(error).suggesting(next)
         }
-        None => "capstan request ls lists the newest requests".to_owned(),
-    };
-    Failure::from(error).suggesting(next)
+        Some(404) => Failure::from(error).suggesting("capstan request ls lists the newest requests"),
+        _ => error.into(),
+    }
 }

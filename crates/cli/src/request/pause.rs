@@ -21,7 +21,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let changed = if paused { client.pause_request(&id).await } else { client.resume_request(&id).await };
-    let request = changed.map_err(about_request)?;
+    let request = changed.map_err(about_request(&id))?;
     if options.output == Output::Json {
         return Ok(console.json(&request)?);
     }

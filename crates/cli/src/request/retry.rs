@@ -39,10 +39,10 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
         ))?;
     }
     if retry.preview {
-        let plan = client.preview_retry(&retry.id, args).await.map_err(about_request)?;
+        let plan = client.preview_retry(&retry.id, args).await.map_err(about_request(&retry.id))?;
         return plan::print(&plan, options, console);
     }
-    let request = client.retry_request(&retry.id, args).await.map_err(about_request)?;
+    let request = client.retry_request(&retry.id, args).await.map_err(about_request(&retry.id))?;
     // The retry has started, so its id must be shown even if no node answers now.
     let counts = outline::kept(&client, &request).await.ok();
     // A group that runs again finds its kept steps only when it starts. `finally` keeps none.

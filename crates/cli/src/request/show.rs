@@ -25,7 +25,7 @@ use crate::{
 pub struct Show {
     /// Id of the request
     id: String,
-    /// Show all jobs, also the noops around sequences and lists
+    /// Show all jobs, also those that only mark the start or the end of a group
     #[arg(long)]
     all: bool,
 }
@@ -40,8 +40,9 @@ struct Shown {
 
 pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
-    let request = client.request(&show.id, ReadOptions::default()).await.map_err(about_request)?;
-    let capstan = client.request_detail(&show.id, ReadOptions::default()).await.map_err(about_request)?;
+    let request = client.request(&show.id, ReadOptions::default()).await.map_err(about_request(&show.id))?;
+    let capstan =
+        client.request_detail(&show.id, ReadOptions::default()).await.map_err(about_request(&show.id))?;
     if options.output == Output::Json {
         return Ok(console.json(&Shown { request, capstan })?);
     }

@@ -22,12 +22,13 @@ pub(super) async fn run(stop: Stop, options: &CallOptions, console: &mut Console
     let client = options.client()?;
     if stop.force {
         match client.force_stop_request(&stop.id).await {
-            Err(error) if error.code() != Some("ended") => return Err(about_request(error)),
+            Err(error) if error.code() != Some("ended") => return Err(about_request(&stop.id)(error)),
             Ok(_) | Err(_) => {}
         }
     }
-    client.stop_request(&stop.id).await.map_err(about_request)?;
-    let mut request = client.request(&stop.id, ReadOptions::default()).await.map_err(about_request)?;
+    client.stop_request(&stop.id).await.map_err(about_request(&stop.id))?;
+    let mut request =
+        client.request(&stop.id, ReadOptions::default()).await.map_err(about_request(&stop.id))?;
     request.job_chain = None;
     if options.output == Output::Json {
         return Ok(console.json(&request)?);

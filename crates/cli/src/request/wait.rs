@@ -132,7 +132,7 @@ async fn poll(
         let is_shown = |status: &&str| running.jobs.iter().any(|job| job.status == **status);
         return Ok(PolledRequest { request, waits_for: WAITS_FOR_PERSON.into_iter().find(is_shown) });
     }
-    let mut request = client.request(id, ReadOptions::default()).await.map_err(about_request)?;
+    let mut request = client.request(id, ReadOptions::default()).await.map_err(about_request(id))?;
     if !request.state.is_final() {
         outline::recount(client, &mut request).await?;
     }

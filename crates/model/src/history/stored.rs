@@ -206,6 +206,8 @@ mod tests {
                 phase: Phase::Crashed,
                 crash_count: 0,
                 crash_reason: "".into(),
+                crash_cause: None,
+                placement_cause: None,
                 since: Timestamp(1),
                 tag: ModificationTag { epoch: 1, index: 0 },
                 version,

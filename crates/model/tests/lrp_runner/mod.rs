@@ -150,7 +150,7 @@ impl goldenscript::Runner for Runner {
             Command::CrashedBytes { key, instance, bytes } => {
                 let instance = self.instance(&key.0, instance, None);
                 let (key, reason, draw) = (key.0.clone(), "x".repeat(*bytes).into(), self.draw());
-                Ok(self.lrp(LrpCommand::Crashed { key, instance, reason, draw }))
+                Ok(self.lrp(LrpCommand::Crashed { key, instance, reason, draw, cause: None }))
             }
             Command::DomainBytes(bytes) => {
                 let domain = "x".repeat(*bytes).into();
@@ -168,7 +168,7 @@ impl goldenscript::Runner for Runner {
                 let instance = self.instance(&key.0, instance, by.as_ref());
                 let reason = Arc::from(reason.as_deref().unwrap_or("Exited with status 1"));
                 let (key, draw) = (key.0.clone(), self.draw());
-                Ok(self.lrp(LrpCommand::Crashed { key, instance, reason, draw }))
+                Ok(self.lrp(LrpCommand::Crashed { key, instance, reason, draw, cause: None }))
             }
             Command::Stopped { key, instance, by } => {
                 let instance = self.instance(&key.0, instance, by.as_ref());
@@ -360,7 +360,7 @@ impl Runner {
 
     fn unplaced(&mut self, key: &ActualKey, error: &str, tag: Option<u64>) -> String {
         let (key, tag) = (key.clone(), self.tag(key, tag));
-        let failures = vec![PlacementFailure { key, tag, error: error.into() }];
+        let failures = vec![PlacementFailure { key, tag, error: error.into(), cause: None }];
         self.lrp(LrpCommand::Place(Box::new(AuctionResults { failures, ..AuctionResults::default() })))
     }
 

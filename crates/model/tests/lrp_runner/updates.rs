@@ -108,7 +108,7 @@ impl Runner {
         let nodes: Vec<u64> = cells.iter().map(|cell| cell.node.0).collect();
         let mut text = format!("version {version} after {replaces:?}: indices {replaced:?} on {nodes:?}\n");
         writeln!(text, "{more_memory_mb} MiB more, {} s", planned.lasts.as_secs()).unwrap();
-        if let Some((index, error)) = unplaced {
+        if let Some((index, error, _)) = unplaced {
             writeln!(text, "index {index}: {error}").unwrap();
         }
         if planned.waits_for_promotion {

@@ -30,6 +30,7 @@ use capstan_model::{
     },
     time::Timestamp,
 };
+use capstan_types::{cluster::PlacementError, legacy};
 
 use crate::common::{Replica, command_id, entry, incarnation, joined, sealed};
 
@@ -252,14 +253,14 @@ impl World {
 
     /// The first index that finds no cell, and the reason; `None` as long as instances that end may free
     /// room.
-    pub(crate) fn unplaced(&self) -> Option<(u32, Arc<str>)> {
+    pub(crate) fn unplaced(&self) -> Option<(u32, Arc<str>, PlacementError)> {
         let is_stopping = self.instances().iter().any(|(_, _, actual)| actual.stopping().is_some());
         if is_stopping || !work_that_fits(self.state(), 1).is_empty() {
             return None;
         }
         self.state().lrps.groups().find_map(|(key, group)| match &group.instance.as_ref()?.phase {
             Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
-                Some((key.index, placement_error.clone()))
+                Some((key.index, placement_error.clone(), legacy::placement_error(placement_error)))
             }
             _ => None,
         })
@@ -272,7 +273,13 @@ impl World {
             let (key, instance) = (key.clone(), *instance);
             let behaviour = Behaviour::of(&lrps.program(&key.guid, actual.version)?.definition);
             let draw = draw(&mut self.drawn);
-            let crashed = |key| LrpCommand::Crashed { key, instance, reason: "exit status 1".into(), draw };
+            let crashed = |key| LrpCommand::Crashed {
+                key,
+                instance,
+                reason: "exit status 1".into(),
+                draw,
+                cause: None,
+            };
             match (&actual.phase, behaviour) {
                 (Phase::Claimed { .. }, Behaviour::Crashes) => Some(crashed(key)),
                 (Phase::Claimed { .. }, Behaviour::Good | Behaviour::CrashesLate) => {

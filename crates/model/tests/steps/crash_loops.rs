@@ -32,7 +32,13 @@ fn crash(world: &mut World, (after_secs, index, reason): (u64, usize, &str)) -> 
     world.secs += after_secs;
     let ((key, instance, _), draw) = (world.instances().remove(index), world.draw());
     let before = world.state().triggers.pending().count();
-    world.apply(Command::Lrp(LrpCommand::Crashed { key, instance, reason: reason.into(), draw }));
+    world.apply(Command::Lrp(LrpCommand::Crashed {
+        key,
+        instance,
+        reason: reason.into(),
+        draw,
+        cause: None,
+    }));
     world.settle(|world, command| drop(world.apply(command)));
     world.state().triggers.pending().count() > before
 }

@@ -149,6 +149,7 @@ pub(super) mod tests {
             updated: 1,
             replacing: 0,
             waits_for: String::new(),
+            obstacle: None,
             promoted_at: None,
             failed: None,
         }
@@ -156,7 +157,8 @@ pub(super) mod tests {
 
     /// Version 8 has failed, and the process has returned to version 7.
     pub(in crate::pages) fn reverted(reason: &str) -> LrpUpdate {
-        let failed = FailedVersion { version: 8, label: None, reason: reason.to_owned(), at: at(600) };
+        let failed =
+            FailedVersion { version: 8, label: None, reason: reason.to_owned(), cause: None, at: at(600) };
         LrpUpdate { version: 7, updated: 6, failed: Some(failed), ..update(UpdateStage::Complete) }
     }
 
@@ -181,6 +183,7 @@ pub(super) mod tests {
                     version,
                     label: None,
                     reason: String::new(),
+                    cause: None,
                     at: at(0),
                 });
                 state(&LrpUpdate { failed, ..update(stage) })
@@ -222,6 +225,7 @@ pub(super) mod tests {
                 version: 8,
                 label: None,
                 reason: "web/5 crashed".to_owned(),
+                cause: None,
                 at: at(0),
             }),
             ..update(UpdateStage::Halted)

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use super::{FailedVersion, LrpUpdate, UpdateStage};
+use super::{FailedVersion, LrpUpdate, UpdateFailure, UpdateStage};
+use crate::legacy;
 
 /// The course of an update to one version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +24,14 @@ pub enum Course<'a> {
 }
 
 impl LrpUpdate {
+    /// The instance that has made `version` fail, or else the one that holds up the update.
+    pub fn cause(&self, guid: &str, version: u32) -> Option<UpdateFailure> {
+        match self.failed.as_ref().filter(|failed| failed.version == version) {
+            Some(failed) => failed.cause(guid),
+            None => self.obstacle.clone().or_else(|| legacy::update_failure(&self.waits_for, guid)),
+        }
+    }
+
     /// The course of the update to `version`, which a call has begun.
     pub fn course_of(&self, version: u32) -> Course<'_> {
         let failed = self.failed.as_ref().filter(|failed| failed.version == version);
@@ -44,18 +53,20 @@ impl LrpUpdate {
 
 impl Course<'_> {
     /// The index that the reason of a failure names, as in `web/4 has crashed` and `index 4 has crashed`.
+    /// Prefer [`LrpUpdate::cause`].
     pub fn index_in(reason: &str, guid: &str) -> Option<u32> {
-        let named = reason.split_once(&format!("{guid}/")).or_else(|| reason.split_once("index "));
-        let (_, rest) = named?;
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-        rest[..digits].parse().ok()
+        legacy::index(reason, guid)
     }
 }
 
 impl FailedVersion {
     /// The index whose instance made the version fail; `None` if it failed without an instance.
     pub fn index(&self, guid: &str) -> Option<u32> {
-        Course::index_in(&self.reason, guid).filter(|_| !self.reason.starts_with("no cell "))
+        self.cause(guid).filter(|cause| cause.placement.is_none()).map(|cause| cause.index)
+    }
+
+    fn cause(&self, guid: &str) -> Option<UpdateFailure> {
+        self.cause.clone().or_else(|| legacy::update_failure(&self.reason, guid))
     }
 }
 
@@ -88,6 +99,7 @@ mod tests {
             version,
             label: None,
             reason: "web/4 crashed".to_owned(),
+            cause: None,
             at: UtcTime::from_unix_nanos(0),
         });
         let (waits_for, promoted_at) = ("no cell has room".to_owned(), None);
@@ -101,6 +113,7 @@ mod tests {
             updated,
             replacing,
             waits_for,
+            obstacle: None,
             promoted_at,
             failed,
         }

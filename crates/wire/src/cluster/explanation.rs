@@ -90,8 +90,14 @@ pub struct ExplainedRecord {
     pub crash_count: u32,
     /// The reason of the last crash; empty if there was none or it had no reason.
     pub crash_reason: String,
+    /// The cause of that crash; absent unless the node was at fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash_cause: Option<super::CrashCause>,
     /// Why the last auction found no cell; empty unless the instance waits for one.
     pub placement_error: String,
+    /// The same for programs; absent without an error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement_cause: Option<super::PlacementError>,
     /// When the instance will be restarted, in Unix nanoseconds; null unless a crashed instance waits for it.
     pub restart_at: Option<i64>,
     /// Whether the instance stops as soon as its replacement runs.

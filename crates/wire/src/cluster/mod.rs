@@ -1,6 +1,7 @@
 //! The wire types of the cluster API, under `/cluster/v1`.
 
 mod auth;
+mod causes;
 mod cells;
 mod course;
 mod diagnosis;
@@ -30,6 +31,7 @@ pub use auth::{
     AuditPage, AuditRecord, AuthChange, AuthStatus, CallerStatus, TokenCreate, TokenCreated, TokenEntry,
     TokenList,
 };
+pub use causes::{CrashCause, PlacementError, PlacementErrorKind, UpdateFailure};
 pub use cells::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited};
 pub use course::Course;
 pub use diagnosis::{

@@ -126,6 +126,9 @@ pub struct LrpSummary {
     pub unplaced: u32,
     /// The worst problem, with the index of its instance; empty if there is none.
     pub problem: String,
+    /// That index; absent without a problem.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem_index: Option<u32>,
 }
 
 /// The use of a cell's resources by one instance, as the cell measured it for this response.

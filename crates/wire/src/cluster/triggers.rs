@@ -38,6 +38,15 @@ pub struct TriggerEntry {
     pub deliveries: Vec<HookDelivery>,
 }
 
+impl TriggerEntry {
+    /// Its missed starts, unless it has started a request since.
+    pub fn open_miss(&self) -> Option<&TriggerMiss> {
+        self.missed
+            .as_ref()
+            .filter(|missed| self.last.as_ref().is_none_or(|last| last.created_at < missed.at))
+    }
+}
+
 /// A call of a webhook, and its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::{PlacementError, UpdateFailure};
 use crate::{Extended, Extras, LrpManifest, spin_cycle::UtcTime};
 
 /// The longest time that a node waits for the digest of a tag, before it applies or plans a manifest.
@@ -64,6 +65,9 @@ pub struct LrpUpdate {
     pub replacing: u32,
     /// Why the update does not continue by itself, for people; empty if it does.
     pub waits_for: String,
+    /// The instance that holds up an active update; absent if none does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<UpdateFailure>,
     /// When an update that waits for a promotion continues by itself; null if it does not.
     pub promoted_at: Option<UtcTime>,
     /// The version that failed last, until a caller begins the next update.
@@ -103,6 +107,9 @@ pub struct FailedVersion {
     pub label: Option<String>,
     /// The reason, for people.
     pub reason: String,
+    /// The instance that made it fail; absent if none did, or if it failed before cluster version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<UpdateFailure>,
     /// When it failed.
     pub at: UtcTime,
 }
@@ -167,6 +174,9 @@ pub struct LrpPlan {
     pub cells: Vec<String>,
     /// Why an instance finds no cell; empty if all do.
     pub placement_error: String,
+    /// The same for programs; absent if all instances find a cell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement_cause: Option<PlacementError>,
     /// The index of that instance.
     pub unplaced: Option<u32>,
     /// Whether the update would then wait for a promotion.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Finding, Problem, list, seen::Observations};
+use super::{Finding, NextStep, Problem, list, seen::Observations};
 use crate::{cluster::CertificateStatus, words};
 
 /// The time that an operator may need to get a new certificate.
@@ -29,7 +29,7 @@ fn auth_off(seen: &Observations<'_>) -> Option<Finding> {
             Problem::AuthOff,
             "anybody who reaches a node can run programs on all of them",
             "calls need no token, and other machines can reach the nodes",
-            "capstan auth require",
+            NextStep::run("capstan auth require"),
         )
     })
 }
@@ -42,7 +42,7 @@ fn work_is_admin(seen: &Observations<'_>) -> Option<Finding> {
             Problem::WorkIsAdmin,
             format!("jobs, tasks and instances can read the keys of {}", seen.named(&nodes)),
             "they run as the user of the node, or cell.allow_root lets them run as root",
-            format!("on {}, as root: capstan isolate", seen.named(&nodes)),
+            NextStep::run("capstan isolate").after(format!("on {}, as root", seen.named(&nodes))),
         )
     })
 }
@@ -54,7 +54,7 @@ fn unconfined(seen: &Observations<'_>) -> Option<Finding> {
             Problem::MonitoringReadsRequests,
             "tokens for monitoring and proxies can read and start requests",
             format!("tokens with only the roles metrics and endpoints: {count}"),
-            "capstan auth set --confine-monitoring true",
+            NextStep::run("capstan auth set --confine-monitoring true"),
         )
     })
 }
@@ -74,7 +74,7 @@ fn expires(node: u64, certificate: &CertificateStatus, seen: &Observations<'_>) 
         Problem::CertificateExpires,
         problem,
         format!("{file} is valid until {}", words::when(*expires_at, seen.now)),
-        format!("on node {node}, put a new certificate into {file}: the node reads it within a minute"),
+        format!("on {named}, put a new certificate into {file}: the node reads it within a minute"),
     ))
 }
 
@@ -88,8 +88,8 @@ fn plain_http(seen: &Observations<'_>) -> Option<Finding> {
             Problem::PlainHttp,
             "other machines call without encryption, so others can read their tokens",
             format!("calls came from {} within a day", list(&callers)),
-            "let them use https:// and the certificate of capstan cluster ca; then: \
-             capstan settings set plain_http loopback",
+            NextStep::run("capstan settings set plain_http loopback")
+                .after("let them use https:// and the certificate of capstan cluster ca; then"),
         )
     })
 }

@@ -14,10 +14,10 @@ pub(super) fn unexplained(seen: &Observations<'_>, found: &[Finding]) -> Vec<Fin
             // Nodes of the first release do not report what their alarms are about.
             None => status.alarms.iter().collect(),
         };
-        let node = status.node_id;
+        let node = seen.best.name_of(status.node_id);
         unexplained.extend(texts.into_iter().map(|text| {
             let next = format!("journalctl -u capstan on node {node} has more about it");
-            Finding::new(Problem::Alarm, text, format!("an alarm of {}", seen.named(&[node])), next)
+            Finding::new(Problem::Alarm, text, format!("an alarm of node {node}"), next)
         }));
     }
     unexplained

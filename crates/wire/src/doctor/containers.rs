@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    Finding, Problem,
+    Finding, NextStep, Problem,
     seen::Observations,
     work::{number, reason},
 };
@@ -18,20 +18,18 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = &seen.best.diagnosis else { return pulls.collect() };
     let volumes = facts.lost_volumes.as_ref().map(|lost| {
         let problem = format!("{} on a removed node", number(lost, "volume is", "volumes are"));
-        let next = format!(
-            "restore its directory on another cell, then: capstan volume move {0} --cell CELL; to give up its \
-             data: capstan volume rm {0}",
+        let next = NextStep::run(format!("capstan volume rm {}", lost.example)).after(format!(
+            "restore its directory on another cell, then: capstan volume move {} --cell CELL; to \
+             give up its data",
             lost.example
-        );
+        ));
         Finding::new(Problem::LostVolume, problem, reason(lost), next)
     });
     let stranded = facts.stranded_lrps.as_ref().map(|stranded| {
         let problem =
             format!("{} pinned to a cell that takes no work", number(stranded, "LRP is", "LRPs are"));
-        let next = format!(
-            "start or undrain its node, or pin it to another cell; for details: capstan lrp explain {}",
-            stranded.example
-        );
+        let next = NextStep::run(format!("capstan lrp explain {}", stranded.example))
+            .after("start or undrain its node, or pin it to another cell; for details");
         Finding::new(Problem::StrandedLrp, problem, reason(stranded), next)
     });
     let imageless = facts.imageless_instances.as_ref().map(|waiting| {
@@ -44,11 +42,11 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 }
 
 fn failing_pull(node: u64, pull: &ImagePull, seen: &Observations<'_>) -> Option<Finding> {
-    let error = pull.error.as_ref()?;
+    let (error, node) = (pull.error.as_ref()?, seen.best.name_of(node));
     words::between(pull.since, seen.now).filter(|time| *time > PULL_FAILS_MAX)?;
     Some(Finding::new(
         Problem::PullFails,
-        format!("{} cannot pull the image {}", seen.named(&[node]), pull.image),
+        format!("node {node} cannot pull the image {}", pull.image),
         format!("it has tried since {}: {error}", words::when(pull.since, seen.now)),
         format!("check the registry, and the network and free disk space of node {node}: it keeps trying"),
     ))

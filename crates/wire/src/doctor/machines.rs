@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use super::{Finding, Problem, seen::Observations};
+use super::{Finding, NextStep, Problem, seen::Observations};
 use crate::{
     cluster::{DiskSpace, NextVersion, StateBudget},
     input::search::quoted,
@@ -50,15 +50,15 @@ fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
 
 fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     seen.best.nodes.iter().filter(|node| !node.lost).filter_map(move |node| {
-        let (id, skew_ms) = (node.id, node.clock_skew_ms?);
+        let (name, skew_ms) = (seen.best.name_of(node.id), node.clock_skew_ms?);
         (skew_ms.unsigned_abs() > SKEW_MS_MAX).then(|| {
             let off = words::duration(Duration::from_millis(skew_ms.unsigned_abs()));
             let direction = if skew_ms > 0 { "fast" } else { "slow" };
             Finding::new(
                 Problem::WrongClock,
-                format!("the clock of {} is {off} {direction}", seen.named(&[id])),
+                format!("the clock of node {name} is {off} {direction}"),
                 "compared with the median of all voters; beyond 2 s, the node is not ready",
-                format!("on node {id}: timedatectl set-ntp true"),
+                format!("on node {name}: timedatectl set-ntp true"),
             )
         })
     })
@@ -83,7 +83,7 @@ fn disk(seen: &Observations<'_>, node: u64, disk: &DiskSpace) -> Option<Finding>
         words::size(*reserve_bytes)
     );
     let next = format!(
-        "on node {node}, find what fills the disk: \
+        "on {named}, find what fills the disk: \
          du -xh --max-depth=3 \"$(df --output=target {} | tail -1)\" | sort -h | tail",
         quoted(path)
     );
@@ -91,10 +91,11 @@ fn disk(seen: &Observations<'_>, node: u64, disk: &DiskSpace) -> Option<Finding>
 }
 
 fn slow_disk(seen: &Observations<'_>, node: u64, fsync_ms: u64) -> Option<Finding> {
+    let node = seen.best.name_of(node);
     (fsync_ms > FSYNC_MS_MAX).then(|| {
         Finding::new(
             Problem::SlowDisk,
-            format!("the disk of {} is slow", seen.named(&[node])),
+            format!("the disk of node {node} is slow"),
             format!("an fsync takes {fsync_ms} ms, and every write waits for a majority of the disks"),
             format!("capstan node invite --replaces {node}, and the printed command where disks are faster"),
         )
@@ -103,7 +104,7 @@ fn slow_disk(seen: &Observations<'_>, node: u64, fsync_ms: u64) -> Option<Findin
 
 fn differs(seen: &Observations<'_>) -> Option<Finding> {
     let nodes = seen.nodes_where(|facts| facts.diverged);
-    let node = nodes.first()?;
+    let node = seen.best.name_of(*nodes.first()?);
     Some(Finding::new(
         Problem::StateDiffers,
         format!("the state of {} differs from that of the majority", seen.named(&nodes)),
@@ -144,7 +145,7 @@ fn version(seen: &Observations<'_>) -> Option<Finding> {
             Problem::VersionHeld,
             format!("the cluster does not change to version {to}, although all nodes support it"),
             format!("an operator holds it at {}", seen.named(held_by)),
-            "capstan cluster finalize",
+            NextStep::run("capstan cluster finalize"),
         )
     })
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
-    Finding, Problem, list,
+    Finding, NextStep, Problem, list,
     seen::{self, Observations},
 };
 use crate::{
@@ -27,7 +27,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     // One finding for each node. That of a stalled node comes last and replaces the other: it has the cause.
     let failed: BTreeMap<u64, Finding> = silent.chain(stalled).collect();
     let unchecked = unchecked(seen, &failed);
-    let numbers = || too_few(seen).or_else(|| even(voters)).or_else(|| one_zone(seen));
+    let numbers = || too_few(seen).or_else(|| even(seen)).or_else(|| one_zone(seen));
     let numbers = (!seen.is_local()).then(numbers).flatten();
     failed.into_values().chain(unchecked).chain(numbers).chain(blocked(seen)).collect()
 }
@@ -36,20 +36,23 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
     let MemberStatus { id, address, .. } = member;
     let evidence = member.replication_error.as_ref()?;
+    let name = seen.best.name_of(*id);
     let check = format!(
-        "open the peer port (8741) between node {id} and the others, and check that large packets (MTU) reach \
+        "open the peer port (8741) between node {name} and the others, and check that large packets (MTU) reach \
          {}",
         quoted(address)
     );
     let (problem, next) = if seen.node(*id).is_none() {
         (
-            format!("node {id} has joined, but does not replicate the log"),
-            format!("start node {id}, {check}; to give it up: capstan node remove {id} --lost"),
+            format!("node {name} has joined, but does not replicate the log"),
+            NextStep::run(format!("capstan node remove {name} --lost"))
+                .after(format!("start node {name}, {check}; to give it up")),
         )
     } else if seen.answered(*id) {
         (
             format!("{} runs, but does not replicate the log", seen.named(&[*id])),
-            format!("{check}; if its data directory is a copy: capstan node invite --replaces {id}"),
+            NextStep::run(format!("capstan node invite --replaces {name}"))
+                .after(format!("{check}; if its data directory is a copy")),
         )
     } else {
         return None;
@@ -61,12 +64,12 @@ fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
 fn unchecked(seen: &Observations<'_>, failed: &BTreeMap<u64, Finding>) -> Option<Finding> {
     let ids = seen.best.nodes.iter().map(|node| node.id);
     let ids: Vec<u64> = ids.filter(|id| !seen.answered(*id) && !failed.contains_key(id)).collect();
-    let first = ids.first()?;
+    let first = seen.best.name_of(*ids.first()?);
     Some(Finding::new(
         Problem::UncheckedNode,
         format!("{} could not be checked", seen.named(&ids)),
         "a node that does not send its status may have problems that no other node shows",
-        format!("on node {first}: capstan cluster doctor"),
+        NextStep::run("capstan cluster doctor").after(format!("on node {first}")),
     ))
 }
 
@@ -100,7 +103,7 @@ fn silent_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -
     if !seen.is_led() || seen::reports(node) {
         return None;
     }
-    let named = seen.named(&[id]);
+    let name = seen.best.name_of(id);
     let silence = node.last_seen_ms.map(|ms| words::duration(Duration::from_millis(ms)));
     let evidence = match &silence {
         Some(silence) => format!("its last report to the leader was {silence} ago"),
@@ -112,18 +115,18 @@ fn silent_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -
         if silence.is_none() && !node.lost {
             return None;
         }
-        let problem = format!("{named} serves API calls, but does not reach the leader");
-        let next = format!(
-            "open the peer port (8741) between node {id} and the others; if a copy of its data directory has \
-             run, stop both: capstan node invite --replaces {id}"
-        );
+        let problem = format!("node {name} serves API calls, but does not reach the leader");
+        let next = NextStep::run(format!("capstan node invite --replaces {name}")).after(format!(
+            "open the peer port (8741) between node {name} and the others; if a copy of its data \
+             directory has run, stop both"
+        ));
         return Some(Finding::new(Problem::SilentNode, problem, evidence, next));
     }
     let is_voter = seen.best.voters.contains(&id);
     let problem = if is_voter && is_last_loss {
-        format!("{named} is down, and the loss of another voter would stop the cluster")
+        format!("node {name} is down, and the loss of another voter would stop the cluster")
     } else {
-        format!("{named} is down")
+        format!("node {name} is down")
     };
     let member = seen.best.members.iter().find(|member| member.id == id);
     let evidence = match member.and_then(|member| member.replication_error.as_ref()) {
@@ -131,17 +134,18 @@ fn silent_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -
         None => evidence,
     };
     let next = if member.is_some_and(|member| member.role == MemberRole::Leaving) {
-        format!("capstan node remove {id} --lost")
+        NextStep::run(format!("capstan node remove {name} --lost"))
     } else if seen.has_members() {
-        format!(
-            "if node {id} runs, check the firewall and the MTU on its way; else start node {id}; if its disk is \
-             lost: capstan node invite --replaces {id}"
-        )
+        NextStep::run(format!("capstan node invite --replaces {name}")).after(format!(
+            "if node {name} runs, check the firewall and the MTU on its way; else start node {name}; \
+             if its disk is lost"
+        ))
     } else {
         format!(
-            "start node {id}; if its disk is lost: capstan cluster finalize --without {id}, and then \
+            "start node {name}; if its disk is lost: capstan cluster finalize --without {name}, and then \
              capstan node invite"
         )
+        .into()
     };
     Some(Finding::new(Problem::SilentNode, problem, evidence, next))
 }
@@ -162,15 +166,17 @@ fn too_few(seen: &Observations<'_>) -> Option<Finding> {
                 seen.named(&[only])
             ),
             if learners == 0 {
-                "capstan node invite --uses 2, and the printed command on two machines; if one node is \
-                 enough: capstan settings set voters 1"
+                NextStep::run("capstan settings set voters 1").after(
+                    "capstan node invite --uses 2, and the printed command on two machines; if one node \
+                     is enough",
+                )
             } else {
-                "capstan node invite, and the printed command on a third machine"
+                "capstan node invite, and the printed command on a third machine".into()
             },
         ),
         [one, other] => (
             format!("only {} vote: the cluster stops with either of them", seen.named(&[one, other])),
-            "capstan node invite, and the printed command on a third machine",
+            "capstan node invite, and the printed command on a third machine".into(),
         ),
         _ => return None,
     };
@@ -178,13 +184,14 @@ fn too_few(seen: &Observations<'_>) -> Option<Finding> {
     Some(Finding::new(Problem::TooFewVoters, problem, evidence, next))
 }
 
-fn even(voters: &[u64]) -> Option<Finding> {
+fn even(seen: &Observations<'_>) -> Option<Finding> {
+    let voters: Vec<_> = seen.best.voters.iter().map(|id| seen.best.name_of(*id)).collect();
     let count = voters.len();
     (count >= 4 && count.is_multiple_of(2)).then(|| {
         Finding::new(
             Problem::EvenVoters,
             format!("{count} nodes vote, and the cluster bears no more losses than with {}", count - 1),
-            format!("the voters are {}", list(voters)),
+            format!("the voters are {}", list(&voters)),
             "capstan node invite, and the printed command on another machine",
         )
     })
@@ -199,6 +206,7 @@ fn one_zone(seen: &Observations<'_>) -> Option<Finding> {
     let other =
         seen.best.nodes.iter().find_map(|node| node.zone.as_deref().filter(|other| *other != zone))?;
     let moved = voters.iter().find(|voter| Some(**voter) != seen.best.leader_id)?;
+    let moved = seen.best.name_of(*moved);
     is_one.then(|| {
         Finding::new(
             Problem::OneZone,
@@ -212,15 +220,14 @@ fn one_zone(seen: &Observations<'_>) -> Option<Finding> {
 /// Nodes that cannot vote, although the cluster needs their votes.
 fn blocked(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     seen.best.members.iter().filter(|member| member.is_blocked).map(move |member| {
-        let id = member.id;
+        let name = seen.best.name_of(member.id);
         let reason = member.no_vote_reason.as_deref().unwrap_or("it is not fit");
         Finding::new(
             Problem::BlockedVoter,
-            format!("the cluster needs the vote of {}, which cannot vote", seen.named(&[id])),
+            format!("the cluster needs the vote of node {name}, which cannot vote"),
             reason,
-            format!(
-                "journalctl -u capstan on node {id} has the reason; or: capstan node invite --replaces {id}"
-            ),
+            NextStep::run(format!("capstan node invite --replaces {name}"))
+                .after(format!("journalctl -u capstan on node {name} has the reason; or")),
         )
     })
 }

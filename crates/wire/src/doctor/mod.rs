@@ -21,7 +21,7 @@ mod tests;
 mod work;
 mod workers;
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -143,16 +143,62 @@ pub struct Finding {
     pub evidence: String,
     /// The command that fixes it, or the step before that command.
     pub next: String,
+    /// The same in its parts.
+    pub next_step: NextStep,
+}
+
+/// What to do about a problem. A string converts to advice without a command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct NextStep {
+    /// What comes before the command; may be empty.
+    pub advice: String,
+    /// A command that is safe to paste into a shell.
+    pub command: Option<String>,
+}
+
+impl NextStep {
+    /// Only a command.
+    pub fn run(command: impl Into<String>) -> Self {
+        Self { advice: String::new(), command: Some(command.into()) }
+    }
+
+    /// Puts advice before the command.
+    #[must_use]
+    pub fn after(self, advice: impl Into<String>) -> Self {
+        Self { advice: advice.into(), ..self }
+    }
+}
+
+impl<T: Into<String>> From<T> for NextStep {
+    fn from(advice: T) -> Self {
+        Self { advice: advice.into(), command: None }
+    }
+}
+
+impl fmt::Display for NextStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let colon = if self.advice.is_empty() || self.command.is_none() { "" } else { ": " };
+        write!(f, "{}{colon}{}", self.advice, self.command.as_deref().unwrap_or_default())
+    }
 }
 
 impl Finding {
-    fn new(
+    /// Sets both forms of the next step.
+    pub fn new(
         code: Problem,
         problem: impl Into<String>,
         evidence: impl Into<String>,
-        next: impl Into<String>,
+        next: impl Into<NextStep>,
     ) -> Self {
-        Self { code, problem: problem.into(), evidence: evidence.into(), next: next.into() }
+        let next_step: NextStep = next.into();
+        Self {
+            code,
+            problem: problem.into(),
+            evidence: evidence.into(),
+            next: next_step.to_string(),
+            next_step,
+        }
     }
 }
 

@@ -4,7 +4,6 @@ use super::list;
 use crate::{
     cluster::{ClusterStatus, Diagnosis, NodeStatus, Role},
     spin_cycle::UtcTime,
-    words,
 };
 
 /// Nodes report every second, and a busy machine may miss some reports.
@@ -51,10 +50,10 @@ impl<'a> Observations<'a> {
         self.best.nodes.iter().find(|status| status.id == node)
     }
 
-    /// Nodes with the names of their machines, such as `nodes 2 (db-7) and 3 (db-8)`.
+    /// Nodes with the names of their machines, such as `nodes db-7 and db-8`.
     pub(super) fn named(&self, nodes: &[u64]) -> String {
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
-        let machine = |id: &u64| words::machine(id, self.node(*id).and_then(|node| node.name.as_deref()));
+        let machine = |id: &u64| self.best.name_of(*id);
         format!("{noun} {}", list(&nodes.iter().map(machine).collect::<Vec<_>>()))
     }
 

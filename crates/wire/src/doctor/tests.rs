@@ -464,10 +464,10 @@ fn a_finding_has_the_names_of_its_servers() {
     let mut all = healthy(3);
     all.truncate(1);
     all[0].nodes[1].name = Some("db-7".to_owned());
-    assert_eq!(found(&all)[0].problem, "nodes 2 (db-7) and 3 could not be checked");
+    assert_eq!(found(&all)[0].problem, "nodes db-7 and 3 could not be checked");
     all[0].nodes[1].clock_skew_ms = Some(5_000);
     let problem = found(&all).swap_remove(1).problem;
-    assert!(problem.starts_with("the clock of node 2 (db-7) is "), "{problem}");
+    assert!(problem.starts_with("the clock of node db-7 is "), "{problem}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Finding, Problem, containers, seen::Observations};
+use super::{Finding, NextStep, Problem, containers, seen::Observations};
 use crate::{
     cluster::{BackupStatus, Waiting},
     input::search::quoted,
@@ -30,8 +30,8 @@ fn backups(seen: &Observations<'_>) -> Vec<Finding> {
             Problem::NoBackups,
             "no node makes backups",
             "backup.directory is set on none of the nodes that responded",
-            "set backup.directory on a node, and restart it; for a single backup: \
-             capstan backup save capstan.backup",
+            NextStep::run("capstan backup save capstan.backup")
+                .after("set backup.directory on a node, and restart it; for a single backup"),
         )];
     }
     let made = seen.diagnoses().filter_map(|(node, facts)| Some((node, facts.backups.as_ref()?)));
@@ -46,12 +46,13 @@ fn old_backup(node: u64, backups: &BackupStatus, seen: &Observations<'_>) -> Opt
         return None;
     }
     let newest = newest_at.map_or_else(|| "there is none yet".to_owned(), |at| words::when(at, seen.now));
-    let text = format!("the backups of {} are not up to date", seen.named(&[node]));
+    let node = seen.best.name_of(node);
+    let text = format!("the backups of node {node} are not up to date");
     let evidence = problem.clone().unwrap_or_else(|| format!("the newest one in {directory}: {newest}"));
-    let next = format!(
-        "give node {node} room and access to {directory}: it tries again within a minute; for a backup \
-         elsewhere: capstan backup save capstan.backup"
-    );
+    let next = NextStep::run("capstan backup save capstan.backup").after(format!(
+        "give node {node} room and access to {directory}: it tries again within a minute; for a \
+             backup elsewhere"
+    ));
     Some(Finding::new(Problem::OldBackup, text, evidence, next))
 }
 
@@ -64,8 +65,10 @@ fn not_released() -> Finding {
         Problem::NotReleased,
         "the cluster was restored from a backup, and runs nothing yet",
         "all nodes are drained until somebody releases the cluster",
-        "stop requests that must not run again (capstan request ls --state pending,suspended); then: \
-         capstan cluster release",
+        NextStep::run("capstan cluster release").after(
+            "stop requests that must not run again (capstan request ls --state pending,suspended); \
+             then",
+        ),
     )
 }
 
@@ -74,10 +77,8 @@ fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = &seen.best.diagnosis else { return drained.collect() };
     let requests = facts.waiting_requests.as_ref().map(|waiting| {
         let next = match facts.drained.first() {
-            Some(node) => format!("capstan node undrain {}", node.id),
-            None => {
-                "capstan node ls shows the nodes that take work; add the job type to one of them".to_owned()
-            }
+            Some(node) => NextStep::run(format!("capstan node undrain {}", seen.best.name_of(node.id))),
+            None => "capstan node ls shows the nodes that take work; add the job type to one of them".into(),
         };
         let problem =
             format!("{} for a node that can run them", number(waiting, "request waits", "requests wait"));
@@ -85,15 +86,13 @@ fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
     });
     let instances = facts.unplaced_instances.as_ref().map(|waiting| {
         let problem = format!("{} no cell", number(waiting, "instance finds", "instances find"));
-        let next = format!("capstan lrp explain {}", waiting.example);
+        let next = NextStep::run(format!("capstan lrp explain {}", waiting.example));
         Finding::new(Problem::UnplacedInstances, problem, reason(waiting), next)
     });
     let schedules = facts.missed_schedules.as_ref().map(|missed| {
         let problem = format!("{} a start", number(missed, "schedule has missed", "schedules have missed"));
-        let next = format!(
-            "fix the cause, then wait for the next start or run: capstan trigger run {}",
-            quoted(&missed.example)
-        );
+        let next = NextStep::run(format!("capstan trigger run {}", quoted(&missed.example)))
+            .after("fix the cause, then wait for the next start or run");
         Finding::new(Problem::MissedSchedule, problem, reason(missed), next)
     });
     let unmatched = facts.unmatched_requests.as_ref().map(|waiting| {
@@ -101,8 +100,8 @@ fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
             "{} jobs that no available machine can run",
             number(waiting, "request has", "requests have")
         );
-        let next = "start, undrain or label a machine, or the jobs fail after ten minutes; for the labels: \
-                    capstan node ls";
+        let next = NextStep::run("capstan node ls")
+            .after("start, undrain or label a machine, or the jobs fail after ten minutes; for the labels");
         Finding::new(Problem::UnmatchedJobs, problem, reason(waiting), next)
     });
     drained.chain(requests).chain(unmatched).chain(instances).chain(schedules).collect()
@@ -121,7 +120,7 @@ fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
                 Problem::Drained,
                 format!("{} takes no work", seen.named(&[node.id])),
                 format!("it has been drained since {}", words::when(since, seen.now)),
-                format!("capstan node undrain {}", node.id),
+                NextStep::run(format!("capstan node undrain {}", seen.best.name_of(node.id))),
             )
         })
     })

@@ -1,6 +1,6 @@
 //! Workers, as the leader knows them from their heartbeats, and clusters that should grow by workers.
 
-use super::{Finding, Problem, list, seen::Observations};
+use super::{Finding, NextStep, Problem, list, seen::Observations};
 use crate::cluster::{WorkerCount, WorkerHealth};
 
 /// The share of the limit of servers from which the doctor warns.
@@ -14,7 +14,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 }
 
 fn unwell(health: &WorkerHealth, all: u64) -> impl Iterator<Item = Finding> {
-    let finding = |code, workers: &WorkerCount, [one, many]: [&str; 2], next: &str| {
+    let finding = |code, workers: &WorkerCount, [one, many]: [&str; 2], next: NextStep| {
         let WorkerCount { count, names } = workers;
         let problem = format!("{count} of {all} workers {}", if *count == 1 { one } else { many });
         let more = count.saturating_sub(names.len() as u64);
@@ -35,20 +35,20 @@ fn unwell(health: &WorkerHealth, all: u64) -> impl Iterator<Item = Finding> {
             Problem::UnreachableWorkers,
             &health.unreachable,
             ["is unreachable", "are unreachable"],
-            "start them, or remove those that are gone with capstan node remove; for a list: \
-             capstan node ls --state unreachable --state lost",
+            NextStep::run("capstan node ls --state unreachable --state lost")
+                .after("start them, or remove those that are gone with capstan node remove; for a list"),
         ),
         finding(
             Problem::WorkerAlarm,
             &health.alarmed,
             ["has an alarm", "have an alarm"],
-            "journalctl -u capstan on these machines has the reason",
+            "journalctl -u capstan on these machines has the reason".into(),
         ),
         finding(
             Problem::WorkerBinary,
             &health.other_binary,
             ["runs another binary than the leader", "run another binary than the leader"],
-            "install the same release on all servers, then on the workers",
+            "install the same release on all servers, then on the workers".into(),
         ),
     ];
     findings.into_iter().flatten()
@@ -60,7 +60,7 @@ fn many_servers(servers: u64, max: u64) -> Option<Finding> {
             Problem::ManyServers,
             format!("the cluster has {servers} servers, and admits at most {max}"),
             "each server stores the whole log and all secrets; three or five are enough",
-            "add further machines as workers: capstan node invite --worker",
+            NextStep::run("capstan node invite --worker").after("add further machines as workers"),
         )
     })
 }

@@ -83,7 +83,7 @@ pub enum Part {
     Task(String),
     /// A node, by its id.
     Node(u64),
-    /// A cell, by its id.
+    /// A machine, by its name or its cell id.
     Cell(String),
     /// A variable, by its name.
     Variable(String),
@@ -118,10 +118,37 @@ impl Sentence {
             data => Self::of(&event.event, &data.to_string()),
         };
         let machine = sentence.parts.iter().position(|part| matches!(part, Part::Node(_) | Part::Cell(_)));
-        if let Some((position, name)) = machine.zip(event.node_name.as_deref()) {
-            sentence.parts.insert(position + 1, text(format!(" ({name})")));
+        let name = event.node_name.clone().filter(|name| super::cell_node(name).is_none());
+        if let Some((position, name)) = machine.zip(name)
+            && let Part::Node(_) = std::mem::replace(&mut sentence.parts[position], Part::Cell(name))
+        {
+            sentence.parts.insert(position, text("node "));
         }
         sentence
+    }
+
+    /// This sentence about `event`, without what changes at each restart of an instance or a job: ports, and the
+    /// number of the crash or the try.
+    pub fn gist(&self, event: &PastEvent) -> Vec<Part> {
+        let plain = |lrp| ActualLrp { crash_count: 0, ports: vec![], ..lrp };
+        let data = event.data.to_string();
+        let told = match &*event.event {
+            receptor::ACTUAL_LRP_CREATED => {
+                read(&data, |event: ActualLrpEvent| Some(instance(plain(event.actual_lrp), false, None)))
+            }
+            receptor::ACTUAL_LRP_CHANGED => read(&data, |event: ActualLrpChange| {
+                let has_crashed = has_crashed(&event);
+                Some(instance(
+                    plain(event.actual_lrp_after),
+                    has_crashed,
+                    Some(event.actual_lrp_before.state),
+                ))
+            }),
+            name => name
+                .strip_prefix("job_")
+                .and_then(|news| read(&data, |event| job(news, JobEvent { try_no: 0, ..event }))),
+        };
+        told.map_or_else(|| self.parts.clone(), |(_, parts)| parts)
     }
 
     /// The guid of the LRP that the event is about.
@@ -316,10 +343,11 @@ fn lrp(name: &str, data: &str) -> Option<Told> {
             Some(desired(event.desired_lrp.manifest.process_guid, " was deleted".to_owned()))
         }),
         receptor::ACTUAL_LRP_CREATED => {
-            read(data, |event: ActualLrpEvent| Some(instance(event.actual_lrp, None)))
+            read(data, |event: ActualLrpEvent| Some(instance(event.actual_lrp, false, None)))
         }
         receptor::ACTUAL_LRP_CHANGED => read(data, |event: ActualLrpChange| {
-            Some(instance(event.actual_lrp_after, Some(&event.actual_lrp_before)))
+            let has_crashed = has_crashed(&event);
+            Some(instance(event.actual_lrp_after, has_crashed, Some(event.actual_lrp_before.state)))
         }),
         receptor::ACTUAL_LRP_REMOVED => read(data, |event: ActualLrpEvent| {
             let mut parts = subject(&event.actual_lrp);
@@ -384,13 +412,14 @@ fn subject(lrp: &ActualLrp) -> Vec<Part> {
     if lrp.evacuating { vec![instance, text(" (evacuating)")] } else { vec![instance] }
 }
 
-fn instance(lrp: ActualLrp, before: Option<&ActualLrp>) -> Told {
-    // After its first crashes an instance waits for a cell at once.
-    let has_crashed = lrp.crash_count > 0
-        && before.is_some_and(|before| {
-            (before.crash_count, &before.crash_reason) != (lrp.crash_count, &lrp.crash_reason)
-        });
-    let before = before.map(|before| before.state);
+/// The state does not show it: after its first crashes an instance waits for a cell at once.
+fn has_crashed(change: &ActualLrpChange) -> bool {
+    let (before, after) = (&change.actual_lrp_before, &change.actual_lrp_after);
+    after.crash_count > 0
+        && (before.crash_count, &before.crash_reason) != (after.crash_count, &after.crash_reason)
+}
+
+fn instance(lrp: ActualLrp, has_crashed: bool, before: Option<ActualLrpState>) -> Told {
     let (effect, words, reason) = match if has_crashed { ActualLrpState::Crashed } else { lrp.state } {
         ActualLrpState::Unclaimed if lrp.placement_error.is_empty() => {
             (Effect::Waits, " waits for a cell".to_owned(), "")

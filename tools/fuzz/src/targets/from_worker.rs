@@ -118,7 +118,7 @@ fn seeds() -> Vec<Seed> {
             kept: vec![5],
         },
         Report::Running { key: key.clone(), instance_guid: 5, net: Arc::default() },
-        Report::Crashed { key, instance_guid: 5, reason: "exit 1".into() },
+        Report::Crashed { key, instance_guid: 5, reason: "exit 1".into(), cause: None },
         Report::TaskEnded { guid, created_at: Timestamp(1), outcome: Default::default() },
         Report::Away,
         Report::Leaving,

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use capstan_types::{cluster::CrashCause, legacy};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -61,6 +62,9 @@ pub enum Report {
         key: ActualKey,
         instance_guid: u128,
         reason: Arc<str>,
+        /// Since version 5.
+        #[serde(default, skip_serializing_if = "encoding::added::is_unset", with = "encoding::added")]
+        cause: Option<CrashCause>,
     },
     /// An instance was stopped, or the cell does not have it.
     Stopped {
@@ -161,13 +165,19 @@ impl Report {
                 check_size(net.address.len(), HOST_BYTES_MAX)?;
                 Command::Lrp(LrpCommand::Running { instance: instance(&key, instance_guid)?, key, net })
             }
-            Self::Crashed { key, instance_guid, reason } => {
+            Self::Crashed { key, instance_guid, reason, cause } => {
+                let cause = if state.allows_on(from.node, versions::V5) {
+                    cause
+                } else {
+                    legacy::node_without_key(&reason).map(|_| CrashCause::NoKey)
+                };
                 let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into();
                 Command::Lrp(LrpCommand::Crashed {
                     instance: instance(&key, instance_guid)?,
                     key,
                     reason,
                     draw,
+                    cause: cause.filter(|_| state.allows(versions::V5)),
                 })
             }
             Self::Stopped { key, instance_guid } => {

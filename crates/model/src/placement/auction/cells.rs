@@ -5,18 +5,20 @@ use std::{
     sync::Arc,
 };
 
+use capstan_types::legacy;
+
 use super::{
     bid::{Bidder, Standing},
+    plan::NoCell,
     pool::Pools,
     score::load,
     work::{Item, Work},
 };
 use crate::{
     ids::{Incarnation, NodeId},
-    machine::state::State,
+    machine::{state::State, versions},
     processes::lrp::{
         actual::{Actual, ActualKey},
-        crash::node_without_key,
         guid::ProcessGuid,
     },
 };
@@ -36,7 +38,7 @@ pub struct Auction {
     /// The indices whose last node lacked a key of their secrets, with that node.
     pub(super) avoided: BTreeMap<ActualKey, NodeId>,
     /// Work that found no cell since the last change, with the reason. Equal work needs no second search.
-    pub(super) refused: Vec<(Work, Arc<str>)>,
+    pub(super) refused: Vec<(Work, NoCell)>,
 }
 
 /// How the instances of an LRP are spread. An absent entry is zero.
@@ -122,7 +124,13 @@ impl Auction {
         }
         let mut spread = Spread::default();
         for (key, group) in self.state.lrps.groups_of(guid) {
-            let avoided = group.instance.as_ref().and_then(|actual| node_without_key(&actual.crash_reason));
+            let avoided = group.instance.as_ref().and_then(|actual| {
+                if self.state.allows(versions::V5) {
+                    actual.crash_cause.map(|(node, _)| node)
+                } else {
+                    legacy::node_without_key(&actual.crash_reason).map(NodeId)
+                }
+            });
             self.avoided.extend(avoided.map(|node| (key.clone(), node)));
             let version = group.instance.as_ref().map(|actual| actual.version);
             let stays = |actual: &Actual| version.is_none_or(|version| actual.version == version);

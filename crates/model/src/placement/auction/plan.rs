@@ -2,6 +2,11 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
+use capstan_types::cluster::{
+    PlacementError,
+    PlacementErrorKind::{self, Labels, Other, Resources},
+};
+
 use super::{
     bid::{Bidder, Resource, Standing},
     cells::{Auction, Spread},
@@ -14,6 +19,7 @@ use super::{
 use crate::{
     cluster::labels::Selector,
     ids::{Incarnation, NodeId},
+    machine::versions,
     processes::lrp::cell::cell_id,
 };
 
@@ -28,14 +34,23 @@ const NO_CELL: &str = "found no compatible cell";
 const NO_ROOTFS: &str = "found no compatible cell for required rootfs";
 const TOO_OLD: &str = "runs Capstan 0.3.0, and needs an upgrade for this manifest";
 /// Cells provide the rootfs, but none has room. The resources that all of them lack follow.
-pub(crate) const NO_ROOM: &str = "insufficient resources";
+const NO_ROOM: &str = "insufficient resources";
 
 /// The result for a piece of work.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     pub item: Item,
-    /// The cell that gets it, or a readable reason why none does.
-    pub result: Result<Incarnation, Arc<str>>,
+    /// The cell that gets it, or the reason why none does.
+    pub result: Result<Incarnation, NoCell>,
+}
+
+/// Why no cell takes a piece of work.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct NoCell {
+    pub message: Arc<str>,
+    /// `None` before version 5, whose commands have only the message.
+    pub cause: Option<Arc<PlacementError>>,
 }
 
 /// Gives each piece of work to the cell that suits it best, one after the other: index 0 of every LRP, then
@@ -75,12 +90,14 @@ fn rank(item: &Item) -> u64 {
 
 impl Auction {
     /// The cell that suits the work best, or the reason why none takes it.
-    pub(super) fn choose(&mut self, work: &Work) -> Result<NodeId, Arc<str>> {
+    pub(super) fn choose(&mut self, work: &Work) -> Result<NodeId, NoCell> {
         self.count(work);
         match &work.constraints.pin {
-            Pin::Nowhere(reason) => return Err(reason.clone()),
+            Pin::Nowhere(reason) => return Err(self.no_cell(Other, &[], reason)),
             Pin::To(node) => {
-                let pinned = |obstacle| Err(format!("pinned to {}, which {obstacle}", cell_id(*node)).into());
+                let pinned = |obstacle| {
+                    Err(self.no_cell(Other, &[], &format!("pinned to {}, which {obstacle}", cell_id(*node))))
+                };
                 return self.obstacle_on(*node, work).map_or(Ok(*node), pinned);
             }
             Pin::Anywhere => {}
@@ -93,7 +110,7 @@ impl Auction {
         }
         self.pools.select(&self.state, &self.cells, work);
         self.best(work).ok_or_else(|| {
-            let reason: Arc<str> = self.why_not(work).into();
+            let reason = self.why_not(work);
             self.refused.push((work.clone(), reason.clone()));
             reason
         })
@@ -150,7 +167,7 @@ impl Auction {
     }
 
     /// Why no cell of the current pool takes the work.
-    fn why_not(&self, work: &Work) -> String {
+    fn why_not(&self, work: &Work) -> NoCell {
         let cells = || self.pools.zones().flat_map(|(_, nodes)| nodes).map(|(_, node)| &self.cells[node]);
         if cells().next().is_none() {
             return self.why_no_pool(&work.constraints.selector);
@@ -158,40 +175,51 @@ impl Auction {
         let cells =
             || cells().filter(|cell| !work.constraints.is_too_new_for(&self.state, cell.incarnation.node));
         if cells().next().is_none() {
-            return format!("{NO_CELL}: each {TOO_OLD}");
+            return self.no_cell(Other, &[], &format!("{NO_CELL}: each {TOO_OLD}"));
         }
         let below_limit = || cells().filter(|cell| !self.is_at_limit(cell.incarnation.node, work));
         if let Some(limit) = work.constraints.per_cell.as_ref().filter(|_| below_limit().next().is_none()) {
-            return format!("{NO_CELL}: each has the limit of per_cell, {}", limit.indexes_max);
+            return self.no_cell(
+                Other,
+                &[],
+                &format!("{NO_CELL}: each has the limit of per_cell, {}", limit.indexes_max),
+            );
         }
         let mut with_room = below_limit().filter(|cell| cell.lacks(work.needs).next().is_none());
         if let Some(port) = with_room.find_map(|cell| work.constraints.taken_port(&cell.ports)) {
-            return format!("no cell with room has port {} free", port.host_side());
+            return self.no_cell(
+                Other,
+                &[],
+                &format!("no cell with room has port {} free", port.host_side()),
+            );
         }
         // Diego's reason has the resources that all cells lack.
         let mut lacked = vec![Resource::Containers, Resource::Disk, Resource::Memory];
         lacked.retain(|resource| {
             below_limit().all(|cell| cell.lacks(work.needs).any(|lacks| lacks == *resource))
         });
-        shortage(&lacked)
+        self.no_cell(Resources, &lacked, &shortage(&lacked))
     }
 
-    fn why_no_pool(&self, selector: &Selector) -> String {
+    fn no_cell(&self, kind: PlacementErrorKind, lacked: &[Resource], message: &str) -> NoCell {
+        let lacking = lacked.iter().map(|resource| resource.name().to_owned()).collect();
+        let cause = self.state.allows(versions::V5).then(|| Arc::new(PlacementError::new(kind, lacking)));
+        NoCell { message: message[..message.floor_char_boundary(ERROR_BYTES_MAX)].into(), cause }
+    }
+
+    fn why_no_pool(&self, selector: &Selector) -> NoCell {
         let open = || self.cells().filter(|cell| cell.standing == Standing::Open);
         let matches = |cell: &Bidder| self.state.matches(cell.incarnation.node, selector);
-        let mut reason = match selector.is_empty() {
-            _ if open().any(matches) => NO_ROOTFS.to_owned(),
-            true if open().next().is_none() => NO_CELL.to_owned(),
-            true => format!("{NO_CELL}: all open cells are reserved"),
+        let (kind, message) = match selector.is_empty() {
+            _ if open().any(matches) => (Other, NO_ROOTFS.to_owned()),
+            true if open().next().is_none() => (Other, NO_CELL.to_owned()),
+            true => (Other, format!("{NO_CELL}: all open cells are reserved")),
             false if self.state.matching(selector).next().is_none() => {
-                format!("{NO_CELL}: {}", self.state.why_unmatched(selector))
+                (Labels, format!("{NO_CELL}: {}", self.state.why_unmatched(selector)))
             }
-            false => format!("{NO_CELL}: no machine that matches {selector} has an open cell"),
+            false => (Labels, format!("{NO_CELL}: no machine that matches {selector} has an open cell")),
         };
-        while reason.len() > ERROR_BYTES_MAX {
-            reason.pop();
-        }
-        reason
+        self.no_cell(kind, &[], &message)
     }
 
     /// Why the cell of a node does not take the work, as the rest of a sentence; `None` if it does.

@@ -26,7 +26,12 @@ pub fn commands(outcomes: Vec<Outcome>, mut draw: impl FnMut() -> u128) -> Vec<C
                         let instance = InstanceKey { instance_guid: draw(), cell };
                         place.placements.push(Placement { key, tag, instance });
                     }
-                    Err(error) => place.failures.push(PlacementFailure { key, tag, error }),
+                    Err(error) => place.failures.push(PlacementFailure {
+                        key,
+                        tag,
+                        error: error.message,
+                        cause: error.cause,
+                    }),
                 }
             }
             Item::Task { guid, updated_at } => {
@@ -35,7 +40,9 @@ pub fn commands(outcomes: Vec<Outcome>, mut draw: impl FnMut() -> u128) -> Vec<C
                 let place = room_in(&mut tasks, is_full);
                 match result {
                     Ok(cell) => place.placements.push(TaskPlacement { guid, updated_at, cell }),
-                    Err(error) => place.failures.push(TaskPlacementFailure { guid, updated_at, error }),
+                    Err(error) => {
+                        place.failures.push(TaskPlacementFailure { guid, updated_at, error: error.message });
+                    }
                 }
             }
         }

@@ -154,6 +154,11 @@ impl Run {
     }
 }
 
+/// The name of a variable that a header uses, and that has no value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct UnknownVariable(pub String);
+
 impl Download {
     /// The headers of the HTTP request, with `variable(NAME)` in place of each `${NAME}`.
     ///
@@ -162,17 +167,17 @@ impl Download {
     pub fn headers_with(
         &self,
         variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Vec<(String, String)>, String> {
+    ) -> Result<Vec<(String, String)>, UnknownVariable> {
         let expanded = |mut rest: &str| {
             let mut value = String::new();
             while let Some((before, after)) = rest.split_once("${")
                 && let Some((name, after)) = after.split_once('}')
             {
                 value += before;
-                value += &variable(name).ok_or_else(|| name.to_owned())?;
+                value += &variable(name).ok_or_else(|| UnknownVariable(name.to_owned()))?;
                 rest = after;
             }
-            Ok::<_, String>(value + rest)
+            Ok::<_, UnknownVariable>(value + rest)
         };
         self.headers.iter().map(|(name, value)| Ok((name.clone(), expanded(value)?))).collect()
     }

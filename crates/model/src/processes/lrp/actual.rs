@@ -2,13 +2,22 @@
 
 use std::sync::Arc;
 
+use capstan_types::{
+    cluster::{CrashCause, PlacementError},
+    legacy,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
     addresses::Attachment, bindings::Bindings, guid::ProcessGuid, publish::Publish, tag::ModificationTag,
     version,
 };
-use crate::{ids::Incarnation, machine::encoding::added, processes::volumes::VolumeName, time::Timestamp};
+use crate::{
+    ids::{Incarnation, NodeId},
+    machine::encoding::added,
+    processes::volumes::VolumeName,
+    time::Timestamp,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ActualKey {
@@ -51,6 +60,12 @@ pub struct Actual {
     /// No reader may see it. Since version 5.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub attachment: Option<Arc<Attachment>>,
+    /// The node that caused the last crash. The auction prefers the others. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub crash_cause: Option<(NodeId, CrashCause)>,
+    /// Read it with [`Self::placement_error`]. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub placement_cause: Option<Arc<PlacementError>>,
 }
 
 fn first_version() -> u32 {
@@ -190,6 +205,13 @@ impl ActualKey {
 }
 
 impl Actual {
+    /// Why the last auction found no cell; `None` unless the record still waits for one.
+    pub fn placement_error(&self) -> Option<PlacementError> {
+        let Phase::Unclaimed { placement_error: message } = &self.phase else { return None };
+        let stored = self.placement_cause.as_deref().cloned();
+        stored.or_else(|| (!message.is_empty()).then(|| legacy::placement_error(message)))
+    }
+
     /// `None` while the index waits for a cell.
     pub fn instance(&self) -> Option<InstanceKey> {
         match self.phase {
@@ -341,6 +363,8 @@ mod tests {
             phase,
             crash_count: 0,
             crash_reason: "".into(),
+            crash_cause: None,
+            placement_cause: None,
             since: Timestamp(1),
             tag: ModificationTag { epoch: 1, index: 0 },
             version: version::FIRST,

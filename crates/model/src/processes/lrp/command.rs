@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use capstan_types::cluster::{CrashCause, PlacementError};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -67,6 +68,8 @@ pub enum LrpCommand {
         /// Empty if the instance ended without an error.
         reason: Arc<str>,
         draw: u128,
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        cause: Option<CrashCause>,
     },
     /// An instance was stopped, or its cell does not have it.
     Stopped { key: ActualKey, instance: InstanceKey, draw: u128 },
@@ -177,6 +180,8 @@ pub struct PlacementFailure {
     pub tag: ModificationTag,
     /// For people to read.
     pub error: Arc<str>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub cause: Option<Arc<PlacementError>>,
 }
 
 impl LrpCommand {
@@ -210,7 +215,10 @@ impl LrpCommand {
     /// See [`crate::machine::command::Command::since`].
     pub(crate) fn since(&self) -> u32 {
         match self {
-            Self::Attach { .. } => versions::V5,
+            Self::Attach { .. } | Self::Crashed { cause: Some(_), .. } => versions::V5,
+            Self::Place(place) if place.failures.iter().any(|failure| failure.cause.is_some()) => {
+                versions::V5
+            }
             Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => versions::V5,
             Self::Apply(apply) if apply.definition.sandbox.extras.is_some() => versions::V5,
             Self::Rebalance { .. } => versions::V4,

@@ -68,17 +68,10 @@ pub fn count_after(crashed: &Actual, at: Timestamp) -> u32 {
     if forgotten { 1 } else { crashed.crash_count.saturating_add(1) }
 }
 
-/// Begins the reason of an instance that did not start because its node lacks a key of the secrets.
-const NO_KEY: &str = "cannot be placed on node ";
-
-/// That reason. The next auction prefers the other nodes.
+/// The reason of an instance that did not start because its node lacks a key of the secrets. Servers of 0.3.0
+/// parse it.
 pub fn reason_without_key(node: NodeId, cause: &str) -> String {
-    format!("{NO_KEY}{}: {cause}", node.0)
-}
-
-/// The node in a reason from [`reason_without_key`].
-pub(crate) fn node_without_key(reason: &str) -> Option<NodeId> {
-    reason.strip_prefix(NO_KEY)?.split_once(':')?.0.parse().ok().map(NodeId)
+    format!("cannot be placed on node {}: {cause}", node.0)
 }
 
 fn phase_after(count: u32) -> Phase {

@@ -99,6 +99,9 @@ impl Draft {
         let before = self.actual(key, Presence::Ordinary).expect("only a record that exists changes");
         let mut after = Actual { tag: before.tag.next(), ..(*before).clone() };
         change(&mut after);
+        if !matches!(&after.phase, Phase::Unclaimed { placement_error } if !placement_error.is_empty()) {
+            after.placement_cause = None;
+        }
         if after.instance().is_none() || after.is_idle() {
             after.attachment = None;
         }
@@ -215,6 +218,8 @@ fn waiting(definition: &Definition, version: u32, at: Timestamp, tag: Modificati
         phase: Phase::unclaimed(),
         crash_count: 0,
         crash_reason: "".into(),
+        crash_cause: None,
+        placement_cause: None,
         since: at,
         tag,
         version,

@@ -45,8 +45,8 @@ fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
         LrpCommand::Place(place) => placement::place(state, at, place),
         LrpCommand::Attach { key, instance, attach } => addresses::attach(state, key, *instance, attach),
         LrpCommand::Running { key, instance, net } => report::running(state, at, key, *instance, net),
-        LrpCommand::Crashed { key, instance, reason, draw } => {
-            report::crashed(state, at, report::End { key, instance: *instance, draw: *draw }, reason)
+        LrpCommand::Crashed { key, instance, reason, draw, cause } => {
+            report::crashed(state, at, report::End { key, instance: *instance, draw: *draw }, reason, *cause)
         }
         LrpCommand::Stopped { key, instance, draw } => {
             report::stopped(state, at, report::End { key, instance: *instance, draw: *draw })

@@ -48,6 +48,7 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Dec
             sometimes!("an index finds no cell");
             draft.change(&failure.key, |actual| {
                 actual.phase = Phase::Unclaimed { placement_error: failure.error.clone() };
+                actual.placement_cause.clone_from(&failure.cause);
                 actual.since = at;
             });
         }

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use capstan_types::cluster::CrashCause;
+
 use super::{
     actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence},
     crash,
@@ -52,7 +54,13 @@ pub(super) fn running(
 
 /// An instance that had to stop counts as stopped, even if it crashed. The same holds for an evacuating one,
 /// since another record has its place already.
-pub(super) fn crashed(state: &State, at: Timestamp, end: End<'_>, reason: &Arc<str>) -> Decision {
+pub(super) fn crashed(
+    state: &State,
+    at: Timestamp,
+    end: End<'_>,
+    reason: &Arc<str>,
+    cause: Option<CrashCause>,
+) -> Decision {
     let (presence, actual) = find(state, end.key, end.instance)?;
     sometimes!("an instance ends by itself just before its stop", actual.stopping().is_some());
     sometimes!("an evacuating copy crashes", presence == Presence::Evacuating);
@@ -70,6 +78,7 @@ pub(super) fn crashed(state: &State, at: Timestamp, end: End<'_>, reason: &Arc<s
         actual.phase = crash::Restarts::of(actual).phase_after(count);
         actual.crash_count = count;
         actual.crash_reason = reason.clone();
+        actual.crash_cause = cause.map(|cause| (end.instance.cell.node, cause));
         actual.since = at;
     });
     Ok(draft.into_events())

@@ -30,7 +30,7 @@ pub(in crate::pages) fn fold<'a>(
 ) -> Vec<Folded<'a>> {
     let mut lines: Vec<Folded<'a>> = Vec::new();
     for (event, sentence) in events {
-        let gist = gist(&sentence);
+        let gist = sentence.gist(event);
         if let Some(Part::Process { guid, index: None }) = gist.first() {
             // The events before a change of the process belong to another update.
             for line in lines.iter_mut().filter(|line| line.gist != gist) {
@@ -50,29 +50,6 @@ pub(in crate::pages) fn fold<'a>(
         }
     }
     lines
-}
-
-/// A sentence without what changes at each restart of an instance or a job: ports, and the number of the crash
-/// or the try.
-fn gist(sentence: &Sentence) -> Vec<Part> {
-    let mut parts = sentence.parts.clone();
-    match &mut parts[..] {
-        [Part::Process { index: Some(_), .. }, rest @ ..] => {
-            for part in rest {
-                match part {
-                    Part::Text(text) if text.starts_with(" at ") => text.clear(),
-                    Part::Text(text) if text.starts_with(" crashed ") => text.truncate(" crashed".len()),
-                    _ => {}
-                }
-            }
-        }
-        [Part::Job { try_no, .. }, .., Part::Text(text)] => {
-            *text = text.replacen(&format!(", try {try_no}"), "", 1);
-            *try_no = 0;
-        }
-        _ => {}
-    }
-    parts
 }
 
 #[cfg(test)]

@@ -238,8 +238,13 @@ mod tests {
 
     #[test]
     fn a_halted_update_shows_its_progress_to_readers_without_the_role() {
-        let failed =
-            FailedVersion { version: 8, label: None, reason: "no cell has room".to_owned(), at: at(600) };
+        let failed = FailedVersion {
+            version: 8,
+            label: None,
+            reason: "no cell has room".to_owned(),
+            cause: None,
+            at: at(600),
+        };
         let mut shown = updated(LrpUpdate { failed: Some(failed), ..update(UpdateStage::Halted) });
         shown.refused = Some("it takes one of operator, lrps:write".to_owned());
         compare(&page(&shown), "process-halted.html");

@@ -14,6 +14,7 @@ fn lrp(guid: &str, domain: &str, running: u32) -> LrpSummary {
         running,
         crashed: 0,
         unplaced: 0,
+        problem_index: None,
         problem: String::new(),
     }
 }

@@ -99,6 +99,8 @@ fn record(kind: Kind) -> Arc<Actual> {
         phase,
         crash_count: 0,
         crash_reason: "".into(),
+        crash_cause: None,
+        placement_cause: None,
         since: Timestamp(1),
         tag: ModificationTag { epoch: 1, index: 0 },
         version: version::FIRST,

@@ -1,7 +1,5 @@
 //! Decides the next step of an active update, and its time.
 
-use std::sync::Arc;
-
 use super::{
     Rollout, Stage, obstacle,
     progress::{Motion, Progress, Service},
@@ -149,7 +147,7 @@ impl<'a> Active<'a> {
         // Without a good version to return to, the update keeps trying.
         let may_fail = self.rollout.good.is_some();
         if may_fail && self.moving().next().is_some_and(|(motion, _)| motion == Motion::Crashed) {
-            return Some(Turn::Failed { reason: self.reason() });
+            return Some(self.failed());
         }
         if *stage == Stage::Canaries && rules.canaries == 0 {
             return Some(Turn::Promoted);
@@ -170,7 +168,7 @@ impl<'a> Active<'a> {
         if *term != self.state.term() {
             return Some(Turn::Granted);
         }
-        (may_fail && self.is_late()).then(|| Turn::Failed { reason: self.reason() })
+        (may_fail && self.is_late()).then(|| self.failed())
     }
 
     /// Whether no further index became healthy within the limit.
@@ -178,11 +176,10 @@ impl<'a> Active<'a> {
         self.state.has_waited(self.rollout.progress_at, self.rollout.rules.within(), self.at)
     }
 
-    fn reason(&self) -> Arc<str> {
-        match obstacle::worst(self) {
-            Some((_, text)) => text.into(),
-            None => "no further instance became healthy".into(),
-        }
+    fn failed(&self) -> Turn {
+        let (reason, cause) = obstacle::worst(self).map(|(_, reason, cause)| (reason, cause)).unzip();
+        let reason = reason.as_deref().unwrap_or("no further instance became healthy").into();
+        Turn::Failed { reason, cause: cause.filter(|_| self.state.allows(versions::V5)) }
     }
 
     /// Whether all indexes, or all canaries, have the wanted version and have been healthy for long enough.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use capstan_types::cluster::UpdateFailure;
+
 use super::{
     Failure, OnFailure, Rollout, Stage, UpdateNews, UpdateStep, progress::Motion, records, steps::take_back,
 };
@@ -141,13 +143,13 @@ impl Change<'_> {
     }
 
     /// Returns to the good version, or leaves all instances as they are.
-    pub(super) fn fail(&mut self, reason: &Arc<str>) {
+    pub(super) fn fail(&mut self, reason: &Arc<str>, cause: Option<UpdateFailure>) {
         let wanted = self.rollout.wanted;
         let reverts = self.rollout.rules.on_failure == OnFailure::Revert;
         let back_to = self.rollout.good.filter(|good| reverts && *good != wanted);
         sometimes!("an update returns to the good version", back_to.is_some());
         sometimes!("an update fails and stays as it is", back_to.is_none());
-        let failure = Failure { version: wanted, reason: reason.clone(), at: self.draft.at };
+        let failure = Failure { version: wanted, reason: reason.clone(), at: self.draft.at, cause };
         match back_to {
             Some(good) => self.begin(good, &Update::default(), Some(failure)),
             None => self.halt(failure),

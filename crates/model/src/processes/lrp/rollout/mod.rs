@@ -25,6 +25,7 @@ pub mod steps;
 
 use std::{sync::Arc, time::Duration};
 
+use capstan_types::cluster::UpdateFailure;
 use serde::{Deserialize, Serialize};
 
 use super::{guid::ProcessGuid, version};
@@ -91,6 +92,9 @@ pub struct Failure {
     /// For people to read.
     pub reason: Arc<str>,
     pub at: Timestamp,
+    /// Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub cause: Option<UpdateFailure>,
 }
 
 /// The parts of a manifest that hold for all versions of an LRP.

@@ -1,9 +1,10 @@
 //! Finds the index that holds up an update, and describes the reason.
 
+use capstan_types::cluster::UpdateFailure;
+
 use super::active::Active;
 use crate::{
     machine::versions,
-    placement::auction::plan::NO_ROOM,
     processes::lrp::actual::{Actual, ActualKey, Phase, Presence},
 };
 
@@ -23,7 +24,7 @@ pub(super) enum Severity {
 
 /// The worst obstacle among the indexes that an update is replacing; `None` if there is none. Of equal ones,
 /// those of the wanted version come first.
-pub(super) fn worst(active: &Active<'_>) -> Option<(Severity, String)> {
+pub(super) fn worst(active: &Active<'_>) -> Option<(Severity, String, UpdateFailure)> {
     let guid = &active.desired.guid;
     let found = active.moving().filter_map(|(motion, index)| {
         let key = ActualKey::new(guid, index);
@@ -36,7 +37,9 @@ pub(super) fn worst(active: &Active<'_>) -> Option<(Severity, String)> {
     let (severity, _, key) = found.min()?;
     let group = active.lrps().group(&key)?;
     let has_old_copy = group.get(Presence::Evacuating).is_some();
-    Some((severity, describe(&key, group.instance.as_ref()?, has_old_copy)))
+    let actual = group.instance.as_ref()?;
+    let cause = UpdateFailure::new(key.index, actual.placement_error(), has_old_copy);
+    Some((severity, describe(&key, actual, &cause), cause))
 }
 
 fn severity(actual: &Actual) -> Option<Severity> {
@@ -49,14 +52,15 @@ fn severity(actual: &Actual) -> Option<Severity> {
     }
 }
 
-fn describe(key: &ActualKey, actual: &Actual, has_old_copy: bool) -> String {
+fn describe(key: &ActualKey, actual: &Actual, cause: &UpdateFailure) -> String {
     let version = actual.version;
     match &actual.phase {
         Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
-            let beside = if has_old_copy { " beside its old copy" } else { "" };
-            let lacking = placement_error.strip_prefix(NO_ROOM).and_then(|rest| rest.strip_prefix(": "));
+            let beside = if cause.beside_old_copy { " beside its old copy" } else { "" };
+            let lacking =
+                cause.placement.as_ref().map(|error| &error.lacking).filter(|names| !names.is_empty());
             match lacking {
-                Some(resources) => format!("no cell has enough {resources} for {key}{beside}"),
+                Some(resources) => format!("no cell has enough {} for {key}{beside}", resources.join(", ")),
                 None => format!("no cell takes {key}{beside}: {placement_error}"),
             }
         }

@@ -4,6 +4,8 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use capstan_types::cluster::PlacementError;
+
 use super::{
     active::Active,
     steps::{self, RolloutStep, Turn},
@@ -45,7 +47,7 @@ pub struct Plan {
     /// The cells that new instances would get, in order.
     pub cells: Vec<Incarnation>,
     /// The first index that finds no cell, and the reason.
-    pub unplaced: Option<(u32, Arc<str>)>,
+    pub unplaced: Option<(u32, Arc<str>, PlacementError)>,
     pub waits_for_promotion: bool,
     /// The shortest duration, without the starts of instances.
     pub lasts: Duration,
@@ -72,7 +74,7 @@ pub fn plan(state: &State, at: Timestamp, apply: &Apply) -> Result<Plan, Rejecti
         replaced: trial.replaced,
         more_memory_mb: u64::try_from(trial.memory_max_mb).unwrap_or(0),
         cells: trial.cells.into_iter().collect(),
-        unplaced: trial.unplaced.into_iter().next().map(|(key, error)| (key.index, error)),
+        unplaced: trial.unplaced.into_iter().next().map(|(key, message, cause)| (key.index, message, cause)),
         lasts: trial.changed_at.since(at),
     })
 }
@@ -98,7 +100,7 @@ struct Trial<'a> {
     replaced: Vec<u32>,
     cells: BTreeSet<Incarnation>,
     /// Indexes that found no cell, with the reasons.
-    unplaced: Vec<(ActualKey, Arc<str>)>,
+    unplaced: Vec<(ActualKey, Arc<str>, PlacementError)>,
     /// The memory of the LRP's instances, minus their memory at the beginning.
     memory_mb: i64,
     memory_max_mb: i64,
@@ -158,7 +160,7 @@ impl<'a> Trial<'a> {
             } else if !self.stopping.is_empty() {
                 self.stop();
                 // The ended instances may have freed enough room.
-                self.waiting.extend(self.unplaced.drain(..).map(|(key, _)| key));
+                self.waiting.extend(self.unplaced.drain(..).map(|(key, ..)| key));
             } else if !self.starting.is_empty() {
                 self.start();
             } else if has_failed {
@@ -268,7 +270,8 @@ impl<'a> Trial<'a> {
                 self.waiting.push(key);
             }
             Phase::Unclaimed { placement_error } => {
-                self.unplaced.push((key, placement_error.clone()));
+                self.unplaced
+                    .extend(actual.placement_error().map(|cause| (key, placement_error.clone(), cause)));
             }
             Phase::Claimed { instance, stopping: None } => {
                 self.cells.insert(instance.cell);

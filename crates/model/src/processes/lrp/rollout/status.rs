@@ -1,5 +1,7 @@
 //! The progress of an LRP's last update, for readers.
 
+use capstan_types::cluster::UpdateFailure;
+
 use super::{
     Stage,
     active::Active,
@@ -19,6 +21,8 @@ pub struct Status {
     pub replacing: u32,
     /// Why the update does not continue by itself, for people; empty if it does.
     pub waits_for: String,
+    /// The instance that holds up an active update.
+    pub obstacle: Option<UpdateFailure>,
     pub waits_for_promotion: bool,
     /// When an update that waits for a promotion continues by itself; `None` if it does not.
     pub promoted_at: Option<Timestamp>,
@@ -35,11 +39,12 @@ pub fn status(state: &State, desired: &Desired, at: Timestamp) -> Option<Status>
     };
     let waits_for_promotion = rollout.waits_since.is_some();
     // A start is no obstacle before the limit has passed.
-    let is_obstacle = |(severity, _): &(Severity, String)| *severity < Severity::Slow || active.is_late();
-    let obstacle = obstacle::worst(&active).filter(is_obstacle);
-    let waits_for = match obstacle {
+    let worst =
+        obstacle::worst(&active).filter(|(severity, ..)| *severity < Severity::Slow || active.is_late());
+    let (text, obstacle) = worst.map(|(_, text, cause)| (text, cause)).unzip();
+    let waits_for = match text {
         _ if state.is_held() => "the restored cluster is not released yet".to_owned(),
-        Some((_, text)) => text,
+        Some(text) => text,
         None if waits_for_promotion => "the canaries are healthy and wait for a promotion".to_owned(),
         None => String::new(),
     };
@@ -48,6 +53,7 @@ pub fn status(state: &State, desired: &Desired, at: Timestamp) -> Option<Status>
         updated: count(active.updated()),
         replacing: count(active.moving().count()),
         waits_for,
+        obstacle,
         waits_for_promotion,
         promoted_at: promoted_at.map(|(since, wait)| since.after(wait)),
     })

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use capstan_types::cluster::UpdateFailure;
+
 use super::{Order, active::Active, change::Change, records::is_replaced};
 use crate::{
     machine::{state::State, versions},
@@ -42,6 +44,7 @@ pub enum Turn {
     Failed {
         /// For people to read.
         reason: Arc<str>,
+        cause: Option<UpdateFailure>,
     },
 }
 
@@ -75,7 +78,7 @@ pub(in crate::processes::lrp) fn execute(state: &State, draft: &mut Draft, step:
                 Turn::Canaries => change.return_to_canaries(),
                 Turn::Promoted => change.promote(&"".into()),
                 Turn::Complete => change.complete(),
-                Turn::Failed { reason } => change.fail(reason),
+                Turn::Failed { reason, cause } => change.fail(reason, cause.clone()),
             }
         }
     }

@@ -65,8 +65,13 @@ impl Faults {
                 found.messages.push(format!("{place}.headers: {} contains a control character", quote(name)));
             }
         }
-        if let Err(name) = download.headers_with(|name| secrets.get(name).map(|_| String::new())) {
-            found.must(false, &format!("each variable in {place}.headers"), "a key of secrets", quote(&name));
+        if let Err(unknown) = download.headers_with(|name| secrets.get(name).map(|_| String::new())) {
+            found.must(
+                false,
+                &format!("each variable in {place}.headers"),
+                "a key of secrets",
+                quote(&unknown.0),
+            );
         }
         self.messages.append(&mut found.messages);
     }

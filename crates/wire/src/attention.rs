@@ -1,0 +1,90 @@
+//! Selects what needs a person. `capstan status` and the page Now of the web UI show the result.
+//!
+//! Both add all pending approvals, and all requests that failed [recently](FAILED_WITHIN) and were not retried.
+
+use std::{cmp::Reverse, time::Duration};
+
+use crate::{
+    cluster::{LrpSummary, OpenUpdate, TriggerEntry, UpdateStage},
+    doctor::{Finding, Problem},
+};
+
+/// How long a failed request or a reverted update needs attention.
+pub const FAILED_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// What needs a person. Each problem appears once, where it has the most detail.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Attention {
+    /// The problems of the cluster.
+    pub findings: Vec<Finding>,
+    /// Those that wait for a promotion, then the newest failures. An update has its process if the failed
+    /// version keeps instances down.
+    pub updates: Vec<(OpenUpdate, Option<LrpSummary>)>,
+    /// The other processes with a problem.
+    pub processes: Vec<LrpSummary>,
+    /// Those that are paused, or have missed their last start.
+    pub triggers: Vec<TriggerEntry>,
+}
+
+impl Attention {
+    /// `processes` and `triggers` may include healthy ones.
+    pub fn of(
+        mut findings: Vec<Finding>,
+        mut updates: Vec<OpenUpdate>,
+        mut processes: Vec<LrpSummary>,
+        mut triggers: Vec<TriggerEntry>,
+    ) -> Self {
+        processes.retain(|lrp| !lrp.problem.is_empty());
+        triggers.retain(|entry| entry.paused.is_some() || entry.open_miss().is_some());
+        findings.retain(|finding| match finding.code {
+            Problem::UnplacedInstances => processes.iter().all(|lrp| lrp.unplaced == 0),
+            Problem::MissedSchedule => triggers.iter().all(|entry| entry.open_miss().is_none()),
+            _ => true,
+        });
+        updates.sort_by_key(|OpenUpdate { update, .. }| {
+            Reverse((update.stage == UpdateStage::Waiting, update.failed.as_ref().map(|failed| failed.at)))
+        });
+        let updates = updates.into_iter().map(|open| {
+            // After a complete revert, a problem of the good version is another failure.
+            let fails = matches!(open.update.stage, UpdateStage::Halted | UpdateStage::Reverting);
+            let process =
+                processes.extract_if(.., |lrp| fails && lrp.process_guid == open.process_guid).next();
+            (open, process)
+        });
+        Self { findings, updates: updates.collect(), processes, triggers }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_finding_gives_way_only_to_an_item_about_the_same_problem() {
+        let at = "2026-11-20T13:57:00Z";
+        let cases = [
+            (0, "paused", json!({ "by": "", "since": at }), 2),
+            (1, "missed", json!({ "at": at, "count": 1, "reason": "" }), 0),
+        ];
+        for (unplaced, key, value, expected) in cases {
+            let findings = [Problem::UnplacedInstances, Problem::MissedSchedule]
+                .map(|code| Finding::new(code, "", "", ""));
+            let lrp = json!({
+                "process_guid": "web", "domain": "d", "wanted": 2, "running": 0, "crashed": 1,
+                "unplaced": unplaced, "problem": "down",
+            });
+            let trigger =
+                json!({ "request": "r", "name": "n", "kind": "cron", "when": "", "next": [], key: value });
+            let found = Attention::of(
+                findings.to_vec(),
+                vec![],
+                vec![from_value(lrp).unwrap()],
+                vec![from_value(trigger).unwrap()],
+            );
+            assert_eq!((found.findings.len(), found.processes.len(), found.triggers.len()), (expected, 1, 1));
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Reads facts out of the messages of Capstan 0.3.0, where a row, a response or a protocol has no field for them.
+//!
+//! The strings here are frozen. Apply calls [`placement_error`], so another result would make replicas differ.
+
+pub mod output;
+
+use crate::cluster::{PlacementError, PlacementErrorKind, UpdateFailure};
+
+/// Reads a `placement_error`.
+pub fn placement_error(message: &str) -> PlacementError {
+    let kind = match message {
+        _ if message.starts_with("insufficient resources") => PlacementErrorKind::Resources,
+        _ if message.starts_with("found no compatible cell: no machine") => PlacementErrorKind::Labels,
+        _ => PlacementErrorKind::Other,
+    };
+    let names = message.strip_prefix("insufficient resources: ").into_iter().flat_map(|all| all.split(", "));
+    PlacementError::new(kind, names.map(str::to_owned).collect())
+}
+
+/// Reads why an update has failed or waits; `None` if the reason names no instance.
+pub(crate) fn update_failure(reason: &str, guid: &str) -> Option<UpdateFailure> {
+    let placement = if let Some(rest) = reason.strip_prefix("no cell has enough ") {
+        Some(placement_error(&format!("insufficient resources: {}", rest.split(" for ").next()?)))
+    } else {
+        let error = reason.split_once(": ").map_or("", |(_, error)| error);
+        reason.starts_with("no cell ").then(|| placement_error(error))
+    };
+    Some(UpdateFailure::new(index(reason, guid)?, placement, reason.contains(" beside its old copy")))
+}
+
+pub(crate) fn index(reason: &str, guid: &str) -> Option<u32> {
+    let (_, rest) = reason.split_once(&format!("{guid}/")).or_else(|| reason.split_once("index "))?;
+    rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// The node that lacks the key of a secret, according to a `crash_reason`.
+pub fn node_without_key(reason: &str) -> Option<u64> {
+    reason.strip_prefix("cannot be placed on node ")?.split_once(':')?.0.parse().ok()
+}
+
+/// Whether a response refuses plain HTTP. It is plain text, because the node has not read the request.
+pub fn demands_https(body: &str) -> bool {
+    body.contains("; use https://")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reasons_of_old_updates_have_causes() {
+        use PlacementErrorKind::{Labels, Other, Resources};
+        let unplaced = |kind, lacking: &[&str], has_old_copy| {
+            let error = PlacementError::new(kind, lacking.iter().map(ToString::to_string).collect());
+            Some(UpdateFailure::new(4, Some(error), has_old_copy))
+        };
+        let cases = [
+            (
+                "no cell has enough disk, memory for web/4 beside its old copy",
+                unplaced(Resources, &["disk", "memory"], true),
+            ),
+            ("no cell takes web/4: insufficient resources", unplaced(Resources, &[], false)),
+            (
+                "no cell takes web/4: found no compatible cell: no machine matches a=b",
+                unplaced(Labels, &[], false),
+            ),
+            ("no cell takes web/4: pinned to cell-2, which is down", unplaced(Other, &[], false)),
+            (
+                "web/4 crashed once with version 8 (died beside its old copy)",
+                Some(UpdateFailure::new(4, None, false)),
+            ),
+            ("no further instance became healthy", None),
+        ];
+        for (reason, expected) in cases {
+            assert_eq!(update_failure(reason, "web"), expected, "{reason}");
+        }
+    }
+}
