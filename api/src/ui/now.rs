@@ -19,8 +19,9 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{
-    cluster::{ClusterStatus, LrpSummary, UpdateStage},
-    doctor::{self, Finding, Problem},
+    attention::Attention,
+    cluster::{ClusterStatus, LrpSummary, OpenUpdate, UpdateStage},
+    doctor::{self, Finding},
     input::when,
 };
 use capstan_ui::{
@@ -72,25 +73,24 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     };
     let (ui, now) = (Arc::clone(&reading.ui), timestamp(reading.now));
     let read = move |view: &View| of_requests(&ui.listed, view, failed_since, now);
-    let (requests, mut findings) = join(archive::read(reading.view.clone(), read), findings(reading)).await;
+    let (requests, findings) = join(archive::read(reading.view.clone(), read), findings(reading)).await;
     let OfRequests { failed, running, day } = requests?;
     let (approvals, approvals_next) = approvals(reading).await;
-    let lrps =
-        ops::lrps::summary::summaries(reading.view.state(), timestamp(reading.now), true, None, COUNTED_MAX);
-    if !lrps.is_empty() {
-        // The list of LRPs shows the same problem in more detail.
-        findings.retain(|finding| finding.code != Problem::UnplacedInstances);
-    }
+    let state = reading.view.state();
+    let lrps = ops::lrps::summary::summaries(state, now, true, None, COUNTED_MAX);
     let has_more_lrps = lrps.len() == COUNTED_MAX;
-    let lrps = lrps.into_iter().filter_map(|lrp| listed_lrp(reading.view.state(), lrp)).collect();
+    let updates = updates::waiting_or_failed(state, failed_since).take(COUNTED_MAX).collect();
+    let found = Attention::of(findings, updates, lrps, ops::triggers::list(state).triggers);
+    let lrps = found.processes.into_iter().filter_map(|lrp| listed_lrp(state, lrp)).collect();
     Ok(ui::page(&Now {
         approvals,
         approvals_next,
-        updates: open_updates(reading, failed_since).await,
+        updates: open_updates(reading, found.updates).await,
         failed,
         since,
         lrps: Counted::of(lrps, has_more_lrps),
-        findings,
+        findings: found.findings,
+        triggers: Counted::of(found.triggers, false),
         running,
         day,
         now: reading.now,
@@ -110,26 +110,28 @@ fn listed_lrp(state: &State, summary: LrpSummary) -> Option<ListedLrp> {
     Some(ListedLrp { summary, version, epoch })
 }
 
-/// The updates that need a person: those that wait for a promotion, then the newest failures.
-async fn open_updates(reading: &Reading, failed_since: Timestamp) -> Counted<ListedUpdate> {
-    let refused = reading.refusal(Operation::WriteLrps, None);
-    let mut open: Vec<_> =
-        updates::waiting_or_failed(reading.view.state(), failed_since).take(COUNTED_MAX).collect();
-    let is_waiting = |stage: UpdateStage| stage == UpdateStage::Waiting;
-    open.sort_by_key(|(_, update)| {
-        Reverse((is_waiting(update.stage), update.failed.as_ref().map(|failed| failed.at)))
-    });
-    let waiting = open.iter().filter(|(_, update)| is_waiting(update.stage)).count();
+/// Adds the last output of the newest failures.
+async fn open_updates(
+    reading: &Reading,
+    open: Vec<(OpenUpdate, Option<LrpSummary>)>,
+) -> Counted<ListedUpdate> {
+    let (state, refused) = (reading.view.state(), reading.refusal(Operation::WriteLrps, None));
+    let open: Vec<_> = open
+        .into_iter()
+        .filter_map(|(open, lrp)| Some((state.lrps.desired(&open.process_guid)?, open.update, lrp)))
+        .collect();
+    let waiting = open.iter().filter(|(_, update, _)| update.stage == UpdateStage::Waiting).count();
     let mut reads = Vec::new();
-    for (desired, update) in open.iter().take(SHOWN_MAX.min(waiting + OUTPUTS_MAX)) {
+    for (desired, update, _) in open.iter().take(SHOWN_MAX.min(waiting + OUTPUTS_MAX)) {
         reads.push(failed_version::last_lines(reading, desired, update));
     }
     let mut last_lines = join_all(reads).await.into_iter();
     let has_more = open.len() == COUNTED_MAX;
-    let listed = open.into_iter().map(|(desired, update)| ListedUpdate {
+    let listed = open.into_iter().map(|(desired, update, lrp)| ListedUpdate {
         process_guid: desired.guid.to_string(),
         domain: desired.definition.domain.to_string(),
         update,
+        lrp: lrp.and_then(|lrp| listed_lrp(state, lrp)),
         last_lines: last_lines.next().unwrap_or_default(),
         refused: refused.clone(),
     });

@@ -138,7 +138,7 @@ impl Screen {
             now.nodes != before.nodes || now.members != before.members || !has_same_workers
         };
         match self {
-            Self::Now => requests() || lrps() || nodes(),
+            Self::Now => requests() || lrps() || nodes() || now.triggers != before.triggers,
             Self::Requests => {
                 // With `?start`, the page lists the requests that the specs define. Its field also finds names.
                 let names = |state: &State| (state.lrps.desired_len(), state.tasks.len());

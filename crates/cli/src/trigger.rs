@@ -2,7 +2,7 @@
 
 use capstan_client::{
     Client, ReadOptions,
-    cluster::{TriggerEntry, TriggerMiss},
+    cluster::TriggerEntry,
     spin_cycle::UtcTime,
     words::{ago, between, duration},
 };
@@ -132,7 +132,7 @@ impl Named {
 fn table(triggers: &[TriggerEntry], now: UtcTime) -> Table {
     let mut table = Table::new(&["REQUEST", "TRIGGER", "WHEN", "NEXT", "LAST"]);
     for trigger in triggers {
-        let missed = open_miss(trigger).map(|missed| format!("MISSED {}", ago(missed.at, now)));
+        let missed = trigger.open_miss().map(|missed| format!("MISSED {}", ago(missed.at, now)));
         let [request, name, when] = [&trigger.request, &trigger.name, &trigger.when].map(Cell::text);
         table.row([
             request,
@@ -156,12 +156,6 @@ fn deliveries(trigger: &TriggerEntry, now: UtcTime) -> Table {
         ]);
     }
     table
-}
-
-/// The missed starts of a trigger, unless it has started a request since.
-pub(crate) fn open_miss(trigger: &TriggerEntry) -> Option<&TriggerMiss> {
-    let is_newest = |at| trigger.last.as_ref().is_none_or(|last| last.created_at < at);
-    trigger.missed.as_ref().filter(|missed| is_newest(missed.at))
 }
 
 fn facts(trigger: &TriggerEntry, now: UtcTime) -> String {

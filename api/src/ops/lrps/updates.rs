@@ -1,16 +1,13 @@
 //! The updates of processes that lists show: all but those that are complete without a failure.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use capstan_model::{
     machine::state::State,
-    processes::lrp::{
-        desired::Desired,
-        rollout::{Rollout, Stage},
-    },
+    processes::lrp::rollout::{Rollout, Stage},
     time::Timestamp,
 };
-use capstan_types::cluster::{LrpSummary, LrpUpdate};
+use capstan_types::cluster::{LrpSummary, LrpUpdate, OpenUpdate};
 
 use super::versions;
 
@@ -21,7 +18,7 @@ pub(crate) fn of<'a>(
 ) -> BTreeMap<String, LrpUpdate> {
     let updates = lrps.filter_map(|lrp| {
         let rollout = state.lrps.rollout(&lrp.process_guid)?;
-        let (_, update) = to_wire(state, &lrp.process_guid, rollout)?;
+        let update = to_wire(state, &lrp.process_guid, rollout)?;
         Some((lrp.process_guid.clone(), update))
     });
     updates.collect()
@@ -29,21 +26,19 @@ pub(crate) fn of<'a>(
 
 /// The updates that need a person, by guid: those that wait for a promotion or have stopped. A process that
 /// has returned to its good version counts only if the failure is newer than `failed_since`.
-pub(crate) fn waiting_or_failed(
-    state: &State,
-    failed_since: Timestamp,
-) -> impl Iterator<Item = (&Arc<Desired>, LrpUpdate)> {
+pub(crate) fn waiting_or_failed(state: &State, failed_since: Timestamp) -> impl Iterator<Item = OpenUpdate> {
     let rollouts = state.lrps.rollouts().filter(move |(_, rollout)| needs_a_person(rollout, failed_since));
-    rollouts.filter_map(move |(guid, rollout)| to_wire(state, guid.as_str(), rollout))
+    rollouts.filter_map(move |(guid, rollout)| {
+        Some(OpenUpdate { process_guid: guid.to_string(), update: to_wire(state, guid.as_str(), rollout)? })
+    })
 }
 
-fn to_wire<'a>(state: &'a State, guid: &str, rollout: &Rollout) -> Option<(&'a Arc<Desired>, LrpUpdate)> {
+fn to_wire(state: &State, guid: &str, rollout: &Rollout) -> Option<LrpUpdate> {
     // Most updates are complete, and cost nothing here.
     if rollout.stage == Stage::Complete && rollout.failed.is_none() {
         return None;
     }
-    let desired = state.lrps.desired(guid)?;
-    Some((desired, versions::update(state, desired)?))
+    versions::update(state, state.lrps.desired(guid)?)
 }
 
 /// Looks only at the update itself, because thousands may be under way, each with many instances.
@@ -71,6 +66,7 @@ mod tests {
             let failed = failed.map(|(version, at)| Failure {
                 version,
                 reason: "it crashed".into(),
+                cause: None,
                 at: Timestamp(at),
             });
             let rollout = Rollout {

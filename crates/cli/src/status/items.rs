@@ -7,10 +7,7 @@ use capstan_client::{
 };
 
 use super::report::{Item, Part};
-use crate::{
-    text::{quoted, time::ago},
-    trigger::open_miss,
-};
+use crate::text::{quoted, time::ago};
 
 pub(super) fn finding(finding: &Finding) -> Item {
     Item { part: Part::Cluster, problem: finding.problem.clone(), next: finding.next.clone() }
@@ -78,7 +75,7 @@ pub(super) fn paused(entry: &TriggerEntry, now: UtcTime) -> Option<Item> {
 }
 
 pub(super) fn missed(entry: &TriggerEntry, now: UtcTime) -> Option<Item> {
-    let miss = open_miss(entry)?;
+    let miss = entry.open_miss()?;
     Some(trigger(entry, &format!("missed a start {}: {}", ago(miss.at, now), miss.reason), "show"))
 }
 

@@ -1,9 +1,8 @@
 //! The calls of `capstan status`. They run at the same time, and each fails on its own.
 
-use std::time::Duration;
-
 use capstan_client::{
     CallError, Client, ReadOptions,
+    attention::FAILED_WITHIN,
     cluster::{ApprovalList, LrpSummary, OpenUpdateList, RequestDetail, TriggerList},
     spin_cycle::{RequestFilter, State, UtcTime},
 };
@@ -22,7 +21,6 @@ const UNFINISHED_MAX: u64 = 1_000;
 const FAILED_MAX: u64 = 50;
 /// The most of these calls at the same time.
 const CALLS_MAX: usize = 8;
-const FAILED_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) struct Responses {
     pub(super) cluster: Result<Examination, CallError>,

@@ -2,8 +2,8 @@
 
 use capstan_client::{
     CallError,
-    cluster::{LrpSummary, UpdateStage},
-    doctor::{Finding, Problem},
+    attention::Attention,
+    cluster::LrpSummary,
     spin_cycle::{State, UtcTime},
 };
 use serde::Serialize;
@@ -113,29 +113,16 @@ impl Report {
         report.processes = processes.as_deref().map(Processes::of);
         report.requests = requests.as_ref().map(Requests::of);
 
-        // Each problem is listed once, where it has the most detail.
-        let (processes, mut updates) = (processes.unwrap_or_default(), updates.updates);
-        let is_repeated = |finding: &&Finding| match finding.code {
-            Problem::UnplacedInstances => processes.iter().any(|lrp| lrp.unplaced > 0),
-            Problem::MissedSchedule => triggers.iter().any(|entry| missed(entry, now).is_some()),
-            _ => false,
-        };
-        let findings = cluster.iter().flat_map(|cluster| &cluster.findings);
-        report.attention.extend(findings.filter(|found| !is_repeated(found)).map(finding));
+        let findings = cluster.map(|cluster| cluster.findings).unwrap_or_default();
+        let found = Attention::of(findings, updates.updates, processes.unwrap_or_default(), triggers);
+        report.attention.extend(found.findings.iter().map(finding));
         report.attention.extend(approvals.approvals.iter().map(|awaited| approval(awaited, now)));
-        updates.sort_by_key(|open| open.update.stage != UpdateStage::Waiting);
-        report.attention.extend(updates.iter().map(|open| update(open, now)));
-        let has_failing_update = |lrp: &LrpSummary| {
-            updates.iter().any(|open| {
-                matches!(open.update.stage, UpdateStage::Halted | UpdateStage::Reverting)
-                    && open.process_guid == lrp.process_guid
-            })
-        };
-        let troubled = processes.iter().filter(|lrp| !lrp.problem.is_empty() && !has_failing_update(lrp));
-        report.attention.extend(troubled.map(process));
+        report.attention.extend(found.updates.iter().map(|(open, _)| update(open, now)));
+        report.attention.extend(found.processes.iter().map(process));
         let failed = failures.iter().flat_map(|failures| &failures.requests);
         report.attention.extend(failed.map(|request| failure(request, now)));
-        let stalled = triggers.iter().filter_map(|entry| paused(entry, now).or_else(|| missed(entry, now)));
+        let stalled =
+            found.triggers.iter().filter_map(|entry| paused(entry, now).or_else(|| missed(entry, now)));
         report.attention.extend(stalled);
         Ok(report)
     }

@@ -1,8 +1,8 @@
 //! A notice for each problem or approval that needs a person.
 
 use capstan_types::{
-    cluster::{Course, LrpSummary, PendingApproval},
-    doctor::Finding,
+    cluster::{LrpSummary, PendingApproval, TriggerEntry},
+    doctor::{Finding, NextStep},
     spin_cycle::UtcTime,
 };
 use maud::{Markup, html};
@@ -25,7 +25,7 @@ use crate::{
     parts::{Look, command, problem, since, until},
 };
 
-/// The longest question of an approval, in characters.
+/// The longest question of an approval or reason of a missed start, in characters.
 const MESSAGE_CHARS_MAX: usize = 500;
 
 pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
@@ -53,12 +53,12 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
     }
 }
 
-pub(super) fn update(UpdateCard { listed, lrp, requests }: &UpdateCard<'_>, now: UtcTime) -> Markup {
-    let ListedUpdate { process_guid: guid, domain, update, last_lines, refused } = listed;
+pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcTime) -> Markup {
+    let ListedUpdate { process_guid: guid, domain, update, lrp, last_lines, refused } = listed;
     let address = format!("/ui/processes/{}", encoded(guid));
     let (look, word) = updates::state(update).unwrap_or((Look::Good, "complete"));
     let failed = updates::failure(update).map(|failed| FailureKey::of_update(guid, failed));
-    let keys = failed.into_iter().chain(lrp.map(FailureKey::of_lrp));
+    let keys = failed.into_iter().chain(lrp.as_ref().map(FailureKey::of_lrp));
     let keys: Vec<FailureKey> = keys.chain(requests.iter().copied().map(FailureKey::of_request)).collect();
     let headline = html! {
         a href=(address) { b { (guid) } } ": " (updates::sentence(update, now))
@@ -125,7 +125,7 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let last_lines = requests.first().and_then(|request| deploy(request)).and_then(FailedDeploy::lines);
     let evidence = last_lines.map_or_else(|| reason.clone(), |lines| format!("{reason}\n\n{lines}"));
     let actions = html! {
-        @if let Some(index) = Course::index_in(reason, guid).filter(|_| *unplaced == 0) {
+        @if let Some(index) = listed.summary.problem_index.filter(|_| *unplaced == 0) {
             (output_link(guid, index, None))
         }
         a.go href=(address) { "Explain" }
@@ -135,6 +135,21 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     keys.extend(requests.iter().copied().map(FailureKey::of_request));
     let evidence = Some(&*evidence).filter(|evidence| !evidence.is_empty());
     card(Some(&id_of("p", guid)), &keys, problem(look, word, headline, evidence, actions))
+}
+
+pub(super) fn trigger(entry: &TriggerEntry, now: UtcTime) -> Markup {
+    let name = format!("{}/{}", entry.request, entry.name);
+    let (look, word) = if entry.paused.is_some() { (Look::Again, "paused") } else { (Look::Bad, "missed") };
+    let headline = html! {
+        "trigger " a href={ "/ui/triggers?name=" (encoded(&entry.request)) } { b { (name) } }
+        @if let Some(pause) = &entry.paused {
+            " was paused" @if !pause.by.is_empty() { " by " (pause.by) } " " (since(pause.since, now)) " ago"
+        } @else if let Some(miss) = entry.open_miss() {
+            " missed a start " (since(miss.at, now)) " ago: " (shortened(&miss.reason, MESSAGE_CHARS_MAX))
+        }
+    };
+    let notice = problem(look, word, headline, None, dismiss::button());
+    card(Some(&id_of("t", &name)), &[FailureKey::of_trigger(entry)], notice)
 }
 
 fn runs(lrp: &LrpSummary) -> Markup {
@@ -152,7 +167,7 @@ fn deployed_by(requests: &[&ListedRequest]) -> Markup {
     }
 }
 
-/// The id of the notice about a process, whose guid may have any characters.
+/// The id of the notice about a process or a trigger, whose name may have any characters.
 fn id_of(prefix: &str, guid: &str) -> String {
     format!("{prefix}-{:016x}", xxh3_64(guid.as_bytes()))
 }
@@ -167,47 +182,12 @@ pub(super) fn minor_finding(finding: &Finding) -> Markup {
 }
 
 fn finding_with(finding: &Finding, look: Look, button: Markup) -> Markup {
-    let Finding { code: _, problem: headline, evidence, next } = finding;
-    let (words, line) = with_command(next);
+    let Finding { problem: headline, evidence, next_step, .. } = finding;
+    let NextStep { advice, command: line, .. } = next_step;
     let next = html! {
-        @if !words.is_empty() { span { "Next: " (words) } }
+        @if !advice.is_empty() { span { "Next: " (advice) @if line.is_some() { ":" } } }
         @if let Some(line) = line { (command(line)) }
         (button)
     };
     problem(look, "problem", html! { (headline) }, Some(evidence), next)
-}
-
-/// Splits the next step into words and the command at its end, which readers can copy.
-fn with_command(next: &str) -> (&str, Option<&str>) {
-    let start = next.rfind(": ").map_or(0, |colon| colon + 2);
-    let (words, line) = next.split_at(start);
-    let is_command = line.starts_with("capstan ") && !line.contains([',', ';', ':']);
-    if is_command { (words.trim_end(), Some(line)) } else { (next, None) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_command_at_the_end_can_be_copied() {
-        let cases = [
-            ("capstan node remove 3 --lost", "", Some("capstan node remove 3 --lost")),
-            (
-                "start node 3; if its disk is lost: capstan node invite --replaces 3",
-                "start node 3; if its disk is lost:",
-                Some("capstan node invite --replaces 3"),
-            ),
-        ];
-        for (next, words, line) in cases {
-            assert_eq!(with_command(next), (words, line));
-        }
-        for next in [
-            "capstan node invite, and the printed command on a third machine",
-            "on node 3: timedatectl set-ntp true",
-            "journalctl -u capstan on node 3 has more about it",
-        ] {
-            assert_eq!(with_command(next), (next, None));
-        }
-    }
 }

@@ -1,8 +1,6 @@
 //! One card for each failure. A failed deploy shows as a failed request, a failed update and crashing
 //! instances. The card of the process stands for all of them.
 
-use capstan_types::cluster::UpdateStage;
-
 use super::{ListedLrp, ListedUpdate, Now};
 use crate::pages::{crash::FailedDeploy, requests::ListedRequest, updates};
 
@@ -15,8 +13,6 @@ pub(super) struct Cards<'a> {
 
 pub(super) struct UpdateCard<'a> {
     pub(super) listed: &'a ListedUpdate,
-    /// The process, if the failed version keeps its instances down.
-    pub(super) lrp: Option<&'a ListedLrp>,
     /// The requests that failed to deploy the version, the newest first.
     pub(super) requests: Vec<&'a ListedRequest>,
 }
@@ -30,20 +26,12 @@ pub(super) struct LrpCard<'a> {
 impl<'a> Cards<'a> {
     pub(super) fn of(shown: &'a Now) -> Self {
         let mut cards = Self { updates: vec![], lrps: vec![], failed: shown.failed.first.iter().collect() };
-        let mut lrps: Vec<&ListedLrp> = shown.lrps.first.iter().collect();
         for listed in &shown.updates.first {
-            let (guid, update) = (&listed.process_guid, &listed.update);
-            let mut card = UpdateCard { listed, lrp: None, requests: vec![] };
-            if let Some(failed) = updates::failure(update) {
-                card.requests = cards.take_requests(guid, failed.version);
-                // After a complete revert, a problem of the good version is another failure.
-                if update.stage != UpdateStage::Complete {
-                    card.lrp = lrps.extract_if(.., |lrp| lrp.summary.process_guid == *guid).next();
-                }
-            }
-            cards.updates.push(card);
+            let failed = updates::failure(&listed.update);
+            let requests = failed.map(|failed| cards.take_requests(&listed.process_guid, failed.version));
+            cards.updates.push(UpdateCard { listed, requests: requests.unwrap_or_default() });
         }
-        for listed in lrps {
+        for listed in &shown.lrps.first {
             let requests = cards.take_requests(&listed.summary.process_guid, listed.version);
             cards.lrps.push(LrpCard { listed, requests });
         }
@@ -56,13 +44,6 @@ impl<'a> Cards<'a> {
             instance.is_some_and(|of| of.guid == guid && of.version.is_none_or(|of| of == version))
         };
         self.failed.extract_if(.., has_deployed).collect()
-    }
-
-    /// The number of items without a card of their own.
-    pub(super) fn merged(&self) -> usize {
-        let of_updates =
-            self.updates.iter().map(|card| card.requests.len() + usize::from(card.lrp.is_some()));
-        of_updates.chain(self.lrps.iter().map(|card| card.requests.len())).sum()
     }
 }
 

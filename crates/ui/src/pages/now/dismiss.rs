@@ -1,7 +1,10 @@
 //! Cards that a reader can dismiss. `dismiss.js` keeps the keys of their failures in the browser, and hides a
 //! card while it has all of them. So a new failure needs a new key.
 
-use capstan_types::{cluster::FailedVersion, doctor::Finding};
+use capstan_types::{
+    cluster::{FailedVersion, TriggerEntry},
+    doctor::Finding,
+};
 use maud::{Markup, html};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -24,6 +27,11 @@ impl FailureKey {
     /// It is another problem if the process also lacks a cell, or loses its last instance.
     pub(super) fn of_lrp(ListedLrp { summary, version, epoch }: &ListedLrp) -> Self {
         Self::hashed("~", &format!("{epoch} {version} {} {}", summary.unplaced > 0, summary.running == 0))
+    }
+
+    pub(super) fn of_trigger(entry: &TriggerEntry) -> Self {
+        let paused = entry.paused.as_ref().map(|pause| pause.since.to_string()).unwrap_or_default();
+        Self::hashed("~", &format!("{}/{} {paused}", entry.request, entry.name))
     }
 
     pub(super) fn of_finding(finding: &Finding) -> Self {

@@ -9,7 +9,7 @@ mod dismiss;
 mod tests;
 
 use capstan_types::{
-    cluster::{LrpSummary, LrpUpdate, PendingApproval},
+    cluster::{LrpSummary, LrpUpdate, PendingApproval, TriggerEntry},
     doctor::{Finding, Problem},
     input::search::quoted,
     spin_cycle::UtcTime,
@@ -42,6 +42,8 @@ pub struct Now {
     pub since: String,
     /// LRPs with problems.
     pub lrps: Counted<ListedLrp>,
+    /// Triggers that are paused, or have missed their last start.
+    pub triggers: Counted<TriggerEntry>,
     /// The findings of the doctor, the worst first.
     pub findings: Vec<Finding>,
     /// Requests that have not ended, the oldest first.
@@ -75,6 +77,8 @@ pub struct ListedUpdate {
     pub process_guid: String,
     pub domain: String,
     pub update: LrpUpdate,
+    /// The process, if the failed version keeps its instances down.
+    pub lrp: Option<ListedLrp>,
     /// The last lines of the instance that made it fail; may be empty.
     pub last_lines: String,
     /// Why the reader cannot change the process; `None` if the reader can.
@@ -113,11 +117,13 @@ impl<T> Counted<T> {
 }
 
 pub fn page(shown: &Now) -> Page {
-    let Now { approvals, updates, failed, lrps, findings, now, .. } = shown;
+    let Now { approvals, updates, failed, lrps, triggers, findings, now, .. } = shown;
     let (stopping, other): (Vec<&Finding>, Vec<&Finding>) =
         findings.iter().partition(|finding| stops_cluster(finding.code));
     let cards = Cards::of(shown);
-    let total = approvals.count + updates.count + failed.count + lrps.count + findings.len() - cards.merged();
+    let merged = failed.first.len() - cards.failed.len();
+    let total = approvals.count + updates.count + failed.count + lrps.count + triggers.count + findings.len()
+        - merged;
     let approvals_next = format!("/ui/?approvals={}", shown.approvals_next.as_deref().unwrap_or_default());
     let since = quoted(&shown.since);
     let all_failed = requests::address(&format!("state:FAIL since:{since}"));
@@ -155,7 +161,14 @@ pub fn page(shown: &Now) -> Page {
                 (lrps.rest("/ui/processes?problem=true", "processes with problems"))
             },
         ),
-        Block::new("other", html! { @for finding in other { (attention::minor_finding(finding)) } }),
+        Block::new(
+            "other",
+            html! {
+                @for entry in &triggers.first { (attention::trigger(entry, *now)) }
+                (triggers.rest("/ui/triggers", "triggers"))
+                @for finding in other { (attention::minor_finding(finding)) }
+            },
+        ),
         running(shown),
         Block::new("day", day::day(&shown.day)),
         Block::new("commands", commands(&since)),

@@ -1,4 +1,9 @@
-use capstan_types::{cluster::UpdateStage, spin_cycle::State};
+use capstan_types::{
+    attention::Attention,
+    cluster::{OpenUpdate, UpdateStage},
+    doctor::NextStep,
+    spin_cycle::State,
+};
 
 use super::*;
 use crate::pages::{
@@ -16,6 +21,7 @@ fn quiet() -> Now {
         failed: Counted::of(vec![], false),
         since: "24h".to_owned(),
         lrps: Counted::of(vec![], false),
+        triggers: Counted::of(vec![], false),
         findings: vec![],
         running: Counted::of(vec![], false),
         day: Day { from: at(0), hours: vec![Hour::default(); 24], has_more: false },
@@ -47,6 +53,7 @@ fn lrp(guid: &str, unplaced: u32) -> ListedLrp {
         crashed: 2 - unplaced,
         unplaced,
         problem: format!("{guid}: insufficient resources: memory"),
+        problem_index: None,
     };
     ListedLrp { summary, version: 8, epoch: guid.len() as u128 }
 }
@@ -56,6 +63,7 @@ fn listed_update(guid: &str, update: LrpUpdate, refused: Option<&str>) -> Listed
         process_guid: guid.to_owned(),
         domain: guid.to_owned(),
         update,
+        lrp: None,
         last_lines: String::new(),
         refused: refused.map(str::to_owned),
     }
@@ -76,8 +84,8 @@ fn keys(shown: &Now) -> Vec<String> {
     html.split("data-card=\"").skip(1).map(|rest| rest.split('"').next().unwrap().to_owned()).collect()
 }
 
-fn finding(code: Problem, next: &str) -> Finding {
-    Finding { code, problem: format!("a problem of {ODD}"), evidence: ODD.to_owned(), next: next.to_owned() }
+fn finding(code: Problem, next: NextStep) -> Finding {
+    Finding::new(code, format!("a problem of {ODD}"), ODD, next)
 }
 
 #[test]
@@ -102,9 +110,9 @@ fn the_worst_comes_first() {
         findings: vec![
             finding(
                 Problem::SilentNode,
-                "start node 3; if its disk is lost: capstan node invite --replaces 3",
+                NextStep::run("capstan node invite --replaces 3").after("start node 3; if its disk is lost"),
             ),
-            finding(Problem::NoLeader, "capstan cluster doctor"),
+            finding(Problem::NoLeader, NextStep::run("capstan cluster doctor")),
         ],
         running: Counted::of(vec![listed(4, State::Running), listed(3, State::Pending)], false),
         day: Day { from: at(0), hours, has_more: false },
@@ -132,13 +140,23 @@ fn updates_that_wait_or_have_failed_need_a_person() {
 fn a_failed_deploy_makes_one_card() {
     let reverted = reverted("web/5 crashed three times with version 8");
     let shown = |stage: Option<UpdateStage>, requests: Vec<ListedRequest>| {
-        let update = stage.map(|stage| listed_update("web", LrpUpdate { stage, ..reverted.clone() }, None));
+        let update = stage.map(|stage| OpenUpdate {
+            process_guid: "web".to_owned(),
+            update: LrpUpdate { stage, ..reverted.clone() },
+        });
         let mut crashing = lrp("web", 0);
         crashing.summary.problem = "index 5 waits for its restart".to_owned();
+        crashing.summary.problem_index = Some(5);
+        let found = Attention::of(vec![], Vec::from_iter(update), vec![crashing.summary], vec![]);
+        let listed_lrp = |summary| ListedLrp { summary, ..lrp("web", 0) };
+        let updates = found.updates.into_iter().map(|(open, summary)| ListedUpdate {
+            lrp: summary.map(listed_lrp),
+            ..listed_update("web", open.update, None)
+        });
         page(&Now {
-            updates: Counted::of(Vec::from_iter(update), false),
+            updates: Counted::of(updates.collect(), false),
             failed: Counted::of(requests, false),
-            lrps: Counted::of(vec![crashing], false),
+            lrps: Counted::of(found.processes.into_iter().map(listed_lrp).collect(), false),
             ..quiet()
         })
     };
@@ -181,7 +199,7 @@ fn decisions_and_a_stopped_cluster_cannot_be_dismissed() {
     let shown = Now {
         approvals: Counted::of(vec![approval(1, "release-it", None)], false),
         updates: Counted::of(vec![listed_update("web", update(UpdateStage::Waiting), None)], false),
-        findings: vec![finding(Problem::NoLeader, "capstan cluster doctor")],
+        findings: vec![finding(Problem::NoLeader, NextStep::run("capstan cluster doctor"))],
         ..quiet()
     };
     assert!(keys(&shown).is_empty() && !page(&shown).content().0.contains("data-dismiss"));
@@ -205,5 +223,22 @@ fn a_long_list_is_cut_and_counted() {
         ">at least 40 more failed requests</a>",
     ] {
         assert!(content.contains(link), "{link} in {content}");
+    }
+}
+
+#[test]
+fn paused_triggers_and_missed_starts_need_a_person() {
+    use serde_json::json;
+    let cases = [
+        ("paused", json!({ "by": "ann", "since": at(7) }), "was paused by ann"),
+        ("missed", json!({ "at": at(7), "count": 1, "reason": "no leader" }), "ago: no leader"),
+    ];
+    for (key, value, expected) in cases {
+        let entry =
+            json!({ "request": "r", "name": "n", "kind": "cron", "when": "", "next": [], key: value });
+        let triggers = Counted::of(vec![serde_json::from_value(entry).unwrap()], false);
+        let page = page(&Now { triggers, ..quiet() });
+        assert_eq!(page.title, "(1) Now");
+        assert!(page.content().0.contains(expected), "{expected}");
     }
 }
