@@ -12,14 +12,31 @@ use serde_json::Value;
 
 use crate::spin_cycle::UtcTime;
 
-/// The start of the line that a cell adds to the output when a process has exited, as those of Diego do.
-pub const EXIT_LINE: &str = "Exit status ";
-/// Begins the line in the output of an instance whose health check has failed.
-pub const UNHEALTHY_LINE: &str = "Health check fails: ";
-
-/// A node or a cell with the name of its machine: `cell-41 (db-7)`.
+/// The name of a machine, or else its node id or cell id. Commands accept the result.
 pub fn machine(id: impl Display, name: Option<&str>) -> String {
-    name.map_or_else(|| id.to_string(), |name| format!("{id} ({name})"))
+    // A name such as `cell-3` could be taken for the cell of another machine.
+    name.filter(|name| cell_node(name).is_none()).map_or_else(|| id.to_string(), str::to_owned)
+}
+
+/// The node id in a cell id such as `cell-2`.
+pub fn cell_node(cell: &str) -> Option<u64> {
+    cell.strip_prefix("cell-")?.parse().ok()
+}
+
+/// A number with commas, such as `48,211`.
+pub fn number(value: u64) -> String {
+    if value < 1_000 { value.to_string() } else { format!("{},{:03}", number(value / 1_000), value % 1_000) }
+}
+
+/// A count with a regular noun: `1 request`, `1,200 entries`.
+pub fn count(count: u64, noun: &str) -> String {
+    let (stem, ending) = match noun.strip_suffix('y') {
+        _ if count == 1 => (noun, ""),
+        Some(stem) if !stem.ends_with(['a', 'e', 'o', 'u']) => (stem, "ies"),
+        _ if noun.ends_with(['s', 'x']) || noun.ends_with("sh") => (noun, "es"),
+        _ => (noun, "s"),
+    };
+    format!("{} {stem}{ending}", number(count))
 }
 
 /// The labels of a machine: `gpu=a100,rack=r7 (reserved)`.
@@ -63,9 +80,14 @@ pub fn duration(duration: Duration) -> String {
 
 /// A number of bytes: `712 B`, `1.46 KiB`, `40.00 GiB`.
 pub fn size(bytes: u64) -> String {
+    rounded_size(bytes, 2)
+}
+
+/// As [`size`], with this number of decimals.
+pub fn rounded_size(bytes: u64, decimals: usize) -> String {
     let units = [(60, "EiB"), (50, "PiB"), (40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     match units.into_iter().find(|(bits, _)| bytes >> bits > 0) {
-        Some((bits, unit)) => format!("{:.2} {unit}", bytes as f64 / (1_u64 << bits) as f64),
+        Some((bits, unit)) => format!("{:.decimals$} {unit}", bytes as f64 / (1_u64 << bits) as f64),
         None => format!("{bytes} B"),
     }
 }
@@ -116,6 +138,19 @@ mod tests {
         for (millis, expected) in cases {
             assert_eq!(duration(Duration::from_millis(millis)), expected);
         }
+    }
+
+    #[test]
+    fn counts_have_commas_and_plurals() {
+        assert_eq!([0, 999, 48_211, 1_000_000].map(number), ["0", "999", "48,211", "1,000,000"]);
+        assert_eq!([0, 1, 1_002].map(|n| count(n, "entry")), ["0 entries", "1 entry", "1,002 entries"]);
+        assert_eq!(["task", "key", "crash"].map(|noun| count(2, noun)), ["2 tasks", "2 keys", "2 crashes"]);
+    }
+
+    #[test]
+    fn a_machine_is_shown_by_its_name_unless_that_is_ambiguous() {
+        let names = [Some("s2"), Some("cell-a"), Some("cell-3"), None];
+        assert_eq!(names.map(|name| machine(2, name)), ["s2", "cell-a", "2", "2"]);
     }
 
     #[test]

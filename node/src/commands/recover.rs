@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use capstan_client::spin_cycle::UtcTime;
+use capstan_client::{spin_cycle::UtcTime, words::count};
 use capstan_model::{ids::NodeId, time::Timestamp};
 use capstan_raft_store::{
     cluster::grouped,
@@ -191,16 +191,6 @@ fn nodes(ids: &[NodeId]) -> String {
             format!("nodes {} and {last}", before.join(", "))
         }
     }
-}
-
-/// `1 entry`, or `1,234 entries`.
-fn count(number: u64, thing: &str) -> String {
-    let things = match thing.strip_suffix('y') {
-        _ if number == 1 => thing.to_owned(),
-        Some(stem) => format!("{stem}ies"),
-        None => format!("{thing}s"),
-    };
-    format!("{} {things}", grouped(&number))
 }
 
 /// A time in whole seconds.

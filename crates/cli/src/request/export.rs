@@ -1,6 +1,6 @@
 //! `capstan request export`: requests with their jobs, one JSON object a line.
 
-use capstan_client::{CallError, ReadOptions, spin_cycle::RequestFilter};
+use capstan_client::{CallError, ReadOptions, spin_cycle::RequestFilter, words};
 use serde::Deserialize;
 
 use super::filters::Filters;
@@ -33,8 +33,7 @@ pub(super) async fn run(export: Export, options: &CallOptions, console: &mut Con
             Err(error) => return Err(broken(error, last.as_deref())),
         }
     }
-    let noun = if count == 1 { "request" } else { "requests" };
-    Ok(console.note(&format!("{count} {noun}"))?)
+    Ok(console.note(&words::count(count, "request"))?)
 }
 
 /// The failure of an export that broke off. It suggests how to continue.

@@ -1,6 +1,7 @@
 //! Amounts with few digits: an open page gets only the changes that matter.
 
-use capstan_types::cluster::DiskSpace;
+pub(super) use capstan_types::words::{count, number};
+use capstan_types::{cluster::DiskSpace, words::rounded_size};
 use maud::{Markup, html};
 
 use crate::parts::{Look, bar};
@@ -10,12 +11,7 @@ const NEARLY_FULL: u64 = 90;
 
 /// MiB in the largest unit, such as `40 MiB` or `1.5 GiB`.
 pub(super) fn size(mib: u64) -> String {
-    let in_unit = |unit: u64, name: &str| format!("{}.{} {name}", mib / unit, mib % unit * 10 / unit);
-    match mib {
-        0..1_024 => format!("{mib} MiB"),
-        1_024..1_048_576 => in_unit(1_024, "GiB"),
-        _ => in_unit(1_048_576, "TiB"),
-    }
+    rounded_size(mib.saturating_mul(1 << 20), usize::from(mib >= 1_024))
 }
 
 /// The memory of a process in MiB, rounded up, so that a small process does not show 0.
@@ -45,37 +41,14 @@ pub(super) fn free(disk: &DiskSpace) -> Markup {
     amount(&[(look, free)], total, &label, &format!("{} free", size(free)))
 }
 
-/// A number with commas, such as `48,211`.
-pub(super) fn number(number: u64) -> String {
-    let digits = number.to_string();
-    let mut grouped = String::with_capacity(digits.len() + digits.len() / 3);
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
-            grouped.push(',');
-        }
-        grouped.push(digit);
-    }
-    grouped
-}
-
-/// A count with its noun, such as `1 request` or `3 requests`.
-pub(super) fn count(count: u64, noun: &str) -> String {
-    if count == 1 { format!("1 {noun}") } else { format!("{} {noun}s", number(count)) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn sizes_have_few_digits() {
-        let cases = [
-            (0, "0 MiB"),
-            (1_023, "1023 MiB"),
-            (1_600, "1.5 GiB"),
-            (32_768, "32.0 GiB"),
-            (3 << 19, "1.5 TiB"),
-        ];
+        let cases =
+            [(0, "0 B"), (1_023, "1023 MiB"), (1_550, "1.5 GiB"), (32_768, "32.0 GiB"), (3 << 19, "1.5 TiB")];
         for (mib, expected) in cases {
             assert_eq!(size(mib), expected);
         }
@@ -98,19 +71,11 @@ mod tests {
         ] {
             assert!(shown.contains(part), "{part} in {shown}");
         }
-        assert!(free(&disk(0)).0.contains("0 MiB free"));
+        assert!(free(&disk(0)).0.contains("0 B free"));
     }
 
     #[test]
     fn a_process_that_runs_uses_memory() {
         assert_eq!([0, 1, 41 << 20].map(memory_mib), [0, 1, 41]);
-    }
-
-    #[test]
-    fn long_numbers_have_commas() {
-        for (value, expected) in [(0, "0"), (999, "999"), (48_211, "48,211"), (1_000_000, "1,000,000")] {
-            assert_eq!(number(value), expected);
-        }
-        assert_eq!([count(1, "task"), count(0, "task")], ["1 task", "0 tasks"]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState, spin_cycle::UtcTime};
+use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState, spin_cycle::UtcTime, words::count};
 use maud::{Markup, html};
 
 /// The seconds of one unit of a lane. The lane moves once in this time, so an open page rarely changes.
@@ -71,8 +71,7 @@ pub(super) fn lane(past: &Past, record: &ExplainedRecord, now: UtcTime) -> Marku
     let (runs, crashes) = drawn(past, record, &scale);
     let words = match past.crashes(record) {
         0 => "No crash in the last 24 hours".to_owned(),
-        1 => "1 crash in the last 24 hours".to_owned(),
-        count => format!("{count} crashes in the last 24 hours"),
+        crashes => format!("{} in the last 24 hours", count(crashes as u64, "crash")),
     };
     html! {
         svg.last-day viewBox={ "0 0 " (STEPS) " 16" } preserveAspectRatio="none" role="img"

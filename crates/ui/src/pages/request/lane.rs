@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use capstan_types::cluster::JobTry;
+use capstan_types::{cluster::JobTry, words::count};
 use maud::{Markup, html};
 
 use super::{
@@ -73,8 +73,7 @@ fn lane(tries: &[&JobTry], drawn: Markup) -> Markup {
     let begun = begun.map_or_else(String::new, |begun| format!("from {} UTC, ", clock(begun)));
     let failed = tries.iter().filter(|tried| is_failure(tried)).count();
     let failed = if failed > 0 { format!(", {failed} failed") } else { String::new() };
-    let noun = if tries.len() == 1 { "try" } else { "tries" };
-    let label = format!("{begun}{} {noun}{failed}", tries.len());
+    let label = format!("{begun}{}{failed}", count(tries.len() as u64, "try"));
     html! {
         svg.lane viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img" {
             title { (label) }

@@ -64,6 +64,6 @@ fn a_worker_may_send_any_numbers() {
     let samples = vec![Some(UsageSample { cpu_millicores: u64::MAX, memory_bytes: 0 }); 2];
     for interval_seconds in [0, u32::MAX] {
         let odd = UsageHistory { interval_seconds, samples: samples.clone(), ..history(&[]) };
-        assert_shows(&UsageHistory { memory_limit_bytes: Some(0), ..odd }, &["now 0 MiB"]);
+        assert_shows(&UsageHistory { memory_limit_bytes: Some(0), ..odd }, &["now 0 B"]);
     }
 }
