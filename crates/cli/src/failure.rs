@@ -22,8 +22,8 @@ Exit codes:
 /// The next steps after a failure to reach a cluster, or to authenticate. A context replaces them.
 pub(crate) const CHECK_ADDRESSES: &str = "check the addresses, and that the nodes run";
 pub(crate) const CHECK_NODES: &str = "check that the nodes run, and that --addr names them";
-pub(crate) const GIVE_TOKEN: &str = "give a token with --token or in CAPSTAN_TOKEN, or store one with capstan \
-    login URL; lrp, task, cell and domain also take --receptor-username and --receptor-password";
+pub(crate) const GIVE_TOKEN: &str =
+    "give a token with --token or in CAPSTAN_TOKEN, or store one with capstan login URL";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
@@ -108,9 +108,8 @@ impl From<CallError> for Failure {
             CallError::Unreachable { .. } => CHECK_ADDRESSES.to_owned(),
             // The APIs of Spin Cycle and Diego have no 403.
             CallError::Refused { status: 401, .. } if error.code() != Some("denied") => GIVE_TOKEN.to_owned(),
-            // The response is plain text, because the node has not read the request.
             CallError::Refused { status: 400, message, address, .. }
-                if message.contains("; use https://") =>
+                if capstan_client::legacy::demands_https(message) =>
             {
                 let url = address.replacen("http://", "https://", 1);
                 format!("capstan login {url}, or give the cluster's CA with --ca or in CAPSTAN_CA")

@@ -83,12 +83,13 @@ pub struct CallOptions {
     )]
     pub token_file: Option<PathBuf>,
     /// User name for /v1, if the nodes require one
-    #[arg(long, global = true, env = "CAPSTAN_RECEPTOR_USERNAME", value_name = "NAME")]
+    #[arg(long, global = true, hide = true, env = "CAPSTAN_RECEPTOR_USERNAME", value_name = "NAME")]
     pub receptor_username: Option<String>,
     /// Password for /v1; other users can see flags, but not variables
     #[arg(
         long,
         global = true,
+        hide = true,
         env = "CAPSTAN_RECEPTOR_PASSWORD",
         hide_env_values = true,
         value_name = "PASSWORD"

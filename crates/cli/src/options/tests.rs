@@ -1,7 +1,7 @@
 use clap::Parser;
 
 use super::*;
-use crate::testing::{node, ok};
+use crate::testing::{Capstan, node, ok};
 
 #[derive(Parser)]
 struct Line {
@@ -87,4 +87,11 @@ fn only_the_cluster_of_this_machine_gets_its_admin_token() {
         assert_eq!(found.is_some(), expected, "{called}, named by {given}");
         assert_eq!(options.admin_token(&client, Path::new("/nowhere/admin-token")), None);
     }
+}
+
+#[test]
+fn help_leaves_out_the_credentials_of_the_receptor() {
+    let help = Capstan::try_parse_from(["capstan", "compose", "--help"]);
+    let help = help.unwrap_err().to_string();
+    assert!(help.contains("--token") && !help.contains("receptor"), "{help}");
 }

@@ -28,7 +28,7 @@ pub struct Log {
     /// Follow the output of running jobs until ctrl-C, or until the request ends
     #[arg(short, long)]
     follow: bool,
-    /// Show noops too, which mark the start and the end of sequences
+    /// Also show the jobs that only mark the start or the end of a group
     #[arg(long)]
     all: bool,
     /// Whether this is the output of `capstan run`.
@@ -65,7 +65,8 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     if log.follow {
         return follow::run(&log, &client, options.output, console).await;
     }
-    let mut entries = client.request_log(&log.id, ReadOptions::default()).await.map_err(about_request)?;
+    let mut entries =
+        client.request_log(&log.id, ReadOptions::default()).await.map_err(about_request(&log.id))?;
     if let Some(job) = log.only() {
         let before = entries.len();
         entries.retain(|entry| log.has_job(&entry.job_id, &entry.name));
@@ -78,26 +79,7 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     if options.output == Output::Json {
         return Ok(console.json(&entries)?);
     }
-    let mut hidden = 0;
-    for entry in &entries {
-        if log.hides(entry) {
-            hidden += 1;
-        } else {
-            show(entry, console)?;
-        }
-    }
-    if hidden > 0 {
-        let has_groups = entries.iter().any(|entry| log.hides(entry) && is_child(&entry.kind));
-        let noun = match (has_groups, hidden) {
-            (true, 1) => "group",
-            (true, _) => "groups and markers",
-            (false, 1) => "noop",
-            (false, _) => "noops",
-        };
-        let note = format!("{hidden} {noun} not shown; use --all to show all");
-        console.note(&console.painted_for_error(Shade::Dim, &note))?;
-    }
-    Ok(())
+    entries.iter().filter(|entry| !log.hides(entry)).try_for_each(|entry| show(entry, console))
 }
 
 /// Sorts tries by the time of their start.

@@ -254,7 +254,7 @@ nap (cccc, sleep) try 1: FAIL, exit 1, 300 ms
   stderr | no such file
   stderr | \\u{1b}[31mred
 ";
-    assert_eq!((ran.out.as_str(), ran.err.as_str()), (expected, "1 noop not shown; use --all to show all\n"));
+    assert_eq!((ran.out.as_str(), ran.err.as_str()), (expected, ""));
 
     let alias = run_on(Terminal { out: true, ..Terminal::default() }, &node, &["request", "logs", ID]).await;
     assert_eq!(alias.out, expected);
