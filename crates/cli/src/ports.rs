@@ -1,24 +1,56 @@
 //! Services that the client commands need from the program that embeds them.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
 use capstan_formats::{spec::JobSignature, text_file::Malformed};
 use capstan_model::requests::build::graph::{CreateCall, Created};
 use futures::future::BoxFuture;
+
+use crate::failure::{Exit, Failure};
+
+/// Why one of the [`SpecTools`] has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ToolError {
+    #[error(transparent)]
+    Specs(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Plugins(Box<dyn std::error::Error + Send + Sync>),
+    #[error("cannot run plugins: {0}")]
+    Guardian(io::Error),
+    #[error("cannot start a temporary node: {0}")]
+    Node(io::Error),
+}
+
+impl From<ToolError> for Failure {
+    fn from(error: ToolError) -> Self {
+        let (exit, next) = match error {
+            // The exit code is 1, as for wrong specs, because Spin Cycle's linter does the same.
+            ToolError::Specs(_) => (Exit::Refused, "name a directory with request specs"),
+            ToolError::Plugins(_) | ToolError::Guardian(_) => {
+                (Exit::NotFound, "name a directory with job plugins, or leave --jobs out")
+            }
+            ToolError::Node(_) => (Exit::Unavailable, "check that the temporary directory has room"),
+        };
+        Self::new(exit, error.to_string(), next)
+    }
+}
 
 /// Reads spec files and creates jobs as a node does.
 pub trait SpecTools: Send + Sync {
     /// Reads every spec file below a directory.
     ///
     /// # Errors
-    /// A message: the directory or a folder in it cannot be read.
-    fn read(&self, directory: &Path) -> Result<SpecFiles, String>;
+    /// The directory or a folder in it cannot be read.
+    fn read(&self, directory: &Path) -> Result<SpecFiles, ToolError>;
 
     /// The job types of a node with this jobs directory, or of one without plugins.
     ///
     /// # Errors
-    /// A message: the directory cannot be used.
-    fn job_types(&self, directory: Option<&Path>) -> BoxFuture<'static, Result<Box<dyn JobFactory>, String>>;
+    /// The directory cannot be used.
+    fn job_types(
+        &self,
+        directory: Option<&Path>,
+    ) -> BoxFuture<'static, Result<Box<dyn JobFactory>, ToolError>>;
 
     /// The JSON Schema of an LRP's manifest, as the node's API describes it.
     fn manifest_schema(&self) -> serde_json::Value {
@@ -28,9 +60,9 @@ pub trait SpecTools: Send + Sync {
     /// Starts a temporary node with the plugins of this directory.
     ///
     /// # Errors
-    /// A message: the node cannot be started.
-    fn local_node(&self, _jobs: Option<&Path>, _images: bool) -> Result<Box<dyn LocalNode>, String> {
-        Err("this program has no node".to_owned())
+    /// The node cannot be started.
+    fn local_node(&self, _jobs: Option<&Path>, _images: bool) -> Result<Box<dyn LocalNode>, ToolError> {
+        Err(ToolError::Node(io::ErrorKind::Unsupported.into()))
     }
 }
 

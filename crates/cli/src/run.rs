@@ -32,7 +32,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     options::Output,
-    ports::{LocalNode, SpecFile, SpecTools},
+    ports::{LocalNode, SpecFile, SpecTools, ToolError},
     request,
     spec::lint,
     text::arg,
@@ -109,8 +109,7 @@ pub(crate) async fn run(
     let file = RunFile { spec, files, args: arg::by_name(run.args, console)? };
     check_start(sequence, &file, run.local)?;
     let images = sequence.frame.as_ref().is_some_and(|frame| frame.has_images());
-    let mut node =
-        run.local.then(|| tools.local_node(run.jobs.as_deref(), images)).transpose().map_err(no_node)?;
+    let mut node = run.local.then(|| tools.local_node(run.jobs.as_deref(), images)).transpose()?;
     let client = match &mut node {
         Some(node) => local_client(&mut **node, sequence).await?,
         None => options.client()?,
@@ -208,7 +207,10 @@ fn read(file: &Path, tools: &dyn SpecTools) -> Result<(String, Vec<SpecFile>), F
         .file_name()
         .filter(|_| file.is_file())
         .ok_or_else(|| unreadable(format!("there is no file {}", file.display())))?;
-    Ok((name.to_string_lossy().into_owned(), tools.read(file).map_err(unreadable)?.files))
+    Ok((
+        name.to_string_lossy().into_owned(),
+        tools.read(file).map_err(|error| unreadable(error.to_string()))?.files,
+    ))
 }
 
 fn of_command(run: &Run) -> (String, Vec<SpecFile>) {
@@ -241,7 +243,9 @@ async fn local_client(node: &mut dyn LocalNode, sequence: &Sequence) -> Result<C
     let began = Instant::now();
     while !is_usable(node.address()).await {
         let late = || (began.elapsed() > LOCAL_START_MAX).then(|| "it is not ready in time".to_owned());
-        node.failure().or_else(late).map_or(Ok(()), |reason| Err(no_node(reason)))?;
+        node.failure()
+            .or_else(late)
+            .map_or(Ok(()), |reason| Err(ToolError::Node(io::Error::other(reason))))?;
         sleep(Duration::from_millis(5)).await;
     }
     let of_steps = sequence
@@ -275,12 +279,4 @@ async fn is_usable(address: &str) -> bool {
             .cluster_status()
             .await
             .is_ok_and(|status| status.version >= Some(capstan_model::machine::versions::V4))
-}
-
-fn no_node(reason: String) -> Failure {
-    Failure::new(
-        Exit::Unavailable,
-        format!("cannot start a temporary node: {reason}"),
-        "check that the temporary directory has room",
-    )
 }

@@ -23,7 +23,7 @@ use crate::{
     console::{Console, Terminal},
     context::Store,
     failure::{self, Exit},
-    ports::{JobFactory, SpecFiles, SpecTools},
+    ports::{JobFactory, SpecFiles, SpecTools, ToolError},
 };
 
 /// A program with the client commands alone.
@@ -110,12 +110,12 @@ impl Read for Lines {
 struct Files;
 
 impl SpecTools for Files {
-    fn read(&self, directory: &Path) -> Result<SpecFiles, String> {
+    fn read(&self, directory: &Path) -> Result<SpecFiles, ToolError> {
         let mut found = SpecFiles::default();
         // A file stands for its directory.
         let directory = directory.parent().filter(|_| directory.is_file()).unwrap_or(directory);
-        for entry in fs::read_dir(directory).map_err(|error| error.to_string())? {
-            let path = entry.map_err(|error| error.to_string())?.path();
+        for entry in fs::read_dir(directory).map_err(|error| ToolError::Specs(error.into()))? {
+            let path = entry.map_err(|error| ToolError::Specs(error.into()))?.path();
             let name = path.file_name().unwrap().to_str().unwrap().to_owned();
             if name.ends_with(".yaml") {
                 found.files.push((name, text_file::decode(&fs::read(&path).unwrap())));
@@ -126,7 +126,7 @@ impl SpecTools for Files {
         Ok(found)
     }
 
-    fn job_types(&self, _: Option<&Path>) -> BoxFuture<'static, Result<Box<dyn JobFactory>, String>> {
+    fn job_types(&self, _: Option<&Path>) -> BoxFuture<'static, Result<Box<dyn JobFactory>, ToolError>> {
         Box::pin(ready(Ok(Box::new(Self) as Box<dyn JobFactory>)))
     }
 }

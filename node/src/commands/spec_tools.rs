@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_api::ports::JobTypes as _;
-use capstan_cli::ports::{JobFactory, LocalNode, SpecFiles, SpecTools};
+use capstan_cli::ports::{JobFactory, LocalNode, SpecFiles, SpecTools, ToolError};
 use capstan_formats::spec::JobSignature;
 use capstan_guardian::Guardian;
 use capstan_model::{
@@ -34,19 +34,22 @@ const NO_NODE: Incarnation = Incarnation { node: NodeId(0), boot: 0, nonce: 0 };
 pub struct NodeTools;
 
 impl SpecTools for NodeTools {
-    fn read(&self, directory: &Path) -> Result<SpecFiles, String> {
-        directory::read(directory).map_err(|error| error.to_string())
+    fn read(&self, directory: &Path) -> Result<SpecFiles, ToolError> {
+        directory::read(directory).map_err(|error| ToolError::Specs(error.into()))
     }
 
     fn manifest_schema(&self) -> serde_json::Value {
         capstan_api::manifest_schema()
     }
 
-    fn local_node(&self, jobs: Option<&Path>, images: bool) -> Result<Box<dyn LocalNode>, String> {
-        Ok(Box::new(TemporaryNode::start(jobs, images).map_err(|error| error.to_string())?))
+    fn local_node(&self, jobs: Option<&Path>, images: bool) -> Result<Box<dyn LocalNode>, ToolError> {
+        Ok(Box::new(TemporaryNode::start(jobs, images).map_err(ToolError::Node)?))
     }
 
-    fn job_types(&self, directory: Option<&Path>) -> BoxFuture<'static, Result<Box<dyn JobFactory>, String>> {
+    fn job_types(
+        &self,
+        directory: Option<&Path>,
+    ) -> BoxFuture<'static, Result<Box<dyn JobFactory>, ToolError>> {
         let directory = directory.map(Path::to_owned);
         async move {
             let Some(directory) = directory else {
@@ -55,9 +58,10 @@ impl SpecTools for NodeTools {
                 );
             };
             let mut types = JobTypes::built_in();
-            let workshop = Workshop::open().await.map_err(|error| format!("cannot run plugins: {error}"))?;
+            let workshop = Workshop::open().await.map_err(ToolError::Guardian)?;
             let executor = Arc::clone(&workshop.executor) as Arc<dyn Executor>;
-            plugin::discover(&directory, &executor, &mut types).map_err(|error| error.to_string())?;
+            plugin::discover(&directory, &executor, &mut types)
+                .map_err(|error| ToolError::Plugins(error.into()))?;
             Ok(Box::new(Factory { types, _plugins: Some(workshop) }) as _)
         }
         .boxed()

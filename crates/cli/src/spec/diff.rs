@@ -2,10 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{
-    cluster::{self, Files},
-    unreadable,
-};
+use super::cluster::{self, Files};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -42,7 +39,7 @@ pub(super) async fn run(
     let to: Files = match (&diff.to, &diff.directory) {
         (Some(to), _) => cluster::files(cluster::version(&client, to).await?.files),
         (None, Some(directory)) => {
-            let read = tools.read(directory).map_err(unreadable)?.files;
+            let read = tools.read(directory)?.files;
             let text = |(path, text): SpecFile| match text {
                 Ok(text) => Ok((path, text)),
                 Err(reason) => Err(Failure::new(

@@ -14,7 +14,7 @@ use capstan_model::{
 };
 use serde_json::{Value, json};
 
-use super::{load, no_plugins};
+use super::load;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -62,7 +62,7 @@ pub(super) async fn run(
         let directory = quoted_path(&graph.specs);
         console.note(&format!("the specs have warnings: see capstan spec lint {directory}"))?;
     }
-    let jobs = tools.job_types(graph.jobs.as_deref()).await.map_err(no_plugins)?;
+    let jobs = tools.job_types(graph.jobs.as_deref()).await?;
     let args: JsonMap =
         graph.args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value))).collect();
     let builder = Builder::new(Arc::new(specs), &graph.name, &args, ids());

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use capstan_client::words::count;
 use capstan_formats::spec::{JobTypes, Linted, OtherTypes, lint, lint_ad_hoc, lint_alone};
 use capstan_model::{
     requests::spec::{Finding, Level, Rule, did_you_mean},
@@ -13,7 +14,7 @@ use capstan_model::{
 };
 use serde_json::{Value, json};
 
-use super::{no_plugins, note_passed_over, unreadable};
+use super::note_passed_over;
 use crate::{
     console::{Console, Shade},
     failure::{Exit, Failure},
@@ -44,7 +45,7 @@ pub(super) async fn run(
     tools: &dyn SpecTools,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let SpecFiles { files, passed_over } = tools.read(&options.directory).map_err(unreadable)?;
+    let SpecFiles { files, passed_over } = tools.read(&options.directory)?;
     let jobs = job_types(options.jobs.as_deref(), tools).await?;
     let texts = || files.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone)));
     let only_file = options.directory.file_name().filter(|_| options.directory.is_file());
@@ -87,7 +88,7 @@ fn note_schedules(linted: &Linted, console: &mut Console) -> Result<(), Failure>
 
 /// The job types of the specs. Without a jobs directory, those of plugins are unknown.
 pub(crate) async fn job_types(directory: Option<&Path>, tools: &dyn SpecTools) -> Result<JobTypes, Failure> {
-    let factory = tools.job_types(directory).await.map_err(no_plugins)?;
+    let factory = tools.job_types(directory).await?;
     let others = if directory.is_some() { OtherTypes::None } else { OtherTypes::Plugins };
     Ok(JobTypes { known: factory.signatures().await, others })
 }
@@ -142,19 +143,16 @@ impl<'a> Verdict<'a> {
     }
 
     fn summary(&self, linted: &Linted, options: &Lint) -> String {
-        let counted = format!(
-            "{}, {}",
-            count(self.errors, "error", "errors"),
-            count(self.warnings, "warning", "warnings")
-        );
+        let counted =
+            format!("{}, {}", count(self.errors as u64, "error"), count(self.warnings as u64, "warning"));
         let sequences =
             if linted.built().filter(|built| built.frame.is_some()).count() == linted.sequences.len() {
-                count(linted.sequences.len(), "request type", "request types")
+                count(linted.sequences.len() as u64, "request type")
             } else {
-                count(linted.sequences.len(), "sequence", "sequences")
+                count(linted.sequences.len() as u64, "sequence")
             };
         if self.hidden > 0 {
-            let elsewhere = count(self.hidden, "finding", "findings");
+            let elsewhere = count(self.hidden as u64, "finding");
             return format!(
                 "{counted}; not valid: {elsewhere} in other sequences\nnext: capstan spec lint {}",
                 quoted_path(&options.directory)
@@ -167,10 +165,6 @@ impl<'a> Verdict<'a> {
             (false, _) => counted,
         }
     }
-}
-
-fn count(number: usize, one: &str, many: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { many })
 }
 
 fn nothing_there(directory: &Path) -> Finding {

@@ -68,7 +68,7 @@ pub(crate) async fn run(
 
 /// Loads specs. The error has the first problem; `capstan spec lint` lists all.
 fn load(directory: &Path, tools: &dyn SpecTools) -> Result<Specs, Failure> {
-    let files = tools.read(directory).map_err(unreadable)?.files;
+    let files = tools.read(directory)?.files;
     lint(files, &JobTypes::default()).into_specs().map_err(|findings| {
         let first = findings.iter().find(|finding| finding.is_error());
         let first = first.map_or_else(String::new, |finding: &Finding| format!(": {finding}"));
@@ -92,13 +92,4 @@ fn note_passed_over(files: &[String], console: &mut Console) -> io::Result<()> {
         more => format!(" and {more} more"),
     };
     console.note(&format!("ignored, since specs are *.yaml or *.yml: {}{more}", shown.join(", ")))
-}
-
-/// The exit code is 1, as for wrong specs, because Spin Cycle's linter does the same.
-fn unreadable(reason: String) -> Failure {
-    Failure::new(Exit::Refused, reason, "name a directory with request specs")
-}
-
-fn no_plugins(reason: String) -> Failure {
-    Failure::new(Exit::NotFound, reason, "name a directory with job plugins, or leave --jobs out")
 }

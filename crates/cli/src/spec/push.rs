@@ -2,13 +2,16 @@
 
 use std::path::PathBuf;
 
-use capstan_client::cluster::{SpecText, SpecsPush, SpecsPushed};
+use capstan_client::{
+    cluster::{SpecText, SpecsPush, SpecsPushed},
+    words::count,
+};
 use capstan_formats::spec::lint;
 
 use super::{
     cluster::{self, Files},
     lint::{job_types, show},
-    note_passed_over, unreadable,
+    note_passed_over,
 };
 use crate::{
     confirm::{self, Consent},
@@ -37,7 +40,7 @@ pub(super) async fn run(
     tools: &dyn SpecTools,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let SpecFiles { files: read, passed_over } = tools.read(&push.directory).map_err(unreadable)?;
+    let SpecFiles { files: read, passed_over } = tools.read(&push.directory)?;
     note_passed_over(&passed_over, console)?;
     let linted = lint(
         read.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone))),
@@ -68,8 +71,7 @@ pub(super) async fn run(
     if options.output == Output::Table {
         cluster::show_changes(&before, &files, options.output, console)?;
     }
-    let count = cluster::changes(&before, &files).len();
-    let files_changed = if count == 1 { "1 file".to_owned() } else { format!("{count} files") };
+    let files_changed = count(cluster::changes(&before, &files).len() as u64, "file");
     confirm::ask(&format!("Push this? {files_changed} changed."), push.consent, console)?;
     let files = files.into_iter().map(|(path, text)| SpecText { path, text }).collect();
     let pushed = client.push_specs(&SpecsPush { files }, expected.as_deref()).await;

@@ -11,19 +11,28 @@ const DISPLAYS: [&str; 2] = ["DISPLAY", "WAYLAND_DISPLAY"];
 /// An opener that still runs after this time has become the browser.
 const OPENED_WITHIN: Duration = Duration::from_secs(3);
 
-/// # Errors
-/// The reason why no browser shows the address.
-pub(super) async fn open(address: &str) -> Result<(), String> {
+/// Why no browser shows the address.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BrowserError {
+    #[error("this machine has no display")]
+    NoDisplay,
+    #[error("{OPENER}: {0}")]
+    NotStarted(std::io::Error),
+    #[error("{OPENER} has failed")]
+    Failed,
+}
+
+pub(super) async fn open(address: &str) -> Result<(), BrowserError> {
     if !cfg!(target_os = "macos") && DISPLAYS.iter().all(|name| env::var_os(name).is_none()) {
-        return Err("this machine has no display".to_owned());
+        return Err(BrowserError::NoDisplay);
     }
     let mut opener = Command::new(OPENER);
     opener.arg(address).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     // So ctrl-C, which ends this command, does not end the browser.
     opener.process_group(0);
     match timeout(OPENED_WITHIN, opener.status()).await {
-        Ok(Ok(status)) if !status.success() => Err(format!("{OPENER} has failed")),
-        Ok(Err(error)) => Err(format!("{OPENER}: {error}")),
+        Ok(Ok(status)) if !status.success() => Err(BrowserError::Failed),
+        Ok(Err(error)) => Err(BrowserError::NotStarted(error)),
         Ok(Ok(_)) | Err(_) => Ok(()),
     }
 }
