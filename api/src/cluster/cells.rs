@@ -1,6 +1,6 @@
 //! `/cluster/v1/cells`: the capacity of cells and its use. `/v1/cells` has only the capacity.
 
-use capstan_model::processes::lrp::cell::parse_cell_id;
+use capstan_model::processes::lrp::cell::resolve;
 use http::StatusCode;
 
 use crate::{
@@ -21,11 +21,11 @@ use crate::{
 /// Includes silent and drained cells, and those whose nodes restart. Without `limit` the list is complete, as
 /// clients of older releases expect.
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
-    let filter = MachineFilter::of(head.query)?;
     let limit =
         if query::has(head.query, "limit") { query::limit(head.query, PAGE_MAX)? } else { usize::MAX };
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
+    let filter = MachineFilter::of(state, head.query)?;
     let (nodes, next) = filter.page(state, limit, |node| state.lrps.cell_on(node).is_some());
     let mut response = at_index(response::json(StatusCode::OK, &statuses(state, nodes)), view.index());
     if let Some(next) = next {
@@ -34,12 +34,12 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     Ok(response)
 }
 
-/// `id` may also be the name of the machine.
+/// `id` may also be the name or the node id of the machine.
 pub(crate) async fn get(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let id = decode_segment(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
-    let node = parse_cell_id(&id).or_else(|| state.named(&id));
+    let node = resolve(&id, |name| state.named(name));
     let found = node.and_then(|node| Some((node, state.lrps.cell_on(node)?)));
     let (node, cell) = found.ok_or_else(|| InputError::NoSuchCell { id: excerpt(&id) })?;
     let detail = detail(api, state, node, cell).await;

@@ -44,7 +44,7 @@ fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
 }
 
 async fn stream(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
-    let filter = EventFilter::of(head.query)?;
+    let filter = EventFilter::of(api.parts.cluster.view().state(), head.query)?;
     events::stream(api, head, move |recorded| filter.matches(&recorded.event).then(|| to_wire(recorded))?)
         .await
 }

@@ -17,9 +17,9 @@ use crate::{
 };
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
-    let (filter, limit) = (MachineFilter::of(head.query)?, query::limit(head.query, PAGE_MAX)?);
+    let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let page = machines::list(view.state(), &filter, limit);
+    let page = machines::list(view.state(), &MachineFilter::of(view.state(), head.query)?, limit);
     Ok(at_index(response::json(StatusCode::OK, &page), view.index()))
 }
 

@@ -13,6 +13,7 @@ use crate::{
         response::{self, Response, at_index},
     },
     ops::{
+        machines::node_name,
         nodes::{resolve, views},
         volumes::{left_by_drain, pinned_to},
     },
@@ -46,17 +47,18 @@ pub(crate) async fn drain(
 pub(crate) async fn lead(api: &Context, id: &str) -> Result<Response, ApiError> {
     let (cluster, node) = (&api.parts.cluster, resolve(api, id).await?);
     let view = cluster.read(Consistency::Linearizable).await?;
+    let name = node_name(view.state(), node);
     if view.state().is_worker(node) {
-        return Err(Refusal::NotFit { node, reason: "it is a worker".to_owned() }.into());
-    }
-    if view.state().is_worker(node) {
-        return Err(Refusal::NotFit { node, reason: "it is a worker".to_owned() }.into());
+        return Err(Refusal::NotFit { node: name, reason: "it is a worker".to_owned() }.into());
     }
     if !view.state().nodes.contains_key(&node) {
         return Err(InputError::NoSuchNode { id: node.to_string() }.into());
     }
     if cluster.status().leader_id != Some(node) {
-        cluster.lead(node).await.map_err(|error| Refusal::NotFit { node, reason: error.to_string() })?;
+        cluster
+            .lead(node)
+            .await
+            .map_err(|error| Refusal::NotFit { node: name, reason: error.to_string() })?;
     }
     Ok(response::json(StatusCode::ACCEPTED, &NodeLead { id: node.0 }))
 }

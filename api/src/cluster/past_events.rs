@@ -21,10 +21,10 @@ use crate::{
 const PAGE_MAX: usize = 1_000;
 
 pub(super) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
-    let (filter, place) = (EventFilter::of(head.query)?, place(head.query)?);
+    let place = place(head.query)?;
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let index = view.index();
+    let (filter, index) = (EventFilter::of(view.state(), head.query)?, view.index());
     let page = archive::read(view, move |view| past(view, &filter, place, limit)).await?;
     Ok(at_index(response::json(StatusCode::OK, &page), index))
 }

@@ -22,7 +22,7 @@ use crate::{
         request::{Head, decode_segment},
         response::{self, Response, at_index},
     },
-    ops::volumes::to_wire,
+    ops::{nodes, volumes::to_wire},
 };
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
@@ -47,7 +47,8 @@ pub(crate) async fn create(
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    propose(api, head, body, VolumeCommand::Create { name: volume_name(name)?, node: location(body)? }).await
+    let command = VolumeCommand::Create { name: volume_name(name)?, node: location(api, body).await? };
+    propose(api, head, body, command).await
 }
 
 pub(crate) async fn relocate(
@@ -56,7 +57,8 @@ pub(crate) async fn relocate(
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    propose(api, head, body, VolumeCommand::Move { name: volume_name(name)?, to: location(body)? }).await
+    let command = VolumeCommand::Move { name: volume_name(name)?, to: location(api, body).await? };
+    propose(api, head, body, command).await
 }
 
 pub(crate) async fn remove(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
@@ -96,7 +98,8 @@ fn volume_name(segment: &str) -> Result<VolumeName, InputError> {
 }
 
 /// The node of the cell that a body names.
-fn location(body: &[u8]) -> Result<NodeId, InputError> {
-    let VolumeLocation { cell } = json_body::read(body)?;
-    parse_cell_id(&cell).ok_or_else(|| InputError::NoSuchCell { id: excerpt(&cell) })
+async fn location(api: &Context, body: &[u8]) -> Result<NodeId, ApiError> {
+    let VolumeLocation { mut cell } = json_body::read(body)?;
+    nodes::resolve_cell(api, &mut cell).await?;
+    parse_cell_id(&cell).ok_or_else(|| InputError::NoSuchCell { id: excerpt(&cell) }.into())
 }

@@ -6,14 +6,18 @@ use capstan_model::{
     cluster::labels::Selector,
     ids::{Incarnation, NodeId},
     machine::{state::State, versions::V4},
+    processes::lrp::cell::cell_id,
     requests::request::LiveRequest,
 };
-use capstan_types::cluster::{Machine, MachineKind, MachineList, MachineState};
+use capstan_types::{
+    cluster::{Machine, MachineKind, MachineList, MachineState},
+    words,
+};
 
 use crate::{
     context::Context,
     http::{error::InputError, query},
-    ops::nodes::servers,
+    ops::nodes::{in_query, servers},
 };
 
 /// The most machines or cells in a page, and the default.
@@ -34,7 +38,7 @@ pub(crate) struct MachineFilter {
 
 impl MachineFilter {
     /// Reads the parameters `where`, `state`, `node` and `after`.
-    pub(crate) fn of(query: &str) -> Result<Self, InputError> {
+    pub(crate) fn of(state: &State, query: &str) -> Result<Self, InputError> {
         let mut filter = Self::default();
         for (name, value) in query::parameters(query) {
             let refused = |fault: &str| query::refused(&name, &value, fault);
@@ -52,7 +56,7 @@ impl MachineFilter {
                 }
                 "state" => return Err(refused(&format!("is none of {}", MachineState::NAMES.join(", ")))),
                 "node" => {
-                    filter.nodes.insert(id(&value)?);
+                    filter.nodes.insert(in_query(state, &value)?);
                 }
                 "after" => filter.after = Some(id(&value)?),
                 _ => {}
@@ -149,7 +153,7 @@ pub(crate) fn why_not_called(api: &Context, state: &State, node: NodeId) -> Opti
         down @ (MachineState::Joining
         | MachineState::Restarting
         | MachineState::Unreachable
-        | MachineState::Lost) => Some(format!("node {node} is {}", down.name())),
+        | MachineState::Lost) => Some(format!("node {} is {}", node_name(state, node), down.name())),
         _ if !state.allows(V4) => Some(format!(
             "until the upgrade to cluster version {V4} is final, only node {node} itself can show it"
         )),
@@ -160,6 +164,16 @@ pub(crate) fn why_not_called(api: &Context, state: &State, node: NodeId) -> Opti
 /// `None` before the node has a name, and after its removal.
 pub(crate) fn name(state: &State, node: NodeId) -> Option<String> {
     state.labels.get(node).map(|row| row.name.to_string())
+}
+
+/// The name of a machine for a message, or else its node id.
+pub(crate) fn node_name(state: &State, node: NodeId) -> String {
+    words::machine(node, name(state, node).as_deref())
+}
+
+/// The name of a machine for a message, or else its cell id.
+pub(crate) fn cell_name(state: &State, node: NodeId) -> String {
+    words::machine(cell_id(node), name(state, node).as_deref())
 }
 
 pub(crate) fn kind(state: &State, node: NodeId) -> MachineKind {

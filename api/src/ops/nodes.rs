@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use capstan_model::{
     ids::NodeId,
     machine::{state::State, versions},
+    processes::lrp::cell,
 };
 use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::NodeView;
@@ -14,6 +15,7 @@ use crate::{
     context::Context,
     http::{
         error::{ApiError, InputError},
+        query,
         quote::excerpt,
     },
     ops::status,
@@ -51,20 +53,34 @@ pub(crate) fn servers(state: &State) -> BTreeSet<NodeId> {
     started.chain(state.members.present().map(|(node, _)| node)).collect()
 }
 
-/// The id of a node in a path. A malformed id is an unknown one.
-pub(crate) fn node_id(segment: &str) -> Result<NodeId, InputError> {
-    segment.parse().map(NodeId).map_err(|_| InputError::NoSuchNode { id: excerpt(segment) })
+/// The node with this name, id or cell id. A node with that id may not exist. Where a node is expected, a machine
+/// that is named `cell-2` wins over node 2.
+pub(crate) fn find(state: &State, text: &str) -> Result<NodeId, InputError> {
+    let node = state.named(text).or_else(|| cell::resolve(text, |_| None));
+    node.ok_or_else(|| InputError::NoSuchNode { id: excerpt(text) })
 }
 
-/// The node with the id or the name in a path. A node with that id may not exist.
-pub(crate) fn find(state: &State, segment: &str) -> Result<NodeId, InputError> {
-    node_id(segment).or_else(|unknown| state.named(segment).ok_or(unknown))
+/// As [`find`], for the parameter `node` of a query.
+pub(crate) fn in_query(state: &State, text: &str) -> Result<NodeId, InputError> {
+    find(state, text).map_err(|_| query::refused("node", text, "is not the name or id of a node"))
 }
 
 /// As [`find`], with the newest names. An id needs no read.
 pub(crate) async fn resolve(api: &Context, segment: &str) -> Result<NodeId, ApiError> {
-    match node_id(segment) {
-        Ok(node) => Ok(node),
+    match segment.parse() {
+        Ok(id) => Ok(NodeId(id)),
         Err(_) => Ok(find(api.parts.cluster.read(Consistency::Linearizable).await?.state(), segment)?),
     }
+}
+
+/// Replaces a name or node id in the field `cell` of a body by the cell id. Validation rejects what is left.
+pub(crate) async fn resolve_cell(api: &Context, field: &mut String) -> Result<(), ApiError> {
+    let mut node = cell::resolve(field, |_| None);
+    if node.is_none() && !field.is_empty() {
+        node = api.parts.cluster.read(Consistency::Linearizable).await?.state().named(field);
+    }
+    if let Some(node) = node {
+        *field = cell::cell_id(node);
+    }
+    Ok(())
 }

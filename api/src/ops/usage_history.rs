@@ -34,7 +34,8 @@ async fn fetch(api: &Context, state: &State, node: NodeId, instance: Option<u128
         return unavailable(reason);
     }
     let history = api.parts.instance_usage.history(node, instance).await;
-    history.unwrap_or_else(|reason| unavailable(format!("node {node} does not respond: {reason}")))
+    let name = machines::node_name(state, node);
+    history.unwrap_or_else(|reason| unavailable(format!("node {name} does not respond: {reason}")))
 }
 
 fn unavailable(reason: String) -> UsageHistory {

@@ -30,6 +30,7 @@ use crate::{
 
 pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let mut lrp: DesiredLrpCreate = go_json::from_body(body)?;
+    ops::nodes::resolve_cell(api, &mut lrp.cell).await?;
     placement_tags::add_to(lrp.everywhere.as_mut().unwrap_or(&mut lrp.selector), body)?;
     let ValidDesired { process_guid: guid, definition, changeable } =
         validate::extended_desired(&lrp, &go_json::from_body(body)?).map_err(Refusal::Lrp)?;

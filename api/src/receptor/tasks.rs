@@ -33,6 +33,7 @@ use crate::{
 
 pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let mut task: TaskCreate = go_json::from_body(body)?;
+    ops::nodes::resolve_cell(api, &mut task.cell).await?;
     placement_tags::add_to(&mut task.selector, body)?;
     let (guid, definition) =
         validate::extended_task(&task, &go_json::from_body(body)?).map_err(Refusal::Task)?;

@@ -40,6 +40,8 @@ pub(crate) enum Form {
     Time,
     /// A whole number, this or more.
     From(u64),
+    /// A name, a node id or a cell id.
+    Machine,
     Flag,
     OneOf(&'static [&'static str]),
     /// Texts; the parameter may be repeated.
@@ -53,15 +55,15 @@ pub(crate) enum Form {
 /// All names in braces. One name means one thing in every path.
 pub(crate) const SEGMENTS: &[Segment] = &[
     segment("asset", "A script or a style, with the hash of its content in its name", "a.js"),
-    segment("cell_id", "The cell: its id, or the name of its machine", "cell-1"),
+    segment("cell_id", "The machine: its name, node id or cell id", "cell-1"),
     segment("domain", "The domain", "d"),
     segment("folder", "The first part of the name of a secret", "shop"),
     segment("index", "The index of the instance, counted from 0", "0"),
     segment("invitation_id", "The invitation: 16 hexadecimal digits", "0000000000000000"),
     segment("job_id", "The job: four characters", "abcd"),
-    segment("machine", "The machine: its node id or its name", "9"),
+    segment("machine", "The machine: its name, node id or cell id", "9"),
     segment("name", "The variable: 1 to 256 characters of A-Z a-z 0-9 . _ -", "a"),
-    segment("node_id", "The node: its id, a whole number, or its name", "9"),
+    segment("node_id", "The machine: its name, node id or cell id", "9"),
     segment("object", "An object of the page, such as the id of a request", "x"),
     segment("page", "The page, such as `requests`", "requests"),
     segment("process_guid", "The LRP", "p"),
@@ -187,7 +189,7 @@ pub(super) const OF_EVENTS: &[Parameter] = &[
     query("kind", Form::SomeOf(ALL_EVENT_KINDS), "Only events of these kinds"),
     query("request", Form::Text, "Only events of this request and its jobs"),
     query("process", Form::Text, "Only events of this LRP and its instances"),
-    query("node", Form::From(0), "Only events of this node, and of work that it gets, runs or loses"),
+    query("node", Form::Machine, "Only events of this node, and of work that it gets, runs or loses"),
     query("since", Form::Time, "In JSON: only events at this time or later"),
     query("before", Form::Matching(EVENT_ID), "In JSON: only events before this one; `next` of another page"),
     query("after", Form::Matching(EVENT_ID), "In JSON: only events after this one; `newer` of another page"),
@@ -248,7 +250,7 @@ const WHERE: Parameter =
     query("where", Form::Text, "Only machines with these labels, such as `role=db,gpu=a100|h100`");
 const MACHINE_STATES: Parameter =
     query("state", Form::SomeOf(MachineState::NAMES), "Only machines in these states");
-const NODES: Parameter = query("node", Form::Texts, "Only the nodes with these ids");
+const NODES: Parameter = query("node", Form::Texts, "Only the nodes with these names or ids");
 const AFTER_NODE: Parameter = query("after", Form::From(0), "Begin after the node with this id");
 pub(super) const OF_MACHINES: &[Parameter] = &[WHERE, MACHINE_STATES, NODES, AFTER_NODE, LIMIT];
 pub(super) const OF_CELLS: &[Parameter] = &[
@@ -332,6 +334,7 @@ impl Form {
             Self::Matching(pattern) => json!({ "type": "string", "pattern": pattern }),
             Self::Time => json!({ "type": "string", "format": "date-time" }),
             Self::From(least) => json!({ "type": "integer", "format": "int64", "minimum": least }),
+            Self::Machine => json!({ "type": ["integer", "string"] }),
             Self::Flag => json!({ "type": "boolean" }),
             Self::OneOf(words) => json!({ "type": "string", "enum": words }),
             Self::Texts => json!({ "type": "array", "items": text() }),

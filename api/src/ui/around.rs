@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{auth::Operation, cluster::settings::PlainHttp, machine::state::State};
+use capstan_model::{auth::Operation, cluster::settings::PlainHttp, ids::NodeId, machine::state::State};
 use capstan_raft_store::runtime;
 use capstan_types::{
     cluster::is_loopback,
@@ -16,7 +16,11 @@ use capstan_ui::{document::Around, pages::cluster::behind};
 use tokio::time::Instant;
 
 use super::{Reading, Ui};
-use crate::{context::Context, http::times::utc, ops::nodes};
+use crate::{
+    context::Context,
+    http::times::utc,
+    ops::{machines::node_name, nodes},
+};
 
 /// The time between two looks at all nodes, while a browser has a page open.
 const FINDINGS_EVERY: Duration = Duration::from_secs(10);
@@ -102,8 +106,11 @@ pub(super) fn around(reading: &Reading, condition: Condition, version: String) -
     Around {
         version,
         user: (!caller.is_empty()).then(|| caller.to_string()),
-        node: reading.api.parts.cluster.node_id().0,
-        others: others(reading, state),
+        node: node_name(state, reading.api.parts.cluster.node_id()),
+        others: others(reading, state)
+            .into_iter()
+            .map(|(id, url)| (node_name(state, NodeId(id)), url))
+            .collect(),
         leaderless_since,
         state_at: utc(state.log_time()),
         behind,

@@ -14,7 +14,7 @@ use capstan_model::{
 };
 use capstan_types::{
     cluster::{ClusterStatus, MachineList},
-    doctor, words,
+    doctor,
 };
 use capstan_ui::{
     page::Page,
@@ -31,7 +31,6 @@ use crate::{
     http::{error::ApiError, query},
     ops::{
         cells,
-        lrps::shapes::cell_id,
         machines::{self, MachineFilter},
         nodes,
         volumes::pinned_to,
@@ -41,7 +40,7 @@ use crate::{
 pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let planned = query::first(&reading.query, "drain").filter(|id| !id.is_empty());
-    let planned = planned.map(|id| nodes::node_id(&id)).transpose()?;
+    let planned = planned.map(|id| nodes::find(state, &id)).transpose()?;
     let (servers, machines) = (nodes::servers(state), selected(state, &reading.query));
     let listed = machines.list.machines.iter().map(|machine| NodeId(machine.id));
     let named: BTreeSet<NodeId> = servers.iter().copied().chain(listed).collect();
@@ -70,7 +69,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
 
 /// A typing error in the filter must not replace the page that has its field.
 fn selected(state: &State, query: &str) -> Machines {
-    let list = match MachineFilter::of(query) {
+    let list = match MachineFilter::of(state, query) {
         Ok(filter) => machines::list(state, &filter, ROWS_MAX),
         Err(error) => MachineList { unmatched: Some(error.to_string()), ..MachineList::default() },
     };
@@ -119,7 +118,7 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
 type PlannedCell = Result<String, String>;
 
 fn named(state: &State, cell: Incarnation) -> String {
-    words::machine(cell_id(cell.node), machines::name(state, cell.node).as_deref())
+    machines::cell_name(state, cell.node)
 }
 
 fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {

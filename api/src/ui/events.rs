@@ -10,7 +10,7 @@ use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 use capstan_model::{
     history::{EventId, EventPlace},
     ids::RequestId,
-    machine::rows::LoadError,
+    machine::{rows::LoadError, state::State},
     requests::{archive as model, view::RequestSummary},
 };
 use capstan_raft_store::handle::View;
@@ -49,7 +49,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         node: text("node"),
         at: text("at"),
     };
-    let found = match EventsQuery::read(query, reading.now) {
+    let found = match EventsQuery::read(reading.view.state(), query, reading.now) {
         Ok(wanted) => {
             let ui = Arc::clone(&reading.ui);
             Ok(archive::read(reading.view.clone(), move |view| wanted.find(&ui.listed, view)).await?)
@@ -76,8 +76,8 @@ enum Start {
 
 impl EventsQuery {
     /// Reads a query. The error is a message for its reader.
-    fn read(query: &str, now: UtcTime) -> Result<Self, String> {
-        let filter = EventFilter::of(query).map_err(|error| error.to_string())?;
+    fn read(state: &State, query: &str, now: UtcTime) -> Result<Self, String> {
+        let filter = EventFilter::of(state, query).map_err(|error| error.to_string())?;
         Ok(Self { filter, start: Start::read(query, now)? })
     }
 
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_wrong_filter_is_a_message_for_the_reader() {
-        let error = EventsQuery::read("node=three", UtcTime::from_unix_nanos(0)).err();
-        assert_eq!(error.as_deref(), Some("parameter node: \"three\" is not the id of a node"));
+        let error = EventsQuery::read(&State::default(), "node=three", UtcTime::from_unix_nanos(0)).err();
+        assert_eq!(error.as_deref(), Some("parameter node: \"three\" is not the name or id of a node"));
     }
 }

@@ -167,13 +167,13 @@ async fn machines_are_listed_in_pages_and_selected_by_their_labels() {
     assert_eq!(drained["events"][0]["node_name"], "web-7", "{drained}");
 
     let pages = [
-        ("/ui/events?node=7", "node 7</a> (web-7) was drained", "web-8"),
+        ("/ui/events?node=7", "web-7</a> was drained", "web-8"),
         ("/ui/cluster", "?after=50#machines-head", "web-51"),
         ("/ui/cluster?where=role%3Ddb", "role=db (reserved)", "web-2"),
         ("/ui/cluster?where=role%3Dbd", "labels: role=db|web", "web-2"),
         ("/ui/cluster?where=db", "a selector is a list of KEY=VALUE", "web-2"),
-        ("/ui/cluster?drain=7&after=50", "Node 7 (web-7) is drained", "web-8<"),
-        ("/ui/nodes/db-121", "Node 121 (db-121)", "callers use"),
+        ("/ui/cluster?drain=7&after=50", "Node web-7 is drained", "web-8<"),
+        ("/ui/nodes/db-121", "Node db-121", "callers use"),
     ];
     for (path, shown, absent) in pages {
         let html = cluster.text(path).await;
@@ -238,4 +238,52 @@ async fn the_output_of_a_removed_task_is_found_on_its_worker() {
 
     assert!(cluster.text("/v1/tasks/t/logs").await.contains(r#""text":"done""#));
     cluster.call("GET", "/v1/tasks/other/logs", "", 404).await;
+}
+
+#[tokio::test]
+async fn a_machine_is_accepted_by_its_name_its_node_id_and_its_cell_id() {
+    let cluster = Cluster::start().await;
+    let work = |key: &str, guid: &str, cell: &str| {
+        let action = json!({ "run": { "path": "p", "user": "u" } });
+        json!({ key: guid, "domain": "d", "rootfs": "preloaded:cflinuxfs2", "action": action, "cell": cell })
+            .to_string()
+    };
+    for form in ["web-9", "9", "cell-9"] {
+        let (desired, applied) = (format!("desired-{form}"), format!("applied-{form}"));
+        let writes = [
+            ("PUT", format!("/cluster/v1/volumes/{form}"), json!({ "cell": form }).to_string(), 200),
+            ("POST", "/v1/tasks".to_owned(), work("task_guid", form, form), 201),
+            ("POST", "/v1/desired_lrps".to_owned(), work("process_guid", &desired, form), 201),
+            ("PUT", format!("/cluster/v1/lrps/{applied}"), work("process_guid", &applied, form), 202),
+            ("POST", format!("/cluster/v1/nodes/{form}/undrain"), String::new(), 202),
+        ];
+        for (method, path, body, status) in writes {
+            cluster.call(method, &path, &body, status).await;
+        }
+        let reads = [
+            ("/cluster/v1/volumes/", "/cell", "cell-9"),
+            ("/v1/tasks/", "/cell", "cell-9"),
+            ("/v1/desired_lrps/desired-", "/cell", "cell-9"),
+            ("/v1/desired_lrps/applied-", "/cell", "cell-9"),
+            ("/cluster/v1/cells/", "/cell_id", "cell-9"),
+            ("/cluster/v1/cells?node=", "/0/cell_id", "cell-9"),
+            ("/cluster/v1/machines/", "/name", "web-9"),
+            ("/cluster/v1/machines?node=", "/machines/0/name", "web-9"),
+            ("/cluster/v1/events?kind=node&limit=1&node=", "/events/0/node_name", "web-9"),
+        ];
+        for (path, field, expected) in reads {
+            let found = cluster.json(&format!("{path}{form}")).await;
+            assert_eq!(found.pointer(field), Some(&json!(expected)), "{path}{form}: {found}");
+        }
+        for (path, shown) in
+            [("/ui/nodes/", "Node web-9"), ("/ui/cluster?drain=", "If node web-9 is drained")]
+        {
+            assert!(cluster.text(&format!("{path}{form}")).await.contains(shown), "{path}{form}");
+        }
+    }
+    cluster.call("POST", "/v1/tasks", &work("task_guid", "t", "web-999"), 400).await;
+
+    cluster.call("PATCH", "/cluster/v1/nodes/8/labels", r#"{"name":"cell-9"}"#, 200).await;
+    assert_eq!(cluster.json("/cluster/v1/machines/cell-9").await["id"], 8);
+    assert_eq!(cluster.json("/cluster/v1/cells/cell-9").await["node"], 9);
 }

@@ -62,7 +62,7 @@ async fn later_events_are_counted_and_filters_select() {
     has(&same, &["1 newer · show", "name=first"]);
     assert!(!same.contains("name=second"), "{same}");
     has(&page(&node, "/ui/events?at=now").await, &["name=second", "<li class=\"mark\" id=\"at\">"]);
-    has(&page(&node, "/ui/events?node=x").await, &["&quot;x&quot; is not the id of a node"]);
+    has(&page(&node, "/ui/events?node=x").await, &["&quot;x&quot; is not the name or id of a node"]);
 }
 
 #[tokio::test]

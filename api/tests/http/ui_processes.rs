@@ -212,7 +212,7 @@ async fn the_cluster_shows_what_a_drain_would_move() {
     let own = page(&node, "/ui/nodes/1").await;
     check(
         &own,
-        &["cell-1, zone z1", ">web/0</a>", "it serves this page", "<a href=\"/ui/nodes/1\">node 1</a>"],
+        &["Cell in zone z1", ">web/0</a>", "it serves this page", "<a href=\"/ui/nodes/1\">node 1</a>"],
     );
     assert_eq!(get(&node, "/ui/nodes/7").await.0, StatusCode::NOT_FOUND);
 }

@@ -1,13 +1,19 @@
 //! The names and labels of machines in tables, and the options that select machines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use capstan_client::{
-    Client, MachineQuery, ReadOptions, Selector,
+    Client, Consistency, MachineQuery, ReadOptions, Selector,
     cluster::{MachineKind, MachineState},
     words,
 };
-use capstan_model::processes::lrp::cell::parse_cell_id;
+use capstan_model::{
+    ids::NodeId,
+    processes::lrp::cell::{cell_id, parse_cell_id},
+};
 use clap::builder::PossibleValuesParser;
 
 use crate::{
@@ -62,6 +68,44 @@ pub(crate) fn columns(
     ]
 }
 
+/// A node that a command line names. It displays as its name.
+pub(crate) struct NamedNode {
+    pub(crate) id: u64,
+    pub(crate) name: Option<String>,
+}
+
+impl NamedNode {
+    /// Accepts a name, a node id or a cell id. A node id also works after the removal of its node, without the
+    /// permission to read, and with older releases.
+    pub(crate) async fn resolve(client: &Client, text: &str) -> Result<Self, Failure> {
+        if let Ok(id) = text.parse() {
+            let query = MachineQuery { nodes: vec![id], ..MachineQuery::default() };
+            let stale = ReadOptions { consistency: Consistency::Stale, at_least: None };
+            let machine = match client.machines(&query, stale).await {
+                Err(error) if error.status().is_none() => return Err(error.into()),
+                listed => listed.unwrap_or_default().machines.pop(),
+            };
+            return Ok(Self { id, name: machine.map(|machine| machine.name) });
+        }
+        let machine = client.machine(text).await.map_err(|error| match error.code() {
+            Some("no_such_node") => Failure::from(error).suggesting("capstan node ls lists the nodes"),
+            _ => Failure::from(error),
+        })?;
+        Ok(Self { id: machine.id, name: Some(machine.name) })
+    }
+
+    /// The name, or else the cell id.
+    pub(crate) fn cell(&self) -> String {
+        escape::line(&words::machine(cell_id(NodeId(self.id)), self.name.as_deref()))
+    }
+}
+
+impl fmt::Display for NamedNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&escape::line(&words::machine(self.id, self.name.as_deref())))
+    }
+}
+
 /// The names of the machines of cells, by cell id. Diego's API has only the ids.
 #[derive(Debug, Default)]
 pub(crate) struct CellNames(BTreeMap<String, String>);
@@ -79,6 +123,15 @@ impl CellNames {
             );
         }
         Self(names)
+    }
+
+    /// Replaces cell ids by names, for a message.
+    pub(crate) async fn replace(client: &Client, cells: &mut [String]) {
+        let ids: Vec<&str> = cells.iter().map(String::as_str).collect();
+        let names = Self::read(client, ids).await;
+        for cell in cells {
+            *cell = words::machine(&*cell, names.get(cell));
+        }
     }
 
     pub(crate) fn get(&self, cell: &str) -> Option<&str> {

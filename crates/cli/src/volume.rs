@@ -3,6 +3,7 @@
 use capstan_client::{
     CallError, Client,
     cluster::{VolumeEntry, VolumeState},
+    words,
 };
 use serde_json::json;
 
@@ -33,8 +34,8 @@ pub enum VolumeCommand {
 pub struct Location {
     /// Name of the volume
     name: String,
-    /// Id of the cell, such as cell-2
-    #[arg(long, value_name = "ID")]
+    /// Name or id of the machine
+    #[arg(long, value_name = "NODE")]
     cell: String,
 }
 
@@ -75,7 +76,7 @@ fn show(volume: &VolumeEntry, output: Output, console: &mut Console) -> Result<(
     match output {
         Output::Json => console.json(volume)?,
         Output::Table => {
-            let cell = capstan_client::words::machine(&volume.cell, volume.cell_name.as_deref());
+            let cell = words::machine(&volume.cell, volume.cell_name.as_deref());
             console.line(escape::line(&format!("volume {} is on {cell}", volume.name)))?;
         }
     }
@@ -109,7 +110,8 @@ fn list(volumes: &[VolumeEntry], output: Output, console: &mut Console) -> Resul
 
 async fn remove(rm: &Rm, client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
     let volume = client.volume(&rm.name).await.map_err(about(&rm.name))?;
-    let (name, cell) = (escape::line(&volume.name), escape::line(&volume.cell));
+    let name = escape::line(&volume.name);
+    let cell = escape::line(&words::machine(&volume.cell, volume.cell_name.as_deref()));
     // The cluster would refuse too, but only after the question.
     if let Some(users) = users(&volume) {
         let next = match volume.lrps.first() {

@@ -83,8 +83,8 @@ fn page(text: &str) -> String {
     let around = Around {
         version: own(),
         user: Some(own()),
-        node: 1,
-        others: vec![(2, own())],
+        node: own(),
+        others: vec![(own(), own())],
         leaderless_since: Some(moment),
         state_at: moment,
         behind: 1_000,

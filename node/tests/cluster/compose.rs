@@ -89,7 +89,7 @@ async fn up_continues_after_failures_changes_only_what_differs_and_down_keeps_th
     shop.ends("up", 1, &["compose.yaml:4: services.db: ", "compose.yaml:13: services.web: "]).await;
     assert_eq!((shop.instances().await.len(), shop.client.volumes().await.unwrap()), (0, vec![]));
     shop.variables.insert("IMAGE", image.clone());
-    shop.ends("plan", 0, &["shop-data: a new volume on cell-", "shop-migrate: the task would run"]).await;
+    shop.ends("plan", 0, &["shop-data: a new volume on n", "shop-migrate: the task would run"]).await;
 
     shop.ends("up --wait-max 2s", 5, &["timed out after 2s: migrate waits for db: ", "not applied yet: web"])
         .await;
@@ -123,6 +123,13 @@ async fn up_continues_after_failures_changes_only_what_differs_and_down_keeps_th
     assert_eq!(shop.shell("shop-web", "cat /run/secrets/token").await, "two");
     assert_eq!(shop.shell("shop-db", "cat /data/runs").await, "run\nrun\nrun\n");
     assert_eq!(shop.instances().await["shop-db"], first["shop-db"]);
+
+    let broken = "services: {web: {command: [sh, -c, 'echo Exit status 9; exit 3']}}\n";
+    fs::write(shop.dir.join("compose.override.yaml"), broken).unwrap();
+    shop.ends("up", 1, &[]).await;
+    shop.ends("logs web", 0, &["web | up\n", " failed] Exit status 9\n", " failed] Exit status 3\n"]).await;
+    let lines = shop.run("logs web -o json").await.out;
+    assert!(lines.contains(r#""status":3"#) && !lines.contains(r#""status":9"#), "{lines}");
 
     fs::write(shop.dir.join("compose.override.yaml"), "services: {web: !reset , migrate: !reset }\n")
         .unwrap();

@@ -93,14 +93,14 @@ async fn the_doctor_names_lost_nodes_and_nothing_in_a_healthy_cluster() {
     let [first, second] = cluster.others(leader)[..] else { panic!("there are three nodes") };
     if has_own_disks {
         let ballast = Ballast::leaving(&cluster.node(first).data, RESERVE_BYTES * 3 / 2);
-        doctor.finds(&[("disk_fills", &format!("on node {first}, find what fills the disk: du "))]).await;
+        doctor.finds(&[("disk_fills", &format!("on node n{first}, find what fills the disk: du "))]).await;
         drop(ballast);
     } else {
         capstan_testing::skip("filling a disk takes the right to mount a file system");
     }
 
     cluster.node(first).kill();
-    doctor.finds(&[("silent_node", &format!("capstan node invite --replaces {first}"))]).await;
+    doctor.finds(&[("silent_node", &format!("capstan node invite --replaces n{first}"))]).await;
     cluster.node(second).kill();
     doctor.finds(&[("no_majority", "capstan recover --plan")]).await;
 
@@ -138,15 +138,15 @@ async fn the_doctor_names_all_problems_of_a_neglected_cluster() {
     cluster.cables.set_whole(cut_off, false);
 
     let doctor = Doctor::of(&cluster);
-    let open_port = format!("open the peer port (8741) between node {cut_off} and the others");
+    let open_port = format!("open the peer port (8741) between node n{cut_off} and the others");
     let explain = format!("capstan lrp explain {}", lrps::GUID);
     let mut planted = vec![
         ("silent_node", &*open_port),
         ("even_voters", "capstan node invite, and the printed command on another machine"),
-        ("certificate_expires", "on node 2, put a new certificate into "),
-        ("alarm", "journalctl -u capstan on node 3 has more about it"),
+        ("certificate_expires", "on node n2, put a new certificate into "),
+        ("alarm", "journalctl -u capstan on node n3 has more about it"),
         ("auth_off", "capstan auth require"),
-        ("old_backup", "give node 1 room and access to "),
+        ("old_backup", "give node n1 room and access to "),
         ("unplaced_instances", &*explain),
     ];
     if is_called {

@@ -27,14 +27,15 @@ async fn an_instance_without_another_cell_keeps_running() {
 
     let user = User::of(&cluster.addresses(&[1, 2, 3]));
     let (node, cell) = (node_of(&before[0]), before[0].cell_id.clone());
+    let name = cluster.node(1).client().machine(&node.to_string()).await.unwrap().name;
     let ran = user.run(&["cell", "evacuate", &cell, "--wait", "--wait-max", "5s"]).await;
     let expected = format!(
         "\
 {GUID}/0 stays, since no other cell takes it: insufficient resources: memory
-error: {cell} still has 1 instance after 5s; no other cell takes {GUID}/0 (insufficient resources: memory); \
+error: {name} still has 1 instance after 5s; no other cell takes {GUID}/0 (insufficient resources: memory); \
 no instance is stopped, and the evacuation continues
-next: make room (capstan lrp explain {GUID} lists the missing resources), or capstan node undrain {node} to let \
-{cell} take work again
+next: make room (capstan lrp explain {GUID} lists the missing resources), or capstan node undrain {name} to let \
+{name} take work again
 "
     );
     assert!(ran.err.ends_with(&expected), "{}", ran.err);
@@ -45,8 +46,7 @@ next: make room (capstan lrp explain {GUID} lists the missing resources), or cap
     let shown = user.done(&["cell", "show", &cell]).await;
     assert!(shown.contains("no other cell: insufficient resources: memory\n"), "{shown}");
     let explained = user.done(&["lrp", "explain", GUID]).await;
-    let name = cluster.node(1).client().machine(&node.to_string()).await.unwrap().name;
-    let still = format!("index 0 still runs on {cell} ({name}) in zone default, until another cell runs it");
+    let still = format!("index 0 still runs on {name} in zone default, until another cell runs it");
     assert!(explained.lines().any(|line| line.starts_with(&still)), "{explained}");
 
     let now = actual(&mut cluster).await;
@@ -59,8 +59,8 @@ next: make room (capstan lrp explain {GUID} lists the missing resources), or cap
 
     // The evacuation continues as soon as another cell has room.
     user.done(&["lrp", "rm", "filler"]).await;
-    let emptied = user.done(&["cell", "evacuate", &cell, "--wait"]).await;
-    assert_eq!(emptied, format!("{cell} is empty\n"));
+    let emptied = user.done(&["cell", "evacuate", &name, "--wait"]).await;
+    assert_eq!(emptied, format!("{name} is empty\n"));
     let after = running(&mut cluster, 2, |lrp| lrp.cell_id != cell).await;
     assert_eq!(after[1].instance_guid, before[1].instance_guid);
     all_dead(&pids_before[..1]).await;

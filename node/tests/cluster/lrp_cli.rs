@@ -124,7 +124,8 @@ async fn events_show_the_changes_of_an_lrp_in_order() {
     let instance = running(&mut cluster, 1, |_| true).await.remove(0);
     user[0].done(&["lrp", "rm", GUID]).await;
 
-    let (cell, ports) = (&instance.cell_id, format!("8080→{}", instance.ports[0].host_port));
+    let (cell, ports) =
+        (instance.cell_id.replace("cell-", "n"), format!("8080→{}", instance.ports[0].host_port));
     let expected = [
         ("desired_lrp_created", "some-app was created with 1 instance".to_owned()),
         ("actual_lrp_created", "some-app/0 waits for a cell".to_owned()),

@@ -60,7 +60,7 @@ async fn slow_a_lost_machine_is_replaced_and_the_others_move() {
     user.done(&["node", "lead", "2"]).await;
     assert_eq!(cluster.leader().await, 2);
     let refused = user.run(&["node", "remove", "3", "--lost", "--yes"]).await;
-    assert!(refused.code != 0 && refused.err.contains("node 3 is active"), "{refused:?}");
+    assert!(refused.code != 0 && refused.err.contains("node n3 is active"), "{refused:?}");
 
     // One command and its printed token replace the machine. The cluster always has three voters.
     cluster.node(3).kill();

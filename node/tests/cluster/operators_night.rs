@@ -49,7 +49,7 @@ async fn slow_an_operators_night_ends_with_a_healthy_cluster() {
     node.stop().await;
     node.start_with(&["--http-certificate", &certificate, "--http-key", &key]);
     node.ready().await;
-    let next = next_after(&cluster, "certificate_expires", "on node 3").await;
+    let next = next_after(&cluster, "certificate_expires", "on node n3").await;
     fs::write(between(&next, "put a new certificate into ", ": "), signed(&pair, 90 * DAY)).unwrap();
 
     // Only node 1 has a disk of its own.
@@ -61,7 +61,7 @@ async fn slow_an_operators_night_ends_with_a_healthy_cluster() {
     fs::create_dir(&dumps).unwrap();
     let dumps = dumps.canonicalize().unwrap();
     fill(&dumps.join("core"), RESERVE_BYTES / 2);
-    let next = next_after(&cluster, FULL_DISK, "on node 1").await;
+    let next = next_after(&cluster, FULL_DISK, "on node n1").await;
     let listed = shell(between(&next, "find what fills the disk: ", "\n"));
     // The last line has the whole disk, and the one before it the largest folder.
     let largest = listed.lines().rev().nth(1).and_then(|line| line.split('\t').nth(1));
@@ -70,7 +70,7 @@ async fn slow_an_operators_night_ends_with_a_healthy_cluster() {
     is_mended(&cluster, FULL_DISK).await;
 
     cluster.node(2).destroy().await;
-    let next = next_after(&cluster, "silent_node", "node 2").await;
+    let next = next_after(&cluster, "silent_node", "node n2").await;
     let printed = capstan(&cluster, between(&next, "if its disk is lost: ", "\n"), &folder).await;
     assert_eq!(cluster.join_with(between(&printed, "--join ", " ")).await, 4);
     cluster.nodes.retain(|node| node.id != 2);
@@ -80,7 +80,7 @@ async fn slow_an_operators_night_ends_with_a_healthy_cluster() {
     for lost in [1, 3] {
         cluster.node(lost).destroy().await;
     }
-    let next = next_after(&cluster, "no_majority", "nodes 1 and 3").await;
+    let next = next_after(&cluster, "no_majority", "nodes n1 and n3").await;
     cluster.node(4).stop().await;
     let data = cluster.node(4).data.clone();
     let plan = capstan(&cluster, between(&next, "run on each: ", "\n"), &data).await;
@@ -171,7 +171,7 @@ async fn findings(cluster: &Cluster) -> Vec<(String, String)> {
     let found = found["findings"].as_array().unwrap();
     let text = |finding: &Value, key: &str| finding[key].as_str().unwrap().to_owned();
     let found = found.iter().map(|finding| (text(finding, "code"), text(finding, "next")));
-    found.filter(|(code, next)| code != FULL_DISK || next.starts_with("on node 1,")).collect()
+    found.filter(|(code, next)| code != FULL_DISK || next.starts_with("on node n1,")).collect()
 }
 
 /// Runs a printed command of `capstan` as the user of this test, and on this data directory.

@@ -31,6 +31,7 @@ pub(super) const SCRIPTS: &str = "bin";
 /// A node: its addresses and files, and its process if it was started.
 pub(crate) struct Node {
     pub(crate) id: u64,
+    pub(super) name: String,
     pub(crate) http: SocketAddr,
     pub(crate) peer: SocketAddr,
     pub(crate) data: PathBuf,
@@ -159,6 +160,7 @@ impl Node {
     pub(super) fn place(directory: &Path, id: u64) -> Self {
         Self {
             id,
+            name: format!("n{id}"),
             http: free_address(),
             peer: free_address(),
             data: directory.join(format!("n{id}")),
@@ -203,6 +205,7 @@ impl Node {
         let log = self.open_log();
         let child = server_of(&self.program, &self.config)
             .env("CAPSTAN_WORK_ISOLATE", self.is_isolated.to_string())
+            .env("CAPSTAN_NODE_NAME", &self.name)
             .arg("--supervised")
             .args(arguments)
             .stdin(Stdio::piped())

@@ -16,10 +16,11 @@ impl Cluster {
     /// Configures the next worker, `wID`, and returns its id. `cell` has more settings, each after a comma.
     pub(crate) fn place_worker(&mut self, cell: &str) -> u64 {
         let id = (self.nodes.len() + self.workers.len()) as u64 + 1;
-        let node = Node::place(self.directory.path(), id);
+        let mut node = Node::place(self.directory.path(), id);
+        node.name = format!("w{id}");
         let level = std::env::var(LOG_LEVEL).unwrap_or_else(|_| "info".to_owned());
         let config = format!(
-            "node = {{ name = \"w{id}\", data = {:?} }}\nlog = {{ color = false, level = {level:?} }}\n\
+            "node = {{ data = {:?} }}\nlog = {{ color = false, level = {level:?} }}\n\
              cell = {{ ports = \"{}\"{cell} }}\nendpoints = {{ dns = \"{}\" }}\n",
             node.data,
             node.instance_ports(),

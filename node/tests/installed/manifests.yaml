@@ -18,11 +18,11 @@ stop: {within: 1s}
 #$ prints "^$([[ $KIND == host ]] && echo capstan-work || echo app)$" capstan exec "$ID" -- id -un
 
 --- # storage
-cell: $CELL
+cell: $MACHINE
 run: echo start >>data/starts; cp data/starts host/; exec sleep 600
 volumes: [{name: $ID, path: $TOPdata}, {host: /run/shared/$ID, path: $TOPhost}]
 stop: {within: 1s}
-#$ capstan volume create "$ID" --cell "$CELL"
+#$ capstan volume create "$ID" --cell "$MACHINE"
 #$ apply
 #$ await test -s "$DIR/starts"
 #$ capstan lrp kill "$ID" 0

@@ -179,7 +179,7 @@ steps:
 steps:
   build: echo 1.2
   deploy:
-    apply: {file: idle.manifest, set: {name: $ID, rootfs: "$ROOTFS", cell: $CELL, env.VERSION: "${{ steps.build.stdout }}"}}
+    apply: {file: idle.manifest, set: {name: $ID, rootfs: "$ROOTFS", cell: $MACHINE, env.VERSION: "${{ steps.build.stdout }}"}}
 #$ start
 #$ inside 'test "$VERSION" = 1.2'
 #$ capstan lrp rm "$ID"

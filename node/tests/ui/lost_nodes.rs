@@ -15,7 +15,7 @@ async fn a_page_survives_the_loss_of_its_node() {
         world.cluster.node(1).kill();
         // The browser itself logs calls that fail, or that come before the node is ready.
         reader.expect(&["net::ERR_", "status of 503"]);
-        reader.sees("#lost", "Node 1 does not respond.").await;
+        reader.sees("#lost", "Node n1 does not respond.").await;
         reader.sees("#problems", "Release it?").await;
         reader.looks_right("node-lost").await;
 
@@ -27,7 +27,7 @@ async fn a_page_survives_the_loss_of_its_node() {
 
         world.cluster.all_ready().await;
         world.cluster.node(1).kill();
-        reader.tap("#lost a", "node 2").await;
+        reader.tap("#lost a", "node n2").await;
         reader.sees("#head", "Paused").await;
         assert_eq!(reader.run("location.href").await, world.page(2, &path));
         world.cluster.node(1).start();

@@ -29,10 +29,13 @@ use crate::{
         request::{Head, decode_segment},
         response::{self, Response, at_index},
     },
-    ops::lrps::{
-        apply,
-        enforcement::{Requirements, name_unenforced},
-        generate, images,
+    ops::{
+        lrps::{
+            apply,
+            enforcement::{Requirements, name_unenforced},
+            generate, images,
+        },
+        nodes,
     },
 };
 
@@ -47,6 +50,7 @@ pub(crate) async fn apply(
     let is_plan = query::bare_flag(head.query, "plan")?;
     let if_version = headers::expected_version(head.headers)?;
     let mut manifest = manifest::read(&decode_segment(guid)?, body)?;
+    nodes::resolve_cell(api, &mut manifest.lrp.cell).await?;
     let mut apply = apply::command(api, head, &manifest, if_version)?;
     let resolved = async {
         images::add_digest(api, &mut apply).await?;

@@ -24,19 +24,19 @@ pub(crate) enum Refusal {
     )]
     OnlyFor { fields: &'static str, kind: &'static str },
     #[error("node {node} is a server: only workers are removed with now=true; stop it, then use lost=true")]
-    NotAWorker { node: NodeId },
+    NotAWorker { node: String },
     #[error("node {node} is active: stop it first, or leave out lost=true so that it hands over its work")]
-    NodeActive { node: NodeId },
+    NodeActive { node: String },
     #[error("cannot remove node {node}: {}", too_few(*.remaining, .silent))]
     TooFewVoters {
-        node: NodeId,
+        node: String,
         /// The number of voters without the node.
         remaining: usize,
         /// Those of them that are lost.
-        silent: Vec<NodeId>,
+        silent: Vec<String>,
     },
     #[error("node {node} cannot lead now: {reason}")]
-    NotFit { node: NodeId, reason: String },
+    NotFit { node: String, reason: String },
     #[error("the cluster has no certificate authority yet: it gets one with version 2")]
     NoAuthority,
     /// The missing nodes have an older program or do not run, or the leader is new and has not received their
@@ -63,7 +63,7 @@ impl From<Refusal> for ApiError {
     }
 }
 
-fn too_few(remaining: usize, silent: &[NodeId]) -> String {
+fn too_few(remaining: usize, silent: &[String]) -> String {
     let voters = match remaining {
         0 => return "no other node can vote".to_owned(),
         1 => "1 voter".to_owned(),
@@ -73,7 +73,7 @@ fn too_few(remaining: usize, silent: &[NodeId]) -> String {
 }
 
 /// Nodes with a verb, as in `node 2 does` and `nodes 2, 3 and 4 do`.
-fn named(nodes: &[NodeId], singular: &str, plural: &str) -> String {
+fn named(nodes: &[impl ToString], singular: &str, plural: &str) -> String {
     let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     match ids.split_last() {
         None => format!("no node {singular}"),
@@ -97,8 +97,8 @@ mod tests {
         assert_eq!(unsupported(&[2, 3]), format!("nodes 2 and 3 have {rest}"));
         assert_eq!(unsupported(&[2, 3, 4]), format!("nodes 2, 3 and 4 have {rest}"));
         let few = |remaining, silent: &[u64]| {
-            let silent = silent.iter().copied().map(NodeId).collect();
-            Refusal::TooFewVoters { node: NodeId(3), remaining, silent }.to_string()
+            let silent = silent.iter().map(u64::to_string).collect();
+            Refusal::TooFewVoters { node: "3".to_owned(), remaining, silent }.to_string()
         };
         assert_eq!(few(0, &[]), "cannot remove node 3: no other node can vote");
         assert_eq!(few(2, &[2]), "cannot remove node 3: 2 voters would remain, and node 2 does not respond");

@@ -3,12 +3,16 @@
 use capstan_model::{
     history::{JobNews, PublicEvent, RequestNews, TaskNews, TriggerNews},
     ids::{NodeId, RequestId},
+    machine::state::State,
     processes::lrp::{actual::Actual, event::LrpEvent},
     time::Timestamp,
 };
 use capstan_types::cluster::ALL_EVENT_KINDS;
 
-use crate::http::{error::InputError, query};
+use crate::{
+    http::{error::InputError, query},
+    ops::nodes,
+};
 
 /// Selects events. Every filter that is given must match.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,16 +39,13 @@ impl EventFilter {
     ///
     /// # Errors
     /// [`InputError::Query`].
-    pub(crate) fn of(query: &str) -> Result<Self, InputError> {
+    pub(crate) fn of(state: &State, query: &str) -> Result<Self, InputError> {
         let given = |name| query::first(query, name).filter(|value| !value.is_empty());
         let request = given("request").map(|id| {
             let parsed = id.parse::<RequestId>();
             parsed.map_err(|_| query::refused("request", &id, "is not the id of a request"))
         });
-        let node = given("node").map(|id| {
-            let parsed = id.parse::<u64>();
-            parsed.map(NodeId).map_err(|_| query::refused("node", &id, "is not the id of a node"))
-        });
+        let node = given("node").map(|node| nodes::in_query(state, &node));
         let since = given("since").map(|text| query::time("since", &text));
         Ok(Self {
             kinds: Kinds::of(query)?,
@@ -199,7 +200,7 @@ mod tests {
     #[test]
     fn kinds_are_named_or_all_of_them() {
         let of = |query: &str| {
-            let kinds = EventFilter::of(query).unwrap().kinds;
+            let kinds = EventFilter::of(&State::default(), query).unwrap().kinds;
             let wanted = ALL_EVENT_KINDS.iter().copied().zip(kinds.0).filter(|(_, wanted)| *wanted);
             wanted.map(|(kind, _)| kind).collect::<Vec<_>>()
         };
@@ -208,7 +209,7 @@ mod tests {
         assert_eq!(of("kind=job"), ["job"]);
         assert_eq!(of("kind=lrp,request&kind=node"), ["request", "node", "lrp"]);
         for query in ["kind", "kind=", "kind=jobs", "kind=Job", "kind=job,"] {
-            let refused = EventFilter::of(query).unwrap_err().to_string();
+            let refused = EventFilter::of(&State::default(), query).unwrap_err().to_string();
             assert!(refused.contains("request, job, node, variable, task, lrp, lrp_update"), "{refused}");
         }
     }
@@ -223,6 +224,8 @@ mod tests {
             phase,
             crash_count: 0,
             crash_reason: "".into(),
+            crash_cause: None,
+            placement_cause: None,
             since: Timestamp(1),
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,
@@ -279,12 +282,15 @@ mod tests {
             (&format!("request={request}&process=web"), &[]),
         ];
         for (query, expected) in cases {
-            let filter = EventFilter::of(query).unwrap();
+            let filter = EventFilter::of(&State::default(), query).unwrap();
             let found = events.iter().filter(|(_, event)| filter.matches(event)).map(|(name, _)| *name);
             assert_eq!(found.collect::<Vec<_>>(), expected, "{query}");
         }
         for query in ["request=x", "node=x", "node=-1", "since=x"] {
-            assert!(matches!(EventFilter::of(query), Err(InputError::Query { .. })), "{query}");
+            assert!(
+                matches!(EventFilter::of(&State::default(), query), Err(InputError::Query { .. })),
+                "{query}"
+            );
         }
     }
 }

@@ -13,7 +13,7 @@ use capstan_model::{
 };
 use capstan_types::cluster::LrpSummary;
 
-use crate::ops::lrps::shapes::cell_id;
+use crate::ops::machines::cell_name;
 
 /// The LRPs after a guid, or only those with problems. See [`Summary::problem`]. `wall` is the clock of this
 /// node: log time does not advance while nobody writes.
@@ -25,7 +25,7 @@ pub(crate) fn summaries(
     limit: usize,
 ) -> Vec<LrpSummary> {
     let (lrps, now) = (&state.lrps, state.log_time().max(wall));
-    let summary = |desired: &Arc<Desired>| to_wire(desired, &lrps.summary(desired, now));
+    let summary = |desired: &Arc<Desired>| to_wire(state, desired, &lrps.summary(desired, now));
     if only_problems {
         // An LRP whose instances all run has no problem, and costs nothing here.
         let down = lrps.down_after(after).map(summary);
@@ -35,8 +35,8 @@ pub(crate) fn summaries(
     }
 }
 
-fn to_wire(desired: &Desired, summary: &Summary<'_>) -> LrpSummary {
-    let problem = summary.problem.map(|record| problem(record.key, record.actual));
+fn to_wire(state: &State, desired: &Desired, summary: &Summary<'_>) -> LrpSummary {
+    let problem = summary.problem.map(|record| problem(state, record.key, record.actual));
     LrpSummary {
         process_guid: desired.guid.to_string(),
         domain: desired.definition.domain.to_string(),
@@ -45,11 +45,12 @@ fn to_wire(desired: &Desired, summary: &Summary<'_>) -> LrpSummary {
         crashed: summary.crashed,
         unplaced: summary.unplaced,
         problem: problem.unwrap_or_default(),
+        problem_index: summary.problem.map(|record| record.key.index),
     }
 }
 
 /// Why an instance does not run, without a time: the text stays the same until the record changes.
-pub(crate) fn problem(key: &ActualKey, actual: &Actual) -> String {
+pub(crate) fn problem(state: &State, key: &ActualKey, actual: &Actual) -> String {
     let index = key.index;
     let state = match &actual.phase {
         Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
@@ -57,10 +58,10 @@ pub(crate) fn problem(key: &ActualKey, actual: &Actual) -> String {
         }
         Phase::Unclaimed { .. } => format!("index {index} waits for a cell"),
         Phase::Claimed { instance, stopping: Some(_) } => {
-            format!("index {index} is stopping on {}", cell_id(instance.cell.node))
+            format!("index {index} is stopping on {}", cell_name(state, instance.cell.node))
         }
         Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => {
-            format!("index {index} is not healthy yet on {}", cell_id(instance.cell.node))
+            format!("index {index} is not healthy yet on {}", cell_name(state, instance.cell.node))
         }
         Phase::Crashed => format!("index {index} waits for its restart"),
     };

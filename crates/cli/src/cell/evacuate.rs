@@ -12,6 +12,7 @@ use super::{
 use crate::{
     console::Console,
     failure::Failure,
+    machines::NamedNode,
     options::{CallOptions, Output},
 };
 
@@ -19,7 +20,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
 pub struct Evacuate {
-    /// Id of the cell, such as cell-1
+    /// Name or id of the machine
+    #[arg(value_name = "NODE")]
     id: String,
     /// Wait until the cell is empty, and report instances that no other cell takes
     #[arg(short, long)]
@@ -34,9 +36,11 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, id) = (options.client()?, &evacuate.id);
-    let node = client.cell(id).await.map_err(about_cell)?.status.node;
-    let drain = client.drain_node(node, true).await?;
+    let client = options.client()?;
+    let cell = client.cell(&evacuate.id).await.map_err(about_cell)?.status;
+    let node = &NamedNode { id: cell.node, name: cell.name };
+    let name = node.cell();
+    let drain = client.drain_node(node.id, true).await?;
     note_pinned(&drain, console)?;
     let pinned = drain.pinned;
     if evacuate.wait {
@@ -44,14 +48,16 @@ pub(super) async fn run(
     }
     let is_empty = evacuate.wait && pinned.is_empty();
     match options.output {
-        Output::Json => console.json(&json!({ "cell_id": id, "node": node, "empty": is_empty }))?,
-        Output::Table if is_empty => console.line(format!("{id} is empty"))?,
-        Output::Table if evacuate.wait => console.line(format!("{id} has only pinned instances left"))?,
-        Output::Table => console.line(format!("evacuating {id}"))?,
+        Output::Json => {
+            console.json(&json!({ "cell_id": cell.cell_id, "node": node.id, "empty": is_empty }))?
+        }
+        Output::Table if is_empty => console.line(format!("{name} is empty"))?,
+        Output::Table if evacuate.wait => console.line(format!("{name} has only pinned instances left"))?,
+        Output::Table => console.line(format!("evacuating {name}"))?,
     }
     if options.output == Output::Table {
         let undrain = format!("capstan node undrain {node} to let it take work again");
-        let wait = format!("capstan cell evacuate {id} --wait to see instances that no other cell takes");
+        let wait = format!("capstan cell evacuate {name} --wait to see instances that no other cell takes");
         let next = if evacuate.wait { undrain } else { format!("{wait}, or {undrain}") };
         console.note(&format!("next: {next}"))?;
     }
@@ -60,11 +66,11 @@ pub(super) async fn run(
 
 async fn wait_until_empty(
     client: &Client,
-    node: u64,
+    node: &NamedNode,
     evacuate: &Evacuate,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let mut evacuation = Evacuation::new(node, &evacuate.id);
+    let mut evacuation = Evacuation::new(node);
     let empty = async {
         while !evacuation.poll(client, console).await? {
             tokio::time::sleep(LOOK_EVERY).await;

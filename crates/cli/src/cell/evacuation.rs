@@ -5,12 +5,14 @@ use std::{collections::BTreeSet, time::Duration};
 use capstan_client::{
     Client,
     cluster::{CellDetail, HostedInstance, NodeDrain},
+    words,
 };
 
 use super::about_cell;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    machines::NamedNode,
     text::escape,
 };
 
@@ -18,9 +20,8 @@ use crate::{
 const NAMED_MAX: usize = 5;
 
 /// The cell of a drained node, as last seen.
-pub(crate) struct Evacuation {
-    node: u64,
-    cell_id: String,
+pub(crate) struct Evacuation<'a> {
+    node: &'a NamedNode,
     /// Instances and tasks at the last look.
     left: Option<(u64, u64)>,
     /// Instances that no other cell could take at the last look.
@@ -29,20 +30,20 @@ pub(crate) struct Evacuation {
     reported: BTreeSet<(String, u32, String)>,
 }
 
-impl Evacuation {
-    pub(crate) fn new(node: u64, cell_id: &str) -> Self {
-        let cell_id = cell_id.to_owned();
-        Self { node, cell_id, left: None, without_cell: Vec::new(), reported: BTreeSet::new() }
+impl<'a> Evacuation<'a> {
+    pub(crate) fn new(node: &'a NamedNode) -> Self {
+        Self { node, left: None, without_cell: Vec::new(), reported: BTreeSet::new() }
     }
 
     /// Looks at the cell, reports changes since the last look, and returns whether all has left that can.
     pub(crate) async fn poll(&mut self, client: &Client, console: &mut Console) -> Result<bool, Failure> {
-        let CellDetail { status, hosted, .. } = client.cell(&self.cell_id).await.map_err(about_cell)?;
+        let id = format!("cell-{}", self.node.id);
+        let CellDetail { status, hosted, .. } = client.cell(&id).await.map_err(about_cell)?;
         let (pinned, hosted): (Vec<_>, Vec<_>) = hosted.into_iter().partition(|instance| instance.pinned);
         let left = (status.instances.saturating_sub(pinned.len() as u64), status.tasks);
         let is_empty = left == (0, 0);
         if self.left.replace(left) != Some(left) && !is_empty {
-            console.note(&format!("{} has {} left", self.cell_id, counted(left)))?;
+            console.note(&format!("{} has {} left", self.node.cell(), counted(left)))?;
         }
         self.without_cell =
             hosted.into_iter().filter(|instance| !instance.replacement_error.is_empty()).collect();
@@ -60,7 +61,7 @@ impl Evacuation {
 
     /// The failure for a cell that is not empty after this wait.
     pub(crate) fn unfinished(&self, waited: Duration) -> Failure {
-        let (cell, node) = (&self.cell_id, self.node);
+        let (cell, node) = (self.node.cell(), self.node);
         let left = self.left.map_or_else(|| "instances or tasks".to_owned(), counted);
         let message = format!("{cell} still has {left} after {}", humantime::format_duration(waited));
         if self.without_cell.is_empty() {
@@ -96,11 +97,7 @@ pub(crate) fn note_pinned(drain: &NodeDrain, console: &mut Console) -> Result<()
 }
 
 fn counted((instances, tasks): (u64, u64)) -> String {
-    let of = |count: u64, what: &str| match count {
-        0 => None,
-        1 => Some(format!("1 {what}")),
-        _ => Some(format!("{count} {what}s")),
-    };
+    let of = |count: u64, what: &str| (count > 0).then(|| words::count(count, what));
     let parts: Vec<_> = [of(instances, "instance"), of(tasks, "task")].into_iter().flatten().collect();
     if parts.is_empty() { "nothing".to_owned() } else { parts.join(" and ") }
 }

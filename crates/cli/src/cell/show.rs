@@ -23,7 +23,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Show {
-    /// Id of the cell, such as cell-1, or the name of its machine
+    /// Name or id of the machine
+    #[arg(value_name = "NODE")]
     id: String,
 }
 

@@ -7,6 +7,7 @@ use capstan_client::{
     CallError,
     doctor::{self, Finding},
     spin_cycle::UtcTime,
+    words,
 };
 use serde_json::json;
 use tokio::time::sleep;
@@ -70,33 +71,33 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
         Output::Table => render(&findings, nodes, console)?,
     }
     for response in &responses {
-        note_silent(response, console)?;
+        note_silent(response, &responses, console)?;
     }
     // The findings are the message.
     if findings.is_empty() { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }
 
 fn render(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(), Failure> {
-    for Finding { code: _, problem, evidence, next } in findings {
+    for Finding { problem, evidence, next, .. } in findings {
         let mark = console.painted(Shade::Bad, "!");
         console.line(format!("{mark} {}", escape::line(problem)))?;
         console.line(format!("  {}", escape::line(evidence)))?;
         let label = console.painted(Shade::Strong, "next:");
         console.line(format!("  {label} {}", escape::line(next)))?;
     }
-    let nodes = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
+    let nodes = words::count(nodes as u64, "node");
     match findings.len() {
         0 => console.line(format!("no problem found at {nodes}"))?,
-        1 => console.line(format!("1 problem found at {nodes}"))?,
-        count => console.line(format!("{count} problems found at {nodes}"))?,
+        count => console.line(format!("{} found at {nodes}", words::count(count as u64, "problem")))?,
     }
     Ok(())
 }
 
 /// Names a node of the cluster that did not answer. Skips addresses without a known node, because the default
 /// addresses may have none.
-fn note_silent(answer: &NodeResponse, console: &mut Console) -> Result<(), Failure> {
+fn note_silent(answer: &NodeResponse, all: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
     let NodeResponse { node_id: Some(node), result: Err(error), .. } = answer else { return Ok(()) };
+    let node = statuses_of(all).first().map_or_else(|| node.to_string(), |status| status.name_of(*node));
     let reason = answers::reason(error);
     let text = format!("node {node} was not checked, because it did not respond: {reason}");
     Ok(console.note(&escape::line(&text))?)

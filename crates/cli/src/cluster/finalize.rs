@@ -9,6 +9,7 @@ use super::view;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    machines::NamedNode,
     options::{CallOptions, Output},
 };
 
@@ -19,7 +20,7 @@ pub struct Finalize {
     hold: bool,
     /// Do not wait for a node that is lost for good; its machine can join again as a new node
     #[arg(long, value_name = "NODE", value_delimiter = ',', conflicts_with = "hold")]
-    without: Vec<u64>,
+    without: Vec<String>,
 }
 
 pub(super) async fn run(
@@ -27,9 +28,12 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let Finalize { hold, without } = finalize;
-    let change = VersionChange { finalize: !hold, hold: *hold, without: without.clone() };
-    let mut changed = options.client()?.change_version(change).await.map_err(about_version)?;
+    let (client, hold, mut without) = (options.client()?, finalize.hold, Vec::new());
+    for node in &finalize.without {
+        without.push(NamedNode::resolve(&client, node).await?.id);
+    }
+    let change = VersionChange { finalize: !hold, hold, without };
+    let mut changed = client.change_version(change).await.map_err(about_version)?;
     let VersionChanged { version, to, held } = changed;
     if !held && to > version {
         let has_changed = |status: &ClusterStatus| Ok(version_of(status) >= to);

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, iter};
 use capstan_client::{
     CallError,
     cluster::{ClusterStatus, NextVersion, NodeStatus, Role},
+    doctor,
 };
 use serde_json::{Value, json};
 
@@ -80,7 +81,7 @@ fn render_remarks(answers: &[NodeResponse], console: &mut Console) -> Result<(),
 
 fn leader_line(newest: &ClusterStatus, console: &Console) -> String {
     match newest.leader_id {
-        Some(id) => format!("node {id}, term {}", newest.term),
+        Some(id) => format!("node {}, term {}", newest.name_of(id), newest.term),
         None => console.painted(Shade::Bad, &format!("none known in term {}", newest.term)),
     }
 }
@@ -98,7 +99,7 @@ fn voter_line(newest: &ClusterStatus, statuses: &[&ClusterStatus], console: &Con
     } else {
         console.painted(Shade::Bad, "no majority")
     };
-    format!("{}; {answered} of {all} responded, {verdict}", ids(&newest.voters))
+    format!("{}; {answered} of {all} responded, {verdict}", newest.names_of(&newest.voters))
 }
 
 /// The version of the cluster, and the conditions of the next one. Nodes of the first release report neither.
@@ -109,11 +110,11 @@ fn version_line(status: &ClusterStatus, console: &Console) -> Option<String> {
     };
     let next = match at {
         _ if !missing.is_empty() => {
-            format!("waits for nodes that do not run the new binary yet: {}", ids(missing))
+            format!("waits for nodes that do not run the new binary yet: {}", status.names_of(missing))
         }
         Some(at) => format!("becomes final {}", time::when(*at, (console.now)())),
         None if !held_by.is_empty() => {
-            format!("is on hold at node {}: capstan cluster finalize", ids(held_by))
+            format!("is on hold at node {}: capstan cluster finalize", status.names_of(held_by))
         }
         None => "follows".to_owned(),
     };
@@ -125,8 +126,8 @@ fn learner_line(learners: &[u64], informed: &ClusterStatus) -> String {
     let shown = learners.iter().map(|id| {
         let member = informed.members.iter().find(|member| member.id == *id);
         match member.and_then(|member| member.no_vote_reason.as_deref()) {
-            Some(reason) => format!("{id} ({})", escape::line(reason)),
-            None => id.to_string(),
+            Some(reason) => format!("{} ({})", informed.name_of(*id), escape::line(reason)),
+            None => informed.name_of(*id),
         }
     });
     shown.collect::<Vec<_>>().join(", ")
@@ -213,15 +214,18 @@ fn specs_cell(status: &ClusterStatus) -> Cell {
 
 /// Problems for the operator, each with its node.
 fn remarks(answers: &[NodeResponse]) -> Vec<String> {
+    let best = doctor::best(&statuses_of(answers));
+    let node = |id: u64| format!("node {}", best.map_or_else(|| id.to_string(), |best| best.name_of(id)));
     let mut remarks = Vec::new();
     for answer in answers {
-        let who = answer.node_id.map_or_else(|| answer.address.clone(), |id| format!("node {id}"));
+        let who = answer.node_id.map_or_else(|| answer.address.clone(), node);
         match &answer.result {
             Ok(status) => {
                 remarks.extend(status.not_ready.iter().map(|reason| format!("{who}: not ready: {reason}")));
                 let errors =
                     status.members.iter().filter_map(|it| Some((it.id, it.replication_error.as_ref()?)));
-                remarks.extend(errors.map(|(id, error)| format!("node {id}: does not replicate: {error}")));
+                remarks
+                    .extend(errors.map(|(id, error)| format!("{}: does not replicate: {error}", node(id))));
                 remarks.extend(status.alarms.iter().map(|alarm| format!("{who}: {alarm}")));
             }
             Err(error) => remarks.push(format!("{who}: {}: {}", outcome(error), answers::reason(error))),
@@ -240,8 +244,4 @@ fn shade_of(role: Role) -> Shade {
         Role::Follower | Role::Learner => Shade::Plain,
         Role::Candidate | Role::Stopped | Role::Unknown => Shade::Bad,
     }
-}
-
-fn ids(ids: &[u64]) -> String {
-    ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }

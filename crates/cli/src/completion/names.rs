@@ -25,8 +25,6 @@ pub(super) enum Kind {
     RequestId,
     Process,
     MachineName,
-    MachineId,
-    CellId,
 }
 
 impl Kind {
@@ -38,10 +36,7 @@ impl Kind {
             (["request", "start"], None, "NAME") | (["request", _], Some("type"), _) => Self::RequestType,
             (["request", _], None, "ID") | (["event", _], Some("request"), _) => Self::RequestId,
             (["lrp" | "event", _], _, "GUID") | (["exec"], None, "NAME") => Self::Process,
-            (["node", "withdraw"], ..) => return None,
-            (["node", _], None | Some("replaces"), "ID") | (["cell", "show"], None, _) => Self::MachineName,
-            (["event", _], Some("node"), _) | (["cluster", _], Some("without"), _) => Self::MachineId,
-            (["cell", _], None, _) | (["volume", _], Some("cell"), _) => Self::CellId,
+            (_, _, "NODE") => Self::MachineName,
             _ => return None,
         })
     }
@@ -87,14 +82,9 @@ async fn read(kind: Kind, client: &Client) -> Result<Vec<(String, Option<String>
         Kind::Process => {
             client.lrp_summaries(false).await?.into_iter().map(|lrp| (lrp.process_guid, None)).collect()
         }
-        Kind::MachineName | Kind::MachineId | Kind::CellId => {
+        Kind::MachineName => {
             let machines = client.machines(&MachineQuery::default(), stale).await?.machines.into_iter();
-            let named = machines.map(|machine| match kind {
-                Kind::MachineId => (machine.id.to_string(), Some(machine.name)),
-                Kind::CellId => (format!("cell-{}", machine.id), Some(machine.name)),
-                _ => (machine.name, Some(format!("node {}", machine.id))),
-            });
-            named.collect()
+            machines.map(|machine| (machine.name, Some(format!("node {}", machine.id)))).collect()
         }
     })
 }

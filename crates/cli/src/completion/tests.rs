@@ -29,8 +29,8 @@ async fn arguments_get_the_names_of_their_kind() {
         ("request start --addr ADDR de", "deploy"),
         ("request --addr ADDR ls --type=t", "test"),
         ("node drain --addr ADDR ", "db7\tnode 2"),
-        ("event ls --addr ADDR --node ", "2\tdb7"),
-        ("volume create data --addr ADDR --cell ", "cell-2\tdb7"),
+        ("event ls --addr ADDR --node ", "db7\tnode 2"),
+        ("volume create data --addr ADDR --cell ", "db7\tnode 2"),
         ("process ls --context ", "local\tthis machine"),
         ("context use l", "local\tthis machine"),
     ];

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use capstan_client::{CallError, Client, ReadOptions};
+use capstan_client::{CallError, Client, ReadOptions, words::machine};
 use capstan_model::processes::volumes::instance;
 use serde_json::json;
 
@@ -119,7 +119,10 @@ async fn confirmed_volumes(
             ));
         }
     }
-    let listed: Vec<_> = volumes.iter().map(|volume| format!("{} on {}", volume.name, volume.cell)).collect();
+    let listed: Vec<_> = volumes
+        .iter()
+        .map(|volume| format!("{} on {}", volume.name, machine(&volume.cell, volume.cell_name.as_deref())))
+        .collect();
     if !listed.is_empty() {
         confirm::ask(
             &format!("Delete the volumes {}, with all their data?", listed.join(", ")),

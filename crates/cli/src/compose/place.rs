@@ -5,13 +5,21 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
-use capstan_client::cluster::{CellState, CellStatus, ExplainedRecord, VolumeEntry, VolumeState};
+use capstan_client::{
+    cluster::{CellState, CellStatus, ExplainedRecord, VolumeEntry, VolumeState},
+    words,
+};
+use capstan_model::{
+    ids::NodeId,
+    processes::lrp::cell::{cell_id, resolve},
+};
 
 use super::{
     convert::{Pin, Project, Service, VolumeKind},
     deployed::DeployedLrp,
     finding::{Findings, Origin},
 };
+use crate::text::escape;
 
 const ENABLE_IMAGES: &str = "capstan cell ls; docs/guides/containers.md shows how to enable images on a cell";
 
@@ -35,6 +43,16 @@ pub(super) struct Placement {
 impl Survey {
     pub(super) fn lrp(&self, guid: &str) -> Option<&DeployedLrp> {
         self.lrps.iter().find(|deployed| deployed.lrp.process_guid == guid)
+    }
+
+    /// The name of a cell's machine, for a message.
+    pub(super) fn name_of(&self, id: &str) -> String {
+        let cell = self.cells.iter().find(|cell| cell.cell_id == id);
+        escape::line(&words::machine(id, cell.and_then(|cell| cell.name.as_deref())))
+    }
+
+    fn named(&self, name: &str) -> Option<NodeId> {
+        self.cells.iter().find(|cell| cell.name.as_deref() == Some(name)).map(|cell| NodeId(cell.node))
     }
 
     fn runs_images(&self, id: &str) -> bool {
@@ -82,6 +100,12 @@ impl Placement {
 
 /// Sets `cell` in the manifests of the services that only their fixed ports or host paths pin.
 pub(super) fn place(project: &mut Project, survey: &Survey, findings: &Findings) -> Placement {
+    let cells = project.services.iter_mut().map(|service| &mut service.manifest.lrp.cell);
+    for cell in cells.chain(project.home.as_mut().map(|(cell, _)| cell)) {
+        if let Some(node) = resolve(cell, |name| survey.named(name)) {
+            *cell = cell_id(node);
+        }
+    }
     let mut placement = existing_volumes(project, survey, findings);
     placement.follow_services(&project.services);
     let unpinned = || project.services.iter().filter(|service| service.pin == Pin::Unset);
@@ -124,6 +148,7 @@ pub(super) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
         let Some(cell) = placement.cell_of(service) else { continue };
         let mut homes = service.volumes().filter_map(|name| placement.volumes.get_key_value(name));
         if let Some((volume, other)) = homes.find(|(_, other)| *other != cell) {
+            let (cell, other) = (survey.name_of(cell), survey.name_of(other));
             let text = format!("must run on {cell}, but its volume {volume} is on {other}");
             findings.add(service.at.error(text, "change x-capstan.cell, or see capstan volume move --help"));
         }
@@ -132,6 +157,7 @@ pub(super) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
     let named = pins.map(|service| (&service.manifest.lrp.cell, &service.at));
     for (cell, at) in named.chain(project.home.as_ref().map(|(cell, at)| (cell, at))) {
         if !cell.is_empty() && !survey.runs_images(cell) {
+            let cell = survey.name_of(cell);
             findings.add(at.error(format!("{cell} is not a cell that runs images"), ENABLE_IMAGES));
         }
     }
@@ -149,7 +175,7 @@ fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> 
             ),
             None => continue,
             Some((VolumeState::Removing, cell)) => (
-                format!("is being deleted by {cell}"),
+                format!("is being deleted by {}", survey.name_of(cell)),
                 "wait until capstan volume ls no longer lists it".to_owned(),
             ),
             Some((VolumeState::Lost, cell)) => (
@@ -158,7 +184,8 @@ fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> 
             ),
             Some((_, cell)) => {
                 if project.home.as_ref().is_some_and(|(home, _)| home != cell) {
-                    findings.add(volume.at.note(format!("the volume {name} stays on {cell}")));
+                    findings
+                        .add(volume.at.note(format!("the volume {name} stays on {}", survey.name_of(cell))));
                 }
                 placement.volumes.insert(name.clone(), cell.clone());
                 continue;

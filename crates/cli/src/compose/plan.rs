@@ -188,7 +188,7 @@ pub(super) async fn run(
         }))?);
     }
     for (volume, cell) in &placement.new_volumes {
-        console.line(format!("{volume}: a new volume on {cell}"))?;
+        console.line(format!("{volume}: a new volume on {}", plan.survey.name_of(cell)))?;
     }
     for secret in secrets {
         let effect = "if it differs, up sets it, restarts its services, and runs their tasks again";
@@ -197,7 +197,7 @@ pub(super) async fn run(
     for (service, action) in plan.actions() {
         let guid = service.guid();
         if !service.is_task {
-            show_plan(&effects[&service.name], console)?;
+            show_plan(&effects[&service.name], &client, console).await?;
         }
         match action {
             ServiceAction::Keep if service.is_task => {

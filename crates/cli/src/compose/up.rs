@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use capstan_client::{Client, words};
+use capstan_client::Client;
 
 use super::{
     classic, down,
@@ -16,9 +16,7 @@ use crate::{
     confirm::{self, Consent},
     console::Console,
     failure::Failure,
-    machines::CellNames,
     options::CallOptions,
-    text::escape,
 };
 
 #[derive(Debug, clap::Args)]
@@ -98,10 +96,8 @@ pub(super) async fn execute(
             pinned.entry(cell.as_str()).or_default().push(&service.name);
         }
     }
-    let cells: Vec<&str> = pinned.keys().copied().collect();
-    let names = CellNames::read(client, cells).await;
     for (cell, services) in pinned {
-        let cell = escape::line(&words::machine(cell, names.get(cell)));
+        let cell = plan.survey.name_of(cell);
         console.note(&format!("{}: pinned to {cell}: {}", project.name, services.join(", ")))?;
     }
     for mut deployed in plan.survey.lrps.iter().cloned() {

@@ -11,6 +11,7 @@ use clap::builder::PossibleValuesParser;
 use crate::{
     console::{Console, Shade},
     failure::Failure,
+    machines::NamedNode,
     options::{CallOptions, Output},
     text::{
         table::{Cell, Table},
@@ -37,8 +38,8 @@ pub struct Ls {
     #[arg(long, value_name = "GUID")]
     process: Option<String>,
     /// Only events of this node, and of work that it gets, runs or loses
-    #[arg(long, value_name = "ID")]
-    node: Option<u64>,
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
     /// Only events before the one with this id
     #[arg(long, value_name = "ID")]
     before: Option<String>,
@@ -59,6 +60,10 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     let now = (console.now)();
     let client = options.client()?;
     let Ls { since, around, kind: kinds, request, process, node, before, limit } = ls;
+    let node = match node {
+        Some(node) => Some(NamedNode::resolve(&client, &node).await?.id),
+        None => None,
+    };
     let (since, at) = (since.map(|when| when.from(now)), around.map(|when| when.from(now)));
     let limited = |left: u64| Some(left.min(PAGE_MAX));
     let mut query =

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use capstan_client::{
     Client,
-    cluster::LrpPlan,
+    cluster::{LrpPlan, PlacementErrorKind},
+    legacy,
     words::differences::{self, Difference},
 };
 use capstan_model::processes::lrp::{
@@ -15,13 +16,14 @@ use capstan_model::processes::lrp::{
 use super::{
     desire::note_not_enforced,
     given::{Given, GivenLrp},
-    settle::{LABELS, MORE_ROOM, ROOM, is_about_labels, wait_and_show},
+    settle::{LABELS, MORE_ROOM, ROOM, wait_and_show},
     wait::Wait,
     words,
 };
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    machines::CellNames,
     options::{CallOptions, Output},
     text::{escape, time::duration},
 };
@@ -64,11 +66,12 @@ pub(super) async fn apply(args: &Apply, options: &CallOptions, console: &mut Con
 }
 
 pub(super) async fn plan(args: &Plan, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let plans = plan_all(&args.given.read(console)?, args.given.if_version, &options.client()?).await?;
+    let (lrps, client) = (args.given.read(console)?, options.client()?);
+    let plans = plan_all(&lrps, args.given.if_version, &client).await?;
     for plan in &plans {
         match options.output {
             Output::Json => console.json(plan)?,
-            Output::Table => show_plan(plan, console)?,
+            Output::Table => show_plan(plan, &client, console).await?,
         }
     }
     plans.iter().try_for_each(check_room)
@@ -115,8 +118,10 @@ pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
     let Some(index) = plan.unplaced else { return Ok(()) };
     let had = plan.before.as_ref().and_then(|before| before.own.instances).unwrap_or(0);
     let has_old_copy = i64::from(index) < had && rules(plan).order == Order::StartFirst;
+    let cause =
+        plan.placement_cause.clone().unwrap_or_else(|| legacy::placement_error(&plan.placement_error));
     let (place, next) = match has_old_copy {
-        _ if is_about_labels(&plan.placement_error) => ("", LABELS),
+        _ if cause.kind == PlacementErrorKind::Labels => ("", LABELS),
         true => (" beside its old copy", MORE_ROOM),
         false => ("", ROOM),
     };
@@ -124,7 +129,7 @@ pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
     Err(Failure::new(Exit::Refused, format!("{guid}/{index} finds no cell{place}: {error}"), next))
 }
 
-pub(crate) fn show_plan(plan: &LrpPlan, console: &mut Console) -> Result<(), Failure> {
+pub(crate) async fn show_plan(plan: &LrpPlan, client: &Client, console: &mut Console) -> Result<(), Failure> {
     let LrpPlan { process_guid: guid, version, before, after, .. } = plan;
     let changes = plan
         .extended_before()
@@ -150,7 +155,7 @@ pub(crate) fn show_plan(plan: &LrpPlan, console: &mut Console) -> Result<(), Fai
     if !plan.replaced.is_empty() {
         rows.push(("instances".to_owned(), order(plan, &rules(plan))));
         if plan.unplaced.is_none() {
-            rows.push(("room".to_owned(), room(plan)));
+            rows.push(("room".to_owned(), room(plan, client).await));
         }
         let lasts = Duration::from_secs(plan.lasts_secs);
         rows.push(("duration".to_owned(), format!("at least {}", duration(lasts))));
@@ -189,10 +194,14 @@ fn order(plan: &LrpPlan, rules: &Rules) -> String {
     format!("{indexes}, {pace} at a time; {way}{then}")
 }
 
-fn room(plan: &LrpPlan) -> String {
+async fn room(plan: &LrpPlan, client: &Client) -> String {
     let cells = match plan.cells.len() {
         0 => String::new(),
-        1..=INDEXES_MAX => format!(", on {}", plan.cells.join(", ")),
+        1..=INDEXES_MAX => {
+            let mut cells = plan.cells.clone();
+            CellNames::replace(client, &mut cells).await;
+            format!(", on {}", cells.join(", "))
+        }
         count => format!(", on {count} cells"),
     };
     match plan.more_memory_mb {

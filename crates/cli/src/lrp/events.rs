@@ -1,11 +1,17 @@
 //! `capstan lrp events`: follows the events of LRPs.
 
-use capstan_client::{EventStream, Notice, words::events::Sentence};
+use std::{collections::BTreeMap, slice};
+
+use capstan_client::{
+    EventStream, Notice,
+    words::events::{Part, Sentence},
+};
 use serde_json::{Value, json};
 
 use crate::{
     console::Console,
     failure::Failure,
+    machines::CellNames,
     options::{CallOptions, Output},
     text::escape,
 };
@@ -25,7 +31,8 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let opened = options.client()?.lrp_events(events.after.as_deref()).await;
+    let (client, mut names) = (options.client()?, BTreeMap::<String, String>::new());
+    let opened = client.lrp_events(events.after.as_deref()).await;
     let mut stream = opened.map_err(|error| {
         let trimmed = error.status() == Some(410);
         let failure = Failure::from(error);
@@ -38,7 +45,7 @@ pub(super) async fn run(
         if !notice.id.is_empty() {
             last = Some(notice.id.clone());
         }
-        let sentence = Sentence::of(&notice.name, &notice.data);
+        let mut sentence = Sentence::of(&notice.name, &notice.data);
         if events.guid.as_deref().is_some_and(|guid| sentence.process() != Some(guid)) {
             continue;
         }
@@ -48,7 +55,19 @@ pub(super) async fn run(
                 let data: Value = serde_json::from_str(&notice.data).unwrap_or(Value::String(notice.data));
                 console.line(json!({ "id": notice.id, "event": notice.name, "data": data }))?;
             }
-            Output::Table => console.line(line(&notice, &sentence))?,
+            Output::Table => {
+                for part in &mut sentence.parts {
+                    let Part::Cell(cell) = part else { continue };
+                    if let Some(name) = names.get(cell) {
+                        cell.clone_from(name);
+                    } else {
+                        let id = cell.clone();
+                        CellNames::replace(&client, slice::from_mut(cell)).await;
+                        names.insert(id, cell.clone());
+                    }
+                }
+                console.line(line(&notice, &sentence))?;
+            }
         }
         console.flush()?;
     }

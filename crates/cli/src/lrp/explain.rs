@@ -6,6 +6,7 @@ use super::{about_lrp, words};
 use crate::{
     console::{Console, Shade},
     failure::Failure,
+    machines::CellNames,
     options::{CallOptions, Output},
     text::{
         escape,
@@ -27,13 +28,16 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let mut explanation =
-        options.client()?.explain_index(&explain.guid, explain.index).await.map_err(about_lrp)?;
+    let client = options.client()?;
+    let mut explanation = client.explain_index(&explain.guid, explain.index).await.map_err(about_lrp)?;
     if let Some(index) = explain.index {
         explanation.records.retain(|record| record.index == index);
     }
     if options.output == Output::Json {
         return Ok(console.json(&explanation)?);
+    }
+    if let Some(desired) = &mut explanation.desired {
+        CellNames::replace(&client, desired.pinned_to.as_mut_slice()).await;
     }
     show(&explanation, console)
 }

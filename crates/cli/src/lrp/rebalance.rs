@@ -3,6 +3,7 @@
 use capstan_client::{
     Client,
     cluster::{InstanceMove, Rebalanced},
+    words,
 };
 
 use super::{
@@ -13,6 +14,7 @@ use super::{
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    machines::CellNames,
     options::{CallOptions, Output},
     text::escape,
 };
@@ -34,7 +36,10 @@ pub(super) async fn run(
     loop {
         let Rebalanced { moves } = client.rebalance(args.guid.as_deref()).await.map_err(about_lrp)?;
         if options.output == Output::Table {
+            let cells: Vec<&str> = moves.iter().flat_map(|moved| [&*moved.from, &*moved.to]).collect();
+            let names = CellNames::read(&client, cells).await;
             for InstanceMove { process_guid, index, from, to } in &moves {
+                let [from, to] = [from, to].map(|cell| words::machine(cell, names.get(cell)));
                 console.line(escape::line(&format!("{process_guid}/{index} moves from {from} to {to}")))?;
             }
             console.flush()?;
@@ -53,8 +58,9 @@ pub(super) async fn run(
         (Output::Table, _) if args.wait.no_wait => {
             console.note("next: repeat the command when these instances run")?;
         }
-        (Output::Table, 1) => console.line("moved 1 instance")?,
-        (Output::Table, count) => console.line(format!("moved {count} instances"))?,
+        (Output::Table, count) => {
+            console.line(format!("moved {}", words::count(count as u64, "instance")))?
+        }
     }
     Ok(())
 }

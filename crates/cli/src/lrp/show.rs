@@ -18,6 +18,7 @@ use super::{about_lrp, instances, words};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    machines::CellNames,
     options::{CallOptions, Output},
     text::{
         escape,
@@ -79,7 +80,8 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     // A name and a password are enough for the calls above, but not for this one.
     let explained = client.explain_lrp(&show.guid).await.ok();
     let is_explained = explained.is_some();
-    let pinned_to = explained.as_ref().and_then(|explained| explained.desired.as_ref()?.pinned_to.clone());
+    let mut pinned_to =
+        explained.as_ref().and_then(|explained| explained.desired.as_ref()?.pinned_to.clone());
     let update = explained.as_ref().and_then(|explained| explained.update.as_ref());
     // While an index has two instances, `evacuating` tells them apart.
     let records = explained.iter().flat_map(|explained| &explained.records);
@@ -112,6 +114,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         return Ok(console
             .json(&json!({ "desired": desired, "actual": actual, "update": update, "health": health }))?);
     }
+    CellNames::replace(&client, pinned_to.as_mut_slice()).await;
     let now = (console.now)();
     let next = update.and_then(|update| update.failed.as_ref()).and_then(|failed| {
         let (guid, index) = (escape::line(&show.guid), failed.index(&show.guid)?);

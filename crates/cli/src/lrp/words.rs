@@ -229,8 +229,9 @@ pub(super) fn verdict(cell: &CellVerdict) -> String {
 
 /// Lists the cells that give an instance its own network, and the limits that cells do not enforce.
 pub(super) fn isolation(cells: &[CellVerdict]) -> Vec<String> {
+    let name = |cell: &CellVerdict| machine(&cell.cell_id, cell.cell_name.as_deref());
     let own_networks = cells.iter().filter(|cell| cell.isolation.own_network);
-    let own_networks: Vec<&str> = own_networks.map(|cell| &*cell.cell_id).collect();
+    let own_networks: Vec<String> = own_networks.map(name).collect();
     let mut lines = Vec::new();
     if !own_networks.is_empty() {
         lines.push(format!(
@@ -238,10 +239,10 @@ pub(super) fn isolation(cells: &[CellVerdict]) -> Vec<String> {
             own_networks.join(", ")
         ));
     }
-    let mut unlimited: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
+    let mut unlimited: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
     for cell in cells {
         for Unlimited { limit, reason } in &cell.isolation.unlimited {
-            unlimited.entry((limit, reason)).or_default().push(&cell.cell_id);
+            unlimited.entry((limit, reason)).or_default().push(name(cell));
         }
     }
     let unlimited = unlimited.into_iter().map(|((limit, reason), cells)| {

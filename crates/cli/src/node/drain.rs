@@ -6,14 +6,14 @@ use capstan_client::{
     Client,
     cluster::{MachineState, NodeDrain},
 };
-use capstan_model::{ids::NodeId, processes::lrp::cell::cell_id};
 use tokio::time::{Instant, timeout};
 
-use super::{about_node, machine, resolve};
+use super::{about_node, machine};
 use crate::{
     cell::evacuation::{Evacuation, note_pinned},
     console::Console,
     failure::{Exit, Failure, Message},
+    machines::NamedNode,
     options::{CallOptions, Output},
 };
 
@@ -21,8 +21,8 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
 pub struct Drain {
-    /// Id or name of the node
-    #[arg(value_name = "ID")]
+    /// Name or id of the node
+    #[arg(value_name = "NODE")]
     node: String,
     /// Wait until the node has no requests, tasks and instances, except pinned ones
     #[arg(short, long)]
@@ -34,8 +34,8 @@ pub struct Drain {
 
 #[derive(Debug, clap::Args)]
 pub struct Undrain {
-    /// Id or name of the node
-    #[arg(value_name = "ID")]
+    /// Name or id of the node
+    #[arg(value_name = "NODE")]
     node: String,
 }
 
@@ -45,13 +45,13 @@ pub(super) async fn drain(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let node = resolve(&client, &drain.node).await?;
-    let answer = client.drain_node(node, true).await.map_err(about_node)?;
+    let node = NamedNode::resolve(&client, &drain.node).await?;
+    let answer = client.drain_node(node.id, true).await.map_err(about_node)?;
     note_pinned(&answer, console)?;
     if drain.wait {
-        wait_until_empty(&client, node, drain.wait_max, console).await?;
+        wait_until_empty(&client, &node, drain.wait_max, console).await?;
     }
-    print(&answer, options, console, if drain.wait { "is drained" } else { "is being drained" })?;
+    print(&node, &answer, options, console, if drain.wait { "is drained" } else { "is being drained" })?;
     if !drain.wait && options.output == Output::Table {
         console.note(&format!("next: capstan node drain {node} --wait to follow it"))?;
     }
@@ -64,17 +64,18 @@ pub(super) async fn undrain(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let node = resolve(&client, &undrain.node).await?;
-    let answer = client.drain_node(node, false).await.map_err(about_node)?;
-    let result = match client.machine(&node.to_string()).await.map(|machine| machine.state) {
+    let node = NamedNode::resolve(&client, &undrain.node).await?;
+    let answer = client.drain_node(node.id, false).await.map_err(about_node)?;
+    let result = match client.machine(&node.id.to_string()).await.map(|machine| machine.state) {
         Ok(MachineState::Up) => "takes work again",
         Ok(_) => "is undrained, but not up; it takes work once it is back",
         Err(_) => "is undrained",
     };
-    print(&answer, options, console, result)
+    print(&node, &answer, options, console, result)
 }
 
 fn print(
+    node: &NamedNode,
     answer: &NodeDrain,
     options: &CallOptions,
     console: &mut Console,
@@ -82,7 +83,7 @@ fn print(
 ) -> Result<(), Failure> {
     match options.output {
         Output::Json => console.json(answer)?,
-        Output::Table => console.line(format!("node {} {what}", answer.id))?,
+        Output::Table => console.line(format!("node {node} {what}"))?,
     }
     Ok(())
 }
@@ -90,7 +91,7 @@ fn print(
 /// Waits until the node has handed over its requests and jobs, and its cell, if it has one, is empty.
 async fn wait_until_empty(
     client: &Client,
-    node: u64,
+    node: &NamedNode,
     wait_max: Duration,
     console: &mut Console,
 ) -> Result<(), Failure> {
@@ -105,7 +106,7 @@ async fn wait_until_empty(
         ));
     };
     handed_over?;
-    let mut evacuation = Evacuation::new(node, &cell_id(NodeId(node)));
+    let mut evacuation = Evacuation::new(node);
     let empty = async {
         loop {
             match evacuation.poll(client, console).await {
@@ -123,17 +124,17 @@ async fn wait_until_empty(
 /// `reported` has the number and the kind of the work in the last note.
 async fn until_handed_over(
     client: &Client,
-    node: u64,
+    node: &NamedNode,
     reported: &mut Option<(u64, &'static str)>,
     console: &mut Console,
 ) -> Result<(), Failure> {
     loop {
         let status = client.cluster_status().await?;
-        let left = match status.nodes.iter().find(|server| server.id == node) {
+        let left = match status.nodes.iter().find(|server| server.id == node.id) {
             // The node that responds may not have applied the drain yet.
             Some(server) if !server.draining => None,
             Some(server) if server.requests > 0 => Some((server.requests, "requests")),
-            _ => Some((machine(client, node).await?.map_or(0, |machine| machine.jobs), "jobs")),
+            _ => Some((machine(client, node.id).await?.map_or(0, |machine| machine.jobs), "jobs")),
         };
         match left {
             Some((0, _)) => return Ok(()),

@@ -7,11 +7,11 @@ use serde_json::json;
 use super::{
     about_node,
     label::{by_key, key_value},
-    resolve,
 };
 use crate::{
     console::Console,
     failure::Failure,
+    machines::NamedNode,
     options::{CallOptions, Output},
     text::{escape, time},
 };
@@ -27,8 +27,8 @@ pub struct Invite {
     /// Let the new nodes run work, but never vote
     #[arg(long)]
     learner: bool,
-    /// Id or name of a node that the new one replaces
-    #[arg(long, value_name = "ID")]
+    /// Name or id of a node that the new one replaces
+    #[arg(long, value_name = "NODE")]
     replaces: Option<String>,
     /// Invite workers, which have no Raft log and see only their own work
     #[arg(long, conflicts_with_all = ["learner", "replaces"])]
@@ -55,7 +55,7 @@ pub(super) async fn invite(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let replaces = match &invite.replaces {
-        Some(node) => Some(resolve(&client, node).await?),
+        Some(node) => Some(NamedNode::resolve(&client, node).await?.id),
         None => None,
     };
     let create = InvitationCreate {

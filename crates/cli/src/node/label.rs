@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 
 use capstan_client::cluster::LabelsChange;
 
-use super::{about_node, resolve};
+use super::about_node;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    machines::NamedNode,
     options::{CallOptions, Output},
     text::escape,
 };
 
 #[derive(Debug, clap::Args)]
 pub struct Label {
-    /// Id or name of the node
-    #[arg(value_name = "ID")]
+    /// Name or id of the node
+    #[arg(value_name = "NODE")]
     node: String,
     /// KEY=VALUE sets a label, and KEY- removes one
     #[arg(value_name = "LABEL", value_parser = change, required_unless_present_any = ["name", "reserved", "unreserved"])]
@@ -38,15 +39,15 @@ pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Cons
         reserved: (label.reserved || label.unreserved).then_some(label.reserved),
     };
     let client = options.client()?;
-    let node = resolve(&client, &label.node).await?;
-    let machine = client.label_node(node, &change).await.map_err(about_node)?;
+    let node = NamedNode::resolve(&client, &label.node).await?;
+    let machine = client.label_node(node.id, &change).await.map_err(about_node)?;
     if options.output == Output::Json {
         return Ok(console.json(&machine)?);
     }
     let labels: Vec<String> = machine.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let labels = if labels.is_empty() { "no labels".to_owned() } else { labels.join(" ") };
     let reserved = if machine.reserved { ", and is reserved" } else { "" };
-    Ok(console.line(escape::line(&format!("node {node} ({}) has {labels}{reserved}", machine.name)))?)
+    Ok(console.line(escape::line(&format!("node {} has {labels}{reserved}", machine.name)))?)
 }
 
 pub(super) fn key_value(text: &str) -> Result<(String, String), String> {

@@ -1,25 +1,26 @@
 //! `capstan node lead ID`.
 
-use super::{about_node, resolve};
+use super::about_node;
 use crate::{
     cluster::view,
     console::Console,
     failure::{Exit, Failure},
+    machines::NamedNode,
     options::{CallOptions, Output},
 };
 
 #[derive(Debug, clap::Args)]
 pub struct Lead {
-    /// Id or name of the node
-    #[arg(value_name = "ID")]
+    /// Name or id of the node
+    #[arg(value_name = "NODE")]
     node: String,
 }
 
 pub(super) async fn run(lead: &Lead, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
-    let node = resolve(&client, &lead.node).await?;
-    let answer = client.lead_node(node).await.map_err(about_node)?;
-    if !view::until(options, options.timeout, |status| Ok(status.leader_id == Some(node))).await? {
+    let node = NamedNode::resolve(&client, &lead.node).await?;
+    let answer = client.lead_node(node.id).await.map_err(about_node)?;
+    if !view::until(options, options.timeout, |status| Ok(status.leader_id == Some(node.id))).await? {
         let waited = humantime::format_duration(options.timeout);
         let message = format!("node {node} does not lead after {waited}");
         return Err(Failure::new(Exit::Unknown, message, "capstan cluster status shows the leader"));

@@ -50,18 +50,6 @@ pub(crate) async fn run(
     }
 }
 
-/// The id of the node with this id or name. An id needs no call, so it works with every cluster.
-async fn resolve(client: &Client, node: &str) -> Result<u64, Failure> {
-    if let Ok(id) = node.parse() {
-        return Ok(id);
-    }
-    let machine = client.machine(node).await.map_err(|error| match error.code() {
-        Some("no_such_node") => Failure::from(error).suggesting("capstan node ls lists the nodes"),
-        _ => Failure::from(error),
-    })?;
-    Ok(machine.id)
-}
-
 /// A machine as it is now; `None` if it was removed, or if the called node is too old to show machines.
 async fn machine(client: &Client, node: u64) -> Result<Option<Machine>, Failure> {
     match client.machine(&node.to_string()).await {

@@ -8,20 +8,22 @@ use std::{
 use capstan_client::{
     CallError, Client,
     cluster::{ClusterStatus, MachineKind, NodeRemoval},
+    words::count,
 };
 
-use super::{about_node, drain::LOOK_EVERY, machine, resolve};
+use super::{about_node, drain::LOOK_EVERY, machine};
 use crate::{
     cluster::view,
     console::Console,
     failure::{Exit, Failure},
+    machines::NamedNode,
     options::{CallOptions, Output},
 };
 
 #[derive(Debug, clap::Args)]
 pub struct Remove {
-    /// Id or name of the node
-    #[arg(value_name = "ID")]
+    /// Name or id of the node
+    #[arg(value_name = "NODE")]
     node: String,
     /// Remove the node at once, because it will never return
     #[arg(long)]
@@ -49,10 +51,10 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let (client, status) = (options.client()?, view::of_leader(options).await?);
-    let node = resolve(&client, &remove.node).await?;
-    let is_member = status.members.iter().any(|member| member.id == node);
+    let node = &NamedNode::resolve(&client, &remove.node).await?;
+    let is_member = status.members.iter().any(|member| member.id == node.id);
     let is_worker =
-        !is_member && machine(&client, node).await?.is_some_and(|found| found.kind == MachineKind::Worker);
+        !is_member && machine(&client, node.id).await?.is_some_and(|found| found.kind == MachineKind::Worker);
     // The cluster refuses to remove an unknown node, and to revoke a server.
     if is_member && !remove.now {
         note_remaining(&status, node, console)?;
@@ -61,11 +63,11 @@ pub(super) async fn run(
         confirm(node, remove, console)?;
     }
     let removal = if remove.now {
-        client.revoke_worker(node, remove.lose_volumes).await
+        client.revoke_worker(node.id, remove.lose_volumes).await
     } else if remove.lose_volumes {
-        client.remove_node_losing_volumes(node, remove.lost, status.members_revision).await
+        client.remove_node_losing_volumes(node.id, remove.lost, status.members_revision).await
     } else {
-        client.remove_node(node, remove.lost, status.members_revision).await
+        client.remove_node(node.id, remove.lost, status.members_revision).await
     };
     let NodeRemoval { mut removed, .. } = removal.map_err(|error| refused(error, &status, node))?;
     if remove.wait && !removed {
@@ -77,7 +79,7 @@ pub(super) async fn run(
         removed = true;
     }
     match options.output {
-        Output::Json => console.json(&NodeRemoval { id: node, removed })?,
+        Output::Json => console.json(&NodeRemoval { id: node.id, removed })?,
         Output::Table if removed => {
             console.line(format!("removed node {node}"))?;
             if is_member {
@@ -89,14 +91,15 @@ pub(super) async fn run(
             if remove.now {
                 console.note("its key is revoked; its jobs move once it is declared lost")?;
             }
-            console.note(&format!("next: capstan node remove {node} --wait to follow it"))?;
+            // The removal frees the name, and another machine may take it.
+            console.note(&format!("next: capstan node remove {} --wait to follow it", node.id))?;
         }
     }
     Ok(())
 }
 
 /// The failure of a removal. If the others need the vote of the node, the next step names the silent ones.
-fn refused(error: CallError, status: &ClusterStatus, node: u64) -> Failure {
+fn refused(error: CallError, status: &ClusterStatus, node: &NamedNode) -> Failure {
     if error.code() == Some("node_has_volumes") {
         let next = "move or delete them (capstan volume ls lists them), or add --lose-volumes";
         return Failure::from(error).suggesting(next);
@@ -104,8 +107,8 @@ fn refused(error: CallError, status: &ClusterStatus, node: u64) -> Failure {
     let needs_vote = error.code() == Some("too_few_voters");
     let failure = about_node(error);
     let is_silent = |id: u64| status.nodes.iter().any(|known| known.id == id && known.lost);
-    let silent = status.voters.iter().filter(|id| **id != node && is_silent(**id));
-    let silent: Vec<String> = silent.map(|id| format!("node {id}")).collect();
+    let silent = status.voters.iter().filter(|id| **id != node.id && is_silent(**id));
+    let silent: Vec<String> = silent.map(|id| format!("node {}", status.name_of(*id))).collect();
     if !needs_vote || silent.is_empty() {
         return failure;
     }
@@ -114,17 +117,17 @@ fn refused(error: CallError, status: &ClusterStatus, node: u64) -> Failure {
 }
 
 /// Shows the members that will remain.
-fn note_remaining(status: &ClusterStatus, node: u64, console: &mut Console) -> Result<(), Failure> {
-    let others = status.members.iter().filter(|member| member.id != node);
+fn note_remaining(status: &ClusterStatus, node: &NamedNode, console: &mut Console) -> Result<(), Failure> {
+    let others = status.members.iter().filter(|member| member.id != node.id);
     let remaining: Vec<String> = others
-        .map(|member| if member.votes { member.id.to_string() } else { format!("{} (no vote)", member.id) })
+        .map(|member| status.name_of(member.id) + if member.votes { "" } else { " (no vote)" })
         .collect();
     let remaining = if remaining.is_empty() { "none".to_owned() } else { remaining.join(", ") };
     Ok(console.note(&format!("remaining members: {remaining}"))?)
 }
 
 /// On a terminal, asks whether to continue.
-fn confirm(node: u64, remove: &Remove, console: &mut Console) -> Result<(), Failure> {
+fn confirm(node: &NamedNode, remove: &Remove, console: &mut Console) -> Result<(), Failure> {
     if remove.yes || !(console.terminal.input && console.terminal.err) {
         return Ok(());
     }
@@ -147,9 +150,9 @@ fn line(input: &mut dyn Read) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
-async fn wait_until_forgotten(client: &Client, node: u64, wait_max: Duration) -> Result<(), Failure> {
+async fn wait_until_forgotten(client: &Client, node: &NamedNode, wait_max: Duration) -> Result<(), Failure> {
     let forgotten = async {
-        while machine(client, node).await?.is_some() {
+        while machine(client, node.id).await?.is_some() {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         Ok(())
@@ -159,7 +162,7 @@ async fn wait_until_forgotten(client: &Client, node: u64, wait_max: Duration) ->
 }
 
 async fn wait_until_removed(
-    node: u64,
+    node: &NamedNode,
     remove: &Remove,
     options: &CallOptions,
     console: &mut Console,
@@ -179,23 +182,22 @@ async fn wait_until_removed(
     Err(unfinished(node, reported.as_deref().unwrap_or("its work"), remove.wait_max))
 }
 
-fn unfinished(node: u64, left: &str, waited: Duration) -> Failure {
+fn unfinished(node: &NamedNode, left: &str, waited: Duration) -> Failure {
     let waited = humantime::format_duration(waited);
     Failure::new(
         Exit::Unknown,
         format!("node {node} still has to hand over {left} after {waited}; the removal continues"),
-        format!("capstan node ls shows its state, and capstan cell show cell-{node} its instances"),
+        format!("capstan node ls shows its state, and capstan cell show {} its instances", node.cell()),
     )
 }
 
 /// The next thing that the node hands over; `None` once it is removed.
-fn left(status: &ClusterStatus, node: u64) -> Option<String> {
-    let member = status.members.iter().find(|member| member.id == node)?;
-    let requests = status.nodes.iter().find(|found| found.id == node).map_or(0, |found| found.requests);
+fn left(status: &ClusterStatus, node: &NamedNode) -> Option<String> {
+    let member = status.members.iter().find(|member| member.id == node.id)?;
+    let requests = status.nodes.iter().find(|found| found.id == node.id).map_or(0, |found| found.requests);
     Some(match requests {
         0 if member.votes => "its vote".to_owned(),
         0 => "its instances and tasks".to_owned(),
-        1 => "1 request".to_owned(),
-        _ => format!("{requests} requests"),
+        _ => count(requests, "request"),
     })
 }

@@ -319,11 +319,7 @@ async fn a_node_is_labelled_by_its_name() {
     let unknown = refused("GET /cluster/v1/machines/db-8 ", "404 Not Found", "no_such_node");
     let node = node(vec![worker(BY_NAME, 0), worker(change, 0), unknown]).await;
     let ran = run(&node, &["node", "label", "db-7", "role=db", "old-", "--reserved"]).await;
-    assert_eq!(
-        (&*ran.out, ran.exit),
-        ("node 2 (db-7) has role=db, and is reserved\n", Exit::Done),
-        "{ran:?}"
-    );
+    assert_eq!((&*ran.out, ran.exit), ("node db-7 has role=db, and is reserved\n", Exit::Done), "{ran:?}");
     let ran = run(&node, &["node", "label", "db-8", "role=db"]).await;
     assert!(ran.exit == Exit::NotFound && ran.err.ends_with("capstan node ls lists the nodes\n"), "{ran:?}");
 }
@@ -333,7 +329,7 @@ async fn the_drain_of_a_worker_waits_for_its_jobs() {
     let replies =
         vec![worker(BY_NAME, 3), accepted(DRAIN, true), one_server(), worker(BY_ID, 3), worker(BY_ID, 0)];
     let ran = run(&node(replies).await, &["node", "drain", "db-7", "--wait"]).await;
-    assert_eq!((&*ran.out, &*ran.err), ("node 2 is drained\n", "node 2 has 3 jobs to hand over\n"));
+    assert_eq!((&*ran.out, &*ran.err), ("node db-7 is drained\n", "node db-7 has 3 jobs to hand over\n"));
 }
 
 #[tokio::test]
@@ -359,5 +355,18 @@ async fn an_invitation_that_no_other_machine_can_use_gets_a_warning() {
         let created = Reply { call: "POST /cluster/v1/invitations", status: "201 Created", body };
         let ran = run(&node(vec![created]).await, &["node", "invite"]).await;
         assert_eq!((ran.err.contains("only loopback"), ran.exit), (warns, Exit::Done), "{ran:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_is_shown_by_its_name_however_it_was_given() {
+    let list = format!(r#"{{"machines":[{}],"next":null}}"#, worker("", 0).body);
+    let by_cell = worker("GET /cluster/v1/machines/cell-2 ", 0);
+    let node =
+        node(vec![ok("GET /cluster/v1/machines?", list), by_cell, worker(BY_NAME, 0), accepted(DRAIN, true)])
+            .await;
+    for form in ["2", "cell-2", "db-7"] {
+        let ran = run(&node, &["node", "drain", form]).await;
+        assert_eq!(ran.out, "node db-7 is being drained\n", "{ran:?}");
     }
 }

@@ -27,10 +27,10 @@ pub struct Around {
     pub version: String,
     /// The user's name; `None` for an anonymous caller.
     pub user: Option<String>,
-    /// The id of this node.
-    pub node: u64,
-    /// The ids of the other nodes, with the addresses of their HTTP servers, such as `http://10.0.0.12:8641`.
-    pub others: Vec<(u64, String)>,
+    /// The name of this node.
+    pub node: String,
+    /// The names of the other nodes, with the addresses of their HTTP servers, such as `http://10.0.0.12:8641`.
+    pub others: Vec<(String, String)>,
     /// When this node lost its leader; `None` while it has one.
     pub leaderless_since: Option<UtcTime>,
     /// When the state that the page shows was current. Only pages without a leader show it.
@@ -107,8 +107,11 @@ mod tests {
         Around {
             version: "v1".to_owned(),
             user: Some("ann".to_owned()),
-            node: 1,
-            others: vec![(2, "http://10.0.0.12:8641".to_owned()), (3, "http://10.0.0.13:8641".to_owned())],
+            node: "1".to_owned(),
+            others: vec![
+                ("2".to_owned(), "http://10.0.0.12:8641".to_owned()),
+                ("3".to_owned(), "http://10.0.0.13:8641".to_owned()),
+            ],
             leaderless_since: None,
             state_at: time("2026-11-21T02:51:07Z"),
             behind: 0,

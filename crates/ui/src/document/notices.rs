@@ -1,7 +1,7 @@
 //! The notices about the node and the cluster: no leader, a node that is behind or does not answer, and
 //! problems.
 
-use capstan_types::spin_cycle::UtcTime;
+use capstan_types::{spin_cycle::UtcTime, words::count};
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
@@ -44,13 +44,13 @@ pub(super) fn empty() -> Markup {
 
 /// The notice that the script shows when calls fail. It writes the error into the first element, and the
 /// address of the page into the links.
-fn lost(message: &str, others: &[(u64, String)]) -> Markup {
+fn lost(message: &str, others: &[(String, String)]) -> Markup {
     html! {
         p.notice id="lost" role="alert" hidden {
             (icon(Look::Bad, "problem")) " " b data-usual=(message) { (message) }
-            @for (number, (id, address)) in others.iter().enumerate() {
+            @for (number, (name, address)) in others.iter().enumerate() {
                 @if number == 0 { " Open this page on " } @else { " · " }
-                a href={ (address) "/ui/" } data-node=(address) { "node " (id) }
+                a href={ (address) "/ui/" } data-node=(address) { "node " (name) }
             }
         }
     }
@@ -65,7 +65,7 @@ pub(super) fn lag(around: Option<&Around>) -> Markup {
 /// The number of problems, beside the word "Cluster".
 pub(super) fn findings(around: Option<&Around>) -> Markup {
     let findings = around.map_or(0, |around| around.findings);
-    let words = if findings == 1 { "1 problem".to_owned() } else { format!("{findings} problems") };
+    let words = count(findings as u64, "problem");
     html! {
         span id="findings" {
             @if findings > 0 { span.count-of title=(words) aria-label=(words) { (findings) } }

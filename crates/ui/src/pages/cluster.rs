@@ -76,7 +76,7 @@ fn blocks(shown: &Cluster, best: &ClusterStatus) -> Vec<Block> {
         nodes(shown, best),
         filter,
         machines,
-        Block::new("backups", backups(&shown.views)),
+        Block::new("backups", backups(&shown.views, best)),
         Block::new("commands", commands()),
     ]
 }
@@ -87,7 +87,7 @@ fn top(shown: &Cluster, best: &ClusterStatus, votes: Option<&Votes>) -> Markup {
         None => (Look::Idle, "Only the leader knows which nodes are reachable.".to_owned()),
     };
     let leader = match best.leader_id {
-        Some(id) => html! { "leader " (node_link(id, name_of(best, id))) ", term " (best.term) },
+        Some(id) => html! { "leader " (node_link(id, Some(&best.name_of(id)))) ", term " (best.term) },
         None => html! { "no leader, term " (best.term) },
     };
     let mut facts = vec![leader];
@@ -95,36 +95,26 @@ fn top(shown: &Cluster, best: &ClusterStatus, votes: Option<&Votes>) -> Markup {
         (best.workers > 0).then(|| html! { a href="#machines-head" { (count(best.workers, "worker")) } }),
     );
     facts.extend(best.version.map(|version| html! { "version " (version) }));
-    facts.extend(best.next_version.as_ref().map(|next| next_version(next, shown.now)));
+    facts.extend(best.next_version.as_ref().map(|next| next_version(best, next, shown.now)));
     let state = html! { span.effect { (icon(look, "state")) " " (effect) } };
     head("Cluster", state, html! {}, &facts)
 }
 
-fn name_of(status: &ClusterStatus, server: u64) -> Option<&str> {
-    status.nodes.iter().find(|node| node.id == server)?.name.as_deref()
-}
-
 /// When the cluster gets its next version, or why it waits.
-fn next_version(next: &NextVersion, now: UtcTime) -> Markup {
+fn next_version(best: &ClusterStatus, next: &NextVersion, now: UtcTime) -> Markup {
     let NextVersion { to, at: final_at, missing, held_by } = next;
     html! {
         "version " (to) " "
         @if !missing.is_empty() {
-            "waits for the new binary on " (named(missing))
+            "waits for the new binary on " (best.names_of(missing))
         } @else if let Some(final_at) = final_at {
             "becomes final in " (until(*final_at, now))
         } @else if !held_by.is_empty() {
-            "is on hold at " (named(held_by)) ": " (command("capstan cluster finalize"))
+            "is on hold at " (best.names_of(held_by)) ": " (command("capstan cluster finalize"))
         } @else {
             "follows"
         }
     }
-}
-
-/// As in `nodes 2, 3`.
-fn named(nodes: &[u64]) -> String {
-    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
 }
 
 /// The navigation has their number on every page.
@@ -192,12 +182,11 @@ fn row(shown: &Cluster, seen: &ObservedNode<'_>) -> Row {
     let disk = seen.status.and_then(|status| status.diagnosis.as_ref()?.disk.as_ref());
     let (look, word) = seen.state(cell);
     let (last_seen, clock) = (seen.last_seen(), seen.clock());
-    let name = seen.known.and_then(|known| known.name.as_deref());
     let row_id = format!("n-{id}");
     let markup = html! {
         tr id=(row_id) {
             td {
-                (icon(look, word)) " " a href={ "/ui/nodes/" (id) } { b { "Node " (words::machine(id, name)) } } " " (word)
+                (icon(look, word)) " " a href={ "/ui/nodes/" (id) } { b { "Node " (seen.name()) } } " " (word)
                 @if let Some(reason) = seen.reason() { " " small.dim { (reason) } }
                 (host_line(shown, id))
             }
@@ -222,7 +211,7 @@ fn row(shown: &Cluster, seen: &ObservedNode<'_>) -> Row {
     Row::new(row_id, markup)
 }
 
-fn backups(views: &[NodeView]) -> Markup {
+fn backups(views: &[NodeView], best: &ClusterStatus) -> Markup {
     let facts = views.iter().filter_map(|view| Some((view.id, view.status.as_ref()?.diagnosis.as_ref()?)));
     let made = facts.filter_map(|(node, facts)| Some((node, facts.backups.as_ref()?)));
     let made: Vec<_> = made.collect();
@@ -234,7 +223,7 @@ fn backups(views: &[NodeView]) -> Markup {
         }
         @for (node, backups) in made {
             p {
-                a href={ "/ui/nodes/" (node) } { "Node " (node) } " makes one every "
+                a href={ "/ui/nodes/" (node) } { "Node " (best.name_of(node)) } " makes one every "
                 (words::duration(Duration::from_secs(backups.every_seconds)))
                 " in " code { (backups.directory) } ". "
                 @match backups.newest_at {

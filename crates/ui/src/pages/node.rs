@@ -62,7 +62,8 @@ pub struct Node {
 
 pub fn page(shown: &Node) -> Page {
     let id = shown.machine.id;
-    let title = format!("Node {}", words::machine(id, Some(&shown.machine.name)));
+    let name = words::machine(id, Some(&shown.machine.name));
+    let title = format!("Node {name}");
     let mut blocks = match &shown.server {
         Some((view, best)) => {
             let seen = ObservedNode::of(view, best);
@@ -88,7 +89,7 @@ pub fn page(shown: &Node) -> Page {
     blocks.push(requests(shown));
     blocks.push(Block::new("events-head", events_head(shown, id)));
     blocks.push(events::block("events", &shown.events, &shown.types));
-    blocks.push(Block::new("commands", commands(id, shown.cell.as_ref())));
+    blocks.push(Block::new("commands", commands(&name, shown.cell.is_some())));
     Page { title, section: Section::Cluster, blocks }
 }
 
@@ -97,6 +98,7 @@ fn identity(shown: &Node) -> Vec<Markup> {
     let Node { machine, host, .. } = shown;
     let labels = words::labels(&machine.labels, machine.reserved);
     let mut facts = vec![html! { a href="/ui/cluster" { "All nodes" } }, html! { (machine.kind.name()) }];
+    facts.push(html! { "id " (machine.id) });
     facts.extend((!host.name.is_empty()).then(|| html! { "host name " (host.name) }));
     facts.extend((!labels.is_empty()).then(|| html! { "labels " (labels) }));
     facts
@@ -116,7 +118,7 @@ fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
         // The browser has another session at that address.
         Some(address) => {
             let page = format!("{address}/ui/nodes/{}", seen.id);
-            html! { a href=(page) { "Open this page on node " (seen.id) } }
+            html! { a href=(page) { "Open this page on node " (seen.name()) } }
         }
         None => html! { "it serves this page" },
     });
@@ -133,7 +135,7 @@ fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
         @if let Some(cell) = restarting {
             (problem(Look::Again, "restarts", restart_now(cell), None, html! {}))
         } @else if let Some(error) = seen.error() {
-            (failure(&format!("Node {} does not respond: {error}", seen.id)))
+            (failure(&format!("Node {} does not respond: {error}", seen.name())))
         }
         @if !not_ready.is_empty() {
             (problem(Look::Again, "not ready", html! { "Not ready, because " (not_ready) }, None, rest))
@@ -146,7 +148,7 @@ fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
 fn restart_now(cell: &CellStatus) -> Markup {
     let work = [count(cell.instances, "instance"), count(cell.tasks, "task")].join(" and ");
     html! {
-        "Node " (cell.node) " restarts. Its " (work) " continue. If it does not return soon, the cluster "
+        "This node restarts. Its " (work) " continue. If it does not return soon, the cluster "
         "replaces them."
     }
 }
@@ -174,7 +176,7 @@ fn cell_facts(cell: &CellDetail, now: UtcTime) -> Markup {
     });
     let unlimited = &status.isolation.unlimited;
     html! {
-        h2 { (status.cell_id) ", zone " (status.zone) }
+        h2 { "Cell in zone " (status.zone) }
         dl.sizes {
             div { dt { "Memory reserved" } dd { (used(in_use.memory_mb, all.memory_mb)) } }
             div { dt { "Disk reserved" } dd { (used(in_use.disk_mb, all.disk_mb)) } }
@@ -257,18 +259,18 @@ fn events_head(shown: &Node, id: u64) -> Markup {
         h2 { "Events" }
         p {
             @if shown.events.is_empty() { "No recent event is about this node. " }
-            a href={ "/ui/events?node=" (id) } { "All events of node " (id) }
+            a href={ "/ui/events?node=" (id) } { "All events of this node" }
         }
     }
 }
 
-fn commands(id: u64, cell: Option<&CellDetail>) -> Markup {
+fn commands(name: &str, has_cell: bool) -> Markup {
     html! {
         p.dim { "The same on the command line:" }
         div.actions {
             (command("capstan cluster status"))
-            @if let Some(cell) = cell { (command(&format!("capstan cell show {}", cell.status.cell_id))) }
-            (command(&format!("capstan event ls --node {id}")))
+            @if has_cell { (command(&format!("capstan cell show {name}"))) }
+            (command(&format!("capstan event ls --node {name}")))
         }
     }
 }

@@ -20,7 +20,7 @@ pub fn address(path: &str, parameters: &[(&str, &str)]) -> String {
     if pairs.is_empty() { path.to_owned() } else { format!("{path}?{}", pairs.join("&")) }
 }
 
-/// A link to the page of a node, as in `node 41 (db-7)`.
+/// A link to the page of a node, as in `node db-7`.
 pub(super) fn node_link(node: u64, name: Option<&str>) -> Markup {
     html! { a href={ "/ui/nodes/" (node) } { "node " (words::machine(node, name)) } }
 }

@@ -69,6 +69,19 @@ pub struct ClusterStatus {
     pub diagnosis: Option<Diagnosis>,
 }
 
+impl ClusterStatus {
+    /// The name of a server, or else its id.
+    pub fn name_of(&self, server: u64) -> String {
+        let node = self.nodes.iter().find(|node| node.id == server);
+        crate::words::machine(server, node.and_then(|node| node.name.as_deref()))
+    }
+
+    /// The names of servers, separated by commas.
+    pub fn names_of(&self, servers: &[u64]) -> String {
+        servers.iter().map(|id| self.name_of(*id)).collect::<Vec<_>>().join(", ")
+    }
+}
+
 /// A server, as another server sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]

@@ -26,10 +26,10 @@ pub(super) fn text(
     let data = output::short(&layout.directory);
     let mut text = format!("\n{nodes} {verb} after {:.2} s, data in {data}\n", took.as_secs_f64());
     for place in &layout.nodes {
-        let _ = writeln!(text, "  node {}  {}", place.id, place.url());
+        let _ = writeln!(text, "  node n{}  {}", place.id, place.url());
     }
-    for (id, place) in layout.workers.iter().filter_map(|place| Some((place.id()?, place))) {
-        let _ = writeln!(text, "  node {id}  worker {}", place.name());
+    for place in layout.workers.iter().filter(|place| place.id().is_some()) {
+        let _ = writeln!(text, "  node {}  worker", place.name());
     }
     let (first, second) = (&layout.nodes[0], &layout.nodes[1 % count]);
     let addresses: Vec<_> = layout.nodes.iter().map(|place| place.http.to_string()).collect();
@@ -96,8 +96,8 @@ mod tests {
         let text = text(&layout, Duration::from_millis(840), &requests, "capstan", None);
         let expected = "
 2 nodes are ready after 0.84 s, data in DIR
-  node 1  http://127.0.0.1:9000
-  node 2  http://127.0.0.1:9001
+  node n1  http://127.0.0.1:9000
+  node n2  http://127.0.0.1:9001
 
 Try, in another terminal:
   capstan request start test --wait --addr 127.0.0.1:9000,127.0.0.1:9001

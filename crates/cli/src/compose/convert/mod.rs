@@ -380,11 +380,13 @@ impl Service {
             let text = "its variables and files do not fit into the 256 KiB of a manifest";
             return Err(at.error(text, "put large files into the image"));
         }
+        let (mut task, mut manifest) = (self.task(), self.manifest.clone());
+        lrp::cell::assume_known(if self.is_task { &mut task.cell } else { &mut manifest.lrp.cell });
         let faults = match self.is_task {
             // The missing image has been reported.
             _ if self.manifest.lrp.rootfs.is_empty() => None,
-            true => task::validate::extended_task(&self.task(), &self.task().extras).err(),
-            false => lrp::validate::extended_manifest(&self.manifest, &self.manifest.extras).err(),
+            true => task::validate::extended_task(&task, &task.extras).err(),
+            false => lrp::validate::extended_manifest(&manifest, &manifest.extras).err(),
         };
         faults.map_or(Ok(()), |faults| {
             Err(at.error(format!("in its manifest, {faults}"), "correct the service"))

@@ -118,3 +118,16 @@ fn impossible_cells_are_errors() {
         assert!(found.as_str().is_some_and(|error| error.ends_with(expected)), "{found}");
     }
 }
+
+#[test]
+fn a_cell_is_chosen_by_its_name_or_either_id() {
+    let mut survey = cluster();
+    survey.cells[0].name = Some("s1".to_owned());
+    for form in ["s1", "1", "cell-1"] {
+        let pin = format!("x-capstan: {{cell: {form}}}");
+        assert_eq!(cells(&pin, &survey), json!({ "db": "cell-1", "edge": "cell-1" }));
+        assert_eq!(cells(&format!("services: {{db: {{{pin}}}}}"), &survey)["db"], "cell-1");
+    }
+    let unknown = cells("services: {db: {x-capstan: {cell: s9}}}", &survey).to_string();
+    assert!(unknown.contains("s9 is not a cell that runs images"), "{unknown}");
+}

@@ -138,6 +138,19 @@ pub fn parse_cell_id(text: &str) -> Option<NodeId> {
     (cell_id(node) == text).then_some(node)
 }
 
+/// The node that a user means by `2`, `cell-2` or a name, which `named` looks up. A node with that id may not
+/// exist. An id wins over a name of the same form.
+pub fn resolve(text: &str, named: impl FnOnce(&str) -> Option<NodeId>) -> Option<NodeId> {
+    text.parse().ok().map(NodeId).or_else(|| parse_cell_id(text)).or_else(|| named(text))
+}
+
+/// Replaces a machine by some cell id, to validate a manifest without the cluster, which alone knows the names.
+pub fn assume_known(cell: &mut String) {
+    if !cell.is_empty() {
+        *cell = cell_id(NodeId(1));
+    }
+}
+
 /// Only the newest incarnation of a node that is not lost may announce a cell. A repeat changes nothing, even
 /// if the node has announced its restart since.
 pub(super) fn announce(state: &State, announced: &Announcement) -> Result<Vec<LrpEvent>, Rejection> {

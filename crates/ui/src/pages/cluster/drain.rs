@@ -67,13 +67,13 @@ impl Drain {
                 @if let Some(votes) = votes { p { (self.may_stop(votes)) } }
                 div.actions {
                     @if self.is_on {
-                        (undrain(node, refused))
+                        (undrain(node, &named, refused))
                         a.go href={ "/ui/events?kind=node&node=" (node) } { "Who drained it" }
-                        (command(&format!("capstan node undrain {node}")))
+                        (command(&format!("capstan node undrain {named}")))
                     } @else {
-                        (self.button(refused))
+                        (self.button(&named, refused))
                         a.go href="/ui/cluster" { "Cancel" }
-                        (command(&format!("capstan node drain {node} --wait")))
+                        (command(&format!("capstan node drain {named} --wait")))
                     }
                 }
             }
@@ -154,7 +154,7 @@ impl Drain {
         }
     }
 
-    fn button(&self, refused: Option<&String>) -> Markup {
+    fn button(&self, name: &str, refused: Option<&String>) -> Markup {
         let node = self.node;
         let moving = [count(self.requests, "request"), count(self.moving(), "instance")].join(" and ");
         let without_place = self.bound_count + self.staying_count;
@@ -162,8 +162,8 @@ impl Drain {
             0 => String::new(),
             _ => format!(" For {without_place} of its requests and instances there is no other place."),
         };
-        let ask = format!("Drain node {node}? It hands over {moving}, and takes no new work.{rest}");
-        let label = format!("Drain node {node}");
+        let ask = format!("Drain node {name}? It hands over {moving}, and takes no new work.{rest}");
+        let label = format!("Drain node {name}");
         let action = Action {
             refused: refused.cloned(),
             is_main: true,

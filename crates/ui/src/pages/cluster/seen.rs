@@ -1,7 +1,8 @@
 //! A node, as it sees itself and as the leader sees it.
 
-use capstan_types::cluster::{
-    CellState, CellStatus, ClusterStatus, MemberRole, MemberStatus, NodeStatus, NodeView,
+use capstan_types::{
+    cluster::{CellState, CellStatus, ClusterStatus, MemberRole, MemberStatus, NodeStatus, NodeView},
+    words,
 };
 use maud::{Markup, html};
 
@@ -129,19 +130,23 @@ impl<'a> ObservedNode<'a> {
         }
     }
 
+    pub(crate) fn name(&self) -> String {
+        words::machine(self.id, self.known.and_then(|known| known.name.as_deref()))
+    }
+
     /// The buttons that move work or leadership.
     pub(crate) fn actions(&self) -> Markup {
-        let id = self.id;
+        let (id, name) = (self.id, self.name());
         let Some(known) = self.known.filter(|known| !known.lost) else { return html! {} };
         let lead = Action::post(
             "Make leader",
             format!("/cluster/v1/nodes/{id}/lead"),
-            format!("Make node {id} the leader? Writes wait for a moment."),
+            format!("Make node {name} the leader? Writes wait for a moment."),
         );
         let can_lead = self.is_voter && !self.is_leader && self.status.is_some();
         html! {
             div.actions {
-                @if known.draining { (undrain(id, None)) }
+                @if known.draining { (undrain(id, &name, None)) }
                 @else { a.go href={ "/ui/cluster?drain=" (id) "#drains" } { "Drain…" } }
                 @if can_lead { (lead.button()) }
             }
@@ -160,8 +165,8 @@ pub(crate) fn cannot_drain(reason: &str) -> Markup {
     Action { refused: Some(reason.to_owned()), ..drain }.button()
 }
 
-pub(crate) fn undrain(node: u64, refused: Option<&String>) -> Markup {
-    let ask = format!("Let node {node} take work again? Its present work stays where it is.");
+pub(crate) fn undrain(node: u64, name: &str, refused: Option<&String>) -> Markup {
+    let ask = format!("Let node {name} take work again? Its present work stays where it is.");
     let path = format!("/cluster/v1/nodes/{node}/undrain");
     Action { refused: refused.cloned(), ..Action::post("Undrain", path, ask) }.button()
 }

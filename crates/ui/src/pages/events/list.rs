@@ -113,10 +113,11 @@ fn shown(part: &Part, types: &Types) -> Markup {
             }
         },
         Part::Node(id) => html! { a href={ "/ui/nodes/" (id) } { (part) } },
-        Part::Cell(cell) => match cell.strip_prefix("cell-") {
-            Some(node) => html! { a href={ "/ui/nodes/" (encoded(node)) } { (cell) } },
-            None => html! { (cell) },
-        },
+        Part::Cell(cell) => {
+            let node =
+                capstan_types::words::cell_node(cell).map_or_else(|| cell.clone(), |id| id.to_string());
+            html! { a href={ "/ui/nodes/" (encoded(&node)) } { (cell) } }
+        }
         Part::Variable(name) => html! { a href={ "/ui/variables?name=" (encoded(name)) } { (name) } },
         Part::Task(guid) => html! { a href={ "/ui/tasks/" (encoded(guid)) } { (guid) } },
     }

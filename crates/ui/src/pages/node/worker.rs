@@ -23,7 +23,7 @@ pub(super) fn top(shown: &Node, title: &str) -> Markup {
         (Some(refused), _) => cannot_drain(refused),
         (None, MachineState::Up) => html! { a.go href=(drain) { "Drain…" } },
         (None, MachineState::Draining) => {
-            html! { (undrain(id, None)) a.go href=(drain) { "What is left here" } }
+            html! { (undrain(id, &shown.machine.name, None)) a.go href=(drain) { "What is left here" } }
         }
         (None, _) => html! {},
     };

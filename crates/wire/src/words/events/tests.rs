@@ -15,8 +15,8 @@ fn the_name_of_a_machine_follows_its_id() {
     let at = "2026-11-21T02:50:00Z";
     let task = json!({ "at": at, "task_guid": "t", "domain": "d", "state": "RUNNING", "cell_id": "cell-3" });
     let cases = [
-        ("node_lost", json!({ "at": at, "id": 3, "incarnation": 1 }), "node 3 (db-7) was lost"),
-        ("task_changed", task, "task t runs on cell-3 (db-7)"),
+        ("node_lost", json!({ "at": at, "id": 3, "incarnation": 1 }), "node db-7 was lost"),
+        ("task_changed", task, "task t runs on db-7"),
     ];
     for (name, data, expected) in cases {
         let event = json!({ "id": "7-0", "event": name, "data": data, "node_name": "db-7" });

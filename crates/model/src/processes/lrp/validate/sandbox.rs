@@ -157,7 +157,7 @@ impl Faults {
         found.must(
             cell.is_empty() || parse_cell_id(cell).is_some(),
             "cell",
-            "a cell such as cell-2",
+            "a machine of the cluster",
             quote(cell),
         );
         let bytes = if is_used { encoding::encode(definition).len() } else { 0 };
