@@ -70,6 +70,7 @@ async fn a_restarted_node_finds_its_instances_with_all_their_output() {
 async fn a_step_runs_once_and_all_nodes_get_its_result() {
     let service = Service::patient();
     let speaks = |text: &str, once| OwnLines {
+        event: None,
         to: service.output(),
         stream: Stream::Stdout,
         text: text.to_owned(),

@@ -73,7 +73,7 @@ pub(crate) async fn last_matches(
 ) -> Result<(NodeId, Vec<wire::OutputLine>), ApiError> {
     let (output, tail) = (&*api.parts.output, lines_max as u64);
     let from = OutputFrom::Lines { since: None, tail: Some(tail) };
-    let mut selection = ReadOutput { key: key.clone(), from, stream: None, grep };
+    let mut selection = ReadOutput { key: key.clone(), from, stream: None, grep, version };
     let (node, mut page) = match version {
         None => first_page(api, view, &selection).await?,
         Some(version) => {
@@ -164,5 +164,7 @@ pub(crate) fn to_wire(line: &OutputLine) -> wire::OutputLine {
         stream: line.stream.into(),
         source: line.source.clone(),
         text: line.text.clone(),
+        version: line.version,
+        event: line.event.clone(),
     }
 }

@@ -63,7 +63,8 @@ async fn of_instance(
     let known = key.filter(|key| view.state().lrps.group(key).is_some());
     let Some(key) = known else { return Err(Refusal::NoSuchIndex { guid, index }.into()) };
     let output = api.parts.output.clone();
-    let mut selection = ReadOutput { key, from: wanted.from, stream: wanted.stream, grep };
+    let mut selection =
+        ReadOutput { key, from: wanted.from, stream: wanted.stream, grep, version: wanted.version };
     let at = view.index();
     let (node, page) = match wanted.version {
         None => first_page(api, &view, &selection).await?,
@@ -84,7 +85,7 @@ async fn of_instance(
     };
     drop(view);
     let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
-    let reader = Reader { open, output, node, version: wanted.version, selection, end };
+    let reader = Reader { open, output, node, selection, end };
     Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
 }
 
@@ -98,7 +99,8 @@ pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Resul
     }
     let view = read::view(&api.parts.cluster, head).await?;
     let key = ActualKey::new(&guid, ReadOutput::TASK_INDEX);
-    let mut selection = ReadOutput { key, from: wanted.from, stream: wanted.stream, grep: None };
+    let mut selection =
+        ReadOutput { key, from: wanted.from, stream: wanted.stream, grep: None, version: None };
     let (output, at) = (api.parts.output.clone(), view.index());
     let (node, page) = match view.state().tasks.get(guid.as_str()) {
         Some(task) => {
@@ -116,7 +118,7 @@ pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Resul
     };
     drop(view);
     let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
-    let reader = Reader { open, output, node, version: None, selection, end };
+    let reader = Reader { open, output, node, selection, end };
     Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
 }
 
@@ -124,8 +126,6 @@ struct Reader {
     open: Open,
     output: Arc<dyn InstanceOutput>,
     node: NodeId,
-    /// `None` follows the index through all its versions.
-    version: Option<u32>,
     selection: ReadOutput,
     end: End,
 }
@@ -211,7 +211,7 @@ impl Reader {
         if let Some(guid) = self.selection.task() {
             return Ok(state.tasks.get(guid.as_str()).is_some_and(|task| task.completed().is_none()));
         }
-        if let Some(version) = self.version {
+        if let Some(version) = self.selection.version {
             return Ok(of_version::holder(state, key, version) == Some(self.node));
         }
         let is_elsewhere = holder(state, key).is_some_and(|node| node != self.node);

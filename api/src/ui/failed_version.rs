@@ -46,7 +46,7 @@ pub(super) async fn last_lines(reading: &Reading, desired: &Desired, update: &Lr
     let read = instance_output::last_lines(&reading.api, &reading.view, &key, version, SEARCHED_LINES);
     let lines = timeout(READ_WITHIN, read).await.ok().and_then(Result::ok);
     let is_final = lines.is_some() && now.since(failed_at) > SETTLED_AFTER;
-    let text = crash::last_lines(lines.iter().flatten().map(|line| &*line.text));
+    let text = crash::last_lines(lines.iter().flatten());
     remembered.add(
         failure,
         LastLines { text: text.clone(), stale_at: (!is_final).then(|| now.after(AGAIN_AFTER)) },

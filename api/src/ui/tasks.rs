@@ -86,7 +86,8 @@ async fn newest(
     let last = OutputFrom::Lines { since: None, tail: Some(LINES_MAX as u64) };
     // An earlier task with this guid may have written to the same files.
     let from = of_version::not_before(Some(task.created_at), last);
-    let (mut selection, mut lines) = (ReadOutput { key, from, stream: None, grep: None }, Vec::new());
+    let (mut selection, mut lines) =
+        (ReadOutput { key, from, stream: None, grep: None, version: None }, Vec::new());
     loop {
         let page = api.parts.output.read(node, selection.clone()).await?;
         lines.extend(page.lines.iter().take(LINES_MAX - lines.len()).map(instance_output::to_wire));

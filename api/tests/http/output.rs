@@ -35,7 +35,14 @@ impl TestOutput {
         let mut all = self.written.lock().unwrap();
         let lines = all.entry((node, key)).or_default();
         let at = Timestamp(1_000_000_000 * (lines.len() as u64 + 1));
-        lines.push(OutputLine { at, stream, source: "APP".to_owned(), text: text.to_owned() });
+        lines.push(OutputLine {
+            at,
+            stream,
+            source: "APP".to_owned(),
+            text: text.to_owned(),
+            version: None,
+            event: None,
+        });
     }
 
     /// From now on, an instance writes three lines during each read of its output.

@@ -51,12 +51,42 @@ pub(crate) struct Feed {
 /// (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Written {
-    to: Destination,
-    kind: Stream,
+    folder: PathBuf,
+    source: String,
+    kind: SavedKind,
     /// The last line, which has no end yet.
     line: Vec<u8>,
     /// The number of bytes after it that are missing, because the disk was too slow.
     lost: u64,
+}
+
+/// Begins with the variants of [`Stream`], which 0.3.0 stores in its place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum SavedKind {
+    Stdout,
+    Stderr,
+    Versioned(Stream, u32),
+}
+
+impl Written {
+    fn new(Destination { folder, source, version }: Destination, stream: Stream, line: Vec<u8>) -> Self {
+        let kind = match (stream, version) {
+            (Stream::Stdout, None) => SavedKind::Stdout,
+            (Stream::Stderr, None) => SavedKind::Stderr,
+            (_, Some(version)) => SavedKind::Versioned(stream, version),
+        };
+        Self { folder, source, kind, line, lost: 0 }
+    }
+
+    fn open(self) -> Open {
+        let (kind, version) = match self.kind {
+            SavedKind::Stdout => (Stream::Stdout, None),
+            SavedKind::Stderr => (Stream::Stderr, None),
+            SavedKind::Versioned(stream, version) => (stream, Some(version)),
+        };
+        let to = Destination { folder: self.folder, source: self.source, version };
+        Open { to, kind, cut: output::Lines::after(self.line) }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -107,7 +137,7 @@ impl Recorder {
     }
 
     pub(crate) fn feed(&mut self, to: Destination, kind: Stream) -> Feed {
-        self.resume(Written { to, kind, line: Vec::new(), lost: 0 })
+        self.resume(Written::new(to, kind, Vec::new()))
     }
 
     /// Continues a stream of which another recorder has written the beginning.
@@ -244,8 +274,8 @@ impl Files {
     fn write_all(&mut self, queue: &Queue) {
         while let Some(item) = queue.take() {
             match item {
-                Item::Open { stream, written: Written { to, kind, line, lost: _ } } => {
-                    self.streams.insert(stream, Open { to, kind, cut: output::Lines::after(line) });
+                Item::Open { stream, written } => {
+                    self.streams.insert(stream, written.open());
                 }
                 Item::Bytes { stream, lost_before, bytes } => {
                     self.note_loss(stream, lost_before);
@@ -256,23 +286,22 @@ impl Files {
                     self.take_lines(stream, |cut, take| cut.finish(take));
                     self.streams.remove(&stream);
                 }
-                Item::Say(OwnLines { to, stream, text, once: _ }) => {
+                Item::Say(OwnLines { to, stream, text, event, once: _ }) => {
                     let mut cut = output::Lines::default();
                     let mut records = Vec::new();
                     cut.push(text.as_bytes(), |line| records.push(record(&to, stream, line)));
                     cut.finish(|line| records.push(record(&to, stream, line)));
+                    if let Some(first) = records.first_mut() {
+                        first.event = event;
+                    }
                     self.write(&to.folder, &records);
                 }
                 Item::Close(folder) => {
                     self.writers.remove(&folder);
                 }
                 Item::Flush(done) => {
-                    let written = |open: &Open| Written {
-                        to: open.to.clone(),
-                        kind: open.kind,
-                        line: open.cut.partial().to_vec(),
-                        lost: 0,
-                    };
+                    let written =
+                        |open: &Open| Written::new(open.to.clone(), open.kind, open.cut.partial().to_vec());
                     // The guardian no longer waits after `FLUSH_WAIT`.
                     let _ = done
                         .send(self.streams.iter().map(|(stream, open)| (*stream, written(open))).collect());
@@ -328,7 +357,8 @@ impl Files {
 }
 
 fn record(to: &Destination, stream: Stream, text: &str) -> Record {
-    Record { at: clock::wall(), stream, source: to.source.clone(), text: text.to_owned() }
+    let (source, text) = (to.source.clone(), text.to_owned());
+    Record { at: clock::wall(), stream, version: to.version, event: None, source, text }
 }
 
 #[cfg(test)]
@@ -337,7 +367,7 @@ mod tests {
     use crate::output::{Cursor, read_from};
 
     fn to(folder: &Path) -> Destination {
-        Destination { folder: folder.to_owned(), source: "APP".into() }
+        Destination { folder: folder.to_owned(), source: "APP".into(), version: Some(7) }
     }
 
     fn texts(folder: &Path) -> Vec<String> {
@@ -354,6 +384,7 @@ mod tests {
             to: to(&output),
             stream: Stream::Stdout,
             text: "begins\n".into(),
+            event: None,
             once: None,
         });
         let mut feed = recorder.feed(to(&output), Stream::Stderr);
@@ -379,6 +410,8 @@ mod tests {
         second.resume(written).push(b"o\nthree\n");
         drop(second);
         assert_eq!(texts(folder.path()), ["one", "two", "three"]);
+        let page = read_from(folder.path(), Cursor::default(), u64::MAX).unwrap();
+        assert!(page.records.iter().all(|record| record.version == Some(7)));
     }
 
     #[test]

@@ -13,12 +13,12 @@ use capstan_api::ports::{
 };
 use capstan_guardian::output::{self, Cursor, Query, Record, Stream};
 use capstan_model::ids::NodeId;
-use capstan_raft_store::peer::{Channel, Transport};
+use capstan_raft_store::peer::{Channel, PeerReply, Transport};
 use futures::future::{BoxFuture, FutureExt};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use crate::{
-    net::calls::{READ_OUTPUT, SEARCH_OUTPUT},
+    net::calls::{READ_OUTPUT, READ_TAGGED_OUTPUT, SEARCH_OUTPUT, TaggedQuery},
     work::instance::processes::{Folders, task_output_name},
 };
 
@@ -38,6 +38,8 @@ pub struct Outputs {
     pub folders: Folders,
     pub me: NodeId,
     pub transport: Arc<dyn Transport>,
+    /// Whether a node may have lines with versions, and so knows [`READ_TAGGED_OUTPUT`].
+    pub has_tags: Arc<dyn Fn(NodeId) -> bool + Send + Sync>,
 }
 
 /// Reads from the files of this node.
@@ -61,6 +63,27 @@ pub(crate) fn of_this_node(
     .boxed()
 }
 
+pub(crate) fn serve_tagged(
+    folders: &Folders,
+    (query, grep, version): TaggedQuery,
+) -> BoxFuture<'static, PeerReply> {
+    let split = |page: OutputPage| {
+        let tags: Vec<_> = page.lines.iter().map(|line| (line.version, &line.event)).collect();
+        let tags = serde_json::to_vec(&tags).expect("wire types are plain data");
+        (page, tags)
+    };
+    let page = of_this_node(folders, ReadOutput { grep, version, ..query });
+    page.map(move |page| READ_TAGGED_OUTPUT.reply(&page.map(split))).boxed()
+}
+
+fn with_tags((mut page, tags): (OutputPage, Vec<u8>)) -> OutputPage {
+    let tags: Vec<_> = serde_json::from_slice(&tags).unwrap_or_default();
+    for (line, tag) in page.lines.iter_mut().zip(tags) {
+        (line.version, line.event) = tag;
+    }
+    page
+}
+
 impl InstanceOutput for Outputs {
     fn read(&self, node: NodeId, query: ReadOutput) -> BoxFuture<'static, Result<OutputPage, OutputError>> {
         let is_search = query.grep.is_some();
@@ -74,22 +97,25 @@ impl InstanceOutput for Outputs {
         if node == self.me {
             return of_this_node(&self.folders, query).map(move |read| read.map_err(failed)).boxed();
         }
-        let (request, time_max) = match query.grep.clone() {
-            None => (READ_OUTPUT.request(&query), CALL_MAX),
-            Some(pattern) => (SEARCH_OUTPUT.request(&(query, pattern)), CALL_MAX + SEARCH_TIME_MAX),
+        let (has_tags, version) = ((self.has_tags)(node), query.version);
+        let request = match query.grep.clone() {
+            grep if has_tags => READ_TAGGED_OUTPUT.request(&(query, grep, version)),
+            None => READ_OUTPUT.request(&query),
+            Some(pattern) => SEARCH_OUTPUT.request(&(query, pattern)),
         };
+        let time_max = if is_search { CALL_MAX + SEARCH_TIME_MAX } else { CALL_MAX };
         let call = self.transport.call(node, Channel::Forward, request, time_max);
         async move {
             let reply =
                 call.await.map_err(|error| OutputError::Unreachable { node, reason: error.to_string() })?;
-            let page = if is_search {
-                SEARCH_OUTPUT
-                    .read_reply(reply)
-                    .map_err(|reason| format!("grep needs release 0.3.0: {reason}"))
+            let (page, hint) = if has_tags {
+                (READ_TAGGED_OUTPUT.read_reply(reply).map(|page| page.map(with_tags)), "")
+            } else if is_search {
+                (SEARCH_OUTPUT.read_reply(reply), "grep needs release 0.3.0: ")
             } else {
-                READ_OUTPUT.read_reply(reply)
+                (READ_OUTPUT.read_reply(reply), "")
             };
-            page.flatten().map_err(failed)
+            page.map_err(|error| format!("{hint}{error}")).flatten().map_err(failed)
         }
         .boxed()
     }
@@ -104,6 +130,8 @@ fn read(folder: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<Outp
     let pattern = query.grep.as_deref().map(OutputPattern::new).transpose();
     let pattern = pattern.map_err(|fault| io::Error::other(format!("the pattern {fault}")))?;
     let matches = |record: &Record| match &pattern {
+        // A line without a version may belong to any.
+        _ if query.version.zip(record.version).is_some_and(|(wanted, found)| wanted != found) => Ok(false),
         None => Ok(true),
         Some(_) if Instant::now() >= deadline => Err(io::Error::other(format!(
             "the search takes more than {} s; use a simpler pattern, or a later since",
@@ -137,18 +165,21 @@ fn line(record: Record) -> OutputLine {
         Stream::Stdout => OutputStream::Stdout,
         Stream::Stderr => OutputStream::Stderr,
     };
-    OutputLine { at: record.at, stream, source: record.source, text: record.text }
+    let Record { at, version, event, source, text, .. } = record;
+    let event = event.and_then(|event| serde_json::from_str(&event).ok());
+    OutputLine { at, stream, source, text, version, event }
 }
 
 #[cfg(test)]
 mod tests {
     use capstan_guardian::output::{Bounds, Writer};
     use capstan_model::{processes::lrp::actual::ActualKey, time::Timestamp};
-    use capstan_raft_store::peer::{KnownPeer, PeerError, PeerReply, PeerRequest};
+    use capstan_raft_store::peer::{KnownPeer, PeerError, PeerRequest};
+    use capstan_types::receptor::OutputEvent;
 
     use super::*;
 
-    /// Connects node 2 to node 1 alone, which replies as release 0.2.0 does.
+    /// Connects node 2 to node 1 alone, which does not know `SEARCH_OUTPUT`.
     struct ToOne(Outputs);
 
     impl Transport for ToOne {
@@ -161,6 +192,9 @@ mod tests {
         ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
             match (to, request) {
                 (NodeId(1), PeerRequest::Application(message)) => {
+                    if let Some(query) = READ_TAGGED_OUTPUT.read_request(&message) {
+                        return serve_tagged(&self.0.folders, query).map(Ok).boxed();
+                    }
                     let Some(query) = READ_OUTPUT.read_request(&message) else {
                         return futures::future::ready(Ok(PeerReply::Failed("unknown".to_owned()))).boxed();
                     };
@@ -179,7 +213,7 @@ mod tests {
     }
 
     fn outputs(data: &Path, node: u64, transport: Arc<dyn Transport>) -> Outputs {
-        Outputs { folders: Folders::of(data), me: NodeId(node), transport }
+        Outputs { folders: Folders::of(data), me: NodeId(node), transport, has_tags: Arc::new(|_| false) }
     }
 
     fn write(outputs: &Outputs, key: &ActualKey, lines: u64) {
@@ -188,7 +222,9 @@ mod tests {
         for number in 0..lines {
             let stream = if number % 2 == 0 { Stream::Stdout } else { Stream::Stderr };
             let text = format!("{number} {}", "x".repeat(1_000));
-            writer.append(&Record { at: Timestamp(number), stream, source: "APP".into(), text }).unwrap();
+            let (at, version) = (Timestamp(number), [None, Some(1), Some(2)][number as usize % 3]);
+            let event = (number == 4).then(|| r#"{"type":"exited","status":3}"#.to_owned());
+            writer.append(&Record { at, stream, version, event, source: "APP".into(), text }).unwrap();
         }
     }
 
@@ -198,7 +234,7 @@ mod tests {
 
     fn everything() -> ReadOutput {
         let from = OutputFrom::Lines { since: None, tail: None };
-        ReadOutput { key: key(), from, stream: None, grep: None }
+        ReadOutput { key: key(), from, stream: None, grep: None, version: None }
     }
 
     /// Node 1 with output, node 2 without, and the transport between them.
@@ -251,6 +287,22 @@ mod tests {
         };
         let page = second.read(NodeId(1), stderr).await.unwrap();
         assert_eq!(page.lines.iter().map(|line| line.at.0).collect::<Vec<_>>(), [397, 399]);
+    }
+
+    #[tokio::test]
+    async fn a_version_has_its_own_lines_and_those_without_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let (first, second) = pair(folder.path());
+        write(&first, &key(), 6);
+        let from = OutputFrom::Lines { since: None, tail: Some(3) };
+        for reader in [first, Outputs { has_tags: Arc::new(|_| true), ..second }] {
+            let page =
+                reader.read(NodeId(1), ReadOutput { from, version: Some(1), ..everything() }).await.unwrap();
+            let lines: Vec<_> =
+                page.lines.into_iter().map(|line| (line.at.0, line.version, line.event)).collect();
+            let exit = Some(OutputEvent::Exited { status: 3 });
+            assert_eq!(lines, [(1, Some(1), None), (3, None, None), (4, Some(1), exit)]);
+        }
     }
 
     #[tokio::test]

@@ -133,7 +133,7 @@ impl Service {
 
     /// The output of the instance, which [`Service::lines`] reads.
     pub(crate) fn output(&self) -> Destination {
-        Destination { folder: self.file("output"), source: "APP".to_owned() }
+        Destination { folder: self.file("output"), source: "APP".to_owned(), version: None }
     }
 
     pub(crate) fn lines(&self) -> Vec<String> {

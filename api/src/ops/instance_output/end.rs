@@ -64,6 +64,8 @@ mod tests {
             stream: OutputStream::Stdout,
             source: "APP".to_owned(),
             text: "line".to_owned(),
+            version: None,
+            event: None,
         };
         // The end, and for each page: its lines, where it ends, the lines left, and whether it is the last.
         let cases = [

@@ -265,8 +265,13 @@ impl Merge {
             return std::future::ready(Err(OutputError::Unreachable { node, reason })).boxed();
         }
         let MergeQuery { guid, stream, grep, .. } = &self.query;
-        let query =
-            ReadOutput { key: ActualKey::new(guid, index), from, stream: *stream, grep: grep.clone() };
+        let query = ReadOutput {
+            key: ActualKey::new(guid, index),
+            from,
+            stream: *stream,
+            grep: grep.clone(),
+            version: None,
+        };
         read(Arc::clone(&self.output), node, query).boxed()
     }
 }

@@ -1,8 +1,8 @@
 //! The output of one version of an LRP at an index: that of the last instance that ran it, which may be gone.
 //!
 //! A cell keeps the output of all instances of an index in one place. So the events of the cluster show on
-//! which cell and at what time the version ran. If two versions ran there side by side, the response has the
-//! lines of both.
+//! which cell and at what time the version ran. The cell leaves out the lines of other versions. Lines from
+//! before cluster version 5 have no version, so only their time selects them.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
-use capstan_types::words::EXIT_LINE;
+use capstan_types::receptor::OutputEvent;
 
-use super::SEARCHES_MAX;
+use super::{SEARCHES_MAX, to_wire};
 use crate::{
     context::ports::{InstanceOutput, OutputFrom, OutputLine, ReadOutput},
     http::error::OutputError,
@@ -146,9 +146,13 @@ pub(crate) async fn read(
         selection.from = OutputFrom::Place(page.next);
     }
     // After a revert, the next version starts within the tolerance for clocks.
-    let is_exit = |line: &OutputLine| line.at >= end.earliest && line.text.starts_with(EXIT_LINE);
+    let is_exit = |line: &OutputLine| {
+        line.at >= end.earliest
+            && matches!(to_wire(line).event_or_inferred(), Some(OutputEvent::Exited { .. }))
+    };
     if let Some(exit) = lines.iter().rposition(is_exit) {
-        lines.truncate(exit + 1);
+        let later = lines.split_off(exit + 1);
+        lines.extend(later.into_iter().filter(|line| line.version.is_some()));
     }
     Ok(lines.split_off(lines.len().saturating_sub(lines_max)))
 }
@@ -187,6 +191,8 @@ mod tests {
             phase,
             crash_count: 0,
             crash_reason: "".into(),
+            crash_cause: None,
+            placement_cause: None,
             since: Timestamp(1),
             tag: ModificationTag { epoch: 1, index: 0 },
             version,
@@ -233,7 +239,9 @@ mod tests {
                 at: Timestamp(second * 1_000_000_000),
                 stream: OutputStream::Stdout,
                 source: "APP".to_owned(),
-                text: if self.exit == Some(second) { format!("{EXIT_LINE}1") } else { second.to_string() },
+                text: if self.exit == Some(second) { "Exit status 1".to_owned() } else { second.to_string() },
+                version: None,
+                event: None,
             };
             let next = OutputPlace { file: 1, offset: first + 2 };
             let lines = vec![line(first), line(first + 1)];
@@ -250,7 +258,7 @@ mod tests {
         let end = RunEnd { earliest: second(8), latest: second(10) };
         let run = Run { node: NodeId(2), from: Some(second(6)), end: Some(end) };
         let from = run.limit(OutputFrom::Lines { since: since.map(second), tail });
-        let selection = ReadOutput { key: key(), from, stream: None, grep: None };
+        let selection = ReadOutput { key: key(), from, stream: None, grep: None, version: None };
         let read = read(cell, run.node, end, selection).now_or_never().unwrap().unwrap();
         read.into_iter().map(|line| line.text).collect()
     }

@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use capstan_client::{
     CallError, Client, Extended, LogQuery,
     cluster::{ExecEnd, ExecInput, ExecStart, LrpManifest, OwnMembers},
-    receptor::OutputLine,
+    legacy::output::unmounted_volume,
+    receptor::{OutputEvent, OutputLine},
 };
 use tokio::time::timeout;
 
@@ -114,11 +115,11 @@ async fn image_volumes(client: &Client, deployed: &DeployedLrp, index: u32) -> O
     let mut lines = client.instance_logs(&lrp.process_guid, index, LogQuery::default()).await.ok()?;
     let mut paths = None;
     while let Some(line) = timeout(CHECK_MAX, lines.next()).await.ok()?.ok()? {
-        let text = serde_json::from_str::<OutputLine>(&line).ok()?.text;
-        if text == "Successfully created container" {
+        let line: OutputLine = serde_json::from_str(&line).ok()?;
+        if line.event_or_inferred() == Some(OutputEvent::Created) {
             paths.get_or_insert_with(BTreeSet::new);
-        } else if let Some((_, rest)) = text.split_once("warning: the image keeps data in ") {
-            paths.get_or_insert_default().extend(rest.split_once(", ").map(|(path, _)| path.to_owned()));
+        } else if let Some(path) = unmounted_volume(&line.text) {
+            paths.get_or_insert_default().insert(path.to_owned());
         }
     }
     paths

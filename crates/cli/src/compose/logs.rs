@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use capstan_client::{
-    CallError, Client, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, cluster::LrpOutputRecord,
+    CallError, Client, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream,
+    cluster::{LrpOutputRecord, LrpVersions},
+    receptor::OutputLine,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde_json::{Value, json};
@@ -41,6 +43,8 @@ struct Writer {
     is_task: bool,
     /// Whether its lines have the index after the name of the service.
     has_several: bool,
+    /// The versions of an LRP, at the start of the command.
+    versions: Option<LrpVersions>,
 }
 
 enum Opened {
@@ -106,6 +110,21 @@ pub(super) async fn run(
 }
 
 impl Writer {
+    /// The mark of a line whose version did not succeed. The cluster remembers only the last failure, so a
+    /// version that another one replaced before it was complete is `abandoned`.
+    fn outcome(&self, line: &OutputLine) -> Option<&'static str> {
+        let LrpVersions { update, versions, .. } = self.versions.as_ref()?;
+        let version = versions.iter().find(|it| Some(it.version) == line.version)?;
+        if line.at < versions.last()?.created_at {
+            // It belongs to a removed LRP with the same guid.
+            None
+        } else if update.failed.as_ref().is_some_and(|failed| failed.version == version.version) {
+            Some("failed")
+        } else {
+            (!version.complete && version.version != update.version).then_some("abandoned")
+        }
+    }
+
     fn label(&self, index: Option<u32>) -> String {
         match index.filter(|index| self.has_several || *index > 0) {
             Some(index) => format!("{}/{index}", self.service),
@@ -118,10 +137,22 @@ async fn writers(client: &Client, project: &str, wanted: &[String]) -> Result<Ve
     let mut writers = Vec::new();
     for deployed::DeployedLrp { marker, lrp, .. } in deployed::lrps(client, project).await? {
         let has_several = lrp.instances != 1;
-        writers.push(Writer { service: marker.service, guid: lrp.process_guid, is_task: false, has_several });
+        writers.push(Writer {
+            service: marker.service,
+            guid: lrp.process_guid,
+            is_task: false,
+            has_several,
+            versions: None,
+        });
     }
     for (service, task) in deployed::tasks(client, project).await? {
-        writers.push(Writer { service, guid: task.manifest.task_guid, is_task: true, has_several: false });
+        writers.push(Writer {
+            service,
+            guid: task.manifest.task_guid,
+            is_task: true,
+            has_several: false,
+            versions: None,
+        });
     }
     let missing = wanted.iter().find(|name| writers.iter().all(|writer| writer.service != **name));
     if missing.is_some() || writers.is_empty() {
@@ -133,6 +164,10 @@ async fn writers(client: &Client, project: &str, wanted: &[String]) -> Result<Ve
         ));
     }
     writers.retain(|writer| wanted.is_empty() || wanted.contains(&writer.service));
+    for writer in writers.iter_mut().filter(|writer| !writer.is_task) {
+        // The output is useful without the marks.
+        writer.versions = client.lrp_versions(&writer.guid, None).await.ok();
+    }
     Ok(writers)
 }
 
@@ -158,7 +193,13 @@ async fn receive<'a>(
         };
         let received = match &mut opened {
             Opened::Lrp(records) => records.next().await?.map(|record| match record {
-                LrpOutputRecord::Line(line) => Received::Line(json!(line), Some(line.index)),
+                LrpOutputRecord::Line(line) => {
+                    let mut fields = json!(line);
+                    if let Some(outcome) = writer.outcome(&line.line) {
+                        fields["version_outcome"] = json!(outcome);
+                    }
+                    Received::Line(fields, Some(line.index))
+                }
                 notice => Received::Notice(notice),
             }),
             Opened::Task(lines) => lines.next().await?.map(|line| {
@@ -185,5 +226,7 @@ fn show(
         // One object on each line, because the output may not end.
         return Ok(console.line(fields)?);
     }
-    show_labelled(&writer.label(index), width, fields["text"].as_str().unwrap_or_default(), console)
+    let mark = fields["version_outcome"].as_str().map(|it| format!("[version {} {it}] ", fields["version"]));
+    let text = mark.unwrap_or_default() + fields["text"].as_str().unwrap_or_default();
+    show_labelled(&writer.label(index), width, &text, console)
 }

@@ -3,14 +3,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use capstan_client::Client;
+use capstan_client::{Client, legacy::output::host_path_warning, receptor::OutputLine};
 
 use super::{
     convert::{Condition, Service},
     deployed::{self, DeployedLrp},
     down,
     due::{Activity, ServiceAction},
-    watch::{Watch, activity, lines_after},
+    watch::{Watch, activity, find_in_stderr},
 };
 use crate::{
     console::Console,
@@ -22,8 +22,6 @@ use crate::{
     task::create::until_ended,
     text::escape,
 };
-
-const HOST_PATH_WARNING: &str = "warning: the host path";
 
 /// One service to start.
 pub(super) struct Start<'a> {
@@ -74,10 +72,9 @@ pub(super) async fn run(
         match starter.watches.get(start.name) {
             None => left.push(start.name),
             Some(watch) if *action != ServiceAction::Keep && service.host_paths().next().is_some() => {
-                for line in lines_after(HOST_PATH_WARNING, client, start.guid, 0, Some(watch.version)).await {
-                    starter
-                        .progress
-                        .say_once(format!("{}: {HOST_PATH_WARNING}{line}", start.name), console)?;
+                let warning = |line: OutputLine| host_path_warning(&line.text).map(str::to_owned);
+                for line in find_in_stderr(warning, client, start.guid, 0, Some(watch.version)).await {
+                    starter.progress.say_once(format!("{}: {line}", start.name), console)?;
                 }
             }
             Some(_) => {}

@@ -5,8 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use capstan_client::{
     CallError, Client, LogQuery, Stream,
     cluster::{Course, ExplainedRecord, LrpUpdate},
-    receptor::{ActualLrpState, OutputLine},
-    words::UNHEALTHY_LINE,
+    receptor::{ActualLrpState, OutputEvent, OutputLine},
 };
 use tokio::time::{Instant, timeout};
 
@@ -140,8 +139,11 @@ impl Watch {
             return format!("{guid}/{} {}", late.index, words::pull(pull));
         }
         if late.state == ActualLrpState::Claimed {
-            let failed =
-                lines_after(UNHEALTHY_LINE, client, guid, late.index, Some(self.version)).await.pop();
+            let reason = |line: OutputLine| match line.event_or_inferred() {
+                Some(OutputEvent::CheckFailed { reason }) => Some(reason),
+                _ => None,
+            };
+            let failed = find_in_stderr(reason, client, guid, late.index, Some(self.version)).await.pop();
             let is_slow = self.starts_since.get_or_insert_with(Instant::now).elapsed() > START_MAX;
             if failed.is_some() || is_slow {
                 self.reached = Some(Condition::Started);
@@ -157,10 +159,10 @@ impl Watch {
     }
 }
 
-/// What follows `start` in the last lines with it that a cell has added to the standard error of an instance.
+/// The last results of `pick` for the lines in the standard error of an instance.
 /// They only explain, so an error leaves them out.
-pub(super) async fn lines_after(
-    start: &str,
+pub(super) async fn find_in_stderr(
+    pick: fn(OutputLine) -> Option<String>,
     client: &Client,
     guid: &str,
     index: u32,
@@ -171,8 +173,7 @@ pub(super) async fn lines_after(
         let query = LogQuery { stream: Some(Stream::Err), version, ..LogQuery::default() };
         let mut lines = client.instance_logs(guid, index, query).await?;
         while let Some(line) = lines.next().await? {
-            let text = serde_json::from_str::<OutputLine>(&line).map_or(line, |line| line.text);
-            found.extend(text.split_once(start).map(|(_, rest)| rest.to_owned()));
+            found.extend(serde_json::from_str(&line).ok().and_then(pick));
             found.drain(..found.len().saturating_sub(LINES_MAX));
         }
         Ok::<(), CallError>(())

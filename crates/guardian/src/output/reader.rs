@@ -171,6 +171,8 @@ mod tests {
         Record {
             at: Timestamp(number),
             stream: Stream::Stdout,
+            version: None,
+            event: None,
             source: "APP".into(),
             text: format!("line {number}"),
         }

@@ -1,7 +1,8 @@
-//! One line of a file: `NANOSECONDS STREAM SOURCE TEXT` and a line feed.
+//! One line of a file: `NANOSECONDS STREAM[,VERSION[,EVENT]] SOURCE TEXT` and a line feed.
 //!
 //! The time is that of the cell's wall clock. The stream is `out` or `err`. Blanks, control characters and
-//! `%` in the source become `%XX`. So people can read the files without this program.
+//! `%` in the event and the source become `%XX`. So people can read the files without Capstan. Release 0.3.0
+//! skips lines with a version.
 
 use std::fmt::Write;
 
@@ -18,6 +19,10 @@ pub enum Stream {
 pub struct Record {
     pub at: Timestamp,
     pub stream: Stream,
+    /// The version of the LRP that the instance ran.
+    pub version: Option<u32>,
+    /// The event that the node reports with the line, in its encoding. Stored only with a version.
+    pub event: Option<String>,
     /// The name of the part of the instance that wrote it.
     pub source: String,
     /// Without the line end.
@@ -31,8 +36,13 @@ impl Record {
             Stream::Stdout => "out",
             Stream::Stderr => "err",
         };
+        let tags = match (self.version, &self.event) {
+            (None, _) => String::new(),
+            (Some(version), None) => format!(",{version}"),
+            (Some(version), Some(event)) => format!(",{version},{}", escape(event)),
+        };
         let source = escape(&self.source);
-        let line = format!("{} {stream} {source} {}\n", self.at.0, self.text);
+        let line = format!("{} {stream}{tags} {source} {}\n", self.at.0, self.text);
         out.extend_from_slice(line.as_bytes());
     }
 
@@ -40,12 +50,22 @@ impl Record {
     pub fn decode(line: &str) -> Option<Self> {
         let mut fields = line.splitn(4, ' ');
         let at = Timestamp(fields.next()?.parse().ok()?);
-        let stream = match fields.next()? {
+        let mut tags = fields.next()?.splitn(3, ',');
+        let stream = match tags.next()? {
             "out" => Stream::Stdout,
             "err" => Stream::Stderr,
             _ => return None,
         };
-        Some(Self { at, stream, source: unescape(fields.next()?)?, text: fields.next()?.to_owned() })
+        let version = tags.next().map(str::parse).transpose().ok()?;
+        let event = tags.next().and_then(unescape);
+        Some(Self {
+            at,
+            stream,
+            version,
+            event,
+            source: unescape(fields.next()?)?,
+            text: fields.next()?.to_owned(),
+        })
     }
 }
 
@@ -84,6 +104,8 @@ mod tests {
                 let record = Record {
                     at: Timestamp(1_700_000_000_123_456_789),
                     stream: Stream::Stderr,
+                    version: None,
+                    event: None,
                     source: source.to_owned(),
                     text: text.to_owned(),
                 };
@@ -97,8 +119,25 @@ mod tests {
     }
 
     #[test]
+    fn stored_lines_keep_their_bytes() {
+        let cases = [
+            ("5 out A b c", None, None),
+            ("5 out,7 A b c", Some(7), None),
+            ("5 err,7,x,%20y A b c", Some(7), Some("x, y")),
+        ];
+        for (line, version, event) in cases {
+            let (record, mut encoded) = (Record::decode(line).unwrap(), Vec::new());
+            assert_eq!((record.version, record.event.as_deref(), &*record.text), (version, event, "b c"));
+            record.encode(&mut encoded);
+            assert_eq!(encoded, format!("{line}\n").as_bytes());
+        }
+    }
+
+    #[test]
     fn damaged_lines_are_none() {
-        for line in ["", "x out A b", "1 side A b", "1 out", "1 out %4", "1 out %ZZ b", "1 out A"] {
+        for line in
+            ["", "x out A b", "1 side A b", "1 out", "1 out %4", "1 out %ZZ b", "1 out A", "1 out,x A b"]
+        {
             assert_eq!(Record::decode(line), None, "{line:?}");
         }
     }

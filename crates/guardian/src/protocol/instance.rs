@@ -89,7 +89,7 @@ pub struct InstanceSpec {
     /// Whether it keeps the rights that the guardian has only for containers. Only for Capstan's own code that
     /// runs containers or handles images.
     pub serves_containers: bool,
-    /// The standard input of a launcher. The process then counts as executed when the launcher has started its program
+    /// The standard input of a launcher or another helper. The process then counts as executed when it says so
     /// ([`StartReport`](crate::keeper::exec::StartReport)).
     pub launch: Option<Vec<u8>>,
 }
@@ -133,6 +133,8 @@ pub struct Destination {
     /// The folder of the output, an absolute path.
     pub folder: PathBuf,
     pub source: String,
+    /// The version of the LRP. Without it, lines have the format of 0.3.0.
+    pub version: Option<u32>,
 }
 
 /// Lines that the cell itself adds to an output, such as `Creating container`.
@@ -142,6 +144,8 @@ pub struct OwnLines {
     pub stream: Stream,
     /// Any number of lines, each with its end.
     pub text: String,
+    /// The [event](crate::output::Record::event) of the first line.
+    pub event: Option<String>,
     /// Lines with the same key are added only once, so that a restarted node does not repeat them.
     pub once: Option<(InstanceId, StepId)>,
 }

@@ -1,8 +1,9 @@
 //! The state of a service, for the program that replaces this one.
 //!
 //! One version of the program writes it, and another one reads it. So the bytes of a version of the state
-//! never change. To store more, write the next version, and keep the types of this one for reading. The types
-//! that say so in their comments belong to the state.
+//! never change. To store more, append a variant that only a later cluster version uses, or write the next
+//! version and keep the types of this one for reading. The types that say so in their comments belong to
+//! the state.
 
 use std::{
     ffi::OsString,

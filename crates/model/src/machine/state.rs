@@ -120,6 +120,11 @@ impl State {
         self.version() >= version
     }
 
+    /// As [`Self::allows`], for what is sent to `node`. A worker may be older than its cluster.
+    pub fn allows_on(&self, node: NodeId, version: u32) -> bool {
+        self.allows(version) && self.workers.get(node).is_none_or(|worker| worker.newest >= version)
+    }
+
     /// Whether the cluster was restored and is not released yet. Nothing may run until then: neither
     /// requests, instances and tasks, nor callbacks, triggers and schedules.
     pub fn is_held(&self) -> bool {

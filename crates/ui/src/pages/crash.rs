@@ -1,6 +1,10 @@
 //! The evidence of a crash: the last lines of an instance, and the link to its output.
 
-use capstan_types::words::{EXIT_LINE, copied::CopiedFrom};
+use capstan_types::{
+    legacy,
+    receptor::{OutputEvent, OutputLine},
+    words::copied::CopiedFrom,
+};
 use maud::{Markup, html};
 
 use super::text::{encoded, shortened};
@@ -11,20 +15,26 @@ pub const SEARCHED_LINES: usize = 40;
 const LINES_MAX: usize = 5;
 /// The longest such line, in characters.
 const LINE_CHARS_MAX: usize = 300;
-/// The lines that a cell adds before each instance, as those of Diego do.
-const STARTS: [&str; 2] = ["Creating container", "Successfully created container"];
 
 /// The end of what the last exited instance wrote, without direct repeats. The next instance may already have
 /// written more. If none has exited, the lines are those of the running one.
-pub fn last_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> String {
-    let is_own = |line: &&str| !STARTS.iter().any(|start| line.starts_with(start));
-    let lines: Vec<&str> = lines.into_iter().filter(is_own).collect();
-    let mut runs = lines.rsplit(|line| line.starts_with(EXIT_LINE));
+pub fn last_lines<'a>(lines: impl IntoIterator<Item = &'a OutputLine>) -> String {
+    before_exit(lines.into_iter().map(|line| (&*line.text, line.event_or_inferred())).collect())
+}
+
+/// The same for lines of which a job has copied only the text.
+fn last_copied_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> String {
+    before_exit(lines.into_iter().map(|line| (line, legacy::output::event(line))).collect())
+}
+
+fn before_exit(mut lines: Vec<(&str, Option<OutputEvent>)>) -> String {
+    lines.retain(|(_, event)| !matches!(event, Some(OutputEvent::Creating | OutputEvent::Created)));
+    let mut runs = lines.rsplit(|(_, event)| matches!(event, Some(OutputEvent::Exited { .. })));
     let running = runs.next().unwrap_or_default();
     let mut run = runs.find(|run| !run.is_empty()).unwrap_or(running).to_vec();
     run.dedup();
     let last = run[run.len().saturating_sub(LINES_MAX)..].iter();
-    last.map(|line| shortened(line, LINE_CHARS_MAX)).collect::<Vec<_>>().join("\n")
+    last.map(|(line, _)| shortened(line, LINE_CHARS_MAX)).collect::<Vec<_>>().join("\n")
 }
 
 /// A link to the output of the last instance at an index, or of the last one with a version.
@@ -50,7 +60,7 @@ impl FailedDeploy {
     /// Reads the output of a failed job; `None` for other kinds of failures.
     pub fn find<'a>(output: impl IntoIterator<Item = &'a str>) -> Option<Self> {
         let (instance, copied) = CopiedFrom::find(output)?;
-        Some(Self { instance, last_lines: (!copied.is_empty()).then(|| last_lines(copied)) })
+        Some(Self { instance, last_lines: (!copied.is_empty()).then(|| last_copied_lines(copied)) })
     }
 
     pub(super) fn lines(&self) -> Option<&str> {
@@ -70,7 +80,7 @@ mod tests {
 
     #[test]
     fn the_last_lines_are_those_of_the_instance_that_exited() {
-        let start = STARTS.join("\n");
+        let start = "Creating container\nSuccessfully created container";
         let crash = format!("{start}\nstarting\nno config\nno config\nExit status 3");
         let cases = [
             (format!("Exit status 143\n{crash}\n{crash}\n{start}\nup"), "starting\nno config"),
@@ -80,7 +90,7 @@ mod tests {
             (String::new(), ""),
         ];
         for (output, expected) in cases {
-            assert_eq!(last_lines(output.lines()), expected, "{output}");
+            assert_eq!(last_copied_lines(output.lines()), expected, "{output}");
         }
     }
 

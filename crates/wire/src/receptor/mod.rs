@@ -23,6 +23,6 @@ pub use event::{
     ACTUAL_LRP_CHANGED, ACTUAL_LRP_CREATED, ACTUAL_LRP_REMOVED, ActualLrpChange, ActualLrpEvent,
     DESIRED_LRP_CHANGED, DESIRED_LRP_CREATED, DESIRED_LRP_REMOVED, DesiredLrpChange, DesiredLrpEvent,
 };
-pub use output::{OutputLine, OutputStream};
+pub use output::{OutputEvent, OutputLine, OutputStream};
 pub use rollout::Rollout;
 pub use version::Version;

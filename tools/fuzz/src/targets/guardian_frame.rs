@@ -116,6 +116,7 @@ fn seeds() -> Vec<Seed> {
         ToGuardian::SignalInInstance { process, signal: InstanceSignal::Terminate },
         ToGuardian::EndInstance { id: 6, instance: process.instance },
         ToGuardian::Say(OwnLines {
+            event: None,
             to: destination(),
             stream: Stream::Stderr,
             text: "one\n".to_owned(),
@@ -185,7 +186,7 @@ fn instance_spec(process: InstanceProcess) -> InstanceSpec {
 }
 
 fn destination() -> Destination {
-    Destination { folder: "/data/output/app/0".into(), source: "APP".to_owned() }
+    Destination { folder: "/data/output/app/0".into(), source: "APP".to_owned(), version: Some(2) }
 }
 
 /// An input with a stream of messages.

@@ -147,6 +147,7 @@ fn requests() -> Vec<(&'static str, PeerRequest)> {
         from: OutputFrom::Lines { since: Some(Timestamp(1)), tail: Some(2) },
         stream: Some(OutputStream::Stdout),
         grep: None,
+        version: None,
     };
     let read_job_output = ReadJobOutput {
         request: RequestId([7; 12]),
@@ -200,6 +201,8 @@ fn replies() -> Vec<(&'static str, PeerReply)> {
         stream: OutputStream::Stderr,
         source: "APP".to_owned(),
         text: "ready".to_owned(),
+        version: None,
+        event: None,
     };
     let output = OutputPage {
         lines: vec![line],

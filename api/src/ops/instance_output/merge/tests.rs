@@ -21,7 +21,14 @@ impl Cells {
         let lines = written.entry((index, NodeId(node))).or_default();
         for at in seconds {
             let (at, text) = (second(*at), format!("{letter}{}", lines.len()));
-            lines.push(OutputLine { at, stream: OutputStream::Stdout, source: "APP".to_owned(), text });
+            lines.push(OutputLine {
+                at,
+                stream: OutputStream::Stdout,
+                source: "APP".to_owned(),
+                text,
+                version: None,
+                event: None,
+            });
         }
     }
 }

@@ -38,6 +38,9 @@ pub struct AssignedInstance {
     pub stop_ms: Option<(u64, u64)>,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub address: Address,
+    /// Whether the cell stores its output with versions and events, which 0.3.0 cannot read.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub tags_output: bool,
 }
 
 /// The [address](crate::processes::lrp::addresses) of an instance.
@@ -56,7 +59,7 @@ impl AssignedInstance {
     pub(super) fn of(
         lrps: &Lrps,
         Record { key, actual, .. }: Record<'_>,
-        has_addresses: bool,
+        knows_v5: bool,
     ) -> Option<(u128, Self)> {
         let (instance, wish, net) = match &actual.phase {
             // Only its record is left.
@@ -74,8 +77,8 @@ impl AssignedInstance {
             lrps.program(&key.guid, actual.version).is_some_and(|it| it.definition.sandbox.network.is_some())
         };
         let address = match &actual.attachment {
-            Some(attachment) if has_addresses => Address::Granted(attachment.address),
-            None if has_addresses && wish == DesiredState::Run && is_member() => Address::Missing,
+            Some(attachment) if knows_v5 => Address::Granted(attachment.address),
+            None if knows_v5 && wish == DesiredState::Run && is_member() => Address::Missing,
             _ => Address::None,
         };
         let given = Self {
@@ -86,6 +89,7 @@ impl AssignedInstance {
             bindings: actual.bindings.clone(),
             stop_ms: lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules.stop_ms()),
             address,
+            tags_output: knows_v5,
         };
         Some((instance.instance_guid, given))
     }

@@ -30,10 +30,9 @@ pub use self::{
 };
 use crate::{
     ids::{Incarnation, JobId, NodeId, RequestId},
-    machine::{encoding, state::State},
+    machine::{encoding, state::State, versions},
     processes::{
         lrp::{
-            addresses,
             guid::{Guid, ProcessGuid},
             network::{self, Members},
             sandbox::Sandbox,
@@ -119,11 +118,9 @@ impl Assignment {
     }
 
     fn refresh_cell(&mut self, state: &State, me: Incarnation) {
-        let has_addresses = addresses::are_known_to(state, me.node);
-        let instances = state
-            .lrps
-            .on_cell(me)
-            .filter_map(|record| AssignedInstance::of(&state.lrps, record, has_addresses));
+        let knows_v5 = state.allows_on(me.node, versions::V5);
+        let instances =
+            state.lrps.on_cell(me).filter_map(|record| AssignedInstance::of(&state.lrps, record, knows_v5));
         set_all(&mut self.instances, instances.map(|(guid, given)| (guid, Arc::new(given))));
         // The LRP of a stopping instance may be gone, and another one may have its guid.
         let running = self.instances.values().filter(|given| given.wish != DesiredState::End);

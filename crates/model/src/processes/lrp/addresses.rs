@@ -42,7 +42,7 @@ pub struct Attachment {
 
 /// Whether the instances on a machine get addresses, and learn those of others.
 pub(crate) fn are_known_to(state: &State, node: NodeId) -> bool {
-    state.allows(versions::V5) && state.workers.get(node).is_none_or(|worker| worker.newest >= versions::V5)
+    state.allows_on(node, versions::V5)
 }
 
 /// Nothing changes if the instance has an address, already runs, or has to stop.

@@ -149,7 +149,14 @@ fn line(seconds: u64, text: &str) -> InstanceLine {
     InstanceLine {
         index: 0,
         node: 1,
-        line: OutputLine { at, stream, source: "APP".to_owned(), text: text.to_owned() },
+        line: OutputLine {
+            at,
+            stream,
+            source: "APP".to_owned(),
+            text: text.to_owned(),
+            version: None,
+            event: None,
+        },
     }
 }
 

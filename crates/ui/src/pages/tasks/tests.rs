@@ -41,6 +41,8 @@ fn a_task_shows_its_failure_and_its_output() {
         stream,
         source: "LOG".to_owned(),
         text: text.to_owned(),
+        version: None,
+        event: None,
     };
     let failed = TaskDetail {
         guid: "migrate".to_owned(),

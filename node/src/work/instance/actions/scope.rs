@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::run::GRACE;
 use crate::work::instance::{
-    driver::{Driver, Keep, StepId, Stream},
+    driver::{Driver, Keep, OutputEvent, StepId, Stream},
     readiness::Readiness,
 };
 
@@ -213,15 +213,33 @@ impl Scope {
     /// Adds lines of the cell itself to the output, each with its end. Each text of a step needs a `name` of
     /// its own, so that a step that begins again does not repeat it.
     pub fn say(&self, driver: &dyn Driver, stream: Stream, text: &str, name: &str) {
-        match &self.held {
-            None => driver.say(&self.source, stream, text, self.step.map(|step| step.named(name))),
-            Some(held) => held.add(text.as_bytes()),
-        }
+        self.add(driver, stream, text, Some(name), None);
     }
 
-    /// The same for lines that a step may add any number of times.
-    pub fn say_again(&self, driver: &dyn Driver, stream: Stream, text: &str) {
-        Self { step: None, ..self.clone() }.say(driver, stream, text, "");
+    /// The same for the lines that report an event.
+    pub fn report(&self, driver: &dyn Driver, event: OutputEvent, text: &str) {
+        let (stream, name) = match event {
+            OutputEvent::Created => (Stream::Stdout, Some("created")),
+            OutputEvent::Exited { .. } => (Stream::Stdout, Some("exit")),
+            OutputEvent::CheckFailed { .. } => (Stream::Stderr, None),
+            _ => (Stream::Stdout, None),
+        };
+        self.add(driver, stream, text, name, Some(event));
+    }
+
+    fn add(
+        &self,
+        driver: &dyn Driver,
+        stream: Stream,
+        text: &str,
+        name: Option<&str>,
+        event: Option<OutputEvent>,
+    ) {
+        let step = self.step.zip(name).map(|(step, name)| step.named(name));
+        match &self.held {
+            None => driver.say(&self.source, stream, text, step, event),
+            Some(held) => held.add(text.as_bytes()),
+        }
     }
 }
 

@@ -1,0 +1,50 @@
+//! Lines in the output of instances that have no [`OutputEvent`].
+
+use crate::receptor::OutputEvent;
+
+/// The event of a line that has only its text: it is from before cluster version 5, or a job has copied it.
+pub fn event(text: &str) -> Option<OutputEvent> {
+    if let Some(rest) = text.strip_prefix("Exit status ") {
+        return Some(OutputEvent::Exited { status: rest.split(' ').next()?.parse().ok()? });
+    }
+    match text {
+        "Creating container" => Some(OutputEvent::Creating),
+        "Successfully created container" => Some(OutputEvent::Created),
+        _ => Some(OutputEvent::CheckFailed { reason: text.strip_prefix("Health check fails: ")?.to_owned() }),
+    }
+}
+
+/// The launcher's warning about a host path. The launcher shares the standard error of its container.
+pub fn host_path_warning(text: &str) -> Option<&str> {
+    text.find("warning: the host path").map(|start| &text[start..])
+}
+
+/// The path in the launcher's warning about a `VOLUME` of an image that has no volume.
+pub fn unmounted_volume(text: &str) -> Option<&str> {
+    Some(text.split_once("warning: the image keeps data in ")?.1.split_once(", ")?.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use crate::receptor::OutputLine;
+
+    #[test]
+    fn only_lines_without_a_version_are_parsed() {
+        let cases = [
+            ("Creating container", json!({ "type": "creating" })),
+            ("Successfully created container", json!({ "type": "created" })),
+            ("Exit status 137 (out of memory)", json!({ "type": "exited", "status": 137 })),
+            ("Health check fails: refused", json!({ "type": "check_failed", "reason": "refused" })),
+            ("Exit status unknown", json!(null)),
+        ];
+        for (text, event) in cases {
+            let old =
+                json!({ "at": "2026-11-20T14:00:00Z", "stream": "stdout", "source": "APP", "text": text });
+            let old: OutputLine = from_value(old).unwrap();
+            assert_eq!(json!(old.event_or_inferred()), event);
+            assert_eq!(OutputLine { version: Some(1), ..old }.event_or_inferred(), None);
+        }
+    }
+}
