@@ -14,9 +14,18 @@ use capstan_guardian::{
     },
 };
 use capstan_raft_store::ports::Entropy;
+use nix::unistd::User;
 use tokio::time::timeout;
 
 use crate::os::entropy::SystemEntropy;
+
+/// The work user that the package and the container image create.
+const USER: &str = "capstan-work";
+
+/// The work user of a node whose settings name none.
+pub(crate) fn default_user() -> String {
+    if User::from_name(USER).is_ok_and(|user| user.is_some()) { USER } else { "nobody" }.to_owned()
+}
 
 #[derive(Debug, Clone)]
 pub struct WorkUser {
@@ -28,7 +37,7 @@ pub struct WorkUser {
 /// A program that did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct ProgramFailed {
+pub struct ProgramFailed {
     /// `None` if it did not start, or did not exit by itself.
     pub(crate) status: Option<i32>,
     pub(crate) message: String,

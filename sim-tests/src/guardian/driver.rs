@@ -28,8 +28,8 @@ use capstan_node::work::{
     instance::{
         actions::Scope,
         driver::{
-            Driver, Fetched, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal, StepId,
-            Stream, UploadError,
+            Driver, DriverError, Fetched, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo, Running,
+            Secrets, Signal, StepId, Stream, UploadError,
         },
         ports::{self, HostPorts, PortLease},
     },
@@ -121,11 +121,11 @@ impl SimDrivers {
         guid: u128,
         containers: &[u16],
         contents: Contents,
-    ) -> Result<Arc<SimDriver>, String> {
+    ) -> Result<Arc<SimDriver>, DriverError> {
         let held = match self.held().remove(&guid) {
             Some(held) => held,
             None => {
-                let ports = self.ports.lease(containers).map_err(|error| error.to_string())?;
+                let ports = self.ports.lease(containers)?;
                 Held { ports, last_number: 0 }
             }
         };
@@ -133,7 +133,11 @@ impl SimDrivers {
         Ok(Arc::new(SimDriver { unit, guid, line: self.line.clone(), ports, last_number, contents }))
     }
 
-    fn change_volume(&self, name: &str, change: DirectoryChange) -> BoxFuture<'static, Result<(), String>> {
+    fn change_volume(
+        &self,
+        name: &str,
+        change: DirectoryChange,
+    ) -> BoxFuture<'static, Result<(), DriverError>> {
         let (directories, node, name) = (Arc::clone(&self.directories), self.node, name.to_owned());
         sleep(DIRECTORY_TIME).map(move |()| directories.change(node, &name, change)).map(Ok).boxed()
     }
@@ -169,7 +173,7 @@ impl Drivers for SimDrivers {
         key: &ActualKey,
         instance: InstanceKey,
         definition: &Definition,
-    ) -> Result<Driven, String> {
+    ) -> Result<Driven, DriverError> {
         let unit = Unit::Instance { key: key.clone(), instance };
         let contents = Contents::new(&definition.rootfs, &definition.sandbox, definition.bindings());
         let driver = self.driver(unit, instance.instance_guid, &definition.ports, contents)?;
@@ -196,23 +200,23 @@ impl Drivers for SimDrivers {
         0x0a00_00ff..0x0a00_0110
     }
 
-    fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String> {
+    fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, DriverError> {
         let unit = Unit::Task { guid: task.guid.clone(), created_at: task.created_at };
         let definition = &task.definition;
         let contents = Contents::new(&definition.rootfs, &definition.sandbox, definition.bindings());
         Ok(self.driver(unit, task.instance_guid(), &[], contents)?)
     }
 
-    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, String>> {
+    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
         let (directories, node, name) = (Arc::clone(&self.directories), self.node, name.to_owned());
         sleep(DIRECTORY_TIME).map(move |()| Ok(directories.has(node, &name))).boxed()
     }
 
-    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>> {
         self.change_volume(name, DirectoryChange::Created)
     }
 
-    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>> {
         self.change_volume(name, DirectoryChange::Deleted)
     }
 }
@@ -238,7 +242,7 @@ impl Driver for SimDriver {
         ready(Ok(())).boxed()
     }
 
-    fn prepare<'a>(&'a self, _: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+    fn prepare<'a>(&'a self, _: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, DriverError>> {
         // An instance that has had a process has its image.
         if self.last_number.load(Ordering::Relaxed) > 0 {
             return ready(Ok(None)).boxed();
@@ -251,7 +255,7 @@ impl Driver for SimDriver {
         self.ask(Order::End).map(drop).boxed()
     }
 
-    fn start(&self, mut process: Process) -> BoxFuture<'_, Result<Running, String>> {
+    fn start(&self, mut process: Process) -> BoxFuture<'_, Result<Running, DriverError>> {
         if let ("", [program, args @ ..]) = (&*process.path, &self.contents.entrypoint[..]) {
             process.path = program.as_str().into();
             process.args = args.iter().map(|arg| arg.as_str().into()).collect();
@@ -261,7 +265,7 @@ impl Driver for SimDriver {
         let start = Box::new(UnitStart { number, process, end });
         let answered = self.ask(|answer| Order::Start(start, answer));
         async move {
-            let executed = ready(answered.await.map_err(|_| lost())??).boxed();
+            let executed = ready(answered.await.map_err(|_| DriverError::Process(lost()))??).boxed();
             let end = ended.map(|end| end.unwrap_or_else(|_| ProcessEnd::Failed(lost()))).boxed();
             Ok(Running { process: number, executed, end })
         }
@@ -272,12 +276,17 @@ impl Driver for SimDriver {
         self.order(Order::Signal(process, signal));
     }
 
-    fn fetch<'a>(&'a self, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<Fetched, String>> {
-        ready(Err("nothing can be fetched".to_owned())).boxed()
+    fn fetch<'a>(&'a self, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<Fetched, DriverError>> {
+        ready(Err(DriverError::Process("nothing can be fetched".to_owned()))).boxed()
     }
 
-    fn unpack<'a>(&'a self, _: Fetched, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<(), String>> {
-        ready(Err("nothing was fetched".to_owned())).boxed()
+    fn unpack<'a>(
+        &'a self,
+        _: Fetched,
+        _: &'a Download,
+        _: &'a Scope,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
+        ready(Err(DriverError::Process("nothing was fetched".to_owned()))).boxed()
     }
 
     fn upload<'a>(&'a self, _: &'a Upload, _: &'a Scope) -> BoxFuture<'a, Result<u64, UploadError>> {
@@ -285,20 +294,20 @@ impl Driver for SimDriver {
     }
 
     /// The simulator leaves out the output of instances.
-    fn say(&self, _: &str, _: Stream, _: &str, _: Option<StepId>) {}
+    fn say(&self, _: &str, _: Stream, _: &str, _: Option<StepId>, _: Option<OutputEvent>) {}
 
     fn since(&self, step: StepId) -> BoxFuture<'_, Duration> {
         self.ask(|answer| Order::Since(step.0, answer)).map(Result::unwrap_or_default).boxed()
     }
 
     /// Ignores the port and the path of the check: a program is healthy if it accepts connections.
-    fn check<'a>(&'a self, _: &'a Health) -> BoxFuture<'a, Result<(), String>> {
+    fn check<'a>(&'a self, _: &'a Health) -> BoxFuture<'a, Result<(), DriverError>> {
         let listens = self.ask(Order::Check);
         async move {
             match listens.await {
                 Ok(true) => Ok(()),
-                Ok(false) => Err("connection refused".to_owned()),
-                Err(_) => Err(lost()),
+                Ok(false) => Err(DriverError::Process("connection refused".to_owned())),
+                Err(_) => Err(DriverError::Process(lost())),
             }
         }
         .boxed()

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -141,7 +142,7 @@ impl Executor for SimExecutor {
         ready(Err(StartRefused::NotBegun)).boxed()
     }
 
-    fn workspace(&self, request: RequestId) -> BoxFuture<'static, Result<String, String>> {
+    fn workspace(&self, request: RequestId) -> BoxFuture<'static, io::Result<String>> {
         let (made, paths) = &mut *self.workspaces.lock().expect("nothing panics while holding it");
         let path = paths.entry(request).or_insert_with(|| {
             *made += 1;

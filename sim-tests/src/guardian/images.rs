@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use capstan_container::request::{Launch, Store};
 use capstan_model::{requests::steps::JobImage, sometimes};
-use capstan_node::work::jobs::container::Containers;
+use capstan_node::work::{instance::driver::DriverError, jobs::container::Containers};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Longer than a cell needs to become silent, so that faults strike during pulls.
@@ -38,7 +38,7 @@ impl Containers for SimContainers {
 
 /// `docker:///slow` takes some seconds. So does `docker:///flaky`, which then fails for every second instance.
 /// All other images are present.
-pub(super) async fn pull(rootfs: &str, guid: u128) -> Result<(), String> {
+pub(super) async fn pull(rootfs: &str, guid: u128) -> Result<(), DriverError> {
     let is_flaky = match rootfs {
         "docker:///slow" => false,
         "docker:///flaky" => true,
@@ -48,5 +48,5 @@ pub(super) async fn pull(rootfs: &str, guid: u128) -> Result<(), String> {
     tokio::time::sleep(Duration::from_millis(draw / 2 % PULL_MS_MAX)).await;
     let fails = is_flaky && draw.is_multiple_of(2);
     sometimes!("a pull fails", fails);
-    if fails { Err("manifest unknown".to_owned()) } else { Ok(()) }
+    if fails { Err(DriverError::Process("manifest unknown".to_owned())) } else { Ok(()) }
 }

@@ -6,7 +6,7 @@ use capstan_guardian::protocol::{Stage, StartAnswer};
 use capstan_model::{ids::Incarnation, processes::lrp::bindings::Bindings};
 use capstan_node::work::{
     executor::{BootTime, GuardianGone, ProcessKey, StartSpec},
-    instance::driver::{ProcessNo, Signal},
+    instance::driver::{DriverError, ProcessNo, Signal},
 };
 use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::{mpsc, oneshot};
@@ -76,7 +76,7 @@ pub(super) enum Order {
     Open(Unit, Vec<(u16, u16)>, Option<Arc<Bindings>>),
     /// Starts a process, or continues the one that an earlier incarnation has started for the same step. The
     /// answer says whether its program can be executed.
-    Start(Box<UnitStart>, oneshot::Sender<Result<bool, String>>),
+    Start(Box<UnitStart>, oneshot::Sender<Result<bool, DriverError>>),
     Signal(ProcessNo, Signal),
     /// Asks whether it accepts connections.
     Check(oneshot::Sender<bool>),

@@ -11,7 +11,7 @@ use std::{
 };
 
 use capstan_model::{processes::lrp::bindings::Bindings, sometimes};
-use capstan_node::work::instance::driver::{Process, ProcessEnd, ProcessNo, Signal};
+use capstan_node::work::instance::driver::{DriverError, Process, ProcessEnd, ProcessNo, Signal};
 use rand::{RngExt, rngs::SmallRng};
 use tokio::{sync::oneshot, time::Instant};
 
@@ -154,9 +154,9 @@ impl Units {
         owner: Owner,
         guid: u128,
         start: UnitStart,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, DriverError> {
         let UnitStart { number, process, end: told } = start;
-        let open = self.open.get_mut(&guid).ok_or_else(|| "the instance has ended".to_owned())?;
+        let open = self.open.get_mut(&guid).ok_or(DriverError::Ended)?;
         open.last_number = open.last_number.max(number.0);
         let step = process.step.map(|step| step.0);
         if let Some(step) = step {
@@ -177,7 +177,7 @@ impl Units {
         if rng.random_ratio(post.scarcity.load(Ordering::Relaxed), 1_000) {
             sometimes!("an instance cannot start a process");
             post.instances.refused(&open.unit);
-            return Err("no room for another process".to_owned());
+            return Err(DriverError::Process("no room for another process".to_owned()));
         }
         let UnitCourse { runs, end, is_deaf, is_check, listens } = unit_course(&process, guid, open.checks);
         open.checks += u32::from(is_check);

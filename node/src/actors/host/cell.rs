@@ -226,16 +226,20 @@ impl Cell {
                 Err("the cluster has too many volumes: remove unused ones with capstan volume rm".to_owned())
             }
         };
-        let driven =
-            match definition.and_then(|definition| self.cell.drivers.instance(&key, instance, &definition)) {
-                Ok(driven) => driven,
-                Err(reason) => {
-                    tracing::warn!(reason, "cannot create the instance");
-                    let reason = format!("failed to initialize container: {reason}");
-                    let report = async move { reporter.failed(key, instance, &reason).await };
-                    return self.run_to_its_end(unit, report, ctx);
-                }
-            };
+        let driven = match definition.and_then(|definition| {
+            self.cell.drivers.instance(&key, instance, &definition).map_err(|error| error.to_string())
+        }) {
+            Ok(driven) => driven,
+            Err(reason) => {
+                tracing::warn!(reason, "cannot create the instance");
+                let reason = format!("failed to initialize container: {reason}");
+                let report = async move { reporter.failed(key, instance, &reason).await };
+                return self.run_to_its_end(unit, report, ctx);
+            }
+        };
+        if given.tags_output {
+            driven.driver.tag_output(given.version);
+        }
         let (observations, seen) = mpsc::unbounded_channel();
         let subject = Subject { key, instance, net: driven.net };
         if given.bindings.as_ref().and_then(|bindings| bindings.restarts).is_some_and(|it| it.has_run) {
@@ -277,7 +281,7 @@ impl Cell {
             self.reporter.counted.tasks.increment(1);
         }
         let clearance = self.clearance(&unit, None, task.definition.secret_refs(), continues);
-        let driver = self.cell.drivers.task(&task);
+        let driver = self.cell.drivers.task(&task).map_err(|error| error.to_string());
         let definition = Arc::clone(&task.definition);
         let run = driver.clone().map(|driver| TaskRun { definition, driver, continues, stop });
         let ended = self.cell.shutdown.waits_for(async move {
@@ -313,11 +317,11 @@ impl Cell {
             if let Some(instance) = instance.filter(|instance| !continues && instance.net.door.is_some()) {
                 let attached =
                     stop.run_until_cancelled(reporter.attach(&instance, drivers.address_pool())).await;
-                attached.unwrap_or_else(|| Err("cancelled".to_owned())).map_err(OpenError::Failed)?;
+                attached.ok_or_else(|| OpenError::Failed("cancelled".to_owned()))??;
             }
             for name in &names {
                 let provided = stop.run_until_cancelled(volumes::provide(name, &*drivers, &reporter)).await;
-                provided.unwrap_or_else(|| Err("cancelled".to_owned())).map_err(OpenError::Failed)?;
+                provided.ok_or_else(|| OpenError::Failed("cancelled".to_owned()))??;
             }
             Secrets::reveal(&refs, &*reporter.link, continues).await
         }

@@ -13,6 +13,7 @@ use capstan_types::Image;
 
 use crate::work::instance::{
     actions::user_of,
+    driver::DriverError,
     processes::{ContainerContents, Contents},
 };
 
@@ -26,11 +27,11 @@ pub(super) struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Has no door yet. `address` is that of the cell. The error is a message for the owner.
-    pub(super) fn contents(&self, address: IpAddr) -> Result<Contents, String> {
+    /// Has no door yet. `address` is that of the cell.
+    pub(super) fn contents(&self, address: IpAddr) -> Result<Contents, DriverError> {
         let Self { guid, rootfs, action, sandbox, publish } = *self;
         let image = Image::from_rootfs(rootfs).transpose();
-        let image = image.map_err(|fault| format!("rootfs {rootfs} is not a valid image: {fault}"))?;
+        let image = image.map_err(|fault| DriverError::Rootfs(rootfs.into(), fault))?;
         let anywhere = if address.is_loopback() { address } else { Ipv6Addr::UNSPECIFIED.into() };
         let port = |publish: &Publish| Port {
             listen: SocketAddr::new(publish.address.unwrap_or(anywhere), publish.host_port),

@@ -37,12 +37,10 @@ use crate::{
     config::CellSettings,
     net::link::Link,
     os::entropy::SystemEntropy,
-    rpc::image_tags::ImageQuery,
     work::{
-        exec::ExecProcess,
-        images::Images,
+        images::{ImageQuery, Images},
         instance::{
-            driver::{Driver, Running},
+            driver::{Driver, DriverError, ExecProcess, Running},
             environment::{Environment, Identity},
             monitor::check_permits,
             network::{self, Networks},
@@ -204,7 +202,7 @@ impl Drivers for HostDrivers {
         key: &ActualKey,
         instance: InstanceKey,
         definition: &Definition,
-    ) -> Result<Driven, String> {
+    ) -> Result<Driven, DriverError> {
         let id = InstanceId(instance.instance_guid);
         let Definition { rootfs, action, sandbox, publish, .. } = definition;
         let place = self.place(id, &definition.ports, sandbox.network.is_some())?;
@@ -225,7 +223,7 @@ impl Drivers for HostDrivers {
         Ok(Driven { driver: self.driver(instance), net: Arc::new(net) })
     }
 
-    fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String> {
+    fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, DriverError> {
         let (id, definition) = (InstanceId(task.instance_guid()), &task.definition);
         let (rootfs, action, sandbox) = (&definition.rootfs, &definition.action, &definition.sandbox);
         let parts = Parts {
@@ -239,17 +237,17 @@ impl Drivers for HostDrivers {
         Ok(self.driver(self.describe(id, parts)?))
     }
 
-    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, String>> {
+    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
         let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
         async move { cell.volumes.exists(&name).await }.boxed()
     }
 
-    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>> {
         let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
         async move { cell.volumes.create(&name).await }.boxed()
     }
 
-    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>> {
         let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
         async move { cell.volumes.delete(&name, cell.images.as_deref()).await }.boxed()
     }
@@ -272,9 +270,9 @@ impl Drivers for HostDrivers {
         async move { images.networks.follow(link).await }.boxed()
     }
 
-    fn exec(&self, guid: u128, process: ExecProcess) -> BoxFuture<'static, Result<Running, String>> {
+    fn exec(&self, guid: u128, process: ExecProcess) -> BoxFuture<'static, Result<Running, DriverError>> {
         let driver = self.drivers.lock().expect("no holder panics").get(&guid).and_then(Weak::upgrade);
-        async move { driver.ok_or("the instance does not run on this cell")?.exec(process).await }.boxed()
+        async move { driver.ok_or(DriverError::NotOnCell)?.exec(process).await }.boxed()
     }
 
     fn leave(&self) -> BoxFuture<'static, ()> {
@@ -312,11 +310,11 @@ impl HostDrivers {
     }
 
     /// The place that the guardian has kept for an instance or a task, or a new one with these ports.
-    fn place(&self, id: InstanceId, ports: &[u16], has_door: bool) -> Result<Allocation, String> {
+    fn place(&self, id: InstanceId, ports: &[u16], has_door: bool) -> Result<Allocation, DriverError> {
         if let Some(place) = self.take_kept(id.0) {
             return Ok(place);
         }
-        let lease = |ports| self.ports.lease(ports).map_err(|error| error.to_string());
+        let lease = |ports| self.ports.lease(ports);
         let door = has_door.then(|| lease(&[0])).transpose()?;
         let door = door.map(|port| DoorLease { port, ticket: SystemEntropy.u128().to_le_bytes() });
         Ok(Allocation {
@@ -327,7 +325,7 @@ impl HostDrivers {
         })
     }
 
-    fn describe(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, String> {
+    fn describe(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, DriverError> {
         let Parts { work, output, identity, env, mut resources, place } = parts;
         let Allocation { ports, door, own_network, last_number } = place;
         let mut contents = work.contents(self.address)?;
@@ -338,9 +336,7 @@ impl HostDrivers {
                 let is_refused =
                     |device: &&String| last_number.is_none() && !self.devices.contains(&device.into());
                 if let Some(device) = container.extras.devices.values().find(is_refused) {
-                    return Err(format!(
-                        "the device {device} is not allowed on this cell: add it to cell.devices"
-                    ));
+                    return Err(DriverError::DeviceForbidden(device.clone()));
                 }
                 // Otherwise the launcher warns.
                 if self.limits_cpu {
@@ -350,7 +346,7 @@ impl HostDrivers {
             }
             None if !own_network => bind_fixed_ports(&mut environment, work.publish),
             None if work.publish.is_empty() => environment.inside = Some(network::ADDRESS),
-            None => return Err("on a cell with cell.netns, publish needs an image".to_owned()),
+            None => return Err(DriverError::PublishNeedsImage),
         }
         Ok(Instance { id, output, environment, resources, contents, ports, last_number })
     }

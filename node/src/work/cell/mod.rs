@@ -4,7 +4,7 @@
 //! * `report` reports the events to the cluster, and `counted` has the metrics.
 //! * `volumes` decides when the directories of volumes are created and deleted.
 //! * [`Shutdown`] stops all instances and tasks before the node ends.
-//! * [`host`] makes instances and tasks processes of this machine; `contents` translates their definitions.
+//! * [`local`] makes instances and tasks processes of this machine; `contents` translates their definitions.
 //! * [`capacity`] reads the size of the machine; `group_limit` reads the memory limits of control groups.
 
 pub mod capacity;
@@ -35,10 +35,9 @@ use tokio::sync::Semaphore;
 pub use self::shutdown::Shutdown;
 use crate::{
     net::link::Link,
-    rpc::image_tags::ImageQuery,
     work::{
-        exec::ExecProcess,
-        instance::driver::{Driver, Running},
+        images::ImageQuery,
+        instance::driver::{Driver, DriverError, ExecProcess, Running},
     },
 };
 
@@ -70,28 +69,28 @@ pub trait Drivers: Send + Sync {
     /// Starts nothing yet. If the guardian has kept the instance, the driver continues it.
     ///
     /// # Errors
-    /// The cell lacks something that the instance needs. The text is for the owner of the LRP.
+    /// The cell lacks something that the instance needs.
     fn instance(
         &self,
         key: &ActualKey,
         instance: InstanceKey,
         definition: &Definition,
-    ) -> Result<Driven, String>;
+    ) -> Result<Driven, DriverError>;
 
     /// The same for a task. Its guid is [`Task::instance_guid`].
     ///
     /// # Errors
     /// As for an instance.
-    fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String>;
+    fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, DriverError>;
 
-    /// Whether a volume has a directory. As in the next two, the error is a message.
-    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, String>>;
+    /// Whether a volume has a directory.
+    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>>;
 
     /// Creates the directory of a volume durably. An existing one stays as it is.
-    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>>;
+    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>>;
 
     /// Deletes the directory of a volume, if it has one.
-    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>>;
+    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>>;
 
     /// The present digest of an image's tag, or its configuration.
     fn resolve_image(
@@ -104,8 +103,8 @@ pub trait Drivers: Send + Sync {
 
     /// Starts one more process in an instance or a task, with its user, environment, secrets and limits. The
     /// process ends with the node.
-    fn exec(&self, _guid: u128, _process: ExecProcess) -> BoxFuture<'static, Result<Running, String>> {
-        ready(Err("this cell runs no commands".to_owned())).boxed()
+    fn exec(&self, _guid: u128, _process: ExecProcess) -> BoxFuture<'static, Result<Running, DriverError>> {
+        ready(Err(DriverError::NoExec)).boxed()
     }
 
     /// The addresses that instances may get in their networks.

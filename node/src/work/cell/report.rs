@@ -2,6 +2,7 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
+use capstan_client::cluster::CrashCause;
 use capstan_model::{
     failpoint, mutant,
     placement::assignment::{Address, Report},
@@ -19,7 +20,10 @@ use capstan_model::{
 use tokio::{sync::mpsc, time::sleep};
 
 use super::counted::Counted;
-use crate::{net::link::Link, work::instance::observation::Observation};
+use crate::{
+    net::link::Link,
+    work::instance::{driver::DriverError, observation::Observation},
+};
 
 /// The wait before a report that found no leader is sent again.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
@@ -50,12 +54,12 @@ impl Reporter {
             if seen != Observation::Running {
                 failpoint!("instance: ended, not reported");
             }
-            self.commit(subject.report(seen), || true).await;
+            self.commit(subject.report(seen, &*self.link), || true).await;
         }
     }
 
-    /// Gets the address of an instance that needs one. The error is a message for its owner.
-    pub(crate) async fn attach(&self, subject: &Subject, pool: Range<u32>) -> Result<(), String> {
+    /// Gets the address of an instance that needs one.
+    pub(crate) async fn attach(&self, subject: &Subject, pool: Range<u32>) -> Result<(), DriverError> {
         let (key, instance_guid) = (subject.key.clone(), subject.instance.instance_guid);
         let Some(door) = subject.net.door else { return Ok(()) };
         let is_missing = || {
@@ -67,19 +71,24 @@ impl Reporter {
         };
         let attach = Box::new(Attach { cell: Arc::clone(&subject.net.address), door, pool });
         self.commit(Report::Attach { key, instance_guid, attach }, is_missing).await;
-        if is_missing() { Err("no address is free: enlarge cell.container_range".to_owned()) } else { Ok(()) }
+        if is_missing() { Err(DriverError::NoAddress) } else { Ok(()) }
     }
 
     /// Reports that an instance could not be started at all.
     pub(crate) async fn failed(&self, key: ActualKey, instance: InstanceKey, reason: &str) {
         self.counted.crashes.increment(1);
-        let crashed = Report::Crashed { key, instance_guid: instance.instance_guid, reason: reason.into() };
+        let crashed = Report::Crashed {
+            key,
+            instance_guid: instance.instance_guid,
+            reason: reason.into(),
+            cause: None,
+        };
         self.commit(crashed, || true).await;
     }
 
     /// Reports an instance as idle that must not start, because its index has had its only run.
     pub(crate) async fn idle(&self, subject: &Subject) {
-        self.commit(subject.report(Observation::Idle), || true).await;
+        self.commit(subject.report(Observation::Idle, &*self.link), || true).await;
     }
 
     pub(crate) async fn disown(&self, key: ActualKey, instance: InstanceKey) {
@@ -119,7 +128,7 @@ impl Reporter {
 }
 
 impl Subject {
-    fn report(&self, seen: Observation) -> Report {
+    fn report(&self, seen: Observation, link: &dyn Link) -> Report {
         let (key, instance_guid) = (self.key.clone(), self.instance.instance_guid);
         match seen {
             Observation::Running => Report::Running { key, instance_guid, net: Arc::clone(&self.net) },
@@ -129,10 +138,19 @@ impl Subject {
                 Report::Running { key, instance_guid, net: Arc::new(net) }
             }
             Observation::Crashed { reason } => {
-                Report::Crashed { key, instance_guid, reason: reason.unwrap_or_default().into() }
+                Report::Crashed { key, instance_guid, reason: reason.unwrap_or_default().into(), cause: None }
             }
             // After `Stopped`, the auction would place the index again at once, perhaps here, without end.
-            Observation::Refused { reason } => Report::Crashed { key, instance_guid, reason: reason.into() },
+            Observation::Refused { reason } => {
+                Report::Crashed { key, instance_guid, reason: reason.into(), cause: None }
+            }
+            Observation::NoKey { reason } => {
+                // Only a cluster at version 5 asks for tags. An older server could not decode the cause.
+                let knows_v5 =
+                    link.assignment().instances.get(&instance_guid).is_some_and(|it| it.tags_output);
+                let cause = knows_v5.then_some(CrashCause::NoKey);
+                Report::Crashed { key, instance_guid, reason: reason.into(), cause }
+            }
             Observation::Stopped => Report::Stopped { key, instance_guid },
         }
     }

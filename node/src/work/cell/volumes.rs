@@ -17,6 +17,7 @@ use capstan_model::{
 use tokio::time::sleep;
 
 use super::{Drivers, plan::Unit, report::Reporter};
+use crate::work::instance::driver::DriverError;
 
 /// The wait after a directory could not be deleted.
 const DELETE_AGAIN: Duration = Duration::from_secs(10);
@@ -35,37 +36,30 @@ pub(crate) fn collides(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool
         || new.ports.iter().any(|port| old.ports.iter().any(|other| port.collides_with(other)))
 }
 
-/// Makes sure that a volume has its directory. The error is a message for the owner of the instance.
+/// Makes sure that a volume has its directory.
 pub(crate) async fn provide(
     name: &VolumeName,
     drivers: &dyn Drivers,
     reporter: &Reporter,
-) -> Result<(), String> {
+) -> Result<(), DriverError> {
     let node = reporter.link.incarnation().node;
     let record = || {
         let volume =
             reporter.link.assignment().volumes.get(name).copied().filter(|volume| !volume.is_removing);
-        volume.ok_or_else(|| format!("volume {name} is not on {}", cell_id(node)))
+        volume.ok_or_else(|| DriverError::VolumeElsewhere(name.clone(), cell_id(node)))
     };
-    let failed = |reason| format!("volume {name}: {reason}");
+    let failed = |error| DriverError::Volume(name.clone(), Box::new(error));
     let Volume { was_used, revision, .. } = record()?;
     if !was_used || mutant!("empty-volume-made") {
         drivers.create_volume(name.as_str()).await.map_err(failed)?;
         reporter.commit(Report::VolumeUsed { name: name.clone(), revision }, || true).await;
-        return record()?
-            .was_used
-            .then_some(())
-            .ok_or_else(|| failed("cannot record its first use".to_owned()));
+        return record()?.was_used.then_some(()).ok_or_else(|| failed(DriverError::UseNotRecorded));
     }
     if drivers.has_volume(name.as_str()).await.map_err(failed)? {
         return Ok(());
     }
     sometimes!("the directory of a used volume is missing");
-    Err(format!(
-        "the directory of volume {name} is missing on {}; restore it in cell.volumes, or remove the volume and \
-         create it again to start empty",
-        cell_id(node)
-    ))
+    Err(DriverError::VolumeMissing(name.clone(), cell_id(node)))
 }
 
 /// The volumes whose directories this cell has to delete.
@@ -98,7 +92,7 @@ impl Removals {
 /// Deletes a directory, and reports that.
 pub(crate) async fn delete(name: VolumeName, revision: u64, drivers: &dyn Drivers, reporter: &Reporter) {
     if let Err(reason) = drivers.delete_volume(name.as_str()).await {
-        tracing::warn!(volume = %name, reason, "cannot delete the directory of a removed volume");
+        tracing::warn!(volume = %name, %reason, "cannot delete the directory of a removed volume");
         return sleep(DELETE_AGAIN).await;
     }
     tracing::info!(volume = %name, "deleted the directory of a removed volume");

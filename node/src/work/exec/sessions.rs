@@ -39,7 +39,7 @@ pub struct Sessions {
 struct Session {
     owner: Author,
     /// Starts the command when it is first awaited. The error is for the caller.
-    streams: Shared<BoxFuture<'static, Result<Arc<Streams>, String>>>,
+    streams: Shared<BoxFuture<'static, Result<Arc<Streams>, ExecEnd>>>,
     called: Notify,
     closed: CancellationToken,
 }
@@ -60,7 +60,8 @@ impl Sessions {
             return Err(ExecError::TooMany { count_max: SESSIONS_MAX });
         }
         let streams = link::start(drivers, self.directory.clone(), instance, start);
-        let streams = streams.map(|started| started.map(Arc::new)).boxed().shared();
+        let failed = |error: link::SessionError| ExecEnd::Failure(error.to_string());
+        let streams = streams.map(move |started| started.map(Arc::new).map_err(failed)).boxed().shared();
         let session = Session { owner, streams, called: Notify::new(), closed: CancellationToken::new() };
         let (number, session) = (rand::random(), Arc::new(session));
         open.insert(number, Arc::clone(&session));
@@ -95,7 +96,7 @@ impl Sessions {
         let read = timeout(EXEC_WAIT_MAX, async {
             match session.streams.clone().await {
                 Ok(streams) => streams.read(offset).await,
-                Err(reason) => Ok(ExecOutput { end: Some(ExecEnd::Failure(reason)), ..nothing.clone() }),
+                Err(end) => Ok(ExecOutput { end: Some(end), ..nothing.clone() }),
             }
         });
         let read = session.closed.run_until_cancelled(read).await.ok_or(ExecError::NoSession)?;
@@ -142,7 +143,10 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::work::{cell::Driven, instance::driver::Driver};
+    use crate::work::{
+        cell::Driven,
+        instance::driver::{Driver, DriverError},
+    };
 
     /// A cell without instances.
     struct Empty;
@@ -156,23 +160,23 @@ mod tests {
             unreachable!("it has kept nothing")
         }
 
-        fn instance(&self, _: &ActualKey, _: InstanceKey, _: &Definition) -> Result<Driven, String> {
+        fn instance(&self, _: &ActualKey, _: InstanceKey, _: &Definition) -> Result<Driven, DriverError> {
             unreachable!("sessions start no instance")
         }
 
-        fn task(&self, _: &Task) -> Result<Arc<dyn Driver>, String> {
+        fn task(&self, _: &Task) -> Result<Arc<dyn Driver>, DriverError> {
             unreachable!("sessions start no task")
         }
 
-        fn has_volume(&self, _: &str) -> BoxFuture<'static, Result<bool, String>> {
+        fn has_volume(&self, _: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
             unreachable!("sessions use no volume")
         }
 
-        fn create_volume(&self, _: &str) -> BoxFuture<'static, Result<(), String>> {
+        fn create_volume(&self, _: &str) -> BoxFuture<'static, Result<(), DriverError>> {
             unreachable!("sessions use no volume")
         }
 
-        fn delete_volume(&self, _: &str) -> BoxFuture<'static, Result<(), String>> {
+        fn delete_volume(&self, _: &str) -> BoxFuture<'static, Result<(), DriverError>> {
             unreachable!("sessions use no volume")
         }
     }

@@ -279,7 +279,7 @@ impl Executor for HostExecutor {
         Arc::clone(&self.shared).call(spec, deadline, false).map(|called| Ok(called?.1)).boxed()
     }
 
-    fn workspace(&self, request: RequestId) -> BoxFuture<'static, Result<String, String>> {
+    fn workspace(&self, request: RequestId) -> BoxFuture<'static, io::Result<String>> {
         let shared = Arc::clone(&self.shared);
         let cell = Arc::clone(shared.known().workspaces.entry(request).or_default());
         async move {
@@ -288,7 +288,7 @@ impl Executor for HostExecutor {
                 let args = ["-m", "700", WORKSPACE].map(str::to_owned).into();
                 let spec = StartSpec { args, ..StartSpec::new(ProcessKey::Call(0), "mkdir") };
                 let call = Arc::clone(&shared).call(spec, Duration::from_secs(10), true);
-                let (key, outcome) = call.await.map_err(|refused| refused.to_string())?;
+                let (key, outcome) = call.await.map_err(io::Error::other)?;
                 // The folder of an ended call belongs to the node again, and work has to pass through it.
                 let folder = scratch::folder(shared.jobs_in(), &key);
                 let opened = match outcome.end {
@@ -299,13 +299,11 @@ impl Executor for HostExecutor {
                 };
                 opened.map(|()| key).map_err(|error| {
                     shared.discard(key);
-                    format!("cannot make the workspace: {error}")
+                    io::Error::new(error.kind(), format!("cannot make the workspace: {error}"))
                 })
             };
             let folder = scratch::folder(shared.jobs_in(), cell.get_or_try_init(make).await?);
-            std::path::absolute(folder.join(WORKSPACE))
-                .map(|path| path.display().to_string())
-                .map_err(|error| error.to_string())
+            std::path::absolute(folder.join(WORKSPACE)).map(|path| path.display().to_string())
         }
         .boxed()
     }

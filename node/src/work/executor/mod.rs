@@ -9,7 +9,7 @@ pub mod local;
 pub mod outcome;
 pub mod result_file;
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 pub use capstan_guardian::{
     BootTime, ProcessKey, TryKey,
@@ -73,7 +73,7 @@ pub trait Executor: Send + Sync {
     ) -> BoxFuture<'static, Result<Arc<Outcome>, StartRefused>>;
 
     /// The directory that the steps of a request share. The first call makes it. It ends with the incarnation.
-    fn workspace(&self, request: RequestId) -> BoxFuture<'static, Result<String, String>>;
+    fn workspace(&self, request: RequestId) -> BoxFuture<'static, io::Result<String>>;
 
     /// Removes the workspaces of other requests than these.
     fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool);

@@ -7,10 +7,12 @@ use capstan_model::processes::lrp::{
     action::{Download, EnvVar, Upload},
     version::Health,
 };
+pub use capstan_types::receptor::OutputEvent;
 use futures::future::{BoxFuture, FutureExt, ready};
+use serde_json::value::RawValue;
 
 use super::actions::Scope;
-pub use super::secrets::Secrets;
+pub use super::{error::DriverError, secrets::Secrets};
 
 /// Runs the processes of one instance, moves its files and keeps its output.
 ///
@@ -22,9 +24,8 @@ pub trait Driver: Send + Sync {
     fn open(&self, secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>>;
 
     /// Provides the image, the volumes and the files, as steps inside `scope`. A pull may take any time.
-    /// Returns the image's health check, if the instance runs the image's command. The error is a message
-    /// for the owner of the instance.
-    fn prepare<'a>(&'a self, _scope: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+    /// Returns the image's health check, if the instance runs the image's command.
+    fn prepare<'a>(&'a self, _scope: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, DriverError>> {
         ready(Ok(None)).boxed()
     }
 
@@ -32,11 +33,11 @@ pub trait Driver: Send + Sync {
     fn close(&self) -> BoxFuture<'_, ()>;
 
     /// Starts a process, or continues the one of this step. If that has ended, [`Running::end`] is ready at
-    /// once. The error is a text for the owner of the instance.
-    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, String>>;
+    /// once.
+    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, DriverError>>;
 
     /// The same for a process that only prints the beginning of a file of the instance.
-    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, String>> {
+    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, DriverError>> {
         self.start(reader.process())
     }
 
@@ -48,7 +49,7 @@ pub trait Driver: Send + Sync {
         &'a self,
         download: &'a Download,
         scope: &'a Scope,
-    ) -> BoxFuture<'a, Result<Fetched, String>>;
+    ) -> BoxFuture<'a, Result<Fetched, DriverError>>;
 
     /// Unpacks a fetched archive into the instance, as the step of `scope`.
     fn unpack<'a>(
@@ -56,20 +57,23 @@ pub trait Driver: Send + Sync {
         fetched: Fetched,
         download: &'a Download,
         scope: &'a Scope,
-    ) -> BoxFuture<'a, Result<(), String>>;
+    ) -> BoxFuture<'a, Result<(), DriverError>>;
 
     /// Sends a file of the instance, as the step of `scope`. Returns its length in bytes.
     fn upload<'a>(&'a self, upload: &'a Upload, scope: &'a Scope) -> BoxFuture<'a, Result<u64, UploadError>>;
 
-    /// Checks the health of the instance once, through its host port. The error is a text for its owner.
-    fn check<'a>(&'a self, health: &'a Health) -> BoxFuture<'a, Result<(), String>>;
+    /// Checks the health of the instance once, through its host port.
+    fn check<'a>(&'a self, health: &'a Health) -> BoxFuture<'a, Result<(), DriverError>>;
 
     /// The time since the first call of this function for the step, under any incarnation of the node.
     fn since(&self, step: StepId) -> BoxFuture<'_, Duration>;
 
     /// Adds lines of the cell itself to the output of the instance. `text` may have several, each with its
     /// end. With a `step`, adds nothing if that step has added lines before.
-    fn say(&self, source: &str, stream: Stream, text: &str, step: Option<StepId>);
+    fn say(&self, source: &str, stream: Stream, text: &str, step: Option<StepId>, event: Option<OutputEvent>);
+
+    /// Stores all further output with this version of the LRP, and with its events.
+    fn tag_output(&self, _version: u32) {}
 }
 
 /// Why an instance cannot start.
@@ -78,6 +82,9 @@ pub enum OpenError {
     /// This cell starts nothing at present. Another one can, or this one later.
     #[error("{0}")]
     Refused(String),
+    /// The node lacks the key of a secret.
+    #[error("{0}")]
+    NoKey(String),
     /// Another attempt may fail too.
     #[error("{0}")]
     Failed(String),
@@ -198,4 +205,17 @@ pub enum UploadError {
     Copy,
     /// The call failed. The text may contain secrets from the URL, so it never goes to the output.
     Call(String),
+}
+
+/// The process of a session of `capstan exec`, as [`crate::work::cell::Drivers::exec`] starts it.
+#[derive(Debug, Clone)]
+pub struct ExecProcess {
+    pub command: Vec<String>,
+    /// `None` for the user of the instance.
+    pub user: Option<String>,
+    /// Variables for the command, beside those of the instance.
+    pub env: Vec<(String, String)>,
+    pub terminal: bool,
+    /// Tells the helper how to reach its node. Its request is this and the command line.
+    pub invitation: Box<RawValue>,
 }

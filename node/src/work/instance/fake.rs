@@ -21,8 +21,8 @@ use tokio::{
 use super::{
     actions::Scope,
     driver::{
-        Driver, Fetched, Keep, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal, StepId,
-        Stream, UploadError,
+        Driver, DriverError, Fetched, Keep, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo, Running,
+        Secrets, Signal, StepId, Stream, UploadError,
     },
     run::Clearance,
 };
@@ -177,9 +177,9 @@ impl Driver for Fake {
         async { opened }.boxed()
     }
 
-    fn prepare<'a>(&'a self, _: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+    fn prepare<'a>(&'a self, _: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, DriverError>> {
         let Some((takes, pulled)) = self.pull.clone() else { return ready(Ok(None)).boxed() };
-        sleep(takes).map(|()| pulled).boxed()
+        sleep(takes).map(|()| pulled.map_err(DriverError::Process)).boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
@@ -189,14 +189,14 @@ impl Driver for Fake {
         async {}.boxed()
     }
 
-    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, String>> {
+    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, DriverError>> {
         let step = process.step.map(|step| step.0);
         let known = step.and_then(|step| self.happened.lock().unwrap().kept.processes.get(&step).cloned());
         if let Some(known) = known {
             return sleep(FINDING_TAKES).map(|()| Ok(known.into())).boxed();
         }
         let Some(program) = self.next_program(&process.path) else {
-            return async { Err("no such program".to_owned()) }.boxed();
+            return async { Err(DriverError::Process("no such program".to_owned())) }.boxed();
         };
         let mut happened = self.happened.lock().unwrap();
         let held = process.keep == Keep::Held;
@@ -219,7 +219,7 @@ impl Driver for Fake {
         happened.running[&process].send_replace(Some(signal));
     }
 
-    fn fetch<'a>(&'a self, _: &'a Download, scope: &'a Scope) -> BoxFuture<'a, Result<Fetched, String>> {
+    fn fetch<'a>(&'a self, _: &'a Download, scope: &'a Scope) -> BoxFuture<'a, Result<Fetched, DriverError>> {
         let (takes, fetched) = self.fetch.clone().expect("the script has a download");
         let ends_at = self.begin_fetch(scope.step()) + takes;
         async move {
@@ -229,13 +229,20 @@ impl Driver for Fake {
                     never = scope.runs() => match never {},
                 }
             }
-            fetched.map(|bytes| Fetched { archive: PathBuf::from("/archive"), bytes })
+            fetched
+                .map(|bytes| Fetched { archive: PathBuf::from("/archive"), bytes })
+                .map_err(DriverError::Process)
         }
         .boxed()
     }
 
-    fn unpack<'a>(&'a self, _: Fetched, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<(), String>> {
-        let unpacked = self.unpack.clone().map_or(Ok(()), Err);
+    fn unpack<'a>(
+        &'a self,
+        _: Fetched,
+        _: &'a Download,
+        _: &'a Scope,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
+        let unpacked = self.unpack.clone().map(DriverError::Process).map_or(Ok(()), Err);
         async { unpacked }.boxed()
     }
 
@@ -244,11 +251,11 @@ impl Driver for Fake {
         async { sent }.boxed()
     }
 
-    fn check<'a>(&'a self, _: &'a Health) -> BoxFuture<'a, Result<(), String>> {
+    fn check<'a>(&'a self, _: &'a Health) -> BoxFuture<'a, Result<(), DriverError>> {
         let mut happened = self.happened.lock().unwrap();
         let result = self.health.get(happened.checked.len()).or(self.health.last());
         happened.checked.push(Instant::now());
-        ready(result.expect("the script has a check").clone()).boxed()
+        ready(result.expect("the script has a check").clone().map_err(DriverError::Process)).boxed()
     }
 
     fn since(&self, step: StepId) -> BoxFuture<'_, Duration> {
@@ -257,7 +264,14 @@ impl Driver for Fake {
         ready(asked.elapsed()).boxed()
     }
 
-    fn say(&self, source: &str, stream: Stream, text: &str, step: Option<StepId>) {
+    fn say(
+        &self,
+        source: &str,
+        stream: Stream,
+        text: &str,
+        step: Option<StepId>,
+        event: Option<OutputEvent>,
+    ) {
         let mut happened = self.happened.lock().unwrap();
         if step.is_some_and(|step| !happened.kept.said.insert(step.0)) {
             return;
@@ -266,6 +280,8 @@ impl Driver for Fake {
             Stream::Stdout => "out",
             Stream::Stderr => "err",
         };
+        let inferred = text.lines().next().and_then(capstan_types::legacy::output::event);
+        assert!(event.is_none() || event == inferred, "clients of 0.3.0 parse {text:?}");
         let lines = text.lines().map(|line| format!("{stream} {source} {line}"));
         happened.output.extend(lines);
     }

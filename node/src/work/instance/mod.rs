@@ -3,8 +3,8 @@
 //! * [`run`]: an instance, from its first process to its last; [`task`]: the same for a task.
 //! * [`readiness`]: the moment from which an instance counts as running; [`monitor`]: its health; [`stop`]:
 //!   its end; [`observation`]: its events for the node.
-//! * [`steps`]: the tree of actions, with a file for each kind.
-//! * [`driver`]: the machine, as the steps use it; [`host`]: this machine, with processes of the guardian.
+//! * [`actions`]: the tree of actions, with a file for each kind.
+//! * [`driver`]: the machine, as the steps use it; [`processes`]: this machine, with processes of the guardian.
 //! * [`environment`], [`ports`], [`network`]: the variables, ports and network of the processes.
 //! * [`secrets`]: their secrets.
 //!
@@ -13,6 +13,7 @@
 
 pub mod driver;
 pub mod environment;
+mod error;
 pub mod go_duration;
 pub mod monitor;
 pub mod network;

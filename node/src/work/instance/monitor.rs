@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::processes::lrp::{action::Action, version::Health};
-use capstan_types::words::UNHEALTHY_LINE;
+use capstan_types::receptor::OutputEvent;
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout},
@@ -13,6 +13,7 @@ use super::{
     actions::{Ended, Failure, Scope, perform, run::DEATH_WAIT, scope::Held},
     driver::{Driver, Process, ProcessEnd, Running, Signal, Stream},
     go_duration,
+    run::bounded,
 };
 
 /// The time from a result to the next check, until the instance is healthy.
@@ -99,7 +100,9 @@ impl Monitor<'_> {
                     if failures > QUIET_FAILURES_MAX && shown.as_ref() != Some(&failure) {
                         let output = held.text();
                         let reason = if output.is_empty() { failure.text() } else { output.trim_end() };
-                        scope.say_again(driver, Stream::Stderr, &format!("{UNHEALTHY_LINE}{reason}\n"));
+                        let text = format!("Health check fails: {reason}\n");
+                        let reason = bounded(reason.lines().next().unwrap_or_default());
+                        scope.report(driver, OutputEvent::CheckFailed { reason }, &text);
                         shown = Some(failure);
                     }
                 }
@@ -162,14 +165,16 @@ async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> Ended {
         () = scope.cancelled() => return Err(Failure::cancelled()),
         answered = timeout(CALL_MAX, driver.check(health)) => answered,
     };
-    let late = |_| Err(format!("no answer within {} s", CALL_MAX.as_secs()));
-    answered.unwrap_or_else(late).or_else(|reason| unhealthy(scope, &reason))
+    match answered {
+        Ok(checked) => checked.or_else(|error| unhealthy(scope, &error.to_string())),
+        Err(_) => unhealthy(scope, &format!("no answer within {} s", CALL_MAX.as_secs())),
+    }
 }
 
 /// Runs a health command. After its time limit, it is killed with its process group.
 async fn run(driver: &dyn Driver, process: Process, limit: Duration, scope: &Scope) -> Ended {
     let path = Arc::clone(&process.path);
-    let Running { process, mut end, .. } = driver.start(process).await.map_err(Failure::plain)?;
+    let Running { process, mut end, .. } = driver.start(process).await?;
     let ended = tokio::select! {
         biased;
         ended = timeout(limit, &mut end) => ended.ok(),

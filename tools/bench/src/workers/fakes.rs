@@ -1,6 +1,7 @@
 //! Processes that cost nothing: an instance runs until it gets a signal, and a job succeeds at once.
 
 use std::{
+    io,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -32,8 +33,8 @@ use capstan_node::{
         instance::{
             actions::Scope,
             driver::{
-                Driver, Fetched, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal, StepId,
-                Stream, UploadError,
+                Driver, DriverError, Fetched, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo,
+                Running, Secrets, Signal, StepId, Stream, UploadError,
             },
         },
     },
@@ -73,8 +74,8 @@ impl FakeProcesses {
     }
 }
 
-fn unsupported<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
-    ready(Err("the workers of the benchmark have no files and no network".to_owned())).boxed()
+fn unsupported<T: Send + 'static, E: From<io::Error> + Send + 'static>() -> BoxFuture<'static, Result<T, E>> {
+    ready(Err(io::Error::other("the workers of the benchmark have no files and no network").into())).boxed()
 }
 
 fn success() -> Arc<Outcome> {
@@ -91,25 +92,30 @@ impl Drivers for FakeProcesses {
         ready(()).boxed()
     }
 
-    fn instance(&self, _key: &ActualKey, _instance: InstanceKey, of: &Definition) -> Result<Driven, String> {
+    fn instance(
+        &self,
+        _key: &ActualKey,
+        _instance: InstanceKey,
+        of: &Definition,
+    ) -> Result<Driven, DriverError> {
         let ports = of.ports.iter().map(|&port| PortMapping { container_port: port, host_port: port });
         let net = NetInfo { address: "127.0.0.1".into(), ports: ports.collect(), ..NetInfo::default() };
         Ok(Driven { driver: self.driver(), net: Arc::new(net) })
     }
 
-    fn task(&self, _task: &Task) -> Result<Arc<dyn Driver>, String> {
+    fn task(&self, _task: &Task) -> Result<Arc<dyn Driver>, DriverError> {
         Ok(self.driver())
     }
 
-    fn has_volume(&self, _name: &str) -> BoxFuture<'static, Result<bool, String>> {
+    fn has_volume(&self, _name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
         unsupported()
     }
 
-    fn create_volume(&self, _name: &str) -> BoxFuture<'static, Result<(), String>> {
+    fn create_volume(&self, _name: &str) -> BoxFuture<'static, Result<(), DriverError>> {
         unsupported()
     }
 
-    fn delete_volume(&self, _name: &str) -> BoxFuture<'static, Result<(), String>> {
+    fn delete_volume(&self, _name: &str) -> BoxFuture<'static, Result<(), DriverError>> {
         unsupported()
     }
 }
@@ -123,7 +129,7 @@ impl Driver for FakeInstance {
         ready(()).boxed()
     }
 
-    fn start(&self, _process: Process) -> BoxFuture<'_, Result<Running, String>> {
+    fn start(&self, _process: Process) -> BoxFuture<'_, Result<Running, DriverError>> {
         self.starts.instances.fetch_add(1, Ordering::Relaxed);
         let signal = Arc::clone(&self.signal);
         let end = async move {
@@ -137,11 +143,16 @@ impl Driver for FakeInstance {
         self.signal.notify_one();
     }
 
-    fn fetch<'a>(&'a self, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<Fetched, String>> {
+    fn fetch<'a>(&'a self, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<Fetched, DriverError>> {
         unsupported()
     }
 
-    fn unpack<'a>(&'a self, _: Fetched, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<(), String>> {
+    fn unpack<'a>(
+        &'a self,
+        _: Fetched,
+        _: &'a Download,
+        _: &'a Scope,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
         unsupported()
     }
 
@@ -149,7 +160,7 @@ impl Driver for FakeInstance {
         ready(Err(UploadError::NoFile)).boxed()
     }
 
-    fn check<'a>(&'a self, _health: &'a Health) -> BoxFuture<'a, Result<(), String>> {
+    fn check<'a>(&'a self, _health: &'a Health) -> BoxFuture<'a, Result<(), DriverError>> {
         unsupported()
     }
 
@@ -157,7 +168,7 @@ impl Driver for FakeInstance {
         ready(Duration::ZERO).boxed()
     }
 
-    fn say(&self, _source: &str, _stream: Stream, _text: &str, _step: Option<StepId>) {}
+    fn say(&self, _: &str, _: Stream, _: &str, _: Option<StepId>, _: Option<OutputEvent>) {}
 }
 
 impl Executor for FakeProcesses {
@@ -192,7 +203,7 @@ impl Executor for FakeProcesses {
         ready(Ok(success())).boxed()
     }
 
-    fn workspace(&self, _request: RequestId) -> BoxFuture<'static, Result<String, String>> {
+    fn workspace(&self, _request: RequestId) -> BoxFuture<'static, io::Result<String>> {
         unsupported()
     }
 

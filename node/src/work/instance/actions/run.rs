@@ -3,12 +3,12 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use capstan_model::{mutant, processes::lrp::action::Run};
-use capstan_types::words::EXIT_LINE;
+use capstan_types::receptor::OutputEvent;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::{Ended, Failure, Scope};
-use crate::work::instance::driver::{Driver, Process, ProcessEnd, ProcessNo, Running, Signal, Stream};
+use crate::work::instance::driver::{Driver, Process, ProcessEnd, ProcessNo, Running, Signal};
 
 /// The time from SIGTERM to SIGKILL, unless the LRP has another one.
 pub const GRACE: Duration = Duration::from_secs(10);
@@ -20,8 +20,7 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> End
     if scope.is_cancelled() {
         return Err(Failure::cancelled());
     }
-    let Running { process, executed, mut end } =
-        driver.start(process(run, &scope)).await.map_err(Failure::plain)?;
+    let Running { process, executed, mut end } = driver.start(process(run, &scope)).await?;
     let (end, cancelled) = tokio::select! {
         biased;
         never = announce(executed, &scope) => match never {},
@@ -40,8 +39,8 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> End
             // After an update, this line follows the first lines of the new version.
             let stopped = scope.version().filter(|_| cancelled);
             let stopped = stopped.map(|version| format!(" (version {version}, stopped by Capstan)"));
-            let line = format!("{EXIT_LINE}{status}{suffix}{}\n", stopped.unwrap_or_default());
-            scope.say(driver, Stream::Stdout, &line, "exit");
+            let line = format!("Exit status {status}{suffix}{}\n", stopped.unwrap_or_default());
+            scope.report(driver, OutputEvent::Exited { status }, &line);
             match status {
                 _ if cancelled => Err(Failure::cancelled()),
                 0 => Ok(()),

@@ -15,18 +15,21 @@ use capstan_guardian::{
 };
 use capstan_model::processes::lrp::action::EnvVar;
 use futures::future::FutureExt;
+use serde::Serialize;
 
-use super::{HostDriver, ended, kept::FIRST_INSIDE, lost, transfer::TransferOptions};
+use super::{HostDriver, ended, kept::FIRST_INSIDE, lost, transfer::Transfer};
 use crate::work::{
-    exec::ExecProcess,
-    instance::driver::{FileReader, Keep, Process, ProcessEnd, ProcessNo, Running},
-    launch::{self, InstanceLaunch, LaunchRequest},
+    helper::{self, Subcommand},
+    instance::driver::{DriverError, ExecProcess, FileReader, Keep, Process, ProcessEnd, ProcessNo, Running},
+    launch::{InstanceLaunch, LaunchRequest},
 };
 
 /// A program on the machine of the cell.
 pub(super) struct Command {
     program: String,
     invocation: Invocation,
+    /// The request, if the program is a helper.
+    request: Option<Vec<u8>>,
     /// Empty is the folder of the instance.
     directory: String,
     user: Option<String>,
@@ -36,56 +39,78 @@ pub(super) struct Command {
 impl Command {
     /// A process of the `capstan` binary.
     pub(super) fn of_binary(invocation: Invocation, user: Option<String>) -> Self {
-        Self { program: PROGRAM.to_owned(), invocation, directory: String::new(), user, open_files: None }
+        Self {
+            program: PROGRAM.to_owned(),
+            invocation,
+            request: None,
+            directory: String::new(),
+            user,
+            open_files: None,
+        }
     }
 
-    /// Lets a process of the `capstan` binary run this command, which it finds after its own arguments.
-    fn wrap(&mut self, Invocation { mut args, env, .. }: Invocation) {
-        args.push(mem::replace(&mut self.program, PROGRAM.to_owned()));
-        self.invocation.args.splice(..0, args);
-        self.invocation.env.extend(env);
+    /// Lets a helper run in place of the program, with the same environment.
+    fn delegate(&mut self, subcommand: Subcommand, request: &impl Serialize) {
+        (self.program, self.invocation.args) = (PROGRAM.to_owned(), subcommand.args());
+        self.request = Some(helper::encode(request));
     }
 }
 
 impl HostDriver {
-    pub(super) async fn start(&self, process: Process) -> Result<Running, String> {
+    /// Describes a helper that needs neither the variables nor the secrets of the instance.
+    pub(super) fn helper(
+        &self,
+        subcommand: Subcommand,
+        request: &impl Serialize,
+        user: Option<String>,
+    ) -> InstanceSpec {
+        let spec = self.spec(PROGRAM, Invocation::of_host(subcommand.args(), Vec::new()), user);
+        InstanceSpec { launch: Some(helper::encode(request)), ..spec }
+    }
+
+    pub(super) async fn start(&self, process: Process) -> Result<Running, DriverError> {
         if process.path.is_empty() {
             return self.launch(process.keep, process.step).await;
         }
         self.start_command(self.command(&process, false)?, process).await
     }
 
-    pub(super) async fn start_reader(&self, reader: FileReader) -> Result<Running, String> {
+    pub(super) async fn start_reader(&self, reader: FileReader) -> Result<Running, DriverError> {
         if self.contents.container.is_none() {
             return self.start(reader.process()).await;
         }
-        let options =
-            TransferOptions { container: Some(self.enter(&reader.user)), ..TransferOptions::default() };
-        let invocation = options.invocation(&["read", &reader.file, &reader.bytes_max.to_string()]);
-        let command = Command::of_binary(invocation, self.images()?.user.name.clone());
+        let (file, container) = (reader.file.to_string(), self.enter(&reader.user));
+        let user = self.images()?.user.name.clone();
+        let mut command = Command::of_binary(Invocation::of_host(Vec::new(), Vec::new()), user);
+        command.delegate(
+            Subcommand::Transfer,
+            &Transfer::Read { file, bytes_max: reader.bytes_max as u64, container },
+        );
         self.start_command(command, Process { path: PROGRAM.into(), ..reader.process() }).await
     }
 
     /// Starts a command of `capstan exec`, as a health command would start.
-    pub(crate) async fn exec(&self, exec: ExecProcess) -> Result<Running, String> {
-        let ExecProcess { command, user, env, terminal, wrapper } = exec;
-        self.is_prepared.get().ok_or("the instance has not started yet")?;
-        let (path, args) = command.split_first().ok_or("the command is empty")?;
+    pub(crate) async fn exec(&self, exec: ExecProcess) -> Result<Running, DriverError> {
+        let ExecProcess { command, user, env, terminal, invitation } = exec;
+        self.is_prepared.get().ok_or(DriverError::NotStarted)?;
+        let (path, args) = command.split_first().ok_or(DriverError::EmptyCommand)?;
         let args = args.iter().map(|arg| arg.as_str().into()).collect();
         let user = user.map_or_else(|| self.contents.user.clone(), Into::into);
         let env = env.into_iter().map(|(name, value)| EnvVar { name: name.into(), value: value.into() });
         let process = Process { env: env.collect(), ..Process::held(path.as_str().into(), args, user) };
         let mut command = self.command(&process, terminal)?;
-        command.wrap(wrapper);
+        let line: Vec<_> = [&command.program].into_iter().chain(&command.invocation.args).cloned().collect();
+        command.delegate(Subcommand::Exec, &(invitation, line));
         self.start_command(command, process).await
     }
 
-    fn command(&self, process: &Process, terminal: bool) -> Result<Command, String> {
+    fn command(&self, process: &Process, terminal: bool) -> Result<Command, DriverError> {
         let args = process.args.iter().map(ToString::to_string);
         if self.contents.container.is_none() {
             return Ok(Command {
                 program: process.path.to_string(),
                 invocation: Invocation::of_host(args.collect(), self.environment.of_process(&process.env)),
+                request: None,
                 directory: process.dir.to_string(),
                 user: self.cell.user(&process.user)?,
                 open_files: process.open_files,
@@ -110,19 +135,23 @@ impl HostDriver {
         &self,
         mut command: Command,
         process: Process,
-    ) -> Result<Running, String> {
-        let launch = self.secrets().for_launcher().map(|secrets| InstanceLaunch {
-            program: mem::replace(&mut command.program, PROGRAM.to_owned()),
-            args: mem::replace(&mut command.invocation.args, vec![launch::ARGUMENT.to_owned()]),
-            directory: mem::take(&mut command.directory),
-            secrets,
-            is_container: self.contents.container.is_some(),
-        });
+    ) -> Result<Running, DriverError> {
+        if let Some(secrets) = self.secrets().for_launcher() {
+            let launch = InstanceLaunch {
+                program: mem::take(&mut command.program),
+                args: mem::take(&mut command.invocation.args),
+                stdin: command.request.as_deref().map(|json| String::from_utf8_lossy(json).into_owned()),
+                directory: mem::take(&mut command.directory),
+                secrets,
+                is_container: self.contents.container.is_some(),
+            };
+            command.delegate(Subcommand::Launch, &LaunchRequest::Instance(launch));
+        }
         if self.has_namespace() {
             let mut next = self.next_number.lock().expect("no holder panics");
             *next = next.map(|next| next.max(FIRST_INSIDE));
         }
-        let Command { program, invocation, directory, user, open_files } = command;
+        let Command { program, invocation, request, directory, user, open_files } = command;
         let spec = InstanceSpec {
             directory: (!directory.is_empty()).then(|| PathBuf::from(directory)),
             open_files,
@@ -131,7 +160,7 @@ impl HostDriver {
                 Keep::Output(source) => Output::Files(self.destination(source)),
             },
             place: self.place(),
-            launch: launch.map(|launch| LaunchRequest::Instance(launch).to_bytes()),
+            launch: request,
             ..self.spec(&program, invocation, user)
         };
         let (id, started) = self.spawn(spec, process.step)?;

@@ -23,7 +23,7 @@ use crate::work::{
     images::Images,
     instance::{
         actions::Scope,
-        driver::{Keep, Process, ProcessEnd, Running, StepId},
+        driver::{DriverError, Keep, Process, ProcessEnd, Running, StepId},
         network::listen_address,
         ports::PortMapping,
     },
@@ -40,7 +40,7 @@ impl HostDriver {
         contents: &ContainerContents,
         mounts: Vec<Bind>,
         scope: &Scope,
-    ) -> Result<Option<Health>, String> {
+    ) -> Result<Option<Health>, DriverError> {
         let images = self.images()?;
         let pulled = self.pull(images, &contents.image, &scope.at(StepId::ROOT.named("pull"))).await?;
         if contents.network.is_some() {
@@ -61,15 +61,15 @@ impl HostDriver {
             never = scope.runs() => match never {},
         };
         if !is_started {
-            return Err(end.await);
+            return Err(DriverError::Process(end.await));
         }
         self.cut_off.get_or_init(|| end);
         Ok(None)
     }
 
     /// Starts the launcher, or continues it. It counts as executed when the container has started.
-    pub(super) async fn launch(&self, keep: Keep, step: Option<StepId>) -> Result<Running, String> {
-        let launch = self.launch.get().ok_or("the image's command needs an image")?;
+    pub(super) async fn launch(&self, keep: Keep, step: Option<StepId>) -> Result<Running, DriverError> {
+        let launch = self.launch.get().ok_or(DriverError::NoImage)?;
         let user = self.images()?.user.name.clone();
         let process = Process { keep, step, ..Process::held(PROGRAM.into(), vec![], "".into()) };
         let launcher =
@@ -102,8 +102,8 @@ impl HostDriver {
         }
     }
 
-    pub(super) fn images(&self) -> Result<&Arc<Images>, String> {
-        self.cell.images.as_ref().ok_or_else(|| "this cell runs no images: set cell.images = true".to_owned())
+    pub(super) fn images(&self) -> Result<&Arc<Images>, DriverError> {
+        self.cell.images.as_ref().ok_or(DriverError::ImagesDisabled)
     }
 
     fn container_directory(&self) -> PathBuf {

@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
 
-use capstan_container::{
-    PROGRAM,
-    request::{Bind, BindSource, FileContent, Invocation, Port},
-};
+use capstan_container::request::{Bind, BindSource, FileContent, Invocation, Port};
 use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
 use capstan_model::processes::lrp::{
     sandbox::{Mount, Network, Source},
@@ -16,10 +13,17 @@ use tokio::task::spawn_blocking;
 
 use super::{
     HostDriver, downloads,
-    transfer::{TransferOptions, provide::Provision},
+    transfer::{Transfer, provide::Provision},
     volumes::allowed_path,
 };
-use crate::work::instance::{actions::Scope, driver::StepId, ports::PortLease};
+use crate::work::{
+    helper::Subcommand,
+    instance::{
+        actions::Scope,
+        driver::{DriverError, StepId},
+        ports::PortLease,
+    },
+};
 
 /// Locks the files in its arguments, and leaves a process for each that holds the lock until the instance
 /// ends. The node could not hold it across its own restart.
@@ -70,7 +74,7 @@ impl DoorLease {
 }
 
 impl HostDriver {
-    pub(super) async fn prepare(&self, scope: &Scope) -> Result<Option<Health>, String> {
+    pub(super) async fn prepare(&self, scope: &Scope) -> Result<Option<Health>, DriverError> {
         self.lock_volumes(&scope.at(StepId::ROOT.named("locks"))).await?;
         let mounts = self.mounts().await?;
         let health = match &self.contents.container {
@@ -83,7 +87,7 @@ impl HostDriver {
 
     /// The cell already starts an instance only after the earlier ones have ended. The locks also cover an
     /// instance that this node does not know.
-    async fn lock_volumes(&self, scope: &Scope) -> Result<(), String> {
+    async fn lock_volumes(&self, scope: &Scope) -> Result<(), DriverError> {
         let file = |mount: &Mount| match &mount.source {
             Source::Volume(name) if self.environment.identity.is_some() => {
                 Some(self.cell.volumes.lock_file(name.as_str(), &self.contents.name).display().to_string())
@@ -99,11 +103,11 @@ impl HostDriver {
             self.spec("/bin/sh", Invocation::of_host(args, Vec::new()), self.cell.volumes.user.name.clone());
         match self.run(InstanceSpec { place: ProcessPlacement::Beside, ..spec }, scope).await? {
             (0, _) => Ok(()),
-            (_, output) => Err(format!("cannot lock a volume: {output}")),
+            (_, output) => Err(DriverError::VolumeLock(output)),
         }
     }
 
-    async fn mounts(&self) -> Result<Vec<Bind>, String> {
+    async fn mounts(&self) -> Result<Vec<Bind>, DriverError> {
         let (mounts, volumes) = (self.contents.mounts.clone(), self.cell.volumes.clone());
         let host_user = self.contents.container.is_none().then(|| Arc::clone(&self.contents.user));
         let paths = self.contents.container.as_ref().map(|it| it.extras.paths.clone()).unwrap_or_default();
@@ -116,34 +120,29 @@ impl HostDriver {
                 Source::Volume(name) => {
                     let handed =
                         host_user.as_ref().map_or(Ok(()), |user| volumes.hand_over(name.as_str(), user));
-                    handed.map_err(|error| format!("volume {name}: {error}"))?;
+                    handed.map_err(|error| DriverError::Volume(name.clone(), Box::new(error.into())))?;
                     BindSource::Volume(volumes.path(name.as_str()))
                 }
             };
             Ok(Bind { source, path: path.trim_end_matches('/').to_owned(), read_only })
         };
-        spawn_blocking(move || mounts.into_iter().map(bind).collect())
-            .await
-            .map_err(|error| error.to_string())?
+        spawn_blocking(move || mounts.into_iter().map(bind).collect()).await.map_err(io::Error::other)?
     }
 
     /// Creates the symlinks and files of a host process, as its user.
-    async fn provide(&self, mounts: Vec<Bind>, scope: &Scope) -> Result<(), String> {
+    async fn provide(&self, mounts: Vec<Bind>, scope: &Scope) -> Result<(), DriverError> {
         let files = self.contents.files.clone();
         if mounts.is_empty() && files.is_empty() {
             return Ok(());
         }
-        let json = serde_json::to_vec(&Provision { mounts, files }).map_err(|error| error.to_string())?;
+        let json = serde_json::to_vec(&Provision { mounts, files }).map_err(io::Error::other)?;
         let provision = self.share("files", json, 0o644).await;
-        let provision = provision.map_err(|error| format!("cannot create its files: {error}"))?;
-        let invocation = TransferOptions { provision, ..TransferOptions::default() }.invocation(&["provide"]);
-        match self.run(self.spec(PROGRAM, invocation, self.cell.user(&self.contents.user)?), scope).await? {
+        let provision = provision.map_err(|error| DriverError::Setup("cannot create its files", error))?;
+        let user = self.cell.user(&self.contents.user)?;
+        match self.run(self.helper(Subcommand::Transfer, &Transfer::Provide(provision), user), scope).await? {
             (0, _) => Ok(()),
-            (_, output) if output.contains("Permission denied") => Err(format!(
-                "cannot create its files: {output}; its user must be able to enter the data directory of the \
-                 node and all directories above it, and to write to its volumes"
-            )),
-            (_, output) => Err(format!("cannot create its files: {output}")),
+            (_, output) if output.contains("Permission denied") => Err(DriverError::FilesDenied(output)),
+            (_, output) => Err(DriverError::Files(output)),
         }
     }
 

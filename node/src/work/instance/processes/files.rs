@@ -2,7 +2,7 @@
 
 use std::io;
 
-use capstan_container::{PROGRAM, request::Invocation};
+use capstan_container::request::{Enter, Invocation};
 use capstan_guardian::{
     client::InstanceClient,
     protocol::instance::{InstanceProcess, InstanceSignal, InstanceSpec},
@@ -15,15 +15,18 @@ use tokio::{
 
 use super::{
     HostDriver, downloads, ended, lost,
-    transfer::{self, TransferOptions},
+    transfer::{self, Fetch, Transfer},
 };
-use crate::work::instance::{
-    actions::Scope,
-    driver::{Fetched, Process, ProcessEnd, Stream, UploadError},
+use crate::work::{
+    helper::Subcommand,
+    instance::{
+        actions::Scope,
+        driver::{DriverError, Fetched, Process, ProcessEnd, Stream, UploadError},
+    },
 };
 
 impl HostDriver {
-    pub(super) async fn fetch(&self, download: &Download, scope: &Scope) -> Result<Fetched, String> {
+    pub(super) async fn fetch(&self, download: &Download, scope: &Scope) -> Result<Fetched, DriverError> {
         let _permit = permit(&self.cell.fetches, scope).await;
         let folder = &self.cell.folders.downloads;
         // With the checksum in its name, an archive is reused only if it has passed this check.
@@ -35,14 +38,15 @@ impl HostDriver {
         };
         let part = downloads::part(folder, self.id, rand::random());
         let headers = download.headers_with(|variable| self.secrets().in_header(variable));
-        let options = TransferOptions {
-            checksum: download.checksum.to_string(),
-            headers: headers.map_err(|variable| format!("the variable {variable} is not in secrets"))?,
-            ..TransferOptions::default()
-        };
-        let args = ["fetch", &download.from, &archive.to_string_lossy(), &part.to_string_lossy()];
+        let fetch = Transfer::Fetch(Fetch {
+            url: from.to_string(),
+            headers: headers?,
+            checksum: checksum.to_string(),
+            archive: archive.clone(),
+            part,
+        });
         // It keeps the user of the node, so that no instance can write to the cache of the others.
-        let (status, output) = self.run(self.spec(PROGRAM, options.invocation(&args), None), scope).await?;
+        let (status, output) = self.run(self.helper(Subcommand::Transfer, &fetch, None), scope).await?;
         if status == transfer::WRONG_CHECKSUM {
             scope.say(
                 self,
@@ -54,18 +58,18 @@ impl HostDriver {
         if status != 0 {
             // Only the owner of the instance gets the reason, because it may have secrets of the URL.
             tracing::info!(instance = %self.id, status, "a download failed");
-            return Err(output);
+            return Err(DriverError::Process(output));
         }
         // The process writes the length, because the archive may be gone when another incarnation of the node
         // asks again.
-        let bytes = output.parse::<u64>().map_err(|_| output)?;
+        let bytes = output.parse::<u64>().map_err(|_| DriverError::Process(output))?;
         if cache_key.is_empty() && !tokio::fs::try_exists(&archive).await.unwrap_or(true) {
             // A node of 0.2.0 began this step, and it had one place for all such archives.
             archive = downloads::path(folder, "", self.id);
         }
         let (folder, spared) = (folder.clone(), archive.clone());
         let trimmed = spawn_blocking(move || downloads::trim(&folder, downloads::BYTES_MAX, &spared));
-        trimmed.await.map_err(io::Error::other).flatten().map_err(|error| error.to_string())?;
+        trimmed.await.map_err(io::Error::other).flatten()?;
         Ok(Fetched { archive, bytes })
     }
 
@@ -74,29 +78,31 @@ impl HostDriver {
         fetched: Fetched,
         download: &Download,
         scope: &Scope,
-    ) -> Result<(), String> {
+    ) -> Result<(), DriverError> {
         const SCRIPT: &str = "mkdir -p -- \"$2\" && case $(head -c 2 -- \"$1\") in \
              PK) exec unzip -q -o \"$1\" -d \"$2\";; *) exec tar -xzf \"$1\" -C \"$2\";; esac";
         let archive = fetched.archive.to_string_lossy();
-        let spec = if self.contents.container.is_some() {
-            self.transfer(&["unpack", &archive, &download.to], &download.user)?
+        let (container, user) = self.access_as(&download.user)?;
+        let spec = if let Some(container) = container {
+            let unpack = Transfer::Unpack { archive: archive.into(), to: download.to.to_string(), container };
+            self.helper(Subcommand::Transfer, &unpack, user)
         } else {
             let args = ["-c", SCRIPT, "sh", &archive, &download.to].map(str::to_owned).into();
-            self.spec("/bin/sh", Invocation::of_host(args, Vec::new()), self.cell.user(&download.user)?)
+            self.spec("/bin/sh", Invocation::of_host(args, Vec::new()), user)
         };
         let (status, output) = self.run(spec, scope).await?;
         if status != 0 {
             tracing::info!(instance = %self.id, status, "cannot unpack an archive");
-            return Err(output);
+            return Err(DriverError::Process(output));
         }
         Ok(())
     }
 
     pub(super) async fn upload(&self, upload: &Upload, scope: &Scope) -> Result<u64, UploadError> {
         let _permit = permit(&self.cell.uploads, scope).await;
-        let spec =
-            self.transfer(&["send", &upload.from, &upload.to], &upload.user).map_err(UploadError::Call)?;
-        let (status, output) = self.run(spec, scope).await.map_err(UploadError::Call)?;
+        let (container, user) = self.access_as(&upload.user)?;
+        let send = Transfer::Send { file: upload.from.to_string(), url: upload.to.to_string(), container };
+        let (status, output) = self.run(self.helper(Subcommand::Transfer, &send, user), scope).await?;
         match status {
             0 => output.parse().map_err(|_| UploadError::Call(output)),
             transfer::UNREADABLE => Err(UploadError::Establish),
@@ -105,22 +111,17 @@ impl HostDriver {
         }
     }
 
-    /// Describes a transfer that reads or writes files as a user of the instance.
-    fn transfer(&self, args: &[&str], user: &str) -> Result<InstanceSpec, String> {
-        let (container, user) = match self.contents.container {
+    /// The container, if any, and the user on the machine, for access to files as a user of the instance.
+    fn access_as(&self, user: &str) -> Result<(Option<Enter>, Option<String>), DriverError> {
+        Ok(match self.contents.container {
             Some(_) => (Some(self.enter(user)), self.images()?.user.name.clone()),
             None => (None, self.cell.user(user)?),
-        };
-        Ok(self.spec(
-            PROGRAM,
-            TransferOptions { container, ..TransferOptions::default() }.invocation(args),
-            user,
-        ))
+        })
     }
 
     /// Runs a process of the cell in the instance, or continues that of the step. Dropping the future kills
     /// the process only if its scope was cancelled. Otherwise the node restarts, and the process continues.
-    pub(super) async fn run(&self, spec: InstanceSpec, scope: &Scope) -> Result<(i32, String), String> {
+    pub(super) async fn run(&self, spec: InstanceSpec, scope: &Scope) -> Result<(i32, String), DriverError> {
         let user = spec.user.as_deref().unwrap_or_default().into();
         let process = Process::held(spec.program.as_str().into(), Vec::new(), user);
         let (id, started) = self.spawn(spec, scope.step())?;
@@ -133,7 +134,7 @@ impl HostDriver {
         };
         guard.process = None;
         match end.map_or_else(|_| lost(), |end| ended(end, &process)) {
-            ProcessEnd::Failed(reason) => Err(reason),
+            ProcessEnd::Failed(reason) => Err(DriverError::Process(reason)),
             ProcessEnd::Exited { status, held, .. } => {
                 Ok((status, String::from_utf8_lossy(&held).trim_end().to_owned()))
             }

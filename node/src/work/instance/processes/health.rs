@@ -12,6 +12,8 @@ use tokio::{
     time::timeout,
 };
 
+use crate::work::instance::driver::DriverError;
+
 /// The most bytes that a check reads of an answer.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 /// The time for the rest of an answer after its status.
@@ -20,11 +22,11 @@ const REST_MAX: Duration = Duration::from_millis(100);
 const RESET_MAX: Duration = Duration::from_millis(250);
 
 /// Succeeds if a GET of this path answers with a status from 200 to 399. Tries the addresses in their order.
-pub(super) async fn http(addresses: &[SocketAddr], path: &str) -> Result<(), String> {
+pub(super) async fn http(addresses: &[SocketAddr], path: &str) -> Result<(), DriverError> {
     match get(addresses, path).await {
         Ok(200..=399) => Ok(()),
-        Ok(status) => Err(format!("GET {path}: status {status}")),
-        Err(error) => Err(format!("GET {path}: {error}")),
+        Ok(status) => Err(DriverError::HttpStatus(path.into(), status)),
+        Err(error) => Err(DriverError::HttpCheck(path.into(), error)),
     }
 }
 
@@ -143,7 +145,7 @@ mod tests {
         ];
         for (answer, expected) in cases {
             let (address, served) = answering(answer).await;
-            let checked = http(&[address], "/ready").await;
+            let checked = http(&[address], "/ready").await.map_err(|error| error.to_string());
             assert_eq!(checked, expected.map_err(str::to_owned), "{answer:?}");
             let request = served.await.unwrap();
             assert!(request.starts_with("GET /ready HTTP/1.1\r\n"), "{request}");
@@ -154,9 +156,9 @@ mod tests {
     #[tokio::test]
     async fn the_first_address_with_a_listener_counts() {
         let (address, served) = answering("HTTP/1.1 200 OK\r\n\r\n").await;
-        assert_eq!(http(&[deserted().await, address], "/").await, Ok(()));
+        http(&[deserted().await, address], "/").await.unwrap();
         served.await.unwrap();
-        let refused = http(&[deserted().await], "/").await.unwrap_err();
+        let refused = http(&[deserted().await], "/").await.unwrap_err().to_string();
         assert!(refused.starts_with("GET /: Connection refused"), "{refused}");
     }
 
@@ -171,7 +173,7 @@ mod tests {
             let addresses = [Ipv4Addr::LOCALHOST, listed].map(|ip| SocketAddr::from((ip, port)));
             assert_eq!(tcp(&addresses, false).await.is_ok(), is_healthy, "{bound}");
             if !is_healthy {
-                let reason = http(&addresses, "/").await.unwrap_err();
+                let reason = http(&addresses, "/").await.unwrap_err().to_string();
                 assert!(reason.contains(&format!("but callers use 127.0.0.2:{port}")), "{reason}");
             }
         }

@@ -51,20 +51,19 @@ use tokio::{
     task::spawn_blocking,
 };
 
-pub(crate) use self::folders::make_unlisted;
 pub use self::{
     contents::{ContainerContents, Contents, DoorLease},
     folders::Folders,
     kept::Kept,
-    transfer::{ARGUMENT as TRANSFER_ARGUMENT, main as main_transfer},
+    transfer::main as main_transfer,
     volumes::Volumes,
 };
 use self::{folders::CONTAINER, kept::Note};
 use super::{
     actions::Scope,
     driver::{
-        Driver, Fetched, FileReader, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal,
-        StepId, Stream, UploadError,
+        Driver, DriverError, Fetched, FileReader, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo,
+        Running, Secrets, Signal, StepId, Stream, UploadError,
     },
     environment::Environment,
     network::{Networks, namespace::Namespace},
@@ -101,6 +100,8 @@ pub struct HostDriver {
     id: InstanceId,
     /// The name of its output below [`Folders::outputs`].
     output: PathBuf,
+    /// Set by [`Driver::tag_output`].
+    version: OnceLock<u32>,
     environment: Environment,
     resources: Resources,
     contents: Contents,
@@ -123,7 +124,7 @@ pub struct HostDriver {
     end: OnceLock<OwnedRwLockReadGuard<()>>,
 }
 
-type Spawning = BoxFuture<'static, Result<InstanceStarted, String>>;
+type Spawning = BoxFuture<'static, Result<InstanceStarted, DriverError>>;
 
 /// An instance to drive.
 #[derive(Debug)]
@@ -213,9 +214,9 @@ impl HostCell {
     }
 
     /// Checks the user that a process of the instance asks for.
-    fn user(&self, user: &str) -> Result<Option<String>, String> {
+    fn user(&self, user: &str) -> Result<Option<String>, DriverError> {
         if geteuid().is_root() && !self.may_be_root && is_root(user) {
-            return Err("running as root is not allowed on this cell".to_owned());
+            return Err(DriverError::RootForbidden);
         }
         Ok(Some(user.to_owned()))
     }
@@ -240,6 +241,7 @@ impl HostDriver {
             ports,
             last_number,
             next_number: Mutex::new(Some(last_number.unwrap_or(0) + 1)),
+            version: OnceLock::new(),
             secrets: OnceLock::new(),
             namespace: OnceLock::new(),
             launch: OnceLock::new(),
@@ -292,24 +294,25 @@ impl HostDriver {
         &self,
         mut spec: InstanceSpec,
         step: Option<StepId>,
-    ) -> Result<(InstanceProcess, Spawning), String> {
+    ) -> Result<(InstanceProcess, Spawning), DriverError> {
         // Commands of `capstan exec` start from other threads. The guardian needs rising numbers, and would
         // take a process after the end for a new instance. So the first poll, which sends, holds the lock.
         let mut next = self.next_number.lock().expect("no holder panics");
-        let number = next.ok_or("the instance has ended")?;
+        let number = next.ok_or(DriverError::Ended)?;
         (spec.process.number, spec.step, *next) = (number, step, Some(number + 1));
         let (process, host) = (spec.process, self.cell.host.clone());
         let mut reply = Box::pin(maybe_done(async move { host.start(spec).await }));
         reply.as_mut().now_or_never();
         let started = async move {
             reply.as_mut().await;
-            reply.as_mut().take_output().expect("it is done").map_err(|refused| refused.to_string())
+            reply.as_mut().take_output().expect("it is done").map_err(DriverError::from)
         };
         Ok((process, started.boxed()))
     }
 
     fn destination(&self, source: &str) -> Destination {
-        Destination { folder: self.cell.folders.outputs.join(&self.output), source: source.to_owned() }
+        let folder = self.cell.folders.outputs.join(&self.output);
+        Destination { folder, source: source.to_owned(), version: self.version.get().copied() }
     }
 
     /// The addresses at which the cell itself reaches a port of the definition, the likeliest first. `None`
@@ -328,13 +331,13 @@ impl HostDriver {
         Some(addresses)
     }
 
-    async fn check(&self, health: &Health) -> Result<(), String> {
-        let addresses = |port| self.addresses(port).ok_or_else(|| format!("the instance has no port {port}"));
+    async fn check(&self, health: &Health) -> Result<(), DriverError> {
+        let addresses = |port| self.addresses(port).ok_or(DriverError::NoSuchPort(port));
         match health {
             Health::Http { port, path } => health::http(&addresses(*port)?, path).await,
             Health::Tcp { port } => {
                 let checked = health::tcp(&addresses(*port)?, self.environment.inside.is_some()).await;
-                checked.map_err(|error| format!("port {port}: {error}"))
+                checked.map_err(|error| DriverError::TcpCheck(*port, error))
             }
             Health::Command { .. } => unreachable!("the monitor starts a command as a process"),
         }
@@ -354,12 +357,12 @@ impl Driver for HostDriver {
             }
             let made = spawn_blocking(move || folders.make()).await.map_err(io::Error::other).flatten();
             made.map_err(|error| OpenError::Failed(format!("making its folders: {error}")))?;
-            self.open_network().await.map_err(OpenError::Failed)
+            self.open_network().await.map_err(OpenError::from)
         }
         .boxed()
     }
 
-    fn prepare<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+    fn prepare<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, DriverError>> {
         self.prepare(scope).boxed()
     }
 
@@ -374,11 +377,11 @@ impl Driver for HostDriver {
         .boxed()
     }
 
-    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, String>> {
+    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, DriverError>> {
         self.start(process).boxed()
     }
 
-    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, String>> {
+    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, DriverError>> {
         self.start_reader(reader).boxed()
     }
 
@@ -394,7 +397,7 @@ impl Driver for HostDriver {
         &'a self,
         download: &'a Download,
         scope: &'a Scope,
-    ) -> BoxFuture<'a, Result<Fetched, String>> {
+    ) -> BoxFuture<'a, Result<Fetched, DriverError>> {
         self.fetch(download, scope).boxed()
     }
 
@@ -403,7 +406,7 @@ impl Driver for HostDriver {
         fetched: Fetched,
         download: &'a Download,
         scope: &'a Scope,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
         self.unpack(fetched, download, scope).boxed()
     }
 
@@ -411,7 +414,7 @@ impl Driver for HostDriver {
         self.upload(upload, scope).boxed()
     }
 
-    fn check<'a>(&'a self, health: &'a Health) -> BoxFuture<'a, Result<(), String>> {
+    fn check<'a>(&'a self, health: &'a Health) -> BoxFuture<'a, Result<(), DriverError>> {
         self.check(health).boxed()
     }
 
@@ -420,10 +423,22 @@ impl Driver for HostDriver {
         self.cell.host.since(self.id, step).map(Result::unwrap_or_default).boxed()
     }
 
-    fn say(&self, source: &str, stream: Stream, text: &str, step: Option<StepId>) {
+    fn say(
+        &self,
+        source: &str,
+        stream: Stream,
+        text: &str,
+        step: Option<StepId>,
+        event: Option<OutputEvent>,
+    ) {
         let once = step.map(|step| (self.id, step));
         let to = self.destination(source);
-        self.cell.host.say(OwnLines { to, stream, text: text.to_owned(), once });
+        let event = event.map(|event| serde_json::to_string(&event).expect("wire types are plain data"));
+        self.cell.host.say(OwnLines { to, stream, text: text.to_owned(), event, once });
+    }
+
+    fn tag_output(&self, version: u32) {
+        self.version.get_or_init(|| version);
     }
 }
 

@@ -2,18 +2,21 @@
 
 use std::io;
 
-use capstan_container::{PROGRAM, request::Invocation};
+use capstan_container::PROGRAM;
 use capstan_guardian::protocol::instance::{InstanceEnd, InstanceSpec, ProcessPlacement};
 use futures::future::{BoxFuture, FutureExt, Shared};
 use tokio::{io::AsyncReadExt, net::unix::pipe, sync::oneshot, task::spawn_blocking};
 
 use super::{HostDriver, ended, kept::FIRST_INSIDE, lost};
-use crate::work::instance::{
-    driver::{Process, ProcessEnd, StepId},
-    network::{
-        Networks,
-        namespace::{Namespace, path_of},
-        relay::{self, Order},
+use crate::work::{
+    helper::Subcommand,
+    instance::{
+        driver::{DriverError, Process, ProcessEnd, StepId},
+        network::{
+            Networks,
+            namespace::{Namespace, path_of},
+            relay::Order,
+        },
     },
 };
 
@@ -36,7 +39,7 @@ impl HostDriver {
     ///
     /// # Errors
     /// The text is for the owner of the instance.
-    pub(super) async fn open_network(&self) -> Result<(), String> {
+    pub(super) async fn open_network(&self) -> Result<(), DriverError> {
         if !self.has_namespace() {
             return Ok(());
         }
@@ -45,13 +48,13 @@ impl HostDriver {
             None
         } else {
             let made = spawn_blocking(Namespace::make).await.map_err(io::Error::other).flatten();
-            Some(made.map_err(|error| format!("making its network: {error}"))?)
+            Some(made.map_err(|error| DriverError::Setup("making its network", error))?)
         };
         let relay = match (self.ports.ports(), &namespace) {
             ([], _) => None,
             (_, Some(namespace)) => Some(self.start_relay(namespace).await?),
             // The guardian has its process, so it needs no order.
-            (_, None) => Some(self.relay(vec![]).await?),
+            (_, None) => Some(self.relay(None).await?),
         };
         if let Some(namespace) = namespace {
             self.namespace.get_or_init(|| namespace);
@@ -63,22 +66,23 @@ impl HostDriver {
     }
 
     /// Starts a relay, and waits until it listens.
-    async fn start_relay(&self, network: &Namespace) -> Result<RelayEnd, String> {
+    async fn start_relay(&self, network: &Namespace) -> Result<RelayEnd, DriverError> {
         let Networks::Own { listen } = self.cell.networks else {
             unreachable!("only a cell with networks gives one to an instance");
         };
-        let (ready, mut is_ready) = pipe::pipe().map_err(|error| format!("making a pipe: {error}"))?;
+        let (ready, mut is_ready) =
+            pipe::pipe().map_err(|error| DriverError::Setup("making a pipe", error))?;
         let order = Order {
             network: network.path(),
             listen,
             ready: path_of(&ready),
             ports: self.ports.ports().to_vec(),
         };
-        let end = self.relay(order.to_args()).await?;
+        let end = self.relay(Some(order)).await?;
         tokio::select! {
             biased;
-            read = is_ready.read_u8() => read.map(drop).map_err(|error| format!("waiting for its relay: {error}"))?,
-            reason = end.clone() => return Err(reason),
+            read = is_ready.read_u8() => read.map(drop).map_err(|error| DriverError::Setup("waiting for its relay", error))?,
+            reason = end.clone() => return Err(DriverError::Process(reason)),
         }
         // The relay has opened the pipe by now.
         drop(ready);
@@ -86,9 +90,8 @@ impl HostDriver {
     }
 
     /// Starts the process of the relay, or continues it.
-    async fn relay(&self, order: Vec<String>) -> Result<RelayEnd, String> {
-        let args = [relay::ARGUMENT.to_owned()].into_iter().chain(order).collect();
-        let spec = self.spec(PROGRAM, Invocation::of_host(args, Vec::new()), None);
+    async fn relay(&self, order: Option<Order>) -> Result<RelayEnd, DriverError> {
+        let spec = self.helper(Subcommand::Relay, &order, None);
         let spec = InstanceSpec { place: ProcessPlacement::Beside, ..spec };
         let (_, started) = self.spawn(spec, Some(StepId::ROOT.named("relay")))?;
         Ok(why_ended(started.await?.end).boxed().shared())

@@ -16,7 +16,10 @@ use tokio::time::sleep;
 use super::HostDriver;
 use crate::work::{
     images::{Images, last_line, pulls::ListedPull},
-    instance::{actions::Scope, driver::Stream},
+    instance::{
+        actions::Scope,
+        driver::{DriverError, Stream},
+    },
 };
 
 /// The interval at which the node reads the progress.
@@ -32,8 +35,16 @@ struct Progress<'a> {
 }
 
 impl HostDriver {
-    pub(super) async fn pull(&self, images: &Images, image: &Image, scope: &Scope) -> Result<Pulled, String> {
-        let failed = |reason: &dyn ToString| format!("cannot pull {image}: {}", reason.to_string());
+    pub(super) async fn pull(
+        &self,
+        images: &Images,
+        image: &Image,
+        scope: &Scope,
+    ) -> Result<Pulled, DriverError> {
+        let failed = |reason: &dyn ToString| DriverError::Pull {
+            image: image.to_string(),
+            reason: reason.to_string(),
+        };
         let file = self.share("pull", Vec::new(), 0o622).await.map_err(|error| failed(&error))?;
         let request = ImageRequest::Pull {
             store: images.store.clone(),
@@ -52,7 +63,7 @@ impl HostDriver {
         match ended? {
             (0, output) => serde_json::from_str(last_line(&output)).map_err(|error| failed(&error)),
             (status, output) if output.is_empty() => Err(failed(&format!("exit status {status}"))),
-            (_, output) => Err(last_line(&output).to_owned()),
+            (_, output) => Err(DriverError::Process(last_line(&output).to_owned())),
         }
     }
 }

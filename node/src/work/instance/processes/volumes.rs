@@ -21,7 +21,10 @@ use nix::unistd::{User, geteuid};
 
 use crate::{
     os::work_user::WorkUser,
-    work::images::{Images, REMOVAL_MAX},
+    work::{
+        images::{Images, REMOVAL_MAX},
+        instance::driver::DriverError,
+    },
 };
 
 /// The time limit of finding or creating a directory.
@@ -50,14 +53,14 @@ impl Volumes {
         self.directory.join(".locks").join(name)
     }
 
-    pub(crate) async fn exists(&self, name: &str) -> Result<bool, String> {
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool, DriverError> {
         let found =
             self.shell(&self.user, r#"[ ! -d "$1" ] || echo found"#, &[self.path(name)], COMMAND_MAX).await?;
         Ok(found == "found")
     }
 
     /// Creates a volume durably. An existing directory stays as it is.
-    pub(crate) async fn create(&self, name: &str) -> Result<(), String> {
+    pub(crate) async fn create(&self, name: &str) -> Result<(), DriverError> {
         // Under root, host processes run as the users in their manifests, who have to pass through.
         let mode = if geteuid().is_root() { 711 } else { 700 };
         // An existing directory may belong to a user of containers.
@@ -68,7 +71,7 @@ impl Volumes {
     }
 
     /// Deletes a volume, which may be missing.
-    pub(crate) async fn delete(&self, name: &str, images: Option<&Images>) -> Result<(), String> {
+    pub(crate) async fn delete(&self, name: &str, images: Option<&Images>) -> Result<(), DriverError> {
         const SCRIPT: &str = r#"[ -L "$1" ] || chmod -R u+rwX "$1" 2>/dev/null; rm -rf "$@""#;
         let (volume, mut user) = (self.path(name), self.user.clone());
         let script = match images {
@@ -78,7 +81,7 @@ impl Volumes {
                 r#"rm -rf "$@""#
             }
             Some(images) => {
-                images.remove(volume.clone()).await.map_err(|failed| failed.to_string())?;
+                images.remove(volume.clone()).await?;
                 SCRIPT
             }
             None => SCRIPT,
@@ -115,17 +118,20 @@ impl Volumes {
         script: &str,
         paths: &[PathBuf],
         limit: Duration,
-    ) -> Result<String, String> {
+    ) -> Result<String, DriverError> {
         let paths = paths.iter().map(|path| path.to_string_lossy().into_owned());
         let args = ["-c", script, "sh"].map(str::to_owned).into_iter().chain(paths).collect();
-        let ran = user.run("/bin/sh", Invocation::of_host(args, Vec::new()), &self.directory, limit).await;
-        ran.map_err(|failed| failed.to_string())
+        Ok(user.run("/bin/sh", Invocation::of_host(args, Vec::new()), &self.directory, limit).await?)
     }
 }
 
 /// Resolves the symlinks in a host path, and checks that it is at or below an allowed one. Blocks.
-pub(super) fn allowed_path(path: &str, allowed: &[PathBuf], may_be_missing: bool) -> Result<PathBuf, String> {
-    let refused = || format!("the host path {path} is not allowed on this cell: add it to cell.folders");
+pub(super) fn allowed_path(
+    path: &str,
+    allowed: &[PathBuf],
+    may_be_missing: bool,
+) -> Result<PathBuf, DriverError> {
+    let refused = || DriverError::HostPathForbidden(path.into());
     let is_missing =
         |path: &Path| path.symlink_metadata().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
     let is_new = |path: &Path| may_be_missing && is_missing(path) && !allowed.iter().any(|top| top == path);
@@ -133,7 +139,7 @@ pub(super) fn allowed_path(path: &str, allowed: &[PathBuf], may_be_missing: bool
     let mut resolved = existing.canonicalize().map_err(|error| {
         // Manifests must not learn which other paths exist.
         let is_listed = allowed.iter().any(|folder| Path::new(path).starts_with(folder));
-        if is_listed { format!("the host path {path}: {error}") } else { refused() }
+        if is_listed { DriverError::HostPath(path.into(), error) } else { refused() }
     })?;
     let is_allowed =
         allowed.iter().flat_map(|folder| folder.canonicalize()).any(|top| resolved.starts_with(top));
@@ -158,14 +164,14 @@ mod tests {
         symlink(at("media"), at("listed")).unwrap();
         let check =
             |name: &str| allowed_path(at(name).to_str().unwrap(), &[at("listed"), at("absent")], false);
-        assert_eq!(check("media"), Ok(at("media")));
-        assert_eq!(check("listed/films"), Ok(at("media/films")));
+        assert_eq!(check("media").unwrap(), at("media"));
+        assert_eq!(check("listed/films").unwrap(), at("media/films"));
         for name in ["media/link", "media/../keys", "media-private", "unknown"] {
-            assert!(check(name).unwrap_err().ends_with("add it to cell.folders"), "{name}");
+            assert!(check(name).unwrap_err().to_string().ends_with("add it to cell.folders"), "{name}");
         }
-        assert!(check("listed/music").unwrap_err().contains("No such file"));
+        assert!(check("listed/music").unwrap_err().to_string().contains("No such file"));
         let new = |name: &str| allowed_path(at(name).to_str().unwrap(), &[at("listed"), at("absent")], true);
-        assert_eq!(new("listed/music/new"), Ok(at("media/music/new")));
+        assert_eq!(new("listed/music/new").unwrap(), at("media/music/new"));
         for name in ["media/link/new", "unknown", "absent/new"] {
             assert!(new(name).is_err(), "{name}");
         }

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     actions::{Ended, Failure, Scope, perform, user_of},
-    driver::{Driver, OpenError, Secrets, StepId, Stream},
+    driver::{Driver, OpenError, OutputEvent, Secrets, StepId, Stream},
     monitor::{Check, Monitor},
     observation::Observation,
     readiness::Readiness,
@@ -62,6 +62,7 @@ impl InstanceRun {
         }
         let last = match open(&*self.driver, clearance).await {
             Err(OpenError::Refused(reason)) => Observation::Refused { reason },
+            Err(OpenError::NoKey(reason)) => Observation::NoKey { reason },
             Err(OpenError::Failed(reason)) => {
                 scope.say(&*self.driver, Stream::Stderr, "Failed to create container\n", "failed");
                 self.driver.close().await;
@@ -79,7 +80,7 @@ impl InstanceRun {
 
     /// Runs all steps, and passes on the request to stop.
     async fn run(&self, scope: &Scope) -> Ended {
-        scope.say(&*self.driver, Stream::Stdout, "Successfully created container\n", "created");
+        scope.report(&*self.driver, OutputEvent::Created, "Successfully created container\n");
         let readiness = Arc::new(Readiness::new(self.was_healthy, self.observations.clone()));
         let after = || {
             let has_callers = self.definition.has_endpoints() || self.definition.sandbox.network.is_some();
@@ -196,7 +197,7 @@ pub(super) async fn open(driver: &dyn Driver, clearance: Clearance) -> Result<()
 pub(super) async fn prepare(driver: &dyn Driver, scope: &Scope) -> Result<Option<Health>, Failure> {
     tokio::select! {
         biased;
-        prepared = driver.prepare(scope) => prepared.map_err(Failure::plain),
+        prepared = driver.prepare(scope) => Ok(prepared?),
         () = scope.cancelled() => Err(Failure::cancelled()),
     }
 }
@@ -210,7 +211,13 @@ pub(super) fn scope_of(log_source: &Arc<str>, continues: bool) -> Scope {
 /// The first line of the output of an instance or a task. It has no step, because the guardian does not know
 /// the instance yet.
 pub(super) fn say_creating(driver: &dyn Driver, log_source: &Arc<str>) {
-    driver.say(&source(log_source), Stream::Stdout, "Creating container\n", None);
+    driver.say(
+        &source(log_source),
+        Stream::Stdout,
+        "Creating container\n",
+        None,
+        Some(OutputEvent::Creating),
+    );
 }
 
 /// The name of a source, or the default.
