@@ -31,7 +31,8 @@ fn the_reference_of_limits_is_current() {
 #[test]
 fn the_reference_has_every_bound_of_the_rules() {
     let mut missing = vec![];
-    let mut folders = vec![Path::new(ROOT).join("crates/model/src")];
+    let mut folders =
+        vec![Path::new(ROOT).join("crates/model/src"), Path::new(ROOT).join("crates/formats/src")];
     while let Some(folder) = folders.pop() {
         for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
             if path.is_dir() {

@@ -5,3 +5,4 @@
 pub mod manifest;
 pub mod spec;
 pub mod text_file;
+pub mod yaml;

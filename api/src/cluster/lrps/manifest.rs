@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_model::requests::spec::did_you_mean;
+use capstan_formats::manifest::{forms::lrp_fields, value::suggestion};
 use capstan_types::{
-    Extended, Extras,
-    cluster::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names},
-    receptor::DesiredLrpCreate,
+    Extended,
+    cluster::{Health, LrpManifest, StopRules, UpdateRules, member_names},
     short::{ShortForms, without_env_map},
 };
 use serde_json::value::RawValue;
@@ -41,13 +40,7 @@ pub(super) fn read(guid: &str, body: &[u8]) -> Result<Extended<LrpManifest>, Inp
     let short: ShortForms = json_body::read(body)?;
     let mut manifest: LrpManifest = json_body::read(&without_env_map(json_body::text(body)?))?;
     let members: Members = json_body::read(body)?;
-    let known = [
-        member_names::<DesiredLrpCreate>(),
-        member_names::<OwnMembers>(),
-        member_names::<ShortForms>(),
-        member_names::<Extras>(),
-    ];
-    let known: Vec<&str> = BTreeSet::from_iter(known.concat()).into_iter().collect();
+    let known: Vec<&str> = BTreeSet::from_iter(lrp_fields()).into_iter().collect();
     check("the manifest", &members, &known)?;
     for (name, known) in GROUPS {
         let inner = members.get(name).and_then(|inner| serde_json::from_str::<Members>(inner.get()).ok());
@@ -67,14 +60,70 @@ pub(super) fn read(guid: &str, body: &[u8]) -> Result<Extended<LrpManifest>, Inp
 
 fn check(of: &str, members: &Members, known: &[&str]) -> Result<(), InputError> {
     let Some(unknown) = members.keys().find(|name| !known.contains(&name.as_str())) else { return Ok(()) };
-    let near = did_you_mean(unknown, known.iter().copied());
-    let near = if near.is_empty() { format!("; it can have {}", known.join(", ")) } else { near };
+    let near = suggestion(unknown, known);
     Err(InputError::Body { reason: format!("{of} has no field {}{near}", quoted(&excerpt(unknown))) })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
+    use capstan_formats::{manifest, spec};
+    use capstan_model::requests::steps::{Action, Scope};
+    use serde_json::json;
+
     use super::*;
+
+    /// The JSON that the job of an `apply` step gets.
+    fn of_step(apply: &str, file: &str) -> String {
+        let steps = format!("files: web.yaml\nsteps: {{a: {{apply: {apply}}}}}");
+        let specs = spec::load([("deploy.yaml", &*steps), ("web.yaml", file)]).unwrap();
+        assert_eq!(specs.warnings(), []);
+        let frame = specs.sequence("deploy").unwrap().frame.as_ref().unwrap();
+        let Action::Job { args, .. } = &frame.steps[0].action else { panic!("not a job") };
+        args.render_fields(&Scope::default()).unwrap()["lrp"].as_str().to_owned()
+    }
+
+    /// The job and the API read a step's JSON as the CLI has read the file. The API also keeps what the CLI sends.
+    fn assert_same(of_cli: &Extended<LrpManifest>, of_step: &str) {
+        assert_eq!(json!(manifest::versioned_lrp_of_text(of_step).unwrap()), json!(of_cli), "{of_step}");
+        for body in [of_step, &serde_json::to_string(of_cli).unwrap()] {
+            let of_api = read(&of_cli.lrp.process_guid, body.as_bytes()).unwrap();
+            assert_eq!(json!(of_api), json!(of_cli), "{body}");
+        }
+    }
+
+    #[test]
+    fn every_example_has_one_definition_on_all_paths() {
+        for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/lrps")).unwrap() {
+            let text = fs::read_to_string(file.unwrap().path()).unwrap();
+            assert_same(&manifest::versioned_lrp_of_text(&text).unwrap(), &of_step("web.yaml", &text));
+        }
+    }
+
+    #[test]
+    fn odd_scalars_have_one_meaning_on_all_paths() {
+        let text = "{name: web, run: [a, True, 010], label: 1.10, health: null, instances: 010, privileged: yes, \
+            ports: [0x50], env: {Z: True, 8: 1.10, 010: 010, A: 'null', B: .inf}, routes: {r: [True, no, 1.10, ~]}}";
+        let of_cli = manifest::versioned_lrp_of_text(text).unwrap();
+        let env: Vec<_> = of_cli.lrp.env.iter().map(|set| format!("{}={}", set.name, set.value)).collect();
+        assert_eq!(env, ["Z=True", "8=1.10", "010=010", "A=null", "B=.inf"]);
+        assert_eq!(of_cli.own.instances, Some(10));
+        assert_same(&of_cli, &of_step("web.yaml", text));
+        assert_same(&of_cli, &of_step(text, text));
+    }
+
+    #[test]
+    fn set_has_one_meaning_on_all_paths() {
+        let text = "{name: web, run: a, annotation: '${{ data }}', ports: [1], env: null}";
+        for given in ["env.A=True", "privileged=True", "label=1.10", "ports.0=010", "stop.after=1s"] {
+            let mut tree = manifest::tree_of(text).unwrap();
+            let manifest::Assignment { path, value } = given.parse().unwrap();
+            manifest::set(&mut tree, &path, value).unwrap();
+            let apply = format!("{{file: web.yaml, set: {{{}}}}}", given.replace('=', ": "));
+            assert_same(&manifest::forms::versioned_lrp(&tree).unwrap(), &of_step(&apply, text));
+        }
+    }
 
     fn of(body: &str) -> Result<LrpManifest, String> {
         read("web", body.as_bytes()).map(|manifest| manifest.base).map_err(|error| error.to_string())

@@ -28,7 +28,7 @@ pub(crate) fn open_all(paths: &[PathBuf], console: &mut Console) -> Result<Vec<M
         for file in if is_directory { files_in(path)? } else { vec![path.clone()] } {
             let (name, text) = read(&file, console)?;
             for document in documents(&text) {
-                manifests.push(Manifest::parse(name.clone(), document)?);
+                manifests.push(Manifest::parse(name.clone(), &document)?);
             }
         }
     }

@@ -1,7 +1,6 @@
 //! Manifests from files and standard input. [`capstan_formats::manifest`] reads their fields.
 
 mod files;
-mod set;
 #[cfg(test)]
 mod tests;
 
@@ -12,15 +11,16 @@ use capstan_client::{
     cluster::LrpManifest,
     receptor::{DesiredLrpCreate, TaskCreate},
 };
+pub(crate) use capstan_formats::manifest::Assignment;
 use capstan_formats::{
-    manifest::{COMMAND_LINE, forms, tree_of, value},
-    spec::yaml::{Tree, Value},
+    manifest::{forms, set, tree_of, value},
     text_file::{Malformed, Position},
+    yaml::{OUTSIDE, Tree, Value},
 };
 use capstan_model::processes::lrp::guid::Guid;
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::{files::open_all, set::Assignment};
+pub(crate) use self::files::open_all;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -30,7 +30,6 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Manifest {
     name: String,
-    text: String,
     tree: Tree,
 }
 
@@ -41,11 +40,11 @@ impl Manifest {
     /// The file cannot be read, or is neither YAML nor JSON.
     pub(crate) fn open(file: &Path, console: &mut Console) -> Result<Self, Failure> {
         let (name, text) = files::read(file, console)?;
-        Self::parse(name, text)
+        Self::parse(name, &text)
     }
 
-    fn parse(name: String, text: String) -> Result<Self, Failure> {
-        let tree = tree_of(&text).map_err(|error| wrong(&name, &error))?;
+    fn parse(name: String, text: &str) -> Result<Self, Failure> {
+        let tree = tree_of(text).map_err(|error| wrong(&name, &error))?;
         let is_empty = match &tree.value {
             Value::Null => true,
             Value::Mapping(members) => members.is_empty(),
@@ -55,7 +54,14 @@ impl Manifest {
             let reason = "the manifest has no fields".to_owned();
             return Err(wrong(&name, &Malformed { at: None, reason }));
         }
-        Ok(Self { name, text, tree })
+        Ok(Self { name, tree })
+    }
+
+    pub(crate) fn set(&mut self, Assignment { path, value }: &Assignment) -> Result<(), Failure> {
+        set(&mut self.tree, path, value.clone()).map_err(|error| {
+            let message = format!("{}: cannot set {path}: {error}", self.name);
+            Failure::new(Exit::Usage, message, "correct the path of --set")
+        })
     }
 
     /// Reads a type without short forms.
@@ -63,7 +69,7 @@ impl Manifest {
     /// # Errors
     /// Names the first field that is unknown or has the wrong type. The cluster checks the other rules.
     pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        self.read_with(|tree, text| value::read(tree, text, &[]))
+        self.read_with(|tree| value::read(tree, &[]))
     }
 
     /// Reads an LRP of Diego's API.
@@ -79,8 +85,8 @@ impl Manifest {
         self.read_with(forms::task)
     }
 
-    fn read_with<T>(&self, read: impl Fn(&Tree, &str) -> Result<T, Malformed>) -> Result<T, Failure> {
-        let read = read(&self.tree, &self.text).map_err(|error| wrong(&self.name, &error))?;
+    fn read_with<T>(&self, read: impl Fn(&Tree) -> Result<T, Malformed>) -> Result<T, Failure> {
+        let read = read(&self.tree).map_err(|error| wrong(&self.name, &error))?;
         self.check_guid()?;
         Ok(read)
     }
@@ -91,8 +97,8 @@ impl Manifest {
         for (name, value) in
             fields.iter().filter(|(name, _)| matches!(&*name.value, "name" | "process_guid" | "task_guid"))
         {
-            if let Some(Err(error)) = value.literal(&self.text).map(str::parse::<Guid>) {
-                let reason = format!("{} is {}, but {error}", name.value, value.describe(&self.text));
+            if let Some(Err(error)) = value.literal().map(str::parse::<Guid>) {
+                let reason = format!("{} is {}, but {error}", name.value, value.describe());
                 let message = located(&self.name, &Malformed { at: Some(value.at), reason });
                 return Err(Failure::new(Exit::Refused, message, format!("choose another {}", name.value)));
             }
@@ -108,7 +114,7 @@ impl Manifest {
                 message.text = format!("{}\n  {}", message.text, self.place());
             }
             message.text.extend(found.into_iter().map(|(member, at)| match at {
-                COMMAND_LINE => format!("\n  --set {member}"),
+                OUTSIDE => format!("\n  --set {member}"),
                 Position { line, column } => {
                     format!("\n  {}, line {line}, column {column}: {member}", self.name)
                 }
@@ -127,11 +133,7 @@ impl Manifest {
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &str> {
-        let members = match &self.tree.value {
-            Value::Mapping(members) => members.as_slice(),
-            _ => &[],
-        };
-        members.iter().map(|(name, _)| name.value.as_str())
+        self.tree.fields().map(|(name, _)| name)
     }
 
     pub(crate) fn keep(&mut self, wanted: impl Fn(&str) -> bool) {
@@ -148,7 +150,7 @@ fn wrong(name: &str, error: &Malformed) -> Failure {
 
 fn located(name: &str, error: &Malformed) -> String {
     match error.at {
-        Some(COMMAND_LINE) => format!("{name} with --set: {}", error.reason),
+        Some(OUTSIDE) => format!("{name} with --set: {}", error.reason),
         _ => format!("{name}: {error}"),
     }
 }

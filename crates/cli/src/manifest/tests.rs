@@ -150,7 +150,7 @@ fn short_forms_keep_values_as_they_are_written() {
 }
 
 fn after_set(assignments: &[&str]) -> Result<serde_json::Value, String> {
-    let text = "name: é\nimage: web:1\nvolumes: [{name: a, path: /a}]\nenv:\n".to_owned();
+    let text = "name: é\nimage: web:1\nvolumes: [{name: a, path: /a}]\nenv:\n";
     let mut manifest = Manifest::parse("web.yaml".to_owned(), text).unwrap();
     let set =
         ["name=web"].iter().chain(assignments).try_for_each(|given| manifest.set(&given.parse().unwrap()));

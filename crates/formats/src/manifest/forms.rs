@@ -9,46 +9,49 @@ use capstan_types::{
 };
 use serde::de::DeserializeOwned;
 
-use super::{COMMAND_LINE, value};
+use super::value;
 use crate::{
-    spec::yaml::{Tree, Value},
     text_file::{Malformed, Position},
+    yaml::{OUTSIDE, Tree, Value},
 };
 
-/// `text` is the manifest that `tree` was read from.
-///
+/// The top-level fields of an LRP with versions. Two of its types may read the same one.
+pub fn lrp_fields() -> Vec<&'static str> {
+    let diego = member_names::<DesiredLrpCreate>();
+    [member_names::<ShortForms>(), diego, member_names::<OwnMembers>(), member_names::<Extras>()].concat()
+}
+
 /// # Errors
 /// Names the first field that is unknown, has the wrong type, or contradicts another.
-pub fn lrp(tree: &Tree, text: &str) -> Result<DesiredLrpCreate, Malformed> {
-    expanded(tree, text, &[], ShortForms::expand_lrp)
+pub fn lrp(tree: &Tree) -> Result<DesiredLrpCreate, Malformed> {
+    expanded(tree, &[], ShortForms::expand_lrp)
 }
 
-pub fn task(tree: &Tree, text: &str) -> Result<Extended<TaskCreate>, Malformed> {
-    let task = expanded(tree, text, member_names::<Extras>(), ShortForms::expand_task)?;
+pub fn task(tree: &Tree) -> Result<Extended<TaskCreate>, Malformed> {
+    let task = expanded(tree, member_names::<Extras>(), ShortForms::expand_task)?;
     let read = [member_names::<ShortForms>(), member_names::<TaskCreate>()].concat();
-    Ok(Extended::new(task, value::read(tree, text, &read)?))
+    Ok(Extended::new(task, value::read(tree, &read)?))
 }
 
-pub fn versioned_lrp(tree: &Tree, text: &str) -> Result<Extended<LrpManifest>, Malformed> {
+pub fn versioned_lrp(tree: &Tree) -> Result<Extended<LrpManifest>, Malformed> {
     let (of_own, of_extras) = (member_names::<OwnMembers>(), member_names::<Extras>());
-    let lrp = expanded(tree, text, &[of_own, of_extras].concat(), ShortForms::expand_lrp)?;
-    let beside = |others| [member_names::<ShortForms>(), member_names::<DesiredLrpCreate>(), others].concat();
-    let own = value::read(tree, text, &beside(of_extras))?;
-    Ok(Extended::new(LrpManifest { lrp, own }, value::read(tree, text, &beside(of_own))?))
+    let lrp = expanded(tree, &[of_own, of_extras].concat(), ShortForms::expand_lrp)?;
+    let known = lrp_fields();
+    let own = value::read(tree, &known)?;
+    Ok(Extended::new(LrpManifest { lrp, own }, value::read(tree, &known)?))
 }
 
 fn expanded<T: DeserializeOwned>(
     tree: &Tree,
-    text: &str,
     others: &[&str],
     expand: fn(ShortForms, &mut T) -> Result<(), InvalidShortForm>,
 ) -> Result<T, Malformed> {
-    let short: ShortForms = value::read(tree, text, &[member_names::<T>(), others].concat())?;
-    let mut long = value::read(tree, text, &[member_names::<ShortForms>(), others].concat())?;
+    let short: ShortForms = value::read(tree, &[member_names::<T>(), others].concat())?;
+    let mut long = value::read(tree, &[member_names::<ShortForms>(), others].concat())?;
     let place = |field: &str| {
         let Value::Mapping(fields) = &tree.value else { return None };
         let (name, value) = fields.iter().find(|(name, _)| name.value == field)?;
-        Some(if value.at == COMMAND_LINE { value.at } else { name.at })
+        Some(if value.at == OUTSIDE { value.at } else { name.at })
     };
     // An unset variable of a template must not turn a container into a host process, or change what it runs.
     for (field, is_null) in
@@ -114,13 +117,13 @@ fn has_name(text: &str, path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::text_file::yaml;
+    use crate::manifest::tree_of;
 
     use super::*;
 
     fn given(text: &str) -> Result<LrpManifest, String> {
-        let tree: Tree = yaml::read(text).unwrap();
-        versioned_lrp(&tree, text).map(|manifest| manifest.base).map_err(|error| error.to_string())
+        let tree = tree_of(text).unwrap();
+        versioned_lrp(&tree).map(|manifest| manifest.base).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -170,7 +173,7 @@ mod tests {
     #[test]
     fn members_in_a_message_are_found_in_the_file() {
         let text = "monitor: {run: {path: m}}\nhealth: {http: /}\nstop:\n  after: 5\naction:\n  serial:\n    actions: [{run: {path: a}}]\n";
-        let tree: Tree = yaml::read(text).unwrap();
+        let tree = tree_of(text).unwrap();
         let lines = |message: &str| -> Vec<(String, u64)> {
             named(&tree, message).into_iter().map(|(path, at)| (path, at.line)).collect()
         };

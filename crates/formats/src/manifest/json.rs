@@ -3,41 +3,81 @@
 use serde::de::IgnoredAny;
 use serde_json::{Number, value::Value as Json};
 
+use super::{forms, value::Path};
 use crate::{
-    spec::yaml::{Text, Tree, Value},
     text_file::Position,
+    yaml::{OUTSIDE, Text, Tree, Value},
 };
 
 /// Turns a part of a manifest into JSON. Members keep their order, and numbers their digits.
-/// `text` is the manifest that `tree` was read from.
-pub(super) fn of(tree: &Tree, text: &str) -> String {
+pub(super) fn of(tree: &Tree) -> String {
     let quoted = |text: &str| Json::from(text).to_string();
     match &tree.value {
         Value::Null => "null".to_owned(),
         Value::Bool(value) => value.to_string(),
         Value::Text(value) => quoted(value),
         Value::Count(_) | Value::Number(_) => {
-            let literal = tree.literal(text).unwrap_or_default();
+            let literal = tree.literal().unwrap_or_default();
             if serde_json::from_str::<Number>(literal).is_ok() {
                 return literal.to_owned();
             }
             // Numbers that only YAML has: 0x1F, .5, and .inf, which is a text in JSON.
-            match tree.value {
-                Value::Count(number) => number.to_string(),
-                Value::Number(number) if number.is_finite() => number.to_string(),
+            match (whole_number(tree), &tree.value) {
+                (Some(number), _) => number.to_string(),
+                (_, Value::Number(number)) if number.is_finite() => number.to_string(),
                 _ => quoted(literal),
             }
         }
         Value::List(items) => {
-            let items: Vec<_> = items.iter().map(|item| of(item, text)).collect();
+            let items: Vec<_> = items.iter().map(of).collect();
             format!("[{}]", items.join(","))
         }
         Value::Mapping(members) => {
-            let member =
-                |(name, value): &(Text, Tree)| format!("{}:{}", quoted(&name.value), of(value, text));
+            let member = |(name, value): &(Text, Tree)| format!("{}:{}", quoted(&name.value), of(value));
             let members: Vec<_> = members.iter().map(member).collect();
             format!("{{{}}}", members.join(","))
         }
+    }
+}
+
+/// Unlike in specs, `010` is ten.
+pub(super) fn whole_number(tree: &Tree) -> Option<i128> {
+    let decimal = tree.literal()?.parse().ok();
+    match tree.value {
+        Value::Count(count) => decimal.or(Some(count.into())),
+        Value::Number(_) => decimal,
+        _ => None,
+    }
+}
+
+/// The JSON that means the same as a scalar in its field of an LRP. `True` is `"True"` in `env`, but `true` in
+/// `privileged`.
+pub(crate) fn of_scalar(tree: &Tree, path: &Path<'_>) -> String {
+    let is_canonical = |text: &str| text.parse::<Json>().is_ok_and(|json| json.to_string().eq(text));
+    match tree.literal() {
+        Some(text) if !is_canonical(text) && wants_string(text, path) => Json::from(text).to_string(),
+        _ => of(tree),
+    }
+}
+
+/// Only the wire types know the type of a field. So this reads a manifest that has nothing but this string.
+fn wants_string(text: &str, mut path: &Path<'_>) -> bool {
+    /// Longer than the name of any field. It bounds the work for each scalar.
+    const KEY_CHARS: usize = 64;
+    let at = Position { line: 1, column: 1 };
+    let mut tree = Tree::new(Value::Text(text.to_owned()), at);
+    loop {
+        let (parent, value) = match *path {
+            Path::Whole => return !forms::versioned_lrp(&tree).is_err_and(|error| error.at == Some(at)),
+            // A route is any JSON.
+            Path::Member(Path::Whole, "routes") => return false,
+            Path::Member(parent, key) => {
+                let key = Text { value: key.chars().take(KEY_CHARS).collect(), at: OUTSIDE };
+                (parent, Value::Mapping(vec![(key, tree)]))
+            }
+            Path::Item(parent, _) => (parent, Value::List(vec![tree])),
+        };
+        (path, tree) = (parent, Tree::new(value, OUTSIDE));
     }
 }
 

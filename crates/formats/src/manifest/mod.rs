@@ -4,20 +4,19 @@
 //! commands refuse unknown fields at every depth (`value`), and expand the short forms (`forms`).
 
 pub mod forms;
-mod json;
+pub(crate) mod json;
 #[cfg(test)]
 mod printed;
+mod set;
 pub mod value;
 
 use capstan_types::{Extended, cluster::LrpManifest, receptor::DesiredLrpCreate};
 
+pub use self::set::{Assignment, SetError, set};
 use crate::{
-    spec::yaml::{Tree, Value},
-    text_file::{self, Malformed, Position},
+    text_file::Malformed,
+    yaml::{self, Tree, Value},
 };
-
-/// The position of values from the command line. Lines of a file count from 1.
-pub const COMMAND_LINE: Position = Position { line: 0, column: 0 };
 
 /// Reads the manifest of an LRP from a text. The `modification_tag` of an LRP from the API is ignored.
 ///
@@ -28,7 +27,7 @@ pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, Malformed> {
     if let Value::Mapping(members) = &mut tree.value {
         members.retain(|(name, _)| name.value != "modification_tag");
     }
-    forms::lrp(&tree, text)
+    forms::lrp(&tree)
 }
 
 /// Reads the manifest of an LRP with versions from a text.
@@ -36,14 +35,14 @@ pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, Malformed> {
 /// # Errors
 /// The text is neither YAML nor JSON, or has other members than such a manifest.
 pub fn versioned_lrp_of_text(text: &str) -> Result<Extended<LrpManifest>, Malformed> {
-    forms::versioned_lrp(&tree_of(text)?, text)
+    forms::versioned_lrp(&tree_of(text)?)
 }
 
 /// JSON is read as YAML, too, because that reader knows the places of values. It would take a comment for a
 /// part of the next key or value.
 pub fn tree_of(text: &str) -> Result<Tree, Malformed> {
     match json::first_comment(text) {
-        None => text_file::yaml::read(text),
+        None => Ok(yaml::read(text)?.tree),
         at => Err(Malformed { at, reason: "JSON has no comments; remove this one".to_owned() }),
     }
 }

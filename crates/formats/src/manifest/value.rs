@@ -14,29 +14,34 @@ use serde::{
 
 use super::json;
 use crate::{
-    spec::yaml::{Text, Tree, Value},
-    text_file::{Malformed, Position},
+    text_file::Malformed,
+    yaml::{Text, Tree, Value},
 };
 
-/// `text` is the manifest that `tree` was read from. `others` are its fields that other types read.
+/// `others` are the fields that other types read.
 ///
 /// # Errors
 /// Names the first member that is unknown or has the wrong type.
-pub fn read<T: DeserializeOwned>(tree: &Tree, text: &str, others: &[&str]) -> Result<T, Malformed> {
-    T::deserialize(Node { tree, text, path: &Path::Whole, others }).map_err(|wrong| wrong.0)
+pub fn read<T: DeserializeOwned>(tree: &Tree, others: &[&str]) -> Result<T, Malformed> {
+    T::deserialize(Node { tree, path: &Path::Whole, others })
+}
+
+/// The end of a message about an unknown field.
+pub fn suggestion(unknown: &str, known: &[&str]) -> String {
+    let near = did_you_mean(unknown, known.iter().copied());
+    if near.is_empty() { format!("; it can have {}", known.join(", ")) } else { near }
 }
 
 #[derive(Clone, Copy)]
 struct Node<'a> {
     tree: &'a Tree,
-    text: &'a str,
     path: &'a Path<'a>,
     /// The members of this mapping that another type reads.
     others: &'a [&'a str],
 }
 
 /// Shown as `action.run.args[1]`.
-enum Path<'a> {
+pub(crate) enum Path<'a> {
     Whole,
     Member(&'a Self, &'a str),
     Item(&'a Self, usize),
@@ -44,7 +49,7 @@ enum Path<'a> {
 
 impl Path<'_> {
     /// Whether it is the one field that may be a list or a map.
-    fn is_env(&self) -> bool {
+    pub(crate) fn is_env(&self) -> bool {
         matches!(self, Self::Member(Self::Whole, "env"))
     }
 }
@@ -60,51 +65,28 @@ impl fmt::Display for Path<'_> {
     }
 }
 
-#[derive(Debug)]
-struct Wrong(Malformed);
-
-impl Wrong {
-    fn at(line: u64, column: u64, reason: String) -> Self {
-        Self(Malformed { at: Some(Position { line, column }), reason })
-    }
-}
-
-impl fmt::Display for Wrong {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl std::error::Error for Wrong {}
-
-impl Error for Wrong {
+impl Error for Malformed {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self(Malformed { at: None, reason: message.to_string() })
+        Self { at: None, reason: message.to_string() }
     }
 }
 
 impl<'a> Node<'a> {
-    fn wrong(self, wanted: &str) -> Wrong {
-        let Self { tree, text, path, .. } = self;
+    fn wrong(self, wanted: &str) -> Malformed {
+        let Self { tree, path, .. } = self;
         let reason = match &tree.value {
             Value::Null => format!("{path} has no value; it must be {wanted}"),
-            _ => format!("{path} must be {wanted}, not {}", tree.describe(text)),
+            _ => format!("{path} must be {wanted}, not {}", tree.describe()),
         };
-        Wrong::at(tree.at.line, tree.at.column, reason)
+        Malformed::new(tree.at, reason)
     }
 
-    fn string(self) -> Result<&'a str, Wrong> {
-        self.tree.literal(self.text).ok_or_else(|| self.wrong("a string; an empty one is \"\""))
+    fn string(self) -> Result<&'a str, Malformed> {
+        self.tree.literal().ok_or_else(|| self.wrong("a string; an empty one is \"\""))
     }
 
-    fn whole_number(self, least: i128, most: i128) -> Result<i128, Wrong> {
-        let number = match self.tree.value {
-            Value::Count(number) => Some(i128::from(number)),
-            // Negative numbers are among these. Fractions do not parse.
-            Value::Number(_) => self.tree.literal(self.text).and_then(|literal| literal.parse().ok()),
-            _ => None,
-        };
-        number.filter(|number| (least..=most).contains(number)).ok_or_else(|| {
+    fn whole_number(self, least: i128, most: i128) -> Result<i128, Malformed> {
+        json::whole_number(self.tree).filter(|number| (least..=most).contains(number)).ok_or_else(|| {
             let is_quoted = matches!(&self.tree.value, Value::Text(text) if text.parse::<i128>().is_ok());
             let wanted = match (least, most) {
                 _ if is_quoted => "a whole number without quotes".to_owned(),
@@ -116,7 +98,7 @@ impl<'a> Node<'a> {
         })
     }
 
-    fn members(self, known: Option<&[&str]>) -> Result<Members<'a>, Wrong> {
+    fn members(self, known: Option<&[&str]>) -> Result<Members<'a>, Malformed> {
         let Value::Mapping(members) = &self.tree.value else {
             let wanted = match known {
                 Some(known) => format!("a mapping with keys such as {}", known.join(", ")),
@@ -131,10 +113,9 @@ impl<'a> Node<'a> {
             let own = known.unwrap_or_default();
             let known: Vec<_> =
                 own.iter().chain(self.others.iter().filter(|name| !own.contains(name))).copied().collect();
-            let near = did_you_mean(&name.value, known.iter().copied());
-            let near = if near.is_empty() { format!("; it can have {}", known.join(", ")) } else { near };
+            let near = suggestion(&name.value, &known);
             let reason = format!("{} has no field {}{near}", self.path, name.value);
-            return Err(Wrong::at(name.at.line, name.at.column, reason));
+            return Err(Malformed::new(name.at, reason));
         }
         Ok(Members { parent: self, rest: members.iter(), value: None })
     }
@@ -142,7 +123,7 @@ impl<'a> Node<'a> {
 
 macro_rules! whole_numbers {
     ($($method:ident: $number:ident, $visit:ident;)*) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
             let number = self.whole_number($number::MIN.into(), $number::MAX.into())?;
             visitor.$visit($number::try_from(number).expect("its range was checked"))
         }
@@ -150,7 +131,7 @@ macro_rules! whole_numbers {
 }
 
 impl<'de> Deserializer<'de> for Node<'_> {
-    type Error = Wrong;
+    type Error = Malformed;
 
     whole_numbers! {
         deserialize_i8: i8, visit_i8;
@@ -163,29 +144,26 @@ impl<'de> Deserializer<'de> for Node<'_> {
         deserialize_u64: u64, visit_u64;
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
-        match self.tree.value {
-            Value::Bool(value) => visitor.visit_bool(value),
-            _ => Err(self.wrong("true or false")),
-        }
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+        visitor.visit_bool(self.tree.flag().ok_or_else(|| self.wrong("true or false"))?)
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
         visitor.visit_str(self.string()?)
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
         match self.tree.value {
             Value::Null => visitor.visit_none(),
             _ => visitor.visit_some(self),
         }
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
         match &self.tree.value {
             Value::List(items) => visitor.visit_seq(Items { parent: self, rest: items.iter().enumerate() }),
             // The short forms read it.
@@ -196,7 +174,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         }
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
         visitor.visit_map(self.members(None)?)
     }
 
@@ -205,7 +183,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         _: &'static str,
         known: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Wrong> {
+    ) -> Result<V::Value, Malformed> {
         visitor.visit_map(self.members(Some(known))?)
     }
 
@@ -214,17 +192,17 @@ impl<'de> Deserializer<'de> for Node<'_> {
         self,
         name: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Wrong> {
+    ) -> Result<V::Value, Malformed> {
         let text = match self.path {
             Path::Member(parent, _) if parent.is_env() => serde_json::Value::from(self.string()?).to_string(),
-            _ => json::of(self.tree, self.text),
+            _ => json::of(self.tree),
         };
         let mut reader = serde_json::Deserializer::from_reader(text.as_bytes());
-        reader.deserialize_newtype_struct(name, visitor).map_err(Wrong::custom)
+        reader.deserialize_newtype_struct(name, visitor).map_err(Malformed::custom)
     }
 
     /// Only the short fields with two types use this.
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
         let read = match self.tree.value {
             Value::Null => visitor.visit_unit(),
             Value::List(_) => self.deserialize_seq(visitor),
@@ -232,10 +210,10 @@ impl<'de> Deserializer<'de> for Node<'_> {
             _ if self.path.is_env() => Err(self.wrong("a mapping such as {NAME: value}")),
             _ => self.deserialize_str(visitor),
         };
-        read.map_err(|Wrong(wrong)| Wrong(Malformed { at: wrong.at.or(Some(self.tree.at)), ..wrong }))
+        read.map_err(|wrong| Malformed { at: wrong.at.or(Some(self.tree.at)), ..wrong })
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
         visitor.visit_unit()
     }
 
@@ -252,15 +230,15 @@ struct Members<'a> {
 }
 
 impl<'de> MapAccess<'de> for Members<'_> {
-    type Error = Wrong;
+    type Error = Malformed;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Wrong> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Malformed> {
         self.value = self.rest.next();
         let name = self.value.map(|(name, _)| name.value.as_str().into_deserializer());
         name.map(|name| seed.deserialize(name)).transpose()
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Wrong> {
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Malformed> {
         let (name, tree) = self.value.expect("serde reads the name of a member before its value");
         let path = &Path::Member(self.parent.path, &name.value);
         seed.deserialize(Node { tree, path, others: &[], ..self.parent })
@@ -273,9 +251,9 @@ struct Items<'a> {
 }
 
 impl<'de> SeqAccess<'de> for Items<'_> {
-    type Error = Wrong;
+    type Error = Malformed;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Wrong> {
+    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Malformed> {
         let Some((index, tree)) = self.rest.next() else { return Ok(None) };
         let path = &Path::Item(self.parent.path, index);
         seed.deserialize(Node { tree, path, others: &[], ..self.parent }).map(Some)

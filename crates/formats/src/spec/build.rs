@@ -14,8 +14,8 @@ use super::{
     node_order::{NamedNode, deps},
     parse::ParsedSequence,
     setters, timing_checks,
-    yaml::Text,
 };
+use crate::yaml::Text;
 
 /// Builds a sequence that passed the static checks. Its nodes are in an order that their dependencies allow.
 pub(super) fn build(sequence: &ParsedSequence, order: &[NamedNode<'_>]) -> Sequence {

@@ -14,8 +14,8 @@ use super::{
     node_checks::passed,
     parse::{Callee, Parsed, ParsedSequence},
     words::{invalid, null, quoted},
-    yaml::Text,
 };
+use crate::yaml::Text;
 
 /// N3, N14 and N28.
 pub(super) fn check(node: &Node, parsed: &Parsed, findings: &mut SequenceFindings<'_>) {

@@ -9,8 +9,8 @@ use super::{
     node_order::nodes,
     parse::{Parsed, ParsedSequence},
     words::quote,
-    yaml::Text,
 };
+use crate::yaml::Text;
 
 /// The sequences in an order in which none calls a later one. Sequences in a cycle, and their callers, are
 /// reported and left out. So are sequences that do not fit the grammar, without a report: their calls are

@@ -12,8 +12,8 @@ use super::{
     parse::Parsed,
     timing_checks,
     words::{duplicated, invalid, missing, null},
-    yaml::{Marked, Text},
 };
+use crate::yaml::{Marked, Text};
 
 /// Checks every sequence that fits the grammar by itself, and every node. Returns those that passed.
 pub(super) fn check<'a>(parsed: &'a Parsed, findings: &mut Findings) -> BTreeSet<&'a str> {

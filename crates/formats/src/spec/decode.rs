@@ -2,12 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    Level, Position, Rule, did_you_mean, grammar, nearest,
-    options::Mentions,
-    words::quote,
-    yaml::{Marked, Text, Tree, Value},
-};
+use super::{Level, Position, Rule, did_you_mean, grammar, nearest, options::Mentions, words::quote};
+use crate::yaml::{Marked, Text, Tree, Value};
 
 /// A list. A null in it keeps its place, to be reported there.
 pub(super) type List<T> = Vec<Marked<Option<T>>>;
@@ -25,8 +21,7 @@ pub(super) struct Nodes<T>(pub(super) Vec<(Text, Option<T>)>);
 pub(super) struct Ignored;
 
 /// Reads the values of one file, and records the problems.
-pub(super) struct Reader<'a> {
-    pub(super) source: &'a str,
+pub(super) struct Reader {
     pub(super) problems: Vec<Problem>,
     /// The errors among them.
     pub(super) errors: usize,
@@ -57,7 +52,7 @@ pub(super) trait Decode: Sized {
     const MAIN_FIELD: Option<&'static str> = None;
 
     /// Reads a value that is not null; `None` if it does not fit, which was recorded.
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader<'_>) -> Option<Self>;
+    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self>;
 }
 
 /// The entries of a list, without nulls.
@@ -65,10 +60,10 @@ pub(super) fn items<T>(list: Option<&List<T>>) -> impl Iterator<Item = &T> {
     list.into_iter().flatten().filter_map(|item| item.value.as_ref())
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(source: &'a str, strict_level: Level) -> Self {
+impl Reader {
+    pub(super) fn new(strict_level: Level) -> Self {
         let (problems, mentions) = Default::default();
-        Self { source, problems, errors: 0, sequence: None, node: None, strict_level, failures: 0, mentions }
+        Self { problems, errors: 0, sequence: None, node: None, strict_level, failures: 0, mentions }
     }
 
     pub(super) fn note(&mut self, level: Level, at: Position, message: String) {
@@ -83,12 +78,20 @@ impl<'a> Reader<'a> {
 
     /// Records a value of the wrong type.
     pub(super) fn wrong(&mut self, tree: &Tree, field: &str, expected: &str) {
-        let found = tree.describe(self.source);
+        let found = tree.describe();
         self.note(
             Level::Error,
             tree.at,
             format!("invalid value {found} in field '{field}', expected {expected}"),
         );
+    }
+
+    /// Records a problem if a scalar could not be `read`.
+    fn or_wrong<T>(&mut self, read: Option<T>, tree: &Tree, field: &str, expected: &str) -> Option<T> {
+        if read.is_none() {
+            self.wrong(tree, field, expected);
+        }
+        read
     }
 
     /// Records an unknown key.
@@ -133,41 +136,32 @@ impl<'a> Reader<'a> {
 }
 
 impl Decode for String {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        let text = tree.literal(reader.source).map(str::to_owned);
-        if text.is_none() {
-            reader.wrong(tree, field, "text");
-        }
-        if tree.is_in_curly_quotes(reader.source) {
+    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+        if tree.style.is_in_curly_quotes {
             let message = format!("the curly quotes in field '{field}' belong to its text; write \" or '");
             reader.note(Level::Warning, tree.at, message);
         }
-        text
+        reader.or_wrong(tree.literal(), tree, field, "text").map(str::to_owned)
     }
 }
 
 impl Decode for bool {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        if let Value::Bool(value) = tree.value {
-            return Some(value);
-        }
-        reader.wrong(tree, field, "true or false");
-        None
+    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+        reader.or_wrong(tree.flag(), tree, field, "true or false")
     }
 }
 
 impl Decode for u32 {
     /// Reads a number that is not negative; a fraction is cut off, as in Spin Cycle.
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
         let count = match tree.value {
-            Value::Count(number) => Self::try_from(number).ok(),
             #[expect(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
                 reason = "a number in the bounds of a count, of which the fraction is cut off"
             )]
             Value::Number(number) if (0.0..=f64::from(Self::MAX)).contains(&number) => Some(number as Self),
-            _ => None,
+            _ => tree.count(),
         };
         if let (Value::Number(number), Some(count)) = (&tree.value, count)
             && number.fract() > 0.0
@@ -175,32 +169,29 @@ impl Decode for u32 {
             let message = format!("{number} in field '{field}' counts as {count}");
             reader.note(Level::Warning, tree.at, message);
         }
-        if count.is_none() {
-            reader.wrong(tree, field, &format!("a whole number from 0 to {}", Self::MAX));
-        }
-        count
+        reader.or_wrong(count, tree, field, &format!("a whole number from 0 to {}", Self::MAX))
     }
 }
 
 impl Decode for Ignored {
-    fn decode(_: &Tree, _: &str, _: &mut Reader<'_>) -> Option<Self> {
+    fn decode(_: &Tree, _: &str, _: &mut Reader) -> Option<Self> {
         Some(Self)
     }
 }
 
 impl<T: Decode> Decode for Marked<T> {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
         T::decode(tree, field, reader).map(|value| Self { value, at: tree.at })
     }
 }
 
 impl<T: Decode> Decode for Vec<Marked<Option<T>>> {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
         let Value::List(list) = &tree.value else {
             reader.wrong(tree, field, "a list");
             return None;
         };
-        let item = |item: &Tree| match (T::MAIN_FIELD, item.literal(reader.source)) {
+        let item = |item: &Tree| match (T::MAIN_FIELD, item.literal()) {
             (Some(main), Some(name)) => {
                 let expected = format!("a mapping; write '- {main}: {}'", quote(name));
                 reader.wrong(item, field, &expected);
@@ -213,7 +204,7 @@ impl<T: Decode> Decode for Vec<Marked<Option<T>>> {
 }
 
 impl<T: Decode> Decode for Entries<T> {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
         let entries = reader.mapping(tree, field)?;
         Some(Self(
             entries.into_iter().map(|(key, value)| (key.clone(), reader.optional(value, field))).collect(),
@@ -222,7 +213,7 @@ impl<T: Decode> Decode for Entries<T> {
 }
 
 impl<T: Decode> Decode for Nodes<T> {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
         let mut nodes = Vec::new();
         for (name, node) in reader.mapping(tree, field)? {
             reader.node = Some(name.value.as_str().into());
@@ -255,9 +246,9 @@ macro_rules! mapping {
             const MAIN_FIELD: Option<&'static str> = Self::FIELDS.first().copied();
 
             fn decode(
-                tree: &$crate::spec::yaml::Tree,
+                tree: &$crate::yaml::Tree,
                 field: &str,
-                reader: &mut $crate::spec::decode::Reader<'_>,
+                reader: &mut $crate::spec::decode::Reader,
             ) -> Option<Self> {
                 let mut fields = Self::default();
                 for (key, value) in reader.mapping(tree, field)? {

@@ -3,10 +3,8 @@
 //!
 //! It checks only types, and adds no defaults.
 
-use super::{
-    decode::{Decode, Entries, Ignored, List, Nodes, Reader, mapping},
-    yaml::{Marked, Text, Tree, Value},
-};
+use super::decode::{Decode, Entries, Ignored, List, Nodes, Reader, mapping};
+use crate::yaml::{Marked, Text, Tree, Value};
 
 mapping! {
     /// A sequence: declared args, and nodes in the order of the file.
@@ -110,7 +108,7 @@ pub(super) enum Ops {
 }
 
 impl Decode for Ops {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader<'_>) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
         match &tree.value {
             Value::Text(word) if word == "admin" => Some(Self::Admin),
             Value::List(listed) => {

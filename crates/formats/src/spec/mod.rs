@@ -33,12 +33,11 @@ pub mod steps;
 mod strict;
 mod timing_checks;
 mod triggers;
-mod words;
-pub mod yaml;
+pub(crate) mod words;
 
 use capstan_model::requests::spec::{
     AclRule, Arg, ArgKind, Backoff, Condition, Factor, Finding, Level, NOOP, Node, Placement, Position,
-    Rename, RequestOptions, Rule, Sequence, Specs, Wait, Work, did_you_mean, nearest,
+    Rename, RequestOptions, Rule, Sequence, Specs, Wait, Work, did_you_mean, nearest, unit_hint,
 };
 
 pub use self::{

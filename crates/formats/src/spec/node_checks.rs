@@ -14,8 +14,8 @@ use super::{
     parse::Parsed,
     timing_checks, unit_hint,
     words::{duplicated, invalid, missing, null},
-    yaml::{Marked, Text},
 };
+use crate::yaml::{Marked, Text};
 
 /// Checks every node of a sequence.
 pub(super) fn check<'a>(body: &'a Sequence, parsed: &Parsed, findings: &mut SequenceFindings<'a>) {

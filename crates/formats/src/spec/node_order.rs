@@ -7,8 +7,8 @@ use super::{
     finding::SequenceFindings,
     grammar::{Node, Sequence},
     words::invalid,
-    yaml::Text,
 };
+use crate::yaml::Text;
 
 pub(super) type NamedNode<'a> = (&'a Text, &'a Node);
 

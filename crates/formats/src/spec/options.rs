@@ -19,10 +19,10 @@ use super::{
     did_you_mean,
     strict::{CheckReferences, Fields},
     triggers,
-    yaml::{Marked, Text, Tree, Value},
 };
+use crate::yaml::{Marked, Text, Tree, Value};
 
-impl Reader<'_> {
+impl Reader {
     /// `get` finds a key of the request.
     pub(super) fn request_options<'t>(
         &mut self,
@@ -64,7 +64,7 @@ impl Reader<'_> {
             self.fail(Rule::P1, tree.at, "'lock' has no name; write lock: {name: database, …}");
             return None;
         };
-        if name.literal(self.source).is_some_and(|name| name.contains("${{")) {
+        if name.literal().is_some_and(|name| name.contains("${{")) {
             self.fail(
                 Rule::P3,
                 name.at,

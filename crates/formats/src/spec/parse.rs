@@ -10,9 +10,11 @@ use super::{
     options::Mentions,
     sequence_options::{self, SequenceOptions},
     steps::{self, Texts},
-    yaml::{self, Read, Tree, Value},
 };
-use crate::text_file::{Malformed, yaml::alias_bytes};
+use crate::{
+    text_file::Malformed,
+    yaml::{self, Document, Tree, Value, alias_bytes},
+};
 
 /// The content of all files.
 #[derive(Debug)]
@@ -190,7 +192,7 @@ fn parse_file(
     parsed: &mut Parsed,
     findings: &mut FileFindings<'_>,
 ) {
-    let Read { tree, source, repeated, misread } = match yaml::read(text) {
+    let Document { tree, tags, repeated, misread } = match yaml::read_leniently(text) {
         Ok(read) => read,
         Err(Malformed { at, reason }) => {
             let line = at.and_then(|at| text.lines().nth(usize::try_from(at.line).ok()?.checked_sub(1)?));
@@ -200,21 +202,21 @@ fn parse_file(
             return;
         }
     };
-    let mut reader = Reader::new(&source, parsed.strict_level);
+    let mut reader = Reader::new(parsed.strict_level);
     let is_steps = steps::is_steps(&tree) || matches!(from, Source::AdHoc(_));
     let file = findings.file.clone();
-    let request = is_steps.then(|| steps::read(&mut reader, &tree, &file, texts));
+    let request = is_steps.then(|| steps::read(&mut reader, &tree, &tags, &file, texts));
     if !is_steps {
         read_sequences(&tree, &file, parsed, &mut reader);
     }
     // The reader may have reported the same repeated key already.
-    let is_reported = |at| reader.problems.iter().any(|problem| Some(problem.at) == at);
+    let is_reported = |at| reader.problems.iter().any(|problem| problem.at == at);
     match repeated.filter(|repeated| !is_reported(repeated.at)) {
         Some(repeated) if is_steps => {
-            let message = format!("key '{}' is given twice; remove one", repeated.key);
-            reader.fail(Rule::P1, repeated.at.unwrap_or_default(), message);
+            let message = format!("key '{}' is given twice; remove one", repeated.value);
+            reader.fail(Rule::P1, repeated.at, message);
         }
-        Some(repeated) => reader.repeated(repeated.at.unwrap_or_default(), &repeated.key),
+        Some(repeated) => reader.repeated(repeated.at, &repeated.value),
         None => {}
     }
     for Malformed { at, reason } in misread {
@@ -257,7 +259,7 @@ fn quoting_hint(line: &str) -> &'static str {
     }
 }
 
-fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut Parsed, reader: &mut Reader<'_>) {
+fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut Parsed, reader: &mut Reader) {
     for (name, tree) in sequences(tree, reader) {
         let (at, name) = (name.at, Arc::<str>::from(name.value.as_str()));
         // Specs that an older release accepted keep their meaning.
@@ -284,7 +286,7 @@ fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut Parsed, reader: &mu
 }
 
 /// By name.
-fn sequences<'t>(file: &'t Tree, reader: &mut Reader<'_>) -> Vec<(&'t yaml::Text, &'t Tree)> {
+fn sequences<'t>(file: &'t Tree, reader: &mut Reader) -> Vec<(&'t yaml::Text, &'t Tree)> {
     const FIELD: &str = "sequences";
     let mut found = Vec::new();
     if matches!(file.value, Value::Null) {

@@ -8,13 +8,8 @@ use capstan_model::requests::{
 };
 use serde_json::Number;
 
-use super::{
-    Position, Rule, Wait,
-    decode::Reader,
-    did_you_mean,
-    words::quote,
-    yaml::{Text, Tree, Value},
-};
+use super::{Position, Rule, Wait, decode::Reader, did_you_mean, words::quote};
+use crate::yaml::{Text, Tree, Value};
 
 /// The deepest nesting of a value in a step or a trigger.
 const DATA_DEPTH_MAX: usize = 32;
@@ -47,15 +42,23 @@ fn quoted(field: &str) -> String {
     if field.starts_with("the ") { field.to_owned() } else { format!("'{field}'") }
 }
 
-impl Reader<'_> {
+impl Reader {
     pub(super) fn fail(&mut self, rule: Rule, at: Position, message: impl Display) {
         self.failures += 1;
         self.note_rule(self.strict_level, rule, at, message.to_string());
     }
 
     pub(super) fn unexpected(&mut self, tree: &Tree, field: &str, expected: &str) {
-        let found = tree.describe(self.source);
+        let found = tree.describe();
         self.fail(Rule::P1, tree.at, format!("{} is {found}; expected {expected}", quoted(field)));
+    }
+
+    /// Records a problem if a scalar could not be `read`.
+    fn or_unexpected<T>(&mut self, read: Option<T>, tree: &Tree, field: &str, expected: &str) -> Option<T> {
+        if read.is_none() {
+            self.unexpected(tree, field, expected);
+        }
+        read
     }
 
     /// The entries of a mapping with free keys.
@@ -109,10 +112,10 @@ impl Reader<'_> {
 
     /// A scalar as it is written.
     pub(super) fn text(&mut self, tree: &Tree, field: &str) -> Option<Arc<str>> {
-        let text = tree.literal(self.source).filter(|text| !text.contains('\0')).map(Arc::from);
+        let text = tree.literal().filter(|text| !text.contains('\0')).map(Arc::from);
         if text.is_none() {
             self.unexpected(tree, field, "a string");
-        } else if tree.is_in_curly_quotes(self.source) {
+        } else if tree.style.is_in_curly_quotes {
             self.fail(Rule::P1, tree.at, format!("'{field}' is in curly quotes; write \" or '"));
         }
         text
@@ -143,22 +146,12 @@ impl Reader<'_> {
     }
 
     pub(super) fn flag(&mut self, tree: Option<&Tree>, field: &str) -> bool {
-        match tree {
-            Some(Tree { value: Value::Bool(flag), .. }) => return *flag,
-            Some(tree) => self.unexpected(tree, field, "true or false"),
-            None => {}
-        }
-        false
+        tree.and_then(|tree| self.or_unexpected(tree.flag(), tree, field, "true or false")).unwrap_or(false)
     }
 
     pub(super) fn count(&mut self, tree: &Tree, field: &str, min: u32, max: u32) -> Option<u32> {
-        match tree.value {
-            Value::Count(count) if (min.into()..=max.into()).contains(&count) => {
-                return u32::try_from(count).ok();
-            }
-            _ => self.unexpected(tree, field, &format!("a whole number from {min} to {max}")),
-        }
-        None
+        let count = tree.count().filter(|count| (min..=max).contains(count));
+        self.or_unexpected(count, tree, field, &format!("a whole number from {min} to {max}"))
     }
 
     /// A duration above zero.
@@ -180,12 +173,14 @@ impl Reader<'_> {
 
     /// One of some words, as its value.
     pub(super) fn choice<T: Copy>(&mut self, tree: &Tree, field: &str, choices: &[(&str, T)]) -> Option<T> {
-        let found = choices.iter().find(|(word, _)| tree.literal(self.source) == Some(word));
-        if found.is_none() {
-            let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-            self.unexpected(tree, field, &format!("one of {}", words.join(", ")));
-        }
-        found.map(|(_, value)| *value)
+        let found = choices.iter().find(|(word, _)| tree.literal() == Some(word));
+        let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
+        self.or_unexpected(
+            found.map(|(_, value)| *value),
+            tree,
+            field,
+            &format!("one of {}", words.join(", ")),
+        )
     }
 
     /// Checks a name that expressions and shells can use.
@@ -271,7 +266,7 @@ impl Reader<'_> {
         check: &mut Option<&mut CheckReferences<'_>>,
     ) -> Data {
         let json = |text: &str| Data::Literal(JsonText::try_from(Arc::from(text)).expect("it is JSON"));
-        let literal = tree.literal(self.source).unwrap_or_default();
+        let literal = tree.literal().unwrap_or_default();
         match (&tree.value, &mut *check) {
             (Value::List(_) | Value::Mapping(_), _) if depth == 0 => {
                 self.fail(

@@ -8,8 +8,8 @@ use super::{
     grammar::{Category, Node, Sequence},
     unit_hint,
     words::invalid,
-    yaml::Text,
 };
+use crate::yaml::Text;
 
 const TIMEOUT: &str = "a duration above zero, such as 30s, 5m or 1h30m";
 

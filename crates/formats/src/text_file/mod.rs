@@ -1,11 +1,8 @@
 //! Text files as editors save them. Every reader of users' files starts here.
 //!
 //! * [`decode`] turns the bytes of a file into text, in any encoding that editors write.
-//! * [`yaml`] reads the one document of a YAML text, and reports characters that only look like indentation.
 //! * [`json_error`] describes errors in JSON, also in the bodies of calls.
 //! * [`wrong_value`] rewords errors about values, for JSON and TOML.
-//!
-//! The first two report errors as [`Malformed`]: the place in the file, the reason and the remedy.
 
 use std::fmt;
 
@@ -13,7 +10,6 @@ pub use capstan_model::requests::spec::Position;
 
 pub mod json_error;
 pub mod wrong_value;
-pub mod yaml;
 
 /// The reason why a file cannot be read, and the place in it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -25,7 +21,7 @@ pub struct Malformed {
 }
 
 impl Malformed {
-    fn new(at: Position, reason: impl Into<String>) -> Self {
+    pub(crate) fn new(at: Position, reason: impl Into<String>) -> Self {
         Self { at: Some(at), reason: reason.into() }
     }
 }

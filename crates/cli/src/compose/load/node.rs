@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, mem, slice, str::FromStr};
 
 use capstan_formats::{
-    spec::yaml::{Tree, Value as Yaml},
-    text_file::{Malformed, Position, yaml},
+    text_file::{Malformed, Position},
+    yaml::{self, Tree, Value as Yaml},
 };
 
 use crate::compose::finding::{Checked, Finding, Origin};
@@ -42,12 +42,12 @@ pub(crate) enum Value {
 }
 
 /// A file while it becomes nodes.
-struct Parsed<'a> {
-    text: &'a str,
+struct Parsed {
+    /// By the position of their keys.
     tags: BTreeMap<Position, String>,
 }
 
-impl Parsed<'_> {
+impl Parsed {
     fn node(&mut self, tree: &Tree, at: Origin) -> Node {
         let below = |key: String, line| {
             let key = key.chars().take(KEY_CHARS_MAX).collect::<String>().into();
@@ -76,7 +76,7 @@ impl Parsed<'_> {
                 }
                 Value::Mapping(nodes)
             }
-            _ => match tree.literal(self.text) {
+            _ => match tree.literal() {
                 None => Value::Null,
                 // As in Docker, `True` is `true`, and `yes` stays.
                 Some(word @ ("True" | "TRUE" | "False" | "FALSE")) if matches!(tree.value, Yaml::Bool(_)) => {
@@ -95,8 +95,8 @@ pub(crate) fn malformed(file: &str, error: Malformed) -> Finding {
 
 impl Node {
     pub(crate) fn parse(file: &str, text: &str) -> Checked<Self> {
-        let tree: Tree = yaml::read(text).map_err(|error| malformed(file, error))?;
-        let mut parsed = Parsed { text, tags: yaml::tags_by_key(text) };
+        let yaml::Document { tree, tags, .. } = yaml::read(text).map_err(|error| malformed(file, error))?;
+        let mut parsed = Parsed { tags: tags.into_iter().map(|tag| (tag.after, tag.name.value)).collect() };
         let root = parsed.node(&tree, Origin::of_file(file, 0));
         if let Some((at, tag)) = parsed.tags.first_key_value() {
             let next = "quote the value; only !reset and !override may follow a key";

@@ -6,20 +6,14 @@ use capstan_model::requests::{
     job::runs_process,
     steps::{Action, Data, Scope, Template},
 };
-use capstan_types::{DesiredLrpCreate, OwnMembers, member_names, short::ShortForms};
 
 use super::{
-    StepsReader, files,
+    StepsReader,
     visible::{EndedSteps, Visible},
 };
-use crate::spec::{
-    Level, Rule, Wait,
-    decode::Reader,
-    did_you_mean,
-    options::Call,
-    strict::Fields,
-    words::quote,
-    yaml::{self, Text, Tree, Value},
+use crate::{
+    spec::{Level, Rule, Wait, decode::Reader, options::Call, strict::Fields, words::quote},
+    yaml::{Text, Tree, Value},
 };
 
 pub(super) const COMPOSE_RECIPE: &str =
@@ -32,7 +26,7 @@ pub const HTTP_KEYS: [&str; 6] = ["url", "method", "headers", "body", "expected_
 /// The longest script, in bytes. It is an argument of its shell, and Linux takes 128 KiB.
 const SCRIPT_BYTES_MAX: usize = 100 * 1024;
 
-impl StepsReader<'_, '_> {
+impl StepsReader<'_> {
     /// Also returns the steps inside a group.
     pub(super) fn action(
         &mut self,
@@ -87,7 +81,7 @@ impl StepsReader<'_, '_> {
 
     fn run(&mut self, tree: &Tree, visible: &Visible) -> Action {
         if let Value::List(words) = &tree.value {
-            let first = words.first().and_then(|first| first.literal(self.reader.source));
+            let first = words.first().and_then(|first| first.literal());
             if first
                 .is_none_or(|first| first.is_empty() || first.contains(' ') && !first.contains(['/', '$']))
             {
@@ -144,58 +138,6 @@ impl StepsReader<'_, '_> {
         Action::Sleep(duration)
     }
 
-    fn apply(&mut self, tree: &Tree, visible: &Visible) -> Action {
-        let manifest = match (&tree.value, tree.get("file")) {
-            (Value::Mapping(_), None) => {
-                let manifest = self.data(tree, "apply", visible);
-                if let Err(reason) = check_manifest(&manifest) {
-                    self.reader.fail(Rule::P1, tree.at, format!("'apply': {reason}"));
-                }
-                Some(manifest)
-            }
-            (_, None) => self.manifest(tree),
-            (_, Some(file)) => {
-                let fields = self.reader.fields(tree, "apply", &["file", "set"], &[]);
-                let mut manifest = self.manifest(file);
-                let changes = fields.get("set").map(|set| self.reader.entries(set, "set", "{instances: 3}"));
-                for (path, tree) in changes.into_iter().flatten() {
-                    let value = self.data(tree, &path.value, visible);
-                    if let Some(Err(reason)) =
-                        manifest.as_mut().map(|manifest| set(manifest, &path.value, value))
-                    {
-                        self.reader.fail(
-                            Rule::P7,
-                            path.at,
-                            format!("cannot set '{}': {reason}", quote(&path.value)),
-                        );
-                    }
-                }
-                manifest
-            }
-        };
-        let args = Data::Mapping(manifest.map(|manifest| ("lrp".into(), manifest)).into_iter().collect());
-        Action::Job { job_type: "lrp/apply".into(), args }
-    }
-
-    /// The content of a file. It is data, so its strings are not templates.
-    fn manifest(&mut self, file: &Tree) -> Option<Data> {
-        let name = self.reader.literal(file, "file")?;
-        let text = files::beside(self.path, &name).and_then(|path| self.texts.get(&*path));
-        let read = text.ok_or_else(|| "there is no such file beside the spec".to_owned()).and_then(|text| {
-            let read = yaml::read(text).map_err(|malformed| malformed.to_string())?;
-            let mut reader = Reader::new(&read.source, Level::Error);
-            let manifest = reader.data(&read.tree, "the manifest", None);
-            match reader.problems.pop() {
-                Some(problem) => Err(format!("line {}: {}", problem.at.line, problem.message)),
-                None => check_manifest(&manifest).map(|()| manifest),
-            }
-        });
-        read.inspect_err(|reason| {
-            self.reader.fail(Rule::P7, file.at, format!("'{}': {reason}", quote(&name)));
-        })
-        .ok()
-    }
-
     fn call(&mut self, key: &str, tree: &Tree, with: Option<&Tree>, visible: &Visible) -> Action {
         let called = self.reader.literal(tree, key).unwrap_or_default();
         let entries = with.map(|with| self.reader.entries(with, "with", "{NAME: value}")).unwrap_or_default();
@@ -228,30 +170,7 @@ impl StepsReader<'_, '_> {
     }
 }
 
-/// Checks only the names of the top-level fields. The job checks the values, which `set` may still change.
-fn check_manifest(manifest: &Data) -> Result<(), String> {
-    let known = [
-        member_names::<ShortForms>(),
-        member_names::<DesiredLrpCreate>(),
-        member_names::<OwnMembers>(),
-        member_names::<capstan_types::Extras>(),
-    ]
-    .concat();
-    let names: Vec<&str> = manifest.fields().iter().map(|(name, _)| &**name).collect();
-    if names.contains(&"services") {
-        return Err(format!("this is a compose file, not a manifest; {COMPOSE_RECIPE}"));
-    }
-    match names.iter().copied().find(|name| !known.contains(name)) {
-        Some(name) => {
-            let near = did_you_mean(name, known.iter().copied());
-            Err(format!("a manifest has no field '{}'{near}", quote(name)))
-        }
-        None if names.is_empty() => Err("expected a manifest such as {name: web, image: nginx}".to_owned()),
-        None => Ok(()),
-    }
-}
-
-fn check_script(reader: &mut Reader<'_>, script: &str, tree: &Tree) {
+fn check_script(reader: &mut Reader, script: &str, tree: &Tree) {
     if script.len() > SCRIPT_BYTES_MAX {
         reader.fail(
             Rule::P1,
@@ -282,40 +201,15 @@ fn check_script(reader: &mut Reader<'_>, script: &str, tree: &Tree) {
         let message = "Capstan does not set $GITHUB_OUTPUT; write $CAPSTAN_OUTPUT".to_owned();
         reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
     }
-    if tree.is_folded(reader.source) {
+    if tree.style.is_folded {
         let message = "YAML joins these lines into one command; write them after '|'".to_owned();
         reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
     }
-    if let Some(comment) = tree.comment_behind(reader.source) {
+    if let Some(first) = tree.style.comment_start {
         let has_open_quote = ['"', '\''].iter().any(|quote| script.matches(*quote).count() % 2 == 1);
-        if has_open_quote || !comment.starts_with(char::is_whitespace) {
+        if has_open_quote || !first.is_whitespace() {
             let message = "YAML ends this script at ' #'; write it after '|' on a line of its own".to_owned();
             reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
         }
     }
-}
-
-/// Sets a value in a manifest by a path such as `env.0.value`. Missing fields are added.
-fn set(manifest: &mut Data, path: &str, value: Data) -> Result<(), String> {
-    const PARTS_MAX: usize = 16;
-    let mut place = manifest;
-    for (number, part) in path.split('.').enumerate() {
-        place = match place {
-            _ if number == PARTS_MAX => return Err(format!("it has more than {PARTS_MAX} parts")),
-            Data::Mapping(fields) => {
-                let at = fields.iter().position(|(name, _)| **name == *part).unwrap_or_else(|| {
-                    fields.push((part.into(), Data::Mapping(Vec::new())));
-                    fields.len() - 1
-                });
-                &mut fields[at].1
-            }
-            Data::List(list) => {
-                let element = part.parse().ok().and_then(|at: usize| list.get_mut(at));
-                element.ok_or_else(|| format!("the list has no element '{part}'; they count from 0"))?
-            }
-            _ => return Err(format!("the value before '{part}' has no fields")),
-        };
-    }
-    *place = value;
-    Ok(())
 }

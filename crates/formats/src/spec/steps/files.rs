@@ -3,22 +3,20 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Texts, is_steps};
-use crate::spec::{
-    Rule,
-    decode::Reader,
-    words::quote,
+use crate::{
+    spec::{Rule, decode::Reader, words::quote},
     yaml::{self, Tree, Value},
 };
 
 /// The files and directories that a spec needs, as paths from the same directory as its own `path`. Empty
 /// for other files.
 pub fn data_paths(path: &str, text: &str) -> Vec<String> {
-    let read = text.contains("steps").then(|| yaml::read(text).ok()).flatten();
-    read.map(|read| listed_in(&read.tree, &read.source, path)).unwrap_or_default()
+    let read = text.contains("steps").then(|| yaml::read_leniently(text).ok()).flatten();
+    read.map(|read| listed_in(&read.tree, path)).unwrap_or_default()
 }
 
 /// As [`data_paths`], for a file that was parsed.
-fn listed_in(file: &Tree, source: &str, path: &str) -> Vec<String> {
+fn listed_in(file: &Tree, path: &str) -> Vec<String> {
     if !is_steps(file) {
         return Vec::new();
     }
@@ -33,7 +31,7 @@ fn listed_in(file: &Tree, source: &str, path: &str) -> Vec<String> {
             listed.extend(step.get("apply").map(|apply| apply.get("file").unwrap_or(apply)));
         }
     }
-    listed.into_iter().filter_map(|tree| beside(path, tree.literal(source)?)).collect()
+    listed.into_iter().filter_map(|tree| beside(path, tree.literal()?)).collect()
 }
 
 /// The path of a file that a spec names; `None` unless it is below the spec's directory.
@@ -50,7 +48,7 @@ fn directory_of(path: &str) -> &str {
 
 /// The listed files, by their paths from the spec.
 pub(super) fn read(
-    reader: &mut Reader<'_>,
+    reader: &mut Reader,
     tree: &Tree,
     spec: &str,
     texts: &Texts<'_>,

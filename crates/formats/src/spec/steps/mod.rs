@@ -1,9 +1,11 @@
 //! Reads a file in the steps format, and checks it in the same pass.
 //!
 //! * `args`, `files`: the keys of these names. `step`: a step and its options. `action`: what a step does.
+//! * `apply`: the manifest of an `apply` step.
 //! * `visible`: the values that an expression may read at its place.
 
 mod action;
+mod apply;
 mod args;
 mod files;
 mod step;
@@ -21,11 +23,8 @@ pub use self::{
     files::data_paths,
     step::OPTION_KEYS,
 };
-use super::{
-    AclRule, Rule, Sequence,
-    decode::Reader,
-    yaml::{Tree, Value},
-};
+use super::{AclRule, Rule, Sequence, decode::Reader};
+use crate::yaml::{CustomTag, Tree, Value};
 use capstan_model::requests::steps::{
     Action, Data, Expression, FINALLY, Frame, GUARDED, STATE, Shape, Step, Workspace,
 };
@@ -76,8 +75,8 @@ const FINALLY_TIMEOUT: &str = "10m";
 pub(super) type Texts<'a> = BTreeMap<&'a str, &'a str>;
 
 /// Reads the steps of one file.
-struct StepsReader<'r, 'a> {
-    reader: &'r mut Reader<'a>,
+struct StepsReader<'r> {
+    reader: &'r mut Reader,
     request_type: Arc<str>,
     /// The path of the file.
     path: &'r str,
@@ -95,7 +94,13 @@ pub(super) fn is_steps(file: &Tree) -> bool {
 }
 
 /// The request type of a file. It is incomplete if the reader has failures.
-pub(super) fn read(reader: &mut Reader<'_>, file: &Tree, path: &str, texts: &Texts<'_>) -> Sequence {
+pub(super) fn read(
+    reader: &mut Reader,
+    file: &Tree,
+    tags: &[CustomTag],
+    path: &str,
+    texts: &Texts<'_>,
+) -> Sequence {
     let fields = reader.fields(file, "the file", &FILE_KEYS, &HABITS);
     let name = match fields.get("name") {
         Some(tree) => reader.literal(tree, "name").map(|name| reader.label(&name, tree.at, "a request type")),
@@ -103,9 +108,9 @@ pub(super) fn read(reader: &mut Reader<'_>, file: &Tree, path: &str, texts: &Tex
     };
     let name = name.unwrap_or_else(|| name_of(path));
     reader.sequence = Some(name.clone());
-    for at in super::yaml::tagged(reader.source) {
+    for tag in tags {
         let message = "YAML drops this '!'; write 'not' in an expression, and put a script in quotes";
-        reader.fail(Rule::P1, at, message);
+        reader.fail(Rule::P1, tag.name.at, message);
     }
     let args = fields.get("args").map(|args| args::read(reader, args)).unwrap_or_default();
     let timeout = fields.get("timeout").and_then(|timeout| reader.duration(timeout, "timeout"));
@@ -174,7 +179,7 @@ fn name_of(path: &str) -> Arc<str> {
     file.rsplit_once('.').map(|(stem, _)| stem).filter(|stem| !stem.is_empty()).unwrap_or(file).into()
 }
 
-fn read_acl(reader: &mut Reader<'_>, tree: &Tree) -> Vec<AclRule> {
+fn read_acl(reader: &mut Reader, tree: &Tree) -> Vec<AclRule> {
     let Value::List(entries) = &tree.value else {
         reader.unexpected(tree, "acl", "a list such as [{role: release, ops: [start, stop]}]");
         return Vec::new();

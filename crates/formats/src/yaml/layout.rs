@@ -1,0 +1,193 @@
+//! YAML as editors save it: one document, indented with spaces.
+
+use std::borrow::Cow;
+
+use granit_parser::{ErrorKind, Event, Parser, ScalarStyle, ScanError};
+
+use super::parse::position;
+use crate::text_file::{Malformed, Position};
+
+pub(super) const SECOND_DOCUMENT: &str =
+    "a second YAML document begins here; remove it or move it into a file of its own";
+
+/// The one document of a text. All values keep their positions. Ignores empty documents around it. Fails if a
+/// second document follows.
+pub(super) fn only_document(text: &str) -> Result<Cow<'_, str>, Malformed> {
+    // The positions of the markers before the first content.
+    let mut markers = Vec::new();
+    let mut has_content = false;
+    let mut end = None;
+    let mut last_marker = Position::default();
+    let mut offset = mark_bytes(text);
+    for (line, number) in text[offset..].split_inclusive('\n').zip(1..) {
+        let after_marker = after_marker(line);
+        if after_marker.is_some() {
+            last_marker = Position { line: number, column: 1 };
+            if has_content {
+                end.get_or_insert(offset);
+            } else {
+                markers.push(offset);
+            }
+        }
+        let content = after_marker.unwrap_or(line).trim();
+        let is_directive = !has_content && line.starts_with('%');
+        if !content.is_empty() && !content.starts_with('#') && !is_directive {
+            if end.is_some() {
+                return Err(Malformed::new(last_marker, SECOND_DOCUMENT));
+            }
+            has_content = true;
+        }
+        offset += line.len();
+    }
+    let document = &text[..end.unwrap_or(text.len())];
+    // The last marker begins the document, unless it ends an empty one.
+    if markers.last().is_some_and(|last| text[*last..].starts_with(START)) {
+        markers.pop();
+    }
+    if markers.is_empty() {
+        return Ok(Cow::Borrowed(document));
+    }
+    let mut document = document.to_owned();
+    for marker in markers {
+        document.replace_range(marker..marker + START.len(), "   ");
+    }
+    Ok(Cow::Owned(document))
+}
+
+/// Begins a document.
+const START: &str = "---";
+/// Ends a document.
+const END: &str = "...";
+
+/// The length of the byte-order mark in a text that was not [decoded](crate::text_file::decode) here.
+fn mark_bytes(text: &str) -> usize {
+    text.len() - text.trim_start_matches('\u{feff}').len()
+}
+
+/// The rest of a line that begins with a marker between documents.
+fn after_marker(line: &str) -> Option<&str> {
+    let rest = line.strip_prefix(START).or_else(|| line.strip_prefix(END))?;
+    (rest.is_empty() || rest.starts_with(char::is_whitespace)).then_some(rest)
+}
+
+/// If an invisible character stands before an error, it is the likely cause, and is reported instead.
+pub(super) fn explain(document: &str, error: Malformed) -> Malformed {
+    let last_line = error.at.map_or(u64::MAX, |at| at.line);
+    let indent = false_indent(document).filter(|indent| indent.at.is_some_and(|at| at.line <= last_line));
+    indent.or_else(|| false_separator(document, last_line)).unwrap_or(error)
+}
+
+/// An error of the parser, in words for authors.
+pub(super) fn syntax_error(document: &str, error: &ScanError) -> Malformed {
+    let at = position(*error.marker());
+    match error.kind() {
+        ErrorKind::TabNotAllowed | ErrorKind::TabInBlockIndentation => {
+            Malformed::new(first_tab(document, at), "a tab stands in the indentation; indent with spaces")
+        }
+        _ if document.trim_start().starts_with("```") => Malformed::new(
+            at,
+            "the file begins with ```, as YAML within Markdown does; remove the lines with ```",
+        ),
+        ErrorKind::UnknownAnchor => Malformed::new(at, "reference to unknown value"),
+        _ => Malformed::new(at, error.info()),
+    }
+}
+
+/// The first tab of the line that the parser names. The parser's own column can be after the tab.
+fn first_tab(document: &str, named: Position) -> Position {
+    let line = document.lines().nth(named.line.saturating_sub(1) as usize).unwrap_or_default();
+    let column = line.chars().position(|character| character == '\t').map(|at| at as u64 + 1);
+    Position { line: named.line, column: column.unwrap_or(named.column) }
+}
+
+/// A character after a colon or dash that only looks like a space, on this line or the one before. YAML
+/// treats the whole as one text.
+fn false_separator(document: &str, last_line: u64) -> Option<Malformed> {
+    let lines = document.split_inclusive('\n').zip(1_u64..);
+    let mut near = lines.filter(|(_, number)| (last_line.saturating_sub(1)..=last_line).contains(number));
+    near.find_map(|(line, number)| {
+        let (at, character) = line.char_indices().find(|(_, character)| looks_like_space(*character))?;
+        let separates = line[..at].ends_with([':', '-']);
+        let column = line[..at].chars().count() as u64 + 1;
+        let place = Position { line: number, column };
+        separates
+            .then(|| Malformed::new(place, format!("{} stands in the place of a space", name(character))))
+    })
+}
+
+fn name(character: char) -> String {
+    let name = match character {
+        '\u{a0}' => "a no-break space",
+        _ => "a character that is not a space",
+    };
+    format!("{name} (U+{:04X})", u32::from(character))
+}
+
+/// The first line whose indentation has a character that only looks like a space, such as the no-break spaces
+/// of web pages. YAML treats it as text, so the field after it gets another name. Texts in quotes and blocks
+/// may have such lines.
+pub(super) fn false_indent(document: &str) -> Option<Malformed> {
+    let mut found = indents(document);
+    if found.is_empty() {
+        return None;
+    }
+    for parsed in Parser::new_from_str(document) {
+        let (event, span) = match parsed {
+            Ok(parsed) => parsed,
+            Err(error) => {
+                found.retain(|indent| indent.line <= error.marker().line());
+                break;
+            }
+        };
+        if let (Event::Scalar(_, style, ..), Some(text)) = (event, span.byte_range()) {
+            found.retain(|indent| !indent.is_within(style, &text));
+        }
+    }
+    let first = found.first()?;
+    Some(Malformed::new(
+        Position::after(&document[..first.offset]),
+        format!("{} stands in the indentation; indent with spaces", name(first.character)),
+    ))
+}
+
+/// A character in an indentation that looks like a space.
+struct Indent {
+    offset: usize,
+    line: usize,
+    character: char,
+    /// Whether an entry of a list follows.
+    has_entry: bool,
+}
+
+impl Indent {
+    /// Whether it belongs to a text at these bytes that spans several lines.
+    fn is_within(&self, style: ScalarStyle, text: &std::ops::Range<usize>) -> bool {
+        let is_text = match style {
+            ScalarStyle::Literal | ScalarStyle::Folded => text.start <= self.offset,
+            ScalarStyle::SingleQuoted | ScalarStyle::DoubleQuoted => text.start < self.offset,
+            ScalarStyle::Plain => text.start < self.offset && !self.has_entry,
+        };
+        is_text && self.offset < text.end
+    }
+}
+
+fn indents(document: &str) -> Vec<Indent> {
+    let mut found = Vec::new();
+    let mut offset = mark_bytes(document);
+    for (line, number) in document[offset..].split_inclusive('\n').zip(1..) {
+        let indent = line.trim_start_matches(|character| character == ' ' || looks_like_space(character));
+        let (spaces, entry) = line.split_at(line.len() - indent.len());
+        if let Some((at, character)) = spaces.char_indices().find(|(_, character)| *character != ' ') {
+            let has_entry = entry.starts_with("- ");
+            found.push(Indent { offset: offset + at, line: number, character, has_entry });
+        }
+        offset += line.len();
+    }
+    found
+}
+
+/// Whether a character is blank on a screen, and neither a space, a tab nor a line end.
+fn looks_like_space(character: char) -> bool {
+    let is_invisible = matches!(character, '\u{200b}'..='\u{200d}' | '\u{2060}' | '\u{feff}');
+    is_invisible || (character.is_whitespace() && !character.is_ascii())
+}
