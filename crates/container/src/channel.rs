@@ -1,8 +1,7 @@
 //! Messages and file descriptors over a Unix socket. A message is JSON after its length.
 
 use std::{
-    io::{self, IoSlice, IoSliceMut, Read, Write},
-    mem::MaybeUninit,
+    io::{self, Read, Write},
     os::{
         fd::{AsFd, AsRawFd, OwnedFd},
         unix::net::UnixStream,
@@ -10,13 +9,7 @@ use std::{
     path::PathBuf,
 };
 
-use rustix::{
-    cmsg_space,
-    net::{
-        RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-        SendFlags, recvmsg, sendmsg,
-    },
-};
+use capstan_os::socket_files;
 use serde::{Serialize, de::DeserializeOwned};
 
 pub(crate) fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
@@ -32,21 +25,11 @@ pub(crate) fn receive<T: DeserializeOwned>(mut socket: &UnixStream) -> io::Resul
 }
 
 pub(crate) fn send_fd(socket: &UnixStream, fd: impl AsFd) -> io::Result<()> {
-    let (fds, mut space) = ([fd.as_fd()], [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))]);
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    control.push(SendAncillaryMessage::ScmRights(&fds));
-    sendmsg(socket, &[IoSlice::new(b"!")], &mut control, SendFlags::NOSIGNAL)?;
-    Ok(())
+    socket_files::send(socket, &[fd.as_fd()])
 }
 
 pub(crate) fn receive_fd(socket: &UnixStream) -> io::Result<OwnedFd> {
-    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
-    let fd = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut fds) => fds.next(),
-        _ => None,
-    });
+    let fd = socket_files::receive(socket)?.and_then(|mut files| files.pop());
     fd.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 

@@ -46,7 +46,7 @@
 //! | work as another user | [`work`], [`capabilities`] |
 //! | a guardian that outlives its nodes | [`service`] |
 //! | the process between it and a program | [`keeper`] |
-//! | the guardian and its keepers | [`signals`], [`processes`], [`memory_file`], [`socket_files`] |
+//! | the guardian and its keepers | [`signals`], [`processes`], [`memory_file`] |
 //! | messages to systemd | [`notify`] |
 //!
 //! Of `capstan-model` this crate uses ids, times and other plain values. It knows neither the replicated
@@ -84,7 +84,6 @@ pub mod scratch;
 mod service;
 mod signals;
 mod socket;
-mod socket_files;
 mod timed;
 mod usage;
 mod work;

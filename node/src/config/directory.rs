@@ -6,13 +6,13 @@
 //! [`WORK_USER`].
 
 use std::{
-    fs::{self, File, Permissions},
-    io::{self, Write},
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
-    path::Path,
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
 };
 
 use capstan_model::{cluster::members::JoinToken, ids::NodeId};
+use capstan_os::Draft;
 use capstan_raft_store::{
     data_files::{IDENTITY, LOG, STATE, STATE_POINTER},
     engine::RocksDisk,
@@ -56,23 +56,35 @@ pub(super) struct Directory {
     pub(super) host: Option<String>,
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum DirectoryError {
+    #[error("{0}")]
+    Unreadable(String),
+    #[error("{0}: {1}")]
+    Token(PathBuf, String),
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> DirectoryError {
+    DirectoryError::Unreadable(cannot_read(path, error))
+}
+
 impl Directory {
     /// Reads a directory that may be missing, and writes nothing.
     ///
     /// # Errors
     /// Names the file and the reason.
-    pub(super) fn read(path: &Path) -> Result<Self, String> {
+    pub(super) fn read(path: &Path) -> Result<Self, DirectoryError> {
         let exists = |name: &str| {
             let file = path.join(name);
-            file.try_exists().map_err(|error| cannot_read(&file, &error))
+            file.try_exists().map_err(|error| unreadable(&file, &error))
         };
         let owner = if exists(IDENTITY)? { owner(path)? } else { None };
         let join = text(&path.join(JOIN_WANTED))?.map(|token| {
             let token = token.parse::<JoinToken>();
-            token.map_err(|error| format!("{}: {error}", path.join(JOIN_WANTED).display()))
+            token.map_err(|error| DirectoryError::Token(path.join(JOIN_WANTED), error.to_string()))
         });
         let worker = WorkerIdentity::read(path);
-        let worker = worker.map_err(|error| cannot_read(&path.join(worker_identity::FILE), &error))?;
+        let worker = worker.map_err(|error| unreadable(&path.join(worker_identity::FILE), &error))?;
         Ok(Self {
             owner,
             worker: worker.map(|worker| worker.node),
@@ -86,18 +98,18 @@ impl Directory {
     }
 }
 
-fn owner(path: &Path) -> Result<Option<NodeId>, String> {
+fn owner(path: &Path) -> Result<Option<NodeId>, DirectoryError> {
     let identity = RocksDisk::open(path).and_then(|disk| identity_of(&disk));
-    let identity = identity.map_err(|error| cannot_read(&path.join(IDENTITY), &error))?;
+    let identity = identity.map_err(|error| unreadable(&path.join(IDENTITY), &error))?;
     Ok(identity.map(|identity| identity.node))
 }
 
 /// The trimmed text of a small file; `None` if the file is missing or empty.
-fn text(path: &Path) -> Result<Option<String>, String> {
+fn text(path: &Path) -> Result<Option<String>, DirectoryError> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(cannot_read(path, &error)),
+        Err(error) => Err(unreadable(path, &error)),
     }
 }
 
@@ -165,17 +177,8 @@ pub(crate) fn write_private(data: &Path, name: &str, text: &str) -> io::Result<(
 }
 
 fn write_with_mode(data: &Path, name: &str, text: &str, mode: u32) -> io::Result<()> {
-    let new = format!("{name}.new");
-    // `capstan isolate` writes as root, in a directory where work may have left a symlink.
-    remove(data, &new)?;
-    let new = data.join(new);
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
-    // The umask may have removed bits.
-    file.set_permissions(Permissions::from_mode(mode))?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&new, data.join(name))?;
-    File::open(data)?.sync_all()
+    let draft = Draft::create(data.join(format!("{name}.new")), mode, text.as_bytes())?;
+    draft.ignore_umask()?.commit(&data.join(name))
 }
 
 #[cfg(test)]
@@ -213,7 +216,7 @@ mod tests {
         let read = Directory::read(data.path()).unwrap();
         assert_eq!((read.wants_to_found, read.join), (true, Some(token())));
         fs::write(data.path().join(JOIN_WANTED), "cap1-0").unwrap();
-        let error = Directory::read(data.path()).unwrap_err();
+        let error = Directory::read(data.path()).unwrap_err().to_string();
         assert!(error.contains("join.wanted: ") && error.contains("capstan node invite"), "{error}");
     }
 

@@ -4,14 +4,12 @@ use std::{
     ffi::OsString,
     fs::{self, File, OpenOptions},
     io::{self, IsTerminal, Write},
-    os::{
-        fd::AsFd,
-        unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt},
-    },
+    os::{fd::AsFd, unix::fs::FileTypeExt},
     path::{Path, PathBuf},
 };
 
 use capstan_client::{BackupStream, CallError, cluster::ClusterStatus, input::search::quoted, words};
+use capstan_os::{Draft, is_at};
 use clap::ValueHint;
 use serde_json::json;
 
@@ -133,45 +131,11 @@ fn follower(status: &ClusterStatus) -> Option<&str> {
 async fn write(backup: BackupStream, path: &Path) -> Result<u64, Failure> {
     let mut part = OsString::from(path);
     part.push(".part");
-    let part = PathBuf::from(part);
     let shown = part.display().to_string();
-    let mut file = create(&part).map_err(|error| cannot_write(&shown, &error))?;
-    let written = copy(backup, &mut file, &shown).await.and_then(|bytes| {
-        finish(&file, &part, path).map_err(|error| cannot_write(&shown, &error))?;
-        Ok(bytes)
-    });
-    if written.is_err() && is_at(&file, &part) {
-        // The failure matters more than a file that remains.
-        let _ = fs::remove_file(&part);
-    }
-    written
-}
-
-/// Creates a file that only its owner can read, in place of one that an interrupted command has left.
-fn create(part: &Path) -> io::Result<File> {
-    if let Err(error) = fs::remove_file(part)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        return Err(error);
-    }
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(part)
-}
-
-fn finish(file: &File, part: &Path, path: &Path) -> io::Result<()> {
-    file.sync_all()?;
-    if !is_at(file, part) {
-        return Err(io::Error::other("another command has replaced it"));
-    }
-    fs::rename(part, path)?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
-}
-
-/// Whether the path still leads to this file. Another command that writes to the same path replaces it.
-fn is_at(file: &File, path: &Path) -> bool {
-    let inode = |metadata: io::Result<fs::Metadata>| metadata.ok().map(|found| (found.dev(), found.ino()));
-    let own = inode(file.metadata());
-    own.is_some() && own == inode(fs::metadata(path))
+    let mut draft = Draft::create(part.into(), 0o600, &[]).map_err(|error| cannot_write(&shown, &error))?;
+    let bytes = copy(backup, &mut draft.file, &shown).await?;
+    draft.commit(path).map_err(|error| cannot_write(&shown, &error))?;
+    Ok(bytes)
 }
 
 /// Copies a backup to its end, and returns its size in bytes. `shown` is the place in messages.

@@ -4,11 +4,12 @@ use std::{
     collections::BTreeMap,
     env,
     fs::{self, DirBuilder, File, Permissions},
-    io::{self, ErrorKind, Write},
+    io::{self, ErrorKind},
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
+use capstan_os::Draft;
 use serde::{Deserialize, Serialize};
 
 use super::{Context, LOCAL};
@@ -125,11 +126,8 @@ fn lock(directory: &Path) -> io::Result<File> {
 }
 
 fn replace(directory: &Path, json: &str) -> io::Result<()> {
-    let draft = directory.join("contexts.new");
-    let mut file = private(&draft)?;
-    file.write_all(json.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(draft, directory.join(FILE))
+    let draft = Draft::create(directory.join("contexts.new"), 0o600, json.as_bytes())?;
+    draft.ignore_umask()?.sync()?.rename(&directory.join(FILE))
 }
 
 /// An empty file that only this user can open.

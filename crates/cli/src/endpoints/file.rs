@@ -2,11 +2,13 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, Metadata, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::{MetadataExt, chown},
+    fs::{self, File, Metadata},
+    io,
+    os::unix::fs::{MetadataExt, fchown},
     path::{Path, PathBuf},
 };
+
+use capstan_os::Draft;
 
 const READABLE_BY_ALL: u32 = 0o004;
 
@@ -23,19 +25,11 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<bool> {
     if before.is_some() && fs::read(&path)? == text.as_bytes() {
         return Ok(false);
     }
-    let part = part_of(&path);
-    // An earlier run may have ended while it wrote.
-    if let Err(error) = fs::remove_file(&part)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        return Err(error);
+    let draft = Draft::create(part_of(&path), 0o666, text.as_bytes())?;
+    if let Some(before) = before {
+        copy_access(&before, &draft.file)?;
     }
-    let replaced = write(&part, text, before.as_ref()).and_then(|()| fs::rename(&part, &path));
-    if replaced.is_err() {
-        // The disk may be full.
-        let _ = fs::remove_file(&part);
-    }
-    replaced.map(|()| true)
+    draft.sync()?.rename(&path).map(|()| true)
 }
 
 /// The file to which a link leads, so that the link stays. That file need not exist yet.
@@ -49,21 +43,16 @@ fn behind_links(path: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Writes a new file with the owner, the group and the mode of another one.
-fn write(path: &Path, text: &str, like: Option<&Metadata>) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
-    file.write_all(text.as_bytes())?;
-    if let Some(like) = like {
-        // Owners can choose among their groups, and only root can give a file away.
-        let grouped = chown(path, None, Some(like.gid()));
-        if like.mode() & READABLE_BY_ALL == 0 {
-            // The proxy may read the file only through its group.
-            grouped?;
-        }
-        let _ = chown(path, Some(like.uid()), None);
-        file.set_permissions(like.permissions())?;
+/// Gives a file the owner, the group and the mode of another one.
+fn copy_access(like: &Metadata, file: &File) -> io::Result<()> {
+    // Owners can choose among their groups, and only root can give a file away.
+    let grouped = fchown(file, None, Some(like.gid()));
+    if like.mode() & READABLE_BY_ALL == 0 {
+        // The proxy may read the file only through its group.
+        grouped?;
     }
-    file.sync_all()
+    let _ = fchown(file, Some(like.uid()), None);
+    file.set_permissions(like.permissions())
 }
 
 /// The name of the file until it is complete. Patterns such as `*.conf` leave it out.

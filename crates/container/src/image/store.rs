@@ -15,13 +15,14 @@
 use std::{
     collections::BTreeSet,
     fs::{self, DirBuilder, File},
-    io::{self, ErrorKind, Write},
+    io::{self, ErrorKind},
     os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
     process,
     time::SystemTime,
 };
 
+use capstan_os::Draft;
 use capstan_types::Image;
 use serde::{Deserialize, Serialize};
 
@@ -145,11 +146,7 @@ impl Store {
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let scratch = self.scratch(&process::id().to_string(), || ())?;
-        let new = scratch.dir.join("new");
-        let mut file = File::create(&new)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(new, path).map_err(at(path))
+        Draft::create(scratch.dir.join("new"), 0o666, bytes)?.sync()?.rename(path).map_err(at(path))
     }
 
     /// Returns the empty directory `name`. If another process has it, this calls `waiting`, and waits.

@@ -19,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use capstan_os::socket_files;
 use nix::{
     errno::Errno,
     libc,
@@ -30,7 +31,7 @@ use nix::{
 };
 
 use super::{Keeper, supervise};
-use crate::{defaults::ProcessDefaults, environment, socket_files};
+use crate::{defaults::ProcessDefaults, environment};
 
 /// The exit code if the caller is not a guardian.
 const USAGE: u8 = 64;

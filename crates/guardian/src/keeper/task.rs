@@ -9,10 +9,11 @@ use std::{
     },
 };
 
+use capstan_os::socket_files;
 use serde::{Deserialize, Serialize};
 
 use super::Plan;
-use crate::{memory_file, socket_files};
+use crate::memory_file;
 
 /// The fate of processes that outlive the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

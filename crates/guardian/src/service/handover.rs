@@ -12,9 +12,8 @@ use std::{
     },
 };
 
+use capstan_os::socket_files::{self, FILES_MAX};
 use serde::{Deserialize, Serialize};
-
-use crate::socket_files::{self, FILES_MAX};
 
 /// The place of a file in the order in which the new program gets them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,16 +1,15 @@
 //! The ports, directories and files of a development cluster.
 
 use std::{
-    fs,
-    fs::File,
-    io::{self, Write},
+    fs::{self, File},
+    io,
     net::{Ipv4Addr, SocketAddr, TcpListener},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     process::Command,
 };
 
 use capstan_container::{PROGRAM, request::ImageRequest};
+use capstan_os::Draft;
 use capstan_raft_store::ports::Entropy;
 use nix::fcntl::{Flock, FlockArg};
 
@@ -177,9 +176,7 @@ fn lock(directory: &Path) -> Result<Flock<File>, DevError> {
 pub(super) fn write_whole(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
-    let new = path.with_file_name(name);
-    File::options().write(true).create(true).truncate(true).mode(mode).open(&new)?.write_all(content)?;
-    fs::rename(&new, path)
+    Draft::create(path.with_file_name(name), mode, content)?.rename(path)
 }
 
 #[cfg(test)]

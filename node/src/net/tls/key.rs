@@ -3,16 +3,10 @@
 //! Other nodes know a node by this key alone, so it has no name and no date, and it never expires. A node
 //! whose key is lost or leaked has to be replaced.
 
-use std::{
-    fmt,
-    fs::{self, File},
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-    sync::Arc,
-};
+use std::{fmt, fs, io, path::Path, sync::Arc};
 
 use capstan_model::cluster::members::KeyHash;
+use capstan_os::Draft;
 use ring::{
     digest::{SHA256, digest},
     rand::SystemRandom,
@@ -110,16 +104,7 @@ pub(crate) fn hash_of(public_key: &[u8]) -> KeyHash {
 /// Writes the file in one step, readable by this user alone. It survives a power cut.
 fn write(data: &Path, pkcs8: &[u8]) -> io::Result<()> {
     fs::create_dir_all(data)?;
-    let part = data.join(PART);
-    match fs::remove_file(&part) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&part)?;
-    file.write_all(pkcs8)?;
-    file.sync_all()?;
-    fs::rename(&part, data.join(FILE))?;
-    File::open(data)?.sync_all()
+    Draft::create(data.join(PART), 0o600, pkcs8)?.commit(&data.join(FILE))
 }
 
 #[cfg(test)]

@@ -1,15 +1,15 @@
 //! Makes one backup.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
 use bytes::Bytes;
 use capstan_backup::{BackupError, Header, verify};
 use capstan_model::{secrets::Key, time::Timestamp};
+use capstan_os::Draft;
 use capstan_raft_store::{
     backup::{Backup, BackupFailure},
     handle::{ClusterHandle, Consistency},
@@ -39,7 +39,7 @@ pub(super) async fn save(
     // This comes before the snapshot, which is expensive, and useless if the directory takes no file.
     let (folder, part) = (folder.clone(), folder.part());
     let path = part.clone();
-    let opened = spawn_blocking(move || open_part(&path)).await.map_err(io::Error::other).flatten();
+    let opened = spawn_blocking(move || open_part(&path).map(drop)).await.map_err(io::Error::other).flatten();
     opened.map_err(|source| SaveError::Write { path: part.clone(), source })?;
     let Backup { header, pieces } = cluster.backup_with(Consistency::Linearizable, keys).await?;
     let written = spawn_blocking(move || write(&folder, pieces, now)).await.map_err(io::Error::other);
@@ -49,36 +49,29 @@ pub(super) async fn save(
 
 fn write(folder: &Folder, pieces: Receiver<io::Result<Bytes>>, now: Timestamp) -> Result<(), SaveError> {
     let (part, path) = (folder.part(), folder.backup(now));
-    let written = write_part(&part, pieces).and_then(|()| File::open(&part));
-    let finished = match written {
-        Ok(part) => verify(part).map(drop).map_err(SaveError::Unusable),
-        Err(source) => Err(SaveError::Write { path: part.clone(), source }),
-    };
-    if finished.is_err() {
-        // It takes room, and the next attempt replaces it in any case.
-        let _ = fs::remove_file(&part);
-        return finished;
-    }
-    let named = fs::rename(&part, &path).and_then(|()| folder.sync());
+    let unwritable = |source| SaveError::Write { path: part.clone(), source };
+    let draft = write_part(&part, pieces).map_err(unwritable)?;
+    verify(File::open(&part).map_err(unwritable)?)?;
+    let named = draft.rename(&path).and_then(|()| folder.sync());
     named.map_err(|source| SaveError::Write { path, source })
 }
 
-/// Creates the file, or empties it. A backup is as secret as the data directory.
-fn open_part(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+/// A backup is as secret as the data directory.
+fn open_part(path: &Path) -> io::Result<Draft> {
+    Draft::create(path.to_owned(), 0o600, &[])
 }
 
-fn write_part(path: &Path, mut pieces: Receiver<io::Result<Bytes>>) -> io::Result<()> {
-    let mut file = open_part(path)?;
+fn write_part(path: &Path, mut pieces: Receiver<io::Result<Bytes>>) -> io::Result<Draft> {
+    let mut draft = open_part(path)?;
     while let Some(piece) = pieces.blocking_recv() {
-        file.write_all(&piece?)?;
+        draft.file.write_all(&piece?)?;
     }
-    file.sync_all()
+    draft.sync()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
+    use std::{fs, os::unix::fs::PermissionsExt};
 
     use capstan_model::ids::{ClusterId, NodeId};
     use tokio::sync::mpsc;
@@ -108,7 +101,7 @@ mod tests {
     fn only_the_owner_can_read_a_backup() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("part");
-        write_part(&path, pieces([Ok("a"), Ok("b")])).unwrap();
+        let _draft = write_part(&path, pieces([Ok("a"), Ok("b")])).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"ab");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     }

@@ -1,15 +1,14 @@
 //! The unix socket between a node and the helper of one session.
 //!
 //! 1. The helper connects, and sends its token with the descriptors of the command's streams. Only the helper
-//!    has the token, in its environment, so work of other users cannot take its place.
+//!    has the token, in its request, so work of other users cannot take its place.
 //! 2. The node sends one byte, and the helper starts the command.
 //! 3. The helper sends the exit code when no process is left. If the node closes the socket first, the helper
 //!    ends the command.
 
 use std::{
     fs::{self, Permissions},
-    io::{self, IoSlice, IoSliceMut},
-    mem::MaybeUninit,
+    io,
     os::{
         fd::{AsFd, AsRawFd, OwnedFd},
         unix::{fs::PermissionsExt, net},
@@ -19,17 +18,11 @@ use std::{
     time::Duration,
 };
 
-use capstan_container::request::Invocation;
 use capstan_guardian::protocol::instance::InstanceId;
+use capstan_os::socket_files;
 use capstan_types::cluster::{ExecEnd, ExecStart, TerminalSize};
 use futures::FutureExt;
-use rustix::{
-    fs::{Mode, OFlags},
-    net::{
-        RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-        SendFlags, recvmsg, sendmsg,
-    },
-};
+use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, Interest},
@@ -37,16 +30,16 @@ use tokio::{
     time::timeout,
 };
 
-use super::{ExecProcess, helper, streams::Streams};
-use crate::work::{cell::Drivers, instance::driver::ProcessEnd};
+use super::streams::Streams;
+use crate::work::{
+    cell::Drivers,
+    instance::driver::{DriverError, ExecProcess, ProcessEnd},
+};
 
-/// The variable with the [`Invitation`], in JSON.
-pub(super) const VARIABLE: &str = "CAPSTAN_EXEC";
 /// The longest wait for the token of a process that has connected.
 const TOKEN_WAIT_MAX: Duration = Duration::from_secs(5);
-const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(3));
 
-type Token = [u8; 16];
+type Token = u128;
 
 /// What a helper needs to reach its node.
 #[derive(Serialize, Deserialize)]
@@ -65,41 +58,49 @@ struct Listening {
     path: PathBuf,
 }
 
-/// Starts the command of a session. The error is for its caller.
+/// Why the command of a session did not start.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SessionError {
+    #[error("cannot connect to the command: {0}")]
+    Connect(#[from] io::Error),
+    #[error(transparent)]
+    Driver(#[from] DriverError),
+}
+
+/// Starts the command of a session.
 pub(super) async fn start(
     drivers: Arc<dyn Drivers>,
     directory: PathBuf,
     instance: u128,
     start: ExecStart,
-) -> Result<Streams, String> {
+) -> Result<Streams, SessionError> {
     let ExecStart { command, user, terminal, term, index: _ } = start;
-    let failed = |error: io::Error| format!("cannot connect to the command: {error}");
     // The cell removes leftover files with the id of an instance.
     let socket = format!("{}-{:016x}.sock", InstanceId(instance), rand::random::<u64>());
-    let directory = directory.canonicalize().map_err(failed)?;
+    let directory = directory.canonicalize()?;
     let invitation = Invitation { directory, socket, token: rand::random(), terminal, user: user.clone() };
-    let listening = invitation.listen().map_err(failed)?;
-    let json = serde_json::to_string(&invitation).map_err(|error| failed(error.into()))?;
+    let listening = invitation.listen()?;
+    let json = serde_json::value::to_raw_value(&invitation).map_err(io::Error::from)?;
     let process = ExecProcess {
         command,
         user,
         env: term.map(|term| ("TERM".to_owned(), term)).into_iter().collect(),
         terminal: terminal.is_some(),
-        wrapper: Invocation::of_host(vec![helper::ARGUMENT.to_owned()], vec![(VARIABLE.to_owned(), json)]),
+        invitation: json,
     };
     let mut helper_end = drivers.exec(instance, process).await?.end;
     let (mut helper, descriptors) = tokio::select! {
-        accepted = listening.accept(invitation.token) => accepted.map_err(failed)?,
-        end = &mut helper_end => return Err(reason(end)),
+        accepted = listening.accept(invitation.token) => accepted?,
+        end = &mut helper_end => return Err(DriverError::Process(reason(end)).into()),
     };
-    helper.write_u8(0).await.map_err(failed)?;
+    helper.write_u8(0).await?;
     let end = async move {
         match helper.read_u8().await {
             Ok(code) => ExecEnd::ExitCode(code),
             Err(_) => ExecEnd::Failure(reason(helper_end.await)),
         }
     };
-    Streams::new(descriptors, end.boxed()).map_err(failed)
+    Ok(Streams::new(descriptors, end.boxed())?)
 }
 
 /// Why a helper ended without an exit code of its command.
@@ -119,10 +120,8 @@ impl Invitation {
     pub(super) fn follow(&self, descriptors: &[OwnedFd]) -> io::Result<net::UnixStream> {
         let node = self.at_socket(|path| net::UnixStream::connect(path))?;
         let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
-        let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)), "three descriptors fit");
-        sendmsg(&node, &[IoSlice::new(&self.token)], &mut control, SendFlags::NOSIGNAL)?;
+        io::Write::write_all(&mut &node, &self.token.to_be_bytes())?;
+        socket_files::send(&node, &descriptors)?;
         io::Read::read_exact(&mut &node, &mut [0])?;
         Ok(node)
     }
@@ -146,11 +145,14 @@ impl Listening {
     /// Ignores processes without the token.
     async fn accept(self, token: Token) -> io::Result<(UnixStream, Vec<OwnedFd>)> {
         loop {
-            let (peer, _) = self.listener.accept().await?;
-            let received = peer.async_io(Interest::READABLE, || receive(&peer));
-            if let Ok(Ok((given, descriptors))) = timeout(TOKEN_WAIT_MAX, received).await
-                && u128::from_ne_bytes(given) == u128::from_ne_bytes(token)
-            {
+            let (mut peer, _) = self.listener.accept().await?;
+            let received = async {
+                if peer.read_u128().await? != token {
+                    return Ok(None);
+                }
+                peer.async_io(Interest::READABLE, || socket_files::receive(&peer)).await
+            };
+            if let Ok(Ok(Some(descriptors))) = timeout(TOKEN_WAIT_MAX, received).await {
                 return Ok((peer, descriptors));
             }
         }
@@ -162,17 +164,6 @@ impl Drop for Listening {
         // The end of the instance may have removed it.
         let _ = fs::remove_file(&self.path);
     }
-}
-
-fn receive(peer: &UnixStream) -> io::Result<(Token, Vec<OwnedFd>)> {
-    let (mut token, mut space) = (Token::default(), [MaybeUninit::uninit(); CONTROL_BYTES]);
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(peer, &mut [IoSliceMut::new(&mut token)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
-    let descriptors = match control.drain().next() {
-        Some(RecvAncillaryMessage::ScmRights(descriptors)) => descriptors.collect(),
-        _ => Vec::new(),
-    };
-    Ok((token, descriptors))
 }
 
 #[cfg(test)]
@@ -196,10 +187,10 @@ mod tests {
         let follow = |invitation: Invitation| {
             spawn_blocking(move || invitation.follow(&[io::pipe()?.0.into()]).map(drop))
         };
-        let accepting = tokio::spawn(with([1; 16]).listen().unwrap().accept([1; 16]));
-        assert!(follow(with([2; 16])).await.unwrap().is_err());
+        let accepting = tokio::spawn(with(1).listen().unwrap().accept(1));
+        assert!(follow(with(2)).await.unwrap().is_err());
 
-        let following = follow(with([1; 16]));
+        let following = follow(with(1));
         let (mut helper, descriptors) = accepting.await.unwrap().unwrap();
         helper.write_u8(0).await.unwrap();
         following.await.unwrap().unwrap();

@@ -6,11 +6,8 @@
 
 use std::{
     collections::BTreeMap,
-    fmt,
-    fs::{self, Permissions},
-    io,
+    fmt, fs, io,
     net::Ipv4Addr,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock},
     time::Duration,
@@ -21,10 +18,14 @@ use capstan_model::{
     placement::assignment::{Address, DesiredState, Networks},
     processes::lrp::network::{self, Host, Members, Peer},
 };
+use capstan_os::Draft;
 use capstan_raft_store::ports::Entropy;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::{net::link::Link, os::entropy::SystemEntropy, work::instance::processes::make_unlisted};
+use crate::{
+    net::link::Link,
+    os::{entropy::SystemEntropy, files::make_unlisted},
+};
 
 /// The shortest time between two passes over all networks.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -108,10 +109,9 @@ fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Resu
     for (network, members) in &networks {
         if written.get(network) != Some(members) {
             // No network's name begins with a dot.
-            let new = directory.join(".new");
-            fs::write(&new, serde_json::to_vec(&file_of(members))?)?;
-            fs::set_permissions(&new, Permissions::from_mode(0o644))?;
-            fs::rename(new, directory.join(&**network))?;
+            let draft =
+                Draft::create(directory.join(".new"), 0o644, &serde_json::to_vec(&file_of(members))?)?;
+            draft.ignore_umask()?.rename(&directory.join(&**network))?;
             written.insert(Arc::clone(network), Arc::clone(members));
         }
     }
@@ -221,6 +221,7 @@ mod tests {
             bindings: None,
             stop_ms: None,
             address: Address::None,
+            tags_output: false,
         };
         assignment.instances.insert(1, Arc::new(stopping));
         assert!(has_file(&assignment), "an instance stops");

@@ -3,14 +3,13 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{self, Permissions},
-    io,
-    os::unix::fs::PermissionsExt,
+    fs, io,
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
 use capstan_guardian::protocol::instance::InstanceId;
+use capstan_os::Draft;
 
 /// The size of the cache.
 pub(super) const BYTES_MAX: u64 = 10 * 1024 * 1024 * 1024;
@@ -46,10 +45,7 @@ pub(super) fn create_once(file: &Path, content: &[u8], mode: u32) -> io::Result<
     if file.exists() {
         return Ok(());
     }
-    let part = file.with_extension("part");
-    fs::write(&part, content)?;
-    fs::set_permissions(&part, Permissions::from_mode(mode))?;
-    fs::rename(part, file)
+    Draft::create(file.with_extension("part"), mode, content)?.ignore_umask()?.rename(file)
 }
 
 /// Removes the archives and other files of one instance.

@@ -1,0 +1,6 @@
+//! File operations that the node, the guardian, containers and the CLI share.
+
+mod draft;
+pub mod socket_files;
+
+pub use self::draft::{Draft, is_at};
