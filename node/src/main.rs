@@ -16,7 +16,7 @@ use capstan_node::{
     },
     config::{Config, EXIT_CONFIG, ServerArgs, Start, UNITS_CONFIG, environment, secret_flags, telemetry},
     server::{self, End, Supervision, shutdown::lost},
-    work::internal::Subcommand,
+    work::helper::Subcommand,
 };
 use clap::CommandFactory;
 use mimalloc::MiMalloc;

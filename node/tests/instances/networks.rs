@@ -89,10 +89,11 @@ fn relay(machine: &Machine) -> (Pid, SocketAddr) {
     let programs = children(machine.world.guardian).into_iter().flat_map(children);
     let relays = programs.filter_map(|pid| {
         let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
-        let args: Vec<&str> = line.trim_end_matches('\0').split('\0').collect();
-        let is_relay = args.len() > 5 && args[1] == "__relay";
-        let address = || format!("{}:{}", args[3], args[5].split_once(':').unwrap().0);
-        is_relay.then(|| (pid, address().parse().unwrap()))
+        line.split('\0').nth(1).filter(|subcommand| *subcommand == "__relay")?;
+        let request = fs::read(format!("/proc/{pid}/fd/0")).unwrap();
+        let request: serde_json::Value = serde_json::from_slice(&request).unwrap();
+        let address = format!("{}:{}", request["listen"].as_str()?, request["ports"][0]["host"]);
+        Some((pid, address.parse().unwrap()))
     });
     let relays: Vec<_> = relays.collect();
     assert_eq!(relays.len(), 1, "one instance, one relay");

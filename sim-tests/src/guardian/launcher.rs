@@ -5,7 +5,8 @@ use std::sync::Arc;
 use capstan_model::requests::json::JsonText;
 use capstan_node::work::{
     executor::{StartSpec, TryKey},
-    launch::{ARGUMENT, JobLaunch, LaunchRequest},
+    helper::Subcommand,
+    launch::{JobLaunch, LaunchRequest},
 };
 
 use super::program::Course;
@@ -13,7 +14,7 @@ use crate::processes::{Given, output_of};
 
 /// The process inside the launcher, and its surroundings. Other processes have none.
 pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
-    if spec.args != [ARGUMENT] {
+    if spec.args != [Subcommand::Launch.argument()] {
         return (spec.clone(), JobLaunch::default());
     }
     let Ok(LaunchRequest::Job(mut launch)) = serde_json::from_slice(&spec.stdin) else {

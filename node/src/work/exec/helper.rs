@@ -1,10 +1,8 @@
-//! `capstan __exec PROGRAM ARGS…`: runs the command of a session, and leaves none of its processes behind.
+//! `capstan __exec`: runs the command of a session, and leaves none of its processes behind.
 //!
 //! The helper makes the pipes or the terminal, so that they belong to the user of the command.
 
 use std::{
-    env,
-    ffi::OsString,
     fs::{self, File},
     io::{self, Read, Write},
     os::{fd::OwnedFd, unix::net::UnixStream},
@@ -27,17 +25,14 @@ use rustix::{
     termios::{self, OptionalActions},
 };
 
-use super::{
-    link::{Invitation, VARIABLE},
-    streams::window,
+use super::{link::Invitation, streams::window};
+use crate::work::{
+    helper,
+    launch::{
+        Masks,
+        program::{Program, exit_code},
+    },
 };
-use crate::work::launch::{
-    Masks,
-    program::{Program, exit_code},
-};
-
-/// The first argument of the binary for this process.
-pub const ARGUMENT: &str = "__exec";
 
 /// The time from SIGHUP to SIGKILL when a session ends before its command.
 const GRACE: Duration = Duration::from_secs(2);
@@ -45,17 +40,14 @@ const GRACE: Duration = Duration::from_secs(2);
 /// The ends of the streams for the node, and the standard streams of the command.
 type Ends = (Vec<OwnedFd>, [OwnedFd; 3]);
 
-pub fn main(command: &[OsString]) -> ExitCode {
-    let code = run(command).unwrap_or_else(|error| {
-        // Nobody may be reading.
-        let _ = writeln!(io::stderr(), "cannot start the command: {error}");
-        EXIT_FAILED
-    });
-    code.into()
+pub fn main() -> ExitCode {
+    let failed = |error| helper::fail(EXIT_FAILED, format!("cannot start the command: {error}"));
+    helper::serve(|(invitation, command): (_, Vec<_>)| {
+        run(&invitation, &command).unwrap_or_else(failed).into()
+    })
 }
 
-fn run(command: &[OsString]) -> io::Result<u8> {
-    let invitation: Invitation = serde_json::from_str(&env::var(VARIABLE).map_err(io::Error::other)?)?;
+fn run(invitation: &Invitation, command: &[String]) -> io::Result<u8> {
     let (program, args) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let enters_container = program == PROGRAM;
     if let Some(user) = invitation.user.as_deref().filter(|user| !enters_container && !runs_as(user)) {
@@ -70,7 +62,7 @@ fn run(command: &[OsString]) -> io::Result<u8> {
     let mut node = invitation.follow(&for_node)?;
     drop(for_node);
     let mut command = Command::new(program);
-    command.args(args).env_remove(VARIABLE).stdin(stdin).stdout(stdout).stderr(stderr.try_clone()?);
+    command.args(args).stdin(stdin).stdout(stdout).stderr(stderr.try_clone()?);
     let end = match Program::start(command, Masks::new([].into_iter())) {
         Ok(mut leader) => {
             drop(stderr);
@@ -80,7 +72,7 @@ fn run(command: &[OsString]) -> io::Result<u8> {
         }
         Err(failure) => {
             let error = io::Error::from_raw_os_error(failure.errno);
-            writeln!(File::from(stderr), "cannot run {}: {error}", program.display())?;
+            writeln!(File::from(stderr), "cannot run {program}: {error}")?;
             End::NotStarted(failure)
         }
     };

@@ -14,6 +14,7 @@ use std::{
 use capstan_container::EXIT_NOT_FOUND;
 use capstan_guardian::{
     keeper::exec::{StartReport, failed_io},
+    memory_file,
     protocol::{End, StartStep},
 };
 use nix::{
@@ -29,11 +30,14 @@ use super::{
     SecretValues,
     program::{KILL_GROUP, Program, exit_code},
 };
+use crate::work::helper;
 
 #[derive(Serialize, Deserialize)]
 pub struct InstanceLaunch {
     pub program: String,
     pub args: Vec<String>,
+    /// The request, if the program is a helper too.
+    pub stdin: Option<String>,
     /// The working directory; empty for that of the instance.
     pub directory: String,
     /// Empty if a restarted node cannot decrypt them.
@@ -42,7 +46,7 @@ pub struct InstanceLaunch {
 }
 
 pub(super) fn main(launch: &InstanceLaunch) -> ExitCode {
-    split(launch).unwrap_or_else(|error| report(&error)).into()
+    split(launch).unwrap_or_else(|error| helper::fail(EXIT_NOT_FOUND, error)).into()
 }
 
 #[expect(unsafe_code, reason = "the second process needs the request, and the pipe of the keeper")]
@@ -58,7 +62,7 @@ fn split(launch: &InstanceLaunch) -> io::Result<u8> {
         }
         ForkResult::Child => {
             if let Err(error) = supervise(launch, start, &status_end) {
-                (&status_end).write_all(&[report(&error)])?;
+                (&status_end).write_all(&[helper::fail(EXIT_NOT_FOUND, error)])?;
             }
             Ok(0)
         }
@@ -81,7 +85,9 @@ fn supervise(launch: &InstanceLaunch, start: StartReport, mut status: &PipeWrite
         return Err(io::Error::other("the node cannot read the secrets of this process"));
     }
     let mut command = Command::new(&launch.program);
-    command.args(&launch.args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let stdin = launch.stdin.as_ref().map(|request| memory_file::with(request.as_bytes())).transpose()?;
+    command.stdin(stdin.map_or_else(Stdio::null, Stdio::from));
+    command.args(&launch.args).stdout(Stdio::piped()).stderr(Stdio::piped());
     let links = env::current_dir()?.join(format!(".secrets-{}", process::id()));
     // A killed process with the same id may have left them. They go with the instance at the latest.
     let remove_links = || drop(fs::remove_dir_all(&links));
@@ -99,11 +105,4 @@ fn supervise(launch: &InstanceLaunch, start: StartReport, mut status: &PipeWrite
     }
     remove_links();
     Ok(())
-}
-
-/// Returns the exit code.
-fn report(error: &io::Error) -> u8 {
-    // Nobody may be reading.
-    let _ = writeln!(io::stderr(), "{error}");
-    EXIT_NOT_FOUND
 }

@@ -23,7 +23,7 @@ use capstan_model::requests::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ARGUMENT, LaunchRequest, Masks, SecretValues, StepOutputs, in_image, outputs,
+    LaunchRequest, Masks, SecretValues, StepOutputs, in_image, outputs,
     program::{Program, exit_code},
 };
 use crate::work::{
@@ -32,7 +32,7 @@ use crate::work::{
         outcome::signal_text,
         result_file::{self, RESULT_BYTES_MAX, STATUS_CHARS_MAX},
     },
-    jobs::{ending, http_request},
+    helper::{self, Subcommand},
 };
 
 /// The variable with the path of a step's outputs.
@@ -74,13 +74,14 @@ impl JobLaunch {
         }
         self.command = [spec.program].into_iter().chain(spec.args).collect();
         self.stdin = String::from_utf8_lossy(&spec.stdin).into_owned();
-        let stdin = LaunchRequest::Job(Box::new(self)).to_bytes();
-        StartSpec { program: PROGRAM.to_owned(), args: vec![ARGUMENT.to_owned()], stdin, ..spec }
+        let stdin = helper::encode(&LaunchRequest::Job(Box::new(self)));
+        StartSpec { program: PROGRAM.to_owned(), args: Subcommand::Launch.args(), stdin, ..spec }
     }
 
     pub fn masks(&self) -> Masks {
         // An HTTP call reports its URL without the login.
-        let is_http = self.command.get(1).is_some_and(|argument| argument == http_request::ARGUMENT);
+        let is_http =
+            self.command.get(1).is_some_and(|argument| argument == Subcommand::HttpRequest.argument());
         let urls = self.secrets.variables.values().filter(|value| is_http && value.contains('/'));
         let rests = urls.filter_map(|url| Some(url.split_once('@')?.1.as_bytes()));
         Masks::new(self.secrets.values().chain(rests))
@@ -94,7 +95,7 @@ impl JobLaunch {
 
 pub(super) fn main(launch: &JobLaunch) -> ExitCode {
     let masks = launch.masks();
-    run(launch, &masks).unwrap_or_else(|reason| ending::conclude(Err(masks.text(&reason))))
+    run(launch, &masks).unwrap_or_else(|reason| helper::end_job(Err(masks.text(&reason))))
 }
 
 fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
@@ -135,8 +136,9 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let mut data = result.get("jobData").and_then(JsonText::fields).unwrap_or_default();
     let is_complete = own.state.map_or(end == End::Exited(0), |state| state == TryEnd::Complete);
     if let Some(step) = launch.outputs().filter(|_| is_complete) {
-        data.extend(outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?)?);
-        data = step.job_data(data, &stdout, masks)?;
+        let written = outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?);
+        data.extend(written.map_err(|error| error.to_string())?);
+        data = step.job_data(data, &stdout, masks).map_err(|error| error.to_string())?;
     } else if launch.step.is_some() {
         data.clear();
     } else if let Some((name, _)) = data.iter().find(|(_, value)| masks.withhold_json(value) != **value) {

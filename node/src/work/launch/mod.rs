@@ -17,7 +17,7 @@ pub(crate) mod program;
 mod quoting;
 mod secrets;
 
-use std::{io, process::ExitCode};
+use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,31 +25,17 @@ pub use self::{
     instance::InstanceLaunch, job::JobLaunch, mask::Masks, outputs::StepOutputs, secrets::SecretValues,
 };
 pub(crate) use self::{job::OUTPUT, secrets::SECRETS_DIRECTORY};
+use crate::work::helper;
 
-/// The first argument of the binary for the launcher.
-pub const ARGUMENT: &str = "__launch";
-
-/// The launcher reads it from standard input, so that no secret is in its arguments or its environment.
 #[derive(Serialize, Deserialize)]
 pub enum LaunchRequest {
     Job(Box<JobLaunch>),
     Instance(InstanceLaunch),
 }
 
-impl LaunchRequest {
-    pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("strings and numbers are serialisable")
-    }
-}
-
 pub(crate) fn main() -> ExitCode {
-    match serde_json::from_reader(io::stdin().lock()) {
-        Ok(LaunchRequest::Job(launch)) => job::main(&launch),
-        Ok(LaunchRequest::Instance(launch)) => instance::main(&launch),
-        // The error of a parser may quote a secret.
-        Err(_) => {
-            eprintln!("the launcher cannot read its request");
-            ExitCode::FAILURE
-        }
-    }
+    helper::serve_unreported(|request| match request {
+        LaunchRequest::Job(launch) => job::main(&launch),
+        LaunchRequest::Instance(launch) => instance::main(&launch),
+    })
 }

@@ -8,7 +8,6 @@
 
 use std::{
     convert::Infallible,
-    env,
     fs::OpenOptions,
     io::{self, Write},
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
@@ -24,16 +23,14 @@ use nix::sys::{
     prctl,
     signal::{SigSet, Signal},
 };
+use serde::{Deserialize, Serialize};
 use tokio::{net, sync::Semaphore};
 
 use super::{ADDRESS, GATEWAY};
-use crate::work::instance::ports::PortMapping;
-
-/// The first argument of this program for a relay.
-pub const ARGUMENT: &str = "__relay";
+use crate::work::{helper, instance::ports::PortMapping};
 
 /// The task of a relay.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Order {
     /// The path of the instance's network.
     pub(crate) network: PathBuf,
@@ -44,37 +41,12 @@ pub(crate) struct Order {
     pub(crate) ports: Vec<PortMapping>,
 }
 
-impl Order {
-    /// The arguments after [`ARGUMENT`].
-    pub(crate) fn to_args(&self) -> Vec<String> {
-        let path = |path: &Path| path.to_string_lossy().into_owned();
-        let place = [path(&self.network), self.listen.to_string(), path(&self.ready)];
-        let ports = self.ports.iter().map(|port| format!("{}:{}", port.host, port.container));
-        place.into_iter().chain(ports).collect()
-    }
-
-    fn from_args(mut args: impl Iterator<Item = String>) -> Option<Self> {
-        let (network, listen, ready) = (args.next()?.into(), args.next()?.parse().ok()?, args.next()?.into());
-        let port = |arg: String| {
-            let (host, container) = arg.split_once(':')?;
-            Some(PortMapping { host: host.parse().ok()?, container: container.parse().ok()? })
-        };
-        let ports: Vec<_> = args.map(port).collect::<Option<_>>()?;
-        (!ports.is_empty()).then_some(Self { network, listen, ready, ports })
-    }
-}
-
-/// Runs `capstan __relay`. Returns only if it fails, and writes the reason to standard output.
+/// Returns only if it fails.
 pub fn main() -> ExitCode {
-    let failed = match Order::from_args(env::args().skip(2)) {
-        Some(order) => match relay(&order) {
-            Ok(never) => match never {},
-            Err((attempt, error)) => format!("{attempt}: {error}"),
-        },
-        None => format!("capstan {ARGUMENT} is for capstan's own use"),
-    };
-    println!("{failed}");
-    ExitCode::FAILURE
+    helper::serve(|order| {
+        let Err((attempt, error)) = relay(&order);
+        helper::fail(1, format!("{attempt}: {error}")).into()
+    })
 }
 
 /// The attempt, and its error.
@@ -142,24 +114,4 @@ async fn connect(inside: &[SocketAddr], caller: IpAddr) -> Option<net::TcpStream
         }
     }
     None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn orders_survive_as_arguments() {
-        let order = Order {
-            network: "/proc/7/fd/9".into(),
-            listen: Ipv4Addr::UNSPECIFIED.into(),
-            ready: "/proc/7/fd/10".into(),
-            ports: vec![PortMapping { container: 8080, host: 61_001 }],
-        };
-        assert_eq!(Order::from_args(order.to_args().into_iter()), Some(order));
-        for line in ["", "/n", "/n somewhere /r 1:2", "/n ::1 /r", "/n ::1 /r 1", "/n ::1 /r 1:x"] {
-            let args = line.split_ascii_whitespace().map(str::to_owned);
-            assert_eq!(Order::from_args(args), None, "{line}");
-        }
-    }
 }

@@ -15,7 +15,7 @@ use ureq::{
 };
 
 use super::{Stored, credentials::Target, redirect};
-use crate::work::jobs::ending;
+use crate::work::helper;
 
 /// The most bytes of an answer that are read. The output of the job keeps the last of them.
 const BODY_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -27,16 +27,12 @@ const USER_AGENT: &str = concat!("capstan/", env!("CARGO_PKG_VERSION"));
 /// Runs `capstan __http-request`. Exits with 0 if the status is an expected one, else with 1 and the reason
 /// in the file that `CAPSTAN_RESULT` names.
 pub fn main() -> ExitCode {
-    ending::conclude(run())
+    helper::serve(|stored| helper::end_job(run(&stored)))
 }
 
-fn run() -> Result<(), String> {
-    let mut input = Vec::new();
-    io::stdin().read_to_end(&mut input).map_err(|error| format!("cannot read the call to make: {error}"))?;
-    let stored: Stored =
-        serde_json::from_slice(&input).map_err(|error| format!("cannot read the call to make: {error}"))?;
+fn run(stored: &Stored) -> Result<(), String> {
     let target = Target::of(&stored.url);
-    let answer = call(&stored, &target)?;
+    let answer = call(stored, &target)?;
     let status = answer.status();
     copy_body(answer)?;
     if let Some(path) = std::env::var_os(crate::work::launch::OUTPUT) {

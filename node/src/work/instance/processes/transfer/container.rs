@@ -8,10 +8,12 @@ use std::{
 };
 
 use capstan_container::{PROGRAM, request::Enter};
+use capstan_guardian::memory_file;
 use flate2::read::MultiGzDecoder;
 use nix::sys::stat::{Mode, umask};
 
-use super::{ARGUMENT, Failed, failed, open};
+use super::{Failed, Transfer, failed, open};
+use crate::work::helper::{self, Subcommand};
 
 /// Prints the zip archive `$0` as a tar archive, with the tools of the cell.
 const ZIP_TO_TAR: &str = r#"dir=$(mktemp -d -p .) && unzip -q -o "$0" -d "$dir" >&2 && tar -c -C "$dir" .
@@ -50,12 +52,14 @@ pub(super) fn print(file: &str, bytes_max: u64, container: &Enter) -> Result<(),
 
 /// Copies a file to the cell. Another process reads it, because an upload needs the resolver and the
 /// certificates of the cell.
-pub(super) fn copy_out(file: &str) -> Result<File, Failed> {
+pub(super) fn copy_out(file: String, container: Enter) -> Result<File, Failed> {
     let name = format!("upload-{}", process::id());
     let mut copy = File::create_new(&name).map_err(failed)?;
     fs::remove_file(name).map_err(failed)?;
+    let request = helper::encode(&Transfer::Read { file, bytes_max: u64::MAX, container });
     let mut reader = Command::new(PROGRAM);
-    reader.args([ARGUMENT, "read", file, &u64::MAX.to_string()]).stdout(copy.try_clone().map_err(failed)?);
+    reader.args(Subcommand::Transfer.args()).stdin(memory_file::with(&request).map_err(failed)?);
+    reader.stdout(copy.try_clone().map_err(failed)?);
     let read = reader.output().map_err(failed)?;
     if !read.status.success() {
         return Err((read.status.code().unwrap_or(1), String::from_utf8_lossy(&read.stderr).into_owned()));

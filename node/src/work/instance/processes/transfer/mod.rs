@@ -1,18 +1,10 @@
 //! `capstan __transfer`: moves files into and out of an instance. As a process it ends with its instance, and
 //! has the rights of the instance's user.
-//!
-//! | arguments | does |
-//! |---|---|
-//! | `fetch URL ARCHIVE PART` | fetches an archive to the cell, and prints its length |
-//! | `send FILE URL` | uploads a file, and prints its length |
-//! | `unpack ARCHIVE TO`, `read FILE BYTES_MAX` | reach into a container |
-//! | `provide` | creates the symlinks and files of a host process |
 
 mod container;
 pub(super) mod provide;
 
 use std::{
-    env,
     fs::{self, File},
     io::{self, Read, Write},
     path::{Path, PathBuf},
@@ -20,7 +12,8 @@ use std::{
     time::Duration,
 };
 
-use capstan_container::request::{Enter, Invocation};
+use capstan_container::request::Enter;
+use capstan_os::Draft;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use ureq::{
@@ -30,9 +23,8 @@ use ureq::{
 };
 
 use super::downloads::validators;
+use crate::work::helper;
 
-/// The first argument of this program for a transfer.
-pub const ARGUMENT: &str = "__transfer";
 /// The exit status if the file to send cannot be read.
 pub(super) const UNREADABLE: i32 = 3;
 /// The exit status if the path to send is not a file.
@@ -40,8 +32,6 @@ pub(super) const NO_FILE: i32 = 4;
 /// The exit status if an archive has another checksum.
 pub(super) const WRONG_CHECKSUM: i32 = 5;
 
-/// The variable with the [`TransferOptions`] in JSON.
-const OPTIONS: &str = "CAPSTAN_TRANSFER";
 /// The time to connect.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
@@ -55,54 +45,63 @@ struct Validators {
 /// The exit status and the text of a failed transfer.
 type Failed = (i32, String);
 
-/// The input that other users must not see in the list of processes.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct TransferOptions {
-    /// Of the archive to fetch; empty accepts any.
-    pub(super) checksum: String,
+/// The request of the helper. Without a `container`, the files are those of a host process.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Transfer {
+    /// Fetches an archive to the cell, and prints its length.
+    Fetch(Fetch),
+    /// Uploads a file, and prints its length.
+    Send {
+        file: String,
+        url: String,
+        container: Option<Enter>,
+    },
+    Unpack {
+        archive: String,
+        to: String,
+        container: Enter,
+    },
+    /// Prints the beginning of a file.
+    Read {
+        file: String,
+        bytes_max: u64,
+        container: Enter,
+    },
+    /// Executes the [`provide::Provision`] in this file.
+    Provide(PathBuf),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Fetch {
+    pub(super) url: String,
     pub(super) headers: Vec<(String, String)>,
-    /// The container that has the files; `None` for a host process.
-    pub(super) container: Option<Enter>,
-    /// The file with a [`provide::Provision`].
-    pub(super) provision: PathBuf,
+    /// Empty accepts any.
+    pub(super) checksum: String,
+    pub(super) archive: PathBuf,
+    /// The name of the archive until it is complete.
+    pub(super) part: PathBuf,
 }
 
-impl TransferOptions {
-    pub(super) fn invocation(&self, args: &[&str]) -> Invocation {
-        let args = [ARGUMENT].iter().chain(args).map(ToString::to_string).collect();
-        // Only a path that is not UTF-8 fails, and the process rejects empty options.
-        let options = serde_json::to_string(self).unwrap_or_default();
-        Invocation::of_host(args, vec![(OPTIONS.to_owned(), options)])
-    }
-}
-
-/// Runs `capstan __transfer`. Writes an error to standard error.
 pub fn main() -> ExitCode {
-    let args: Vec<String> = env::args().skip(2).collect();
-    let words: Vec<&str> = args.iter().map(String::as_str).collect();
-    // A node of an earlier version sets no options.
-    let options =
-        env::var(OPTIONS).map_or(Ok(TransferOptions::default()), |json| serde_json::from_str(&json));
-    match options.map_err(failed).and_then(|options| run(&words, &options)) {
+    helper::serve(|transfer| match run(transfer) {
         Ok(()) => ExitCode::SUCCESS,
-        Err((status, text)) => {
-            eprintln!("{text}");
-            ExitCode::from(u8::try_from(status).expect("all of them are small"))
-        }
-    }
+        Err((status, text)) => helper::fail(u8::try_from(status).unwrap_or(1), text).into(),
+    })
 }
 
-fn run(args: &[&str], options: &TransferOptions) -> Result<(), Failed> {
+fn run(transfer: Transfer) -> Result<(), Failed> {
     let print = |bytes: u64| println!("{bytes}");
-    match (args, &options.container) {
-        (["fetch", url, archive, part], _) => fetch(url, archive.as_ref(), part.as_ref(), options).map(print),
-        (["send", file, url], None) => send(open(file)?, url).map(print),
-        (["send", file, url], Some(_)) => send(container::copy_out(file)?, url).map(print),
-        (["unpack", archive, to], Some(enter)) => container::unpack(archive, to, enter).map_err(failed),
-        (["read", file, bytes], Some(enter)) => container::print(file, bytes.parse().map_err(failed)?, enter),
-        (["provide"], None) => provide::run(&options.provision).map_err(failed),
-        _ => Err((64, format!("capstan {ARGUMENT} is for capstan's own use"))),
+    match transfer {
+        Transfer::Fetch(request) => fetch(&request).map(print),
+        Transfer::Send { file, url, container: None } => send(open(&file)?, &url).map(print),
+        Transfer::Send { file, url, container: Some(enter) } => {
+            send(container::copy_out(file, enter)?, &url).map(print)
+        }
+        Transfer::Unpack { archive, to, container } => {
+            container::unpack(&archive, &to, &container).map_err(failed)
+        }
+        Transfer::Read { file, bytes_max, container } => container::print(&file, bytes_max, &container),
+        Transfer::Provide(file) => provide::run(&file).map_err(failed),
     }
 }
 
@@ -121,10 +120,10 @@ fn agent() -> Agent {
 }
 
 /// Fetches an archive, unless the existing one is up to date. Returns its length in bytes.
-fn fetch(url: &str, archive: &Path, part: &Path, options: &TransferOptions) -> Result<u64, Failed> {
+fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> Result<u64, Failed> {
     let known = known_of(archive);
     let mut request = agent().get(url);
-    for (name, value) in &options.headers {
+    for (name, value) in headers {
         request = request.header(name, value);
     }
     if let Some(etag) = &known.etag {
@@ -149,19 +148,17 @@ fn fetch(url: &str, archive: &Path, part: &Path, options: &TransferOptions) -> R
     }
     let text = |name| answer.headers().get(name).and_then(|value| Some(value.to_str().ok()?.to_owned()));
     let new = Validators { etag: text(header::ETAG), last_modified: text(header::LAST_MODIFIED) };
-    let mut file = File::create(part).map_err(failed)?;
-    let (bytes, checksum) = copy_hashing(answer.into_body().into_reader(), &mut file).map_err(failed)?;
-    if !options.checksum.is_empty() && checksum != options.checksum {
-        return Err((
-            WRONG_CHECKSUM,
-            format!("the archive has the checksum {checksum}, not {}", options.checksum),
-        ));
+    // The user that unpacks the archive must be able to read it.
+    let mut draft = Draft::create(part.clone(), 0o644, &[]).and_then(Draft::ignore_umask).map_err(failed)?;
+    let (bytes, checksum) =
+        copy_hashing(answer.into_body().into_reader(), &mut draft.file).map_err(failed)?;
+    if !expected.is_empty() && checksum != *expected {
+        return Err((WRONG_CHECKSUM, format!("the archive has the checksum {checksum}, not {expected}")));
     }
     let keep = || {
-        make_readable(&file)?;
         // Before the archive changes, so that its validators never belong to another one.
         remove_if_there(&validators(archive))?;
-        fs::rename(part, archive)?;
+        draft.rename(archive)?;
         fs::write(validators(archive), serde_json::to_vec(&new).expect("texts are serialisable"))?;
         io::Result::Ok(bytes)
     };
@@ -178,12 +175,6 @@ fn copy_hashing(mut from: impl Read, to: &mut File) -> io::Result<(u64, String)>
     }
     let hex: String = hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     Ok((bytes, format!("sha256:{hex}")))
-}
-
-/// The user that unpacks the archive must be able to read it.
-fn make_readable(file: &File) -> io::Result<()> {
-    use std::os::unix::fs::PermissionsExt;
-    file.set_permissions(fs::Permissions::from_mode(0o644))
 }
 
 fn remove_if_there(path: &Path) -> io::Result<()> {
