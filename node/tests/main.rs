@@ -21,6 +21,7 @@ mod guardian_service;
 mod installed;
 mod instances;
 mod keepers;
+mod layers;
 mod limits;
 mod manual;
 mod peer_net;

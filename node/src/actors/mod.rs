@@ -1,15 +1,12 @@
 //! The actors of a node. Each compares the replicated state with its own work, and starts or stops the
 //! difference.
 //!
-//! * On every machine: [`host`] runs the work of its assignment. `cell` has the instances and tasks, and `placed`
-//!   has a [`sequence`] actor for each request with tries here.
-//! * On every server: [`owner`] has a [`request`] actor for each request with work for its owner. A request actor
-//!   has a [`sequence`] actor for each sequence with running tries or waiting retries. `budget` reports how much
-//!   state the node can hold, `disk` a full disk, and `name` its name.
-//! * On the leader, for one term: [`liveness`], [`auctioneer`], [`converger`], `placer`, [`resolver`], [`scheduler`] and [`steward`],
-//!   started by `leadership`.
-//! * For all of them: `tools`; `alarm`, which ends them together; `mailbox` and `state_changes`, which wake
-//!   them; `log_clock`; `proposals`.
+//! * On every machine: [`host`] runs the instances, tasks and tries of its assignment.
+//! * On every server: [`owner`] runs the requests that it owns. `budget`, `disk` and `name` report facts about it.
+//! * Below both: a [`sequence`] actor runs tries and waits for retries.
+//! * On the leader, for one term: those in [`leader`].
+//! * To other systems: [`callbacks`] of tasks, `traces` of requests.
+//! * For all of them: `tools` and `log_clock`; `alarm` ends them together; `mailbox` and `state_changes` wake them.
 
 mod alarm;
 mod budget;

@@ -10,10 +10,10 @@ use std::{
 
 use nix::unistd::{Uid, User};
 
-use crate::config::{DataDirectoryError, FileError, Settings, UNITS_CONFIG, data_directory, directory, home};
-
-/// The work user that the package and the container image create.
-const USER: &str = "capstan-work";
+use crate::{
+    config::{DataDirectoryError, FileError, Settings, UNITS_CONFIG, data_directory, directory, home},
+    os::work_user::default_user,
+};
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct IsolateArgs {
@@ -41,11 +41,6 @@ pub enum Failure {
     File { path: PathBuf, source: io::Error },
     #[error("{0}")]
     Other(String),
-}
-
-/// The work user of a node whose settings name none.
-pub(crate) fn default_user() -> String {
-    if User::from_name(USER).is_ok_and(|user| user.is_some()) { USER } else { "nobody" }.to_owned()
 }
 
 /// Notes the work user in the data directory, and gives it the files of jobs. Restarts the systemd units if

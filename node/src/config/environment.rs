@@ -14,6 +14,9 @@ use clap::{
 use super::flags::ServerArgs;
 
 const PREFIX: &str = "CAPSTAN_";
+/// The variable with the name of the machine, for placed tries. It is no setting, because a job may start a node.
+pub const MACHINE_NAME: &str = "CAPSTAN_MACHINE_NAME";
+
 /// The guardian sets it for its processes. One of them may start a node, which must not report it.
 const OF_PROCESSES: &str = "CAPSTAN_NODE_DIR";
 /// The beginning of a variable for client commands. It is not a section of the settings.
@@ -135,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_node_that_a_job_starts_ignores_the_name_of_the_machine() {
-        let (name, known) = (crate::work::jobs::MACHINE_NAME, known());
+        let (name, known) = (MACHINE_NAME, known());
         assert_eq!((known.contains(name), problem(name, &known)), (false, None));
     }
 

@@ -10,8 +10,9 @@
 //! * `unreadable`: the message about a file that the node cannot read.
 //! * `data_directory`: the directory alone, for commands that need no other setting.
 //! * `start`: the way in which the node starts; `directory`: files in the data directory that decide it.
-//!   `host`: the address at which others reach the node.
+//!   `advertised`: the address at which others reach the node.
 //! * `check`: the rules for settings. Every [`Config`] has passed it.
+//! * [`worker_identity`]: the file of a worker. [`telemetry`]: the log and the metrics.
 
 pub(crate) mod advertised;
 mod check;
@@ -137,7 +138,8 @@ impl Config {
     pub fn load(args: ServerArgs) -> Result<Self, ConfigError> {
         let mut settings = match args.config {
             Some(path) => {
-                let path = home::expand(path).map_err(|problem| ConfigError::Wrong(vec![problem]))?;
+                let path =
+                    home::expand(path).map_err(|problem| ConfigError::Wrong(vec![problem.to_string()]))?;
                 Settings::read(&path)?
             }
             None => Settings::default(),

@@ -5,19 +5,17 @@ use std::{marker::PhantomData, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::{
-    ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart, JobOutputRead, MeasuredInstance, OutputPage,
-    ReadJobOutput, ReadOutput, ResolveError, SessionKey, TryStatus,
+    ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart, JobOutputRead, MeasuredInstance, OutputError,
+    OutputPage, ReadJobOutput, ReadOutput, ResolveError, SessionKey, TryStatus,
 };
 use capstan_model::{
     auth::Author,
     ids::{NodeId, RequestId},
     secrets::{Key, KeyId},
 };
-use capstan_raft_store::peer::{Channel, Opaque, PeerReply, PeerRequest, Transport};
+use capstan_raft_store::peer::{Channel, Opaque, PeerError, PeerReply, PeerRequest, Transport};
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Serialize, de::DeserializeOwned};
-
-use crate::net::gateway::{Batch, CallError, Verdicts, protocol::Numbered};
 
 /// Gets the statuses of the tries that run on a node, of one request or of all.
 pub const LIVE_STATUS: PeerCall<Option<RequestId>, Vec<TryStatus>> = PeerCall::new(9, 7);
@@ -56,14 +54,7 @@ pub const WRITE_EXEC: PeerCall<(SessionKey, ExecInput), Result<ExecAccepted, Exe
 /// Waits for the output of a session after an offset.
 pub const READ_EXEC: PeerCall<(SessionKey, u64), Result<ExecOutput, ExecError>> = PeerCall::new(21, 19);
 
-/// Takes the heartbeats of workers from a gateway to the leader. Nodes know this call and the next two from
-/// [`capstan_model::machine::versions::V4`] on.
-pub const WORKER_HEARTBEATS: PeerCall<Batch, Result<Verdicts, String>> = PeerCall::new(22, 20);
-/// Asks the leader for the gateway of a worker.
-pub const FIND_WORKER: PeerCall<NodeId, Result<NodeId, String>> = PeerCall::new(23, 21);
-/// Passes another call to a worker of this gateway, with the time for which its caller waits.
-pub const CALL_WORKER: PeerCall<(NodeId, Numbered, Duration), Result<Numbered, CallError>> =
-    PeerCall::new(24, 22);
+// Requests 22 to 24 and replies 20 to 22 are those between gateways, in `gateway::calls`.
 
 /// Gets the images that a worker is pulling, as a JSON list. Servers have them in their [`NODE_STATUS`].
 pub const IMAGE_PULLS: PeerCall<(), Vec<u8>> = PeerCall::new(25, 23);
@@ -80,6 +71,33 @@ pub const SEARCH_OUTPUT: PeerCall<(ReadOutput, String), Result<OutputPage, Strin
 /// Reads the `ImageDefaults` of an image, as JSON. Nodes know this call from [`capstan_model::machine::versions::V5`] on.
 pub const INSPECT_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCall::new(29, 27);
 
+/// Why a call has no reply.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RpcError {
+    #[error(transparent)]
+    Transport(#[from] PeerError),
+    /// The other node does not know the call, or cannot serve it.
+    #[error("{0}")]
+    Failed(String),
+    #[error("its reply cannot be decoded")]
+    Undecodable,
+}
+
+impl RpcError {
+    pub(crate) fn for_output(self, node: NodeId) -> OutputError {
+        match self {
+            Self::Transport(error) => OutputError::Unreachable { node, reason: error.to_string() },
+            error => OutputError::Unreadable { node, reason: error.to_string() },
+        }
+    }
+}
+
+/// As [`READ_OUTPUT`], with the query's `grep` and `version`. The reply adds the version and the event of each
+/// line, as JSON. Nodes know this call from [`capstan_model::machine::versions::V5`] on.
+pub const READ_TAGGED_OUTPUT: PeerCall<TaggedQuery, Result<(OutputPage, Vec<u8>), String>> =
+    PeerCall::new(30, 28);
+pub type TaggedQuery = (ReadOutput, Option<String>, Option<u32>);
+
 /// A call with a request of type `Q` and a reply of type `A`.
 pub struct PeerCall<Q, A> {
     request: u32,
@@ -92,7 +110,7 @@ where
     Q: Serialize + DeserializeOwned,
     A: Serialize + DeserializeOwned,
 {
-    const fn new(request: u32, reply: u32) -> Self {
+    pub(super) const fn new(request: u32, reply: u32) -> Self {
         Self { request, reply, types: PhantomData }
     }
 
@@ -104,21 +122,21 @@ where
         PeerReply::Application(Opaque { number: self.reply, content: encode(reply) })
     }
 
-    /// Calls a node. The error is the reason that it gave no reply.
+    /// Calls a node.
     pub fn call(
         &self,
         transport: &dyn Transport,
         node: NodeId,
         request: &Q,
         time_max: Duration,
-    ) -> BoxFuture<'static, Result<A, String>>
+    ) -> BoxFuture<'static, Result<A, RpcError>>
     where
         Q: 'static,
         A: 'static,
     {
         let this = Self::new(self.request, self.reply);
         let reply = transport.call(node, Channel::Forward, self.request(request), time_max);
-        reply.map(move |reply| this.read_reply(reply.map_err(|error| error.to_string())?)).boxed()
+        reply.map(move |reply| this.read_reply(reply?)).boxed()
     }
 
     /// Decodes a request; `None` if it is that of another call, or damaged.
@@ -130,13 +148,13 @@ where
     ///
     /// # Errors
     /// The other node failed, or its reply cannot be decoded.
-    pub fn read_reply(&self, reply: PeerReply) -> Result<A, String> {
+    pub fn read_reply(&self, reply: PeerReply) -> Result<A, RpcError> {
         match reply {
             PeerReply::Application(message) => decode(self.reply, &message),
-            PeerReply::Failed(reason) => return Err(reason),
+            PeerReply::Failed(reason) => return Err(RpcError::Failed(reason)),
             _ => None,
         }
-        .ok_or_else(|| "its reply cannot be decoded".to_owned())
+        .ok_or(RpcError::Undecodable)
     }
 }
 

@@ -1,7 +1,15 @@
 //! Connections to servers, workers and resolvers, and the keys that secure them.
+//!
+//! * [`peer`]: the peer port, and connections between servers.
+//! * [`worker`], [`gateway`]: the two ends of a worker's connection.
+//! * [`link`]: the assignment and the reports of a machine, over either.
+//! * [`calls`]: the numbers and types of RPCs. [`frame`], `exchange`: the bytes of all connections.
+//! * [`tls`]: keys and certificates. [`keyring`]: the keys of secrets. [`dns`]: healthy instances by name.
 
 pub mod calls;
 pub mod dns;
+mod exchange;
+pub mod frame;
 pub mod gateway;
 pub mod keyring;
 pub mod link;

@@ -2,4 +2,5 @@
 
 pub mod clock;
 pub mod entropy;
+pub(crate) mod files;
 pub mod work_user;

@@ -1,4 +1,4 @@
-//! Answers the calls of other nodes.
+//! Finds the handler of a call from another node.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,26 +18,33 @@ use tracing::Instrument;
 use crate::{
     net::{
         calls::{
-            CREATE_EXEC, GET_KEY, HOST_NAME, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_EXEC,
-            READ_JOB_OUTPUT, READ_OUTPUT, SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
+            CREATE_EXEC, GET_KEY, HOST_NAME, IMAGE_PULLS, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS,
+            READ_EXEC, READ_JOB_OUTPUT, READ_OUTPUT, READ_TAGGED_OUTPUT, SEARCH_OUTPUT, STORE_KEY,
+            USAGE_HISTORY, WRITE_EXEC,
         },
         gateway::Gateway,
         keyring::Keyring,
     },
-    rpc::{
-        image_tags::{self, ImageQuery},
-        instance_output, instance_usage,
-        job_output::JobOutputs,
-        live_status::Statuses,
-        node_status, spans,
+    rpc::{image_tags, instance_output, instance_usage, job_output, node_status, spans, tries::Tries},
+    work::{
+        cell::Drivers,
+        exec::Sessions,
+        images::{ImageQuery, Images},
+        instance::processes::Folders,
+        usage_history::{UsageSampler, measure},
     },
-    work::{cell::Drivers, exec::Sessions, instance::processes::Folders, usage_history::UsageSampler},
 };
 
-/// Serves the calls about the machine, its instances and its tasks, on servers and workers alike.
+/// Serves the calls of [`crate::net::calls`], on servers and workers alike.
 #[derive(Clone)]
-pub struct CellCalls {
-    /// For [`READ_OUTPUT`] and [`SEARCH_OUTPUT`].
+pub struct Dispatcher {
+    /// `None` on a worker.
+    pub server: Option<ServerHandlers>,
+    /// For [`LIVE_STATUS`] and [`READ_JOB_OUTPUT`].
+    pub tries: Tries,
+    /// For [`IMAGE_PULLS`].
+    pub images: Option<Arc<Images>>,
+    /// For [`READ_OUTPUT`], [`READ_TAGGED_OUTPUT`] and [`SEARCH_OUTPUT`].
     pub folders: Folders,
     /// For [`MEASURE_INSTANCES`].
     pub guardian: InstanceClient,
@@ -49,24 +56,24 @@ pub struct CellCalls {
     pub sessions: Sessions,
 }
 
-/// The service of the store, and the calls that the store only passes on.
-pub struct PeersAnswered {
-    /// Answers all other calls.
-    pub store: Arc<dyn PeerService>,
-    /// Answers [`LIVE_STATUS`].
-    pub statuses: Statuses,
-    /// Answers [`READ_JOB_OUTPUT`].
-    pub job_outputs: JobOutputs,
-    /// Answers [`GET_KEY`] and [`STORE_KEY`].
+/// The handlers that only a server has.
+#[derive(Clone)]
+pub struct ServerHandlers {
+    /// For [`GET_KEY`] and [`STORE_KEY`].
     pub keyring: Keyring,
-    pub cell: CellCalls,
-    /// Serves the calls of other gateways.
+    /// For the calls of other gateways.
     pub gateway: Gateway,
-    /// Answers [`NODE_STATUS`], once this node serves callers.
+    /// For [`NODE_STATUS`], once this node serves HTTP.
     pub api: Arc<OnceLock<Api>>,
 }
 
-impl PeerService for PeersAnswered {
+/// The service of the store, with the calls that the store only passes on.
+pub struct ServerService {
+    pub store: Arc<dyn PeerService>,
+    pub dispatcher: Dispatcher,
+}
+
+impl PeerService for ServerService {
     fn identity(&self) -> PeerIdentity {
         self.store.identity()
     }
@@ -105,41 +112,47 @@ impl PeerService for PeersAnswered {
 
     fn handle(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerReply> {
         let PeerRequest::Application(message) = request else { return self.store.handle(from, request) };
-        let (message, span) = spans::unwrap(Some(from), message);
-        tracing::debug!(parent: &span, call = message.number, "serving a call of another node");
-        self.serve(from, &message).instrument(span).boxed()
+        self.dispatcher.dispatch(Some(from), message)
     }
 }
 
-impl PeersAnswered {
-    fn serve(&self, from: NodeId, message: &Opaque) -> BoxFuture<'static, PeerReply> {
-        if let Some(reply) = self.gateway.serve_call(from, message) {
-            return reply;
-        }
-        if let Some(request) = LIVE_STATUS.read_request(message) {
-            return self.statuses.of_this_node(request).map(|statuses| LIVE_STATUS.reply(&statuses)).boxed();
-        }
-        if let Some(selection) = READ_JOB_OUTPUT.read_request(message) {
-            let read = self.job_outputs.of_this_node(&selection);
-            return read.map(|read| READ_JOB_OUTPUT.reply(&read)).boxed();
-        }
+impl ServerHandlers {
+    fn serve(&self, from: NodeId, message: &Opaque) -> Option<BoxFuture<'static, PeerReply>> {
         if let Some(id) = GET_KEY.read_request(message) {
-            return ready(GET_KEY.reply(&self.keyring.own(id))).boxed();
+            return Some(ready(GET_KEY.reply(&self.keyring.own(id))).boxed());
         }
         if let Some(key) = STORE_KEY.read_request(message) {
             let keyring = self.keyring.clone();
-            return async move { STORE_KEY.reply(&keyring.store(key).await) }.boxed();
+            return Some(async move { STORE_KEY.reply(&keyring.store(key).await) }.boxed());
         }
         if NODE_STATUS.read_request(message).is_some() {
-            return ready(node_status::of_this_node(self.api.get())).boxed();
+            return Some(ready(node_status::of_this_node(self.api.get())).boxed());
         }
-        self.cell.serve(message)
+        self.gateway.serve_call(from, message)
     }
 }
 
-impl CellCalls {
+impl Dispatcher {
+    /// A worker does not know which node a call is `from`.
+    pub(crate) fn dispatch(&self, from: Option<NodeId>, message: Opaque) -> BoxFuture<'static, PeerReply> {
+        let (message, span) = spans::unwrap(from, message);
+        tracing::debug!(parent: &span, call = message.number, "serving a call of another node");
+        let reply = self.server.as_ref().and_then(|server| server.serve(from?, &message));
+        reply.unwrap_or_else(|| self.serve(&message)).instrument(span).boxed()
+    }
+
     /// Fails all other calls as unknown.
-    pub(crate) fn serve(&self, message: &Opaque) -> BoxFuture<'static, PeerReply> {
+    fn serve(&self, message: &Opaque) -> BoxFuture<'static, PeerReply> {
+        if let Some(request) = LIVE_STATUS.read_request(message) {
+            return self.tries.statuses(request).map(|statuses| LIVE_STATUS.reply(&statuses)).boxed();
+        }
+        if let Some(selection) = READ_JOB_OUTPUT.read_request(message) {
+            let read = job_output::of_this_node(&self.tries, &selection);
+            return read.map(|read| READ_JOB_OUTPUT.reply(&read)).boxed();
+        }
+        if IMAGE_PULLS.read_request(message).is_some() {
+            return ready(node_status::own_pulls(self.images.as_deref())).boxed();
+        }
         if let Some(query) = READ_OUTPUT.read_request(message) {
             let reply = |page: Result<_, String>| {
                 READ_OUTPUT.reply(
@@ -148,13 +161,16 @@ impl CellCalls {
             };
             return instance_output::of_this_node(&self.folders, query).map(reply).boxed();
         }
+        if let Some(query) = READ_TAGGED_OUTPUT.read_request(message) {
+            return instance_output::serve_tagged(&self.folders, query);
+        }
         if let Some((mut query, pattern)) = SEARCH_OUTPUT.read_request(message) {
             query.grep = Some(pattern);
             let page = instance_output::of_this_node(&self.folders, query);
             return page.map(|page| SEARCH_OUTPUT.reply(&page)).boxed();
         }
         if let Some(instances) = MEASURE_INSTANCES.read_request(message) {
-            let measured = instance_usage::of_this_node(self.guardian.clone(), instances);
+            let measured = measure(self.guardian.clone(), instances);
             return measured.map(|measured| MEASURE_INSTANCES.reply(&measured)).boxed();
         }
         if let Some(instance) = USAGE_HISTORY.read_request(message) {

@@ -14,18 +14,11 @@ use futures::future::{BoxFuture, FutureExt, ready};
 
 use crate::{
     net::calls::{INSPECT_IMAGE, PeerCall, RESOLVE_IMAGE},
-    work::cell::Drivers,
+    work::{cell::Drivers, images::ImageQuery},
 };
 
 /// The most workers that are asked for one tag, each after the other has failed.
 const WORKERS_ASKED_MAX: usize = 3;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ImageQuery {
-    Digest,
-    /// [`ImageDefaults`] in JSON.
-    Defaults,
-}
 
 impl ImageQuery {
     pub(crate) fn rpc(self) -> &'static PeerCall<String, Result<String, ResolveError>> {

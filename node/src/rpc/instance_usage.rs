@@ -4,25 +4,19 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_api::ports::{InstanceUsage, MeasuredInstance};
-use capstan_guardian::{
-    client::InstanceClient,
-    protocol::instance::{InstanceId, Usage},
-};
+use capstan_guardian::client::InstanceClient;
 use capstan_model::ids::NodeId;
-use capstan_raft_store::peer::{Channel, PeerReply, Transport};
+use capstan_raft_store::peer::{PeerReply, Transport};
 use capstan_types::cluster::UsageHistory;
-use futures::future::{BoxFuture, FutureExt, ready};
-use tokio::time::timeout;
+use futures::future::{BoxFuture, FutureExt, TryFutureExt, ready};
 
 use crate::{
-    net::calls::{MEASURE_INSTANCES, USAGE_HISTORY},
-    work::usage_history::UsageSampler,
+    net::calls::{MEASURE_INSTANCES, RpcError, USAGE_HISTORY},
+    work::usage_history::{UsageSampler, measure},
 };
 
-/// The time limit of a call to another node, and of the guardian's answer.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// The most instances in one answer.
-const INSTANCES_MAX: usize = 4_096;
+/// The time limit of a call to another node.
+const CALL_MAX: Duration = Duration::from_secs(1);
 /// The largest history that this node parses. An hour has about 10 KiB, but a worker may send anything.
 const HISTORY_BYTES_MAX: usize = 64 * 1024;
 
@@ -34,33 +28,15 @@ pub struct Usages {
     pub transport: Arc<dyn Transport>,
 }
 
-/// Measures instances of this node.
-pub(crate) fn of_this_node(
-    guardian: InstanceClient,
-    mut instances: Vec<u128>,
-) -> BoxFuture<'static, Vec<MeasuredInstance>> {
-    instances.truncate(INSTANCES_MAX);
-    async move {
-        let asked = guardian.measure(instances.into_iter().map(InstanceId).collect());
-        // No instance runs without a guardian.
-        let Ok(Ok(usages)) = timeout(ANSWER_MAX, asked).await else { return Vec::new() };
-        usages.into_iter().map(measured).collect()
-    }
-    .boxed()
-}
-
 impl InstanceUsage for Usages {
     fn measure(&self, node: NodeId, instances: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>> {
         if node == self.me {
-            return of_this_node(self.guardian.clone(), instances);
+            return measure(self.guardian.clone(), instances).boxed();
         }
-        let request = MEASURE_INSTANCES.request(&instances);
-        let call = self.transport.call(node, Channel::Forward, request, ANSWER_MAX);
-        async move {
-            let reply = call.await.map_err(|error| error.to_string());
-            reply.and_then(|reply| MEASURE_INSTANCES.read_reply(reply)).unwrap_or_default()
-        }
-        .boxed()
+        MEASURE_INSTANCES
+            .call(&*self.transport, node, &instances, CALL_MAX)
+            .map(Result::unwrap_or_default)
+            .boxed()
     }
 
     fn history(
@@ -71,8 +47,8 @@ impl InstanceUsage for Usages {
         if node == self.me {
             return ready(Ok(self.sampler.history(instance))).boxed();
         }
-        let call = USAGE_HISTORY.call(&*self.transport, node, &instance, ANSWER_MAX);
-        call.map(|reply| parse_history(&reply?)).boxed()
+        let call = USAGE_HISTORY.call(&*self.transport, node, &instance, CALL_MAX);
+        call.map(|reply| parse_history(&reply?)).map_err(|error| error.to_string()).boxed()
     }
 }
 
@@ -80,14 +56,9 @@ pub(crate) fn history_reply(history: &UsageHistory) -> PeerReply {
     USAGE_HISTORY.reply(&serde_json::to_vec(history).expect("wire types are plain data with string keys"))
 }
 
-fn parse_history(json: &[u8]) -> Result<UsageHistory, String> {
+fn parse_history(json: &[u8]) -> Result<UsageHistory, RpcError> {
     let parsed = (json.len() <= HISTORY_BYTES_MAX).then(|| serde_json::from_slice(json).ok());
-    parsed.flatten().ok_or_else(|| "its reply cannot be decoded".to_owned())
-}
-
-fn measured((InstanceId(instance_guid), usage): (InstanceId, Usage)) -> MeasuredInstance {
-    let Usage { memory_bytes, cpu_ms } = usage;
-    MeasuredInstance { instance_guid, memory_bytes, cpu_ms }
+    parsed.flatten().ok_or(RpcError::Undecodable)
 }
 
 #[cfg(test)]
@@ -111,6 +82,6 @@ mod tests {
             let history = UsageHistory { samples: vec![None; slots], ..UsageHistory::default() };
             parse_history(&USAGE_HISTORY.read_reply(history_reply(&history))?).map(|it| it.samples.len())
         };
-        assert_eq!([sent(180), sent(20_000)], [Ok(180), Err("its reply cannot be decoded".to_owned())]);
+        assert_eq!([sent(180), sent(20_000)], [Ok(180), Err(RpcError::Undecodable)]);
     }
 }

@@ -1,61 +1,38 @@
 //! The output of running tries: read from the processes of this node, or with a call to the node that runs
 //! them.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use capstan_api::ports::{
     JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobOutput,
 };
 use capstan_guardian::output::Stream;
-use capstan_model::{ids::NodeId, placement::assignment::Assignment, requests::command::TryId};
-use capstan_raft_store::{
-    handle::ClusterHandle,
-    peer::{Channel, Transport},
-};
-use futures::future::{BoxFuture, FutureExt, ready};
+use capstan_model::ids::NodeId;
+use futures::future::{BoxFuture, FutureExt, TryFutureExt, ready};
 
+use super::tries::{AllTries, Tries, TryList};
 use crate::{
-    net::calls::READ_JOB_OUTPUT,
-    work::executor::{Executor, OutputPiece, OutputPlace, TryKey},
+    net::{calls::READ_JOB_OUTPUT, link::Link},
+    work::executor::{OutputPiece, OutputPlace, TryKey},
 };
 
 /// The time limit of a call to another node.
 const CALL_MAX: Duration = Duration::from_secs(1);
 
-#[derive(Clone)]
-pub struct JobOutputs {
-    pub cluster: ClusterHandle,
-    pub executor: Arc<dyn Executor>,
-    pub transport: Arc<dyn Transport>,
-}
-
-impl JobOutputs {
-    /// Reads from the processes of this node.
-    pub fn of_this_node(&self, selection: &ReadJobOutput) -> BoxFuture<'static, JobOutputRead> {
-        let view = self.cluster.view();
-        let running = view.state().running_try(self.cluster.incarnation(), selection.request, selection.job);
-        read(running.map(|running| running.id), view.index(), &*self.executor, selection)
-    }
-}
-
-/// Reads from the processes of a worker.
-pub fn of_worker(
-    assignment: &Assignment,
-    executor: &dyn Executor,
-    selection: &ReadJobOutput,
-) -> BoxFuture<'static, JobOutputRead> {
-    let given = assignment.tries.get(&(selection.request, selection.job));
-    read(given.map(|given| given.id), assignment.index, executor, selection)
-}
-
-/// `running` is the try of the job on this machine at the log index `known`.
-fn read(
-    running: Option<TryId>,
-    known: u64,
-    executor: &dyn Executor,
-    selection: &ReadJobOutput,
-) -> BoxFuture<'static, JobOutputRead> {
-    let ReadJobOutput { try_no, after, index, .. } = *selection;
+/// Reads from the processes of this node.
+pub(super) fn of_this_node(tries: &Tries, selection: &ReadJobOutput) -> BoxFuture<'static, JobOutputRead> {
+    let ReadJobOutput { request, job, try_no, after, index, .. } = *selection;
+    // The try of the job on this machine at the log index `known`.
+    let (running, known) = match &tries.list {
+        TryList::State(cluster) => {
+            let view = cluster.view();
+            (view.state().running_try(cluster.incarnation(), request, job).map(|it| it.id), view.index())
+        }
+        TryList::Assignment(link) => {
+            let assignment = link.assignment();
+            (assignment.tries.get(&(request, job)).map(|it| it.id), assignment.index)
+        }
+    };
     let Some(id) = running.filter(|id| id.try_no == try_no) else {
         // Only a newer state than that of the caller shows that the try has ended. An older one can lack the try.
         let read = if known > index {
@@ -66,30 +43,21 @@ fn read(
         return ready(read).boxed();
     };
     let after = OutputPlace { stdout: after.stdout, stderr: after.stderr };
-    let read = executor.output(TryKey::from(&id).into(), after);
+    let read = tries.executor.output(TryKey::from(&id).into(), after);
     read.map(|pieces| JobOutputRead::Written(pieces.into_iter().map(piece).collect())).boxed()
 }
 
-impl JobOutput for JobOutputs {
+impl JobOutput for AllTries {
     fn read(
         &self,
         node: NodeId,
         selection: ReadJobOutput,
     ) -> BoxFuture<'static, Result<JobOutputRead, OutputError>> {
-        if node == self.cluster.node_id() {
-            return self.of_this_node(&selection).map(Ok).boxed();
+        if node == self.me {
+            return of_this_node(&self.own, &selection).map(Ok).boxed();
         }
-        let call = self.transport.call(node, Channel::Forward, READ_JOB_OUTPUT.request(&selection), CALL_MAX);
-        async move {
-            match call.await {
-                Ok(reply) => {
-                    let read = READ_JOB_OUTPUT.read_reply(reply);
-                    read.map_err(|reason| OutputError::Unreadable { node, reason })
-                }
-                Err(error) => Err(OutputError::Unreachable { node, reason: error.to_string() }),
-            }
-        }
-        .boxed()
+        let call = READ_JOB_OUTPUT.call(&*self.transport, node, &selection, CALL_MAX);
+        call.map_err(move |error| error.for_output(node)).boxed()
     }
 }
 

@@ -6,24 +6,20 @@ use std::{sync::Arc, time::Duration};
 use capstan_api::ports::{LiveStatus, TryStatus};
 use capstan_model::{
     ids::{NodeId, RequestId},
-    placement::assignment::Assignment,
     requests::view::RunningTry,
 };
-use capstan_raft_store::{
-    handle::ClusterHandle,
-    peer::{Channel, Transport},
-};
 use futures::{
-    future::{BoxFuture, FutureExt, join_all, ready},
+    future::{BoxFuture, FutureExt, TryFutureExt, join_all, ready},
     stream::{self, Stream, StreamExt},
 };
 use tokio::time::sleep;
 
+use super::tries::{AllTries, Tries, TryList};
 use crate::{
-    net::calls::LIVE_STATUS,
+    net::{calls::LIVE_STATUS, link::Link},
     work::{
         executor::{Executor, ProcessKey, TryKey},
-        jobs::{JobTypes, Run, RunInput, container},
+        jobs::{Run, RunInput, container},
     },
 };
 
@@ -39,14 +35,6 @@ const TRIES_MAX: usize = 4_096;
 /// The most status files that are read at the same time.
 const READS_AT_ONCE: usize = 32;
 
-#[derive(Clone)]
-pub struct Statuses {
-    pub cluster: ClusterHandle,
-    pub executor: Arc<dyn Executor>,
-    pub jobs: JobTypes,
-    pub transport: Arc<dyn Transport>,
-}
-
 /// The source of a status.
 enum Source {
     Fixed(&'static str),
@@ -54,16 +42,25 @@ enum Source {
     Process(ProcessKey),
 }
 
-impl Statuses {
+impl Tries {
     /// The statuses of the tries that run on this node, of one request or of all.
-    pub(crate) fn of_this_node(&self, request: Option<RequestId>) -> BoxFuture<'static, Vec<TryStatus>> {
-        let view = self.cluster.view();
-        let (state, me) = (view.state(), self.cluster.incarnation());
-        let sources: Vec<(TryKey, Source)> = match request {
-            Some(request) => {
-                state.running_of(me, request).filter_map(|r| self.source(&r)).take(TRIES_MAX).collect()
+    pub(super) fn statuses(&self, request: Option<RequestId>) -> BoxFuture<'static, Vec<TryStatus>> {
+        let sources = match &self.list {
+            TryList::State(cluster) => {
+                let (view, me, source) =
+                    (cluster.view(), cluster.incarnation(), |it: RunningTry<'_>| self.source(&it));
+                match request {
+                    Some(id) => view.state().running_of(me, id).filter_map(source).take(TRIES_MAX).collect(),
+                    None => view.state().running_under(me).filter_map(source).take(TRIES_MAX).collect(),
+                }
             }
-            None => state.running_under(me).filter_map(|r| self.source(&r)).take(TRIES_MAX).collect(),
+            // All placed tries are processes.
+            TryList::Assignment(link) => {
+                let assignment = link.assignment();
+                let keys = assignment.tries.values().map(|assigned| TryKey::from(&assigned.id));
+                let keys = keys.filter(|key| request.is_none_or(|request| request == key.request));
+                keys.map(|key| (key, Source::Process(key.into()))).take(TRIES_MAX).collect()
+            }
         };
         read(sources, Arc::clone(&self.executor))
     }
@@ -87,32 +84,18 @@ impl Statuses {
         };
         Some((key, source))
     }
-
-    fn of_node(&self, node: NodeId, request: Option<RequestId>) -> BoxFuture<'static, Vec<TryStatus>> {
-        if node == self.cluster.node_id() {
-            return self.of_this_node(request);
-        }
-        let call = self.transport.call(node, Channel::Forward, LIVE_STATUS.request(&request), CALL_MAX);
-        async move {
-            let reply = call.await.map_err(|error| error.to_string());
-            reply.and_then(|reply| LIVE_STATUS.read_reply(reply)).unwrap_or_else(|reason| {
-                tracing::debug!(%node, reason, "cannot get the statuses of the tries on another node");
-                Vec::new()
-            })
-        }
-        .boxed()
-    }
 }
 
-/// The statuses of the tries on a worker, of one request or of all. All placed tries are processes.
-pub fn of_worker(
-    assignment: &Assignment,
-    executor: Arc<dyn Executor>,
-    request: Option<RequestId>,
-) -> BoxFuture<'static, Vec<TryStatus>> {
-    let keys = assignment.tries.values().map(|given| TryKey::from(&given.id));
-    let keys = keys.filter(|key| request.is_none_or(|request| request == key.request)).take(TRIES_MAX);
-    read(keys.map(|key| (key, Source::Process(key.into()))).collect(), executor)
+impl AllTries {
+    fn of_node(&self, node: NodeId, request: Option<RequestId>) -> BoxFuture<'static, Vec<TryStatus>> {
+        if node == self.me {
+            return self.own.statuses(request);
+        }
+        let call = LIVE_STATUS.call(&*self.transport, node, &request, CALL_MAX).inspect_err(move |reason| {
+            tracing::debug!(%node, %reason, "cannot get the statuses of the tries on another node");
+        });
+        call.map(Result::unwrap_or_default).boxed()
+    }
 }
 
 fn read(sources: Vec<(TryKey, Source)>, executor: Arc<dyn Executor>) -> BoxFuture<'static, Vec<TryStatus>> {
@@ -141,7 +124,7 @@ async fn within_bounds(statuses: impl Stream<Item = TryStatus>) -> Vec<TryStatus
     bounded.collect().await
 }
 
-impl LiveStatus for Statuses {
+impl LiveStatus for AllTries {
     fn statuses(
         &self,
         owners: Vec<NodeId>,

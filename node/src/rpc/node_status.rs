@@ -7,12 +7,15 @@ use capstan_api::{
     ports::{OtherNodes, StatusOrReason},
 };
 use capstan_model::ids::NodeId;
-use capstan_raft_store::peer::{Channel, PeerReply, Transport};
+use capstan_raft_store::peer::{PeerReply, Transport};
 use capstan_types::cluster::ImagePull;
 use futures::future::{BoxFuture, FutureExt, ready};
 use nix::unistd::gethostname;
 
-use crate::net::calls::{HOST_NAME, IMAGE_PULLS, NODE_STATUS};
+use crate::{
+    net::calls::{HOST_NAME, IMAGE_PULLS, NODE_STATUS},
+    work::images::Images,
+};
 
 /// The time limit of a call.
 const CALL_MAX: Duration = Duration::from_secs(1);
@@ -26,10 +29,9 @@ pub struct AskedNodes {
 
 impl OtherNodes for AskedNodes {
     fn status(&self, node: NodeId) -> BoxFuture<'static, StatusOrReason> {
-        let call = self.transport.call(node, Channel::Forward, NODE_STATUS.request(&()), CALL_MAX);
+        let call = NODE_STATUS.call(&*self.transport, node, &(), CALL_MAX);
         async move {
-            let reply = call.await.map_err(|error| error.to_string())?;
-            let status = NODE_STATUS.read_reply(reply)?;
+            let status = call.await.map_err(|error| error.to_string())?;
             serde_json::from_slice(&status).map_err(|error| format!("its status cannot be read: {error}"))
         }
         .boxed()
@@ -54,9 +56,9 @@ pub(crate) fn own_host_name() -> String {
     gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// The reply of a worker to [`IMAGE_PULLS`].
-pub(crate) fn pulls_of_worker(pulls: &[ImagePull]) -> PeerReply {
-    IMAGE_PULLS.reply(&serde_json::to_vec(pulls).expect("wire types are plain data with text keys"))
+pub(super) fn own_pulls(images: Option<&Images>) -> PeerReply {
+    let pulls: Vec<ImagePull> = images.iter().flat_map(|images| images.pulls.all()).collect();
+    IMAGE_PULLS.reply(&serde_json::to_vec(&pulls).expect("wire types are plain data with string keys"))
 }
 
 /// The answer of this node. `api` is `None` until the node serves callers.
@@ -72,7 +74,7 @@ pub(crate) fn of_this_node(api: Option<&Api>) -> PeerReply {
 
 #[cfg(test)]
 mod tests {
-    use capstan_raft_store::peer::{KnownPeer, PeerError, PeerRequest};
+    use capstan_raft_store::peer::{Channel, KnownPeer, PeerError, PeerRequest};
 
     use super::*;
 

@@ -10,21 +10,11 @@
 //! 6. It completes the founding of its cluster, or waits for the cluster's rules for callers. Then it serves
 //!    the HTTP API.
 //!
-//! * `preparing` has steps 1 to 4, `serving` has steps 5 and 6, and `stopping` ends the node. `open_node` has
-//!   the parts of a node that most other modules use.
-//! * `worker` starts a worker instead, which has no store, peers or API, and `worker_join` gives it its identity.
-//!   `host` has the steps that both kinds share, and `server_role` the steps of stopping that only a server has.
-//! * `joining` makes this machine a member of a cluster. `founding` completes a new cluster, and `restoring`
-//!   makes one of a backup.
-//! * `data` checks the data directory, `space` waits for disk space, and `storage` opens the store.
-//! * `addresses` resolves the names of this node.
-//! * `listeners` binds the addresses, and `descriptors` divides the limit of open files. `actor_thread` runs
-//!   the actors. `cell` makes the node a cell, and `work` gives its work another user.
-//! * `callers` serves the HTTP API. `health`, `machine`, `page` and `specs` have answers for it.
-//! * `admin_token` makes tokens for operators, and `jobs_surface` one for jobs. `own_token` has the part that
-//!   both share.
-//! * `backups` makes scheduled backups. `systemd` reports that the node serves and makes progress.
-//! * `signals` and `error`: the reasons for the end of a node.
+//! * `startup` has these steps, and [`shutdown`] their reverse. `open_node` has the parts that both use.
+//! * `worker` starts a worker instead. Both kinds share `work_parts`, `cell`, `actor_thread` and `systemd`.
+//! * `http` serves the API. `health`, `machine`, `metrics` and [`specs`] provide data for it.
+//! * `admin_token` creates tokens for operators, and `jobs_surface` one for jobs, both with `own_token`.
+//! * `backups` makes scheduled backups.
 
 mod actor_thread;
 mod admin_token;
@@ -137,7 +127,8 @@ pub fn check(mut config: Config) -> Result<Vec<ServerError>, ConfigError> {
     let certificate =
         certificate.and_then(|(certificate, key)| OwnCertificate::new(certificate, key).check().err());
     let errors = errors.iter().flatten().map(ToString::to_string);
-    let problems: Vec<_> = errors.chain(certificate).chain(config.doubts).collect();
+    let problems: Vec<_> =
+        errors.chain(certificate.map(|error| error.to_string())).chain(config.doubts).collect();
     if !problems.is_empty() {
         return Err(ConfigError::Wrong(problems));
     }

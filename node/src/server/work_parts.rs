@@ -22,7 +22,10 @@ use crate::{
         directory::{self, FOUND_WANTED, JOIN_WANTED},
     },
     net::{dns::DnsServer, tls::NodeKey},
-    rpc::dispatch::CellCalls,
+    rpc::{
+        dispatch::Dispatcher,
+        tries::{Tries, TryList},
+    },
     work::{
         cell::CellTools,
         exec::Sessions,
@@ -134,14 +137,16 @@ impl Host {
         cell::make_cell(config, self, config.cell_address.as_deref().unwrap_or(host), kept).await.map(Some)
     }
 
-    /// Serves the calls of other nodes about the instances and tasks of `cell`.
-    pub(super) fn cell_calls(&self, config: &Config, cell: Option<&CellTools>) -> CellCalls {
+    /// Serves the calls of other nodes about the work of this machine.
+    pub(super) fn dispatcher(&self, config: &Config, cell: Option<&CellTools>, list: TryList) -> Dispatcher {
         let (folders, drivers) = (Folders::of(&config.data), cell.map(|cell| Arc::clone(&cell.drivers)));
         let of_work =
             self.executor.work_directory().map_or(folders.clone(), |work| folders.with_work_in(work));
         let sessions = Sessions::new(drivers.clone(), of_work.downloads);
         let (guardian, sampler) = (self.executor.instances(), UsageSampler::default());
-        CellCalls { folders, guardian, sampler, drivers, sessions }
+        let tries = Tries { list, executor: Arc::clone(&self.executor) as _, jobs: self.job_types.clone() };
+        let images = self.images.clone();
+        Dispatcher { server: None, tries, images, folders, guardian, sampler, drivers, sessions }
     }
 
     /// Ends the instances that a guardian service has kept, for a node that is stopped before it could take

@@ -4,9 +4,9 @@ use std::{net::SocketAddr, sync::atomic::Ordering};
 
 use bytes::BytesMut;
 use capstan_model::{ids::NodeId, machine::versions};
-use capstan_node::net::peer::{
+use capstan_node::net::{
     frame::{self, Frames},
-    message::{Hello, Message, PROTOCOL, PeerMessage},
+    peer::message::{Hello, Message, PROTOCOL, PeerMessage},
 };
 use capstan_raft_store::peer::{Channel, PeerReply, PeerRequest};
 use tokio::{

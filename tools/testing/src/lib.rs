@@ -6,10 +6,12 @@
 //! * [`api`]: the parts of the HTTP API over such a cluster.
 //! * [`three_nodes`]: a cluster of three nodes, whose links can be cut, and which more nodes can join.
 //! * [`raise()`]: raises either to the newest cluster version.
+//! * [`imports`]: checks the layers of a crate.
 //! * All of [`capstan_fixtures`]: what tests need from their machine.
 
 pub mod alone;
 pub mod api;
+pub mod imports;
 pub mod three_nodes;
 
 mod raise;

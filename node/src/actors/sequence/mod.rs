@@ -44,9 +44,10 @@ use self::{
 use super::Alarm;
 use crate::{
     actors::traces::ids::{self, TRACEPARENT},
+    config::environment::MACHINE_NAME,
     work::{
         executor::{Outcome, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey},
-        jobs::{MACHINE_NAME, Run, RunInput, container},
+        jobs::{Run, RunInput, container},
     },
 };
 

@@ -10,8 +10,17 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{Gateway, Shared, protocol::Numbered, sessions::Call};
-use crate::net::calls::{CALL_WORKER, FIND_WORKER, WORKER_HEARTBEATS};
+use super::{Batch, Gateway, Shared, Verdicts, protocol::Numbered, sessions::Call};
+use crate::net::calls::PeerCall;
+
+/// Takes the heartbeats of workers from a gateway to the leader. Nodes know this call and the next two from
+/// [`capstan_model::machine::versions::V4`] on.
+pub const WORKER_HEARTBEATS: PeerCall<Batch, Result<Verdicts, String>> = PeerCall::new(22, 20);
+/// Asks the leader for the gateway of a worker.
+const FIND_WORKER: PeerCall<NodeId, Result<NodeId, String>> = PeerCall::new(23, 21);
+/// Passes another call to a worker of this gateway, with the time for which its caller waits.
+pub const CALL_WORKER: PeerCall<(NodeId, Numbered, Duration), Result<Numbered, CallError>> =
+    PeerCall::new(24, 22);
 
 /// Why a call to a worker has no reply. Nodes exchange it, so new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +112,10 @@ impl Shared {
         }
         match self.leader()? {
             leader if leader == me => self.gateway_of(worker),
-            leader => FIND_WORKER.call(&*self.parts.transport, leader, &worker, time_max).await?,
+            leader => FIND_WORKER
+                .call(&*self.parts.transport, leader, &worker, time_max)
+                .await
+                .map_err(|error| error.to_string())?,
         }
     }
 

@@ -21,11 +21,10 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::sleep};
 
 use super::{
-    Shared,
+    Shared, WORKER_HEARTBEATS,
     protocol::{Acknowledgement, Closure, Heartbeat, Hello, RELEASE},
     sessions::{Mailbox, lock},
 };
-use crate::net::calls::WORKER_HEARTBEATS;
 
 /// The batches in one period of heartbeats.
 const BATCHES: u32 = 8;
@@ -174,7 +173,9 @@ impl Shared {
         let time_max = self.roster.timing().response_max() / 3;
         let request = WORKER_HEARTBEATS.request(&batch);
         let reply = self.parts.transport.call(leader, Channel::Heartbeat, request, time_max).await;
-        WORKER_HEARTBEATS.read_reply(reply.map_err(|error| error.to_string())?)?
+        WORKER_HEARTBEATS
+            .read_reply(reply.map_err(|error| error.to_string())?)
+            .map_err(|error| error.to_string())?
     }
 
     /// Records a batch of the gateway `from`, if this server leads and a quorum has acknowledged it lately.

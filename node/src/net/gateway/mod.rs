@@ -36,7 +36,7 @@ use capstan_types::cluster::WorkerHealth;
 use tokio::sync::{Semaphore, watch};
 
 pub use self::{
-    calls::CallError,
+    calls::{CALL_WORKER, CallError, WORKER_HEARTBEATS},
     heartbeats::{Batch, Verdicts},
     roster::Roster,
     wire::Stream,

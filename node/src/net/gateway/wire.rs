@@ -1,4 +1,4 @@
-//! One end of a connection between a worker and a gateway: messages in the frames of [`crate::net::peer`].
+//! One end of a connection between a worker and a gateway: messages in the frames of [`crate::net::frame`].
 //!
 //! Large messages travel in pieces, so that an urgent one waits for one piece at most. An idle connection
 //! keeps only a small read buffer.
@@ -13,7 +13,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::net::peer::{
+use crate::net::{
     exchange::exchange,
     frame::{self, Frames},
 };

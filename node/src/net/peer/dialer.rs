@@ -12,13 +12,15 @@ use tracing::{info, warn};
 use super::{
     Shared,
     connect::{self, ConnectError},
-    exchange::{Broken, exchange},
-    frame::Frames,
     hello::{self, HelloError, ThisNode},
     join::{self, AttemptError},
     link::Link,
     message::{Message, PeerMessage},
     proof::Secured,
+};
+use crate::net::{
+    exchange::{Broken, exchange},
+    frame::Frames,
 };
 
 const CONNECTS: Metric =

@@ -15,11 +15,11 @@ use tokio::{
 };
 
 use super::{
-    frame::{self, Frames, ReadError},
     join::{self, Invited},
     message::{Hello, Hello2, Message, PROTOCOL, PeerMessage},
     proof::{Secured, Side},
 };
+use crate::net::frame::{self, Frames, ReadError};
 
 /// The time limit for each message of a handshake.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);

@@ -17,6 +17,7 @@
 //! cannot use it elsewhere.
 
 use std::{
+    io,
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
@@ -33,13 +34,12 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use super::{
     connect::{self, ConnectError},
-    frame::Frames,
     hello::{HelloError, ThisNode, close, receive, receive_within, refuse, send},
     message::{Applicant, Message},
     proof::{Secured, Side},
     secure::Tls,
 };
-use crate::net::tls::NodeKey;
+use crate::net::{frame::Frames, tls::NodeKey};
 
 /// The time for which a machine waits for its admission, which needs a leader and a quorum.
 const ADMISSION_PATIENCE: Duration = Duration::from_secs(30);
@@ -192,7 +192,7 @@ pub(crate) async fn issuer(
     token: &JoinToken,
     this: &ThisNode,
     is_member: impl Fn(KeyHash) -> bool,
-) -> Result<Issuer, String> {
+) -> io::Result<Issuer> {
     let tls = Tls::new(key);
     let ask = async |address: &String| {
         let (mut socket, secured) = connect::encrypted(address, &tls).await?;
@@ -210,7 +210,7 @@ pub(crate) async fn issuer(
         }
     };
     let first = select_ok(token.addresses.iter().map(|address| Box::pin(ask(address)))).await;
-    first.map(|(issuer, _)| issuer).map_err(|error| error.to_string())
+    first.map(|(issuer, _)| issuer).map_err(io::Error::other)
 }
 
 /// The other end of a connection that began with an invitation.

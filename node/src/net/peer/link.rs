@@ -21,10 +21,10 @@ use tokio::{
 };
 
 use super::{
-    frame,
     log_limit::LogLimit,
     message::{Message, PeerMessage},
 };
+use crate::net::frame;
 
 /// The most bytes that wait to be written: two of the largest frames.
 const QUEUE_BYTES_MAX: usize = 2 * frame::PAYLOAD_BYTES_MAX + 1024;

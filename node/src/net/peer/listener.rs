@@ -17,7 +17,6 @@ use tracing::{debug, info, warn};
 
 use super::{
     Shared,
-    frame::{Frames, ReadError},
     hello::{self, Caller, HelloError, ThisNode},
     log_limit::LogLimit,
     proof::Secured,
@@ -26,6 +25,7 @@ use super::{
     socket,
     workers::{self, WorkerPort},
 };
+use crate::net::frame::{Frames, ReadError};
 
 /// The most connections of peers at a time. Every other server keeps two to the leader. The rest lets the leader of
 /// a full cluster still accept workers, and refuse a further server. `server::descriptors` reserves descriptors

@@ -8,6 +8,9 @@ use std::{fmt, sync::Arc};
 use capstan_model::{cluster::members::InvitationId, ids::NodeId};
 use capstan_raft_store::peer::{Channel, Joined, PeerIdentity, PeerReply, PeerRequest};
 use serde::{Deserialize, Serialize};
+use tokio::io::AsyncRead;
+
+use crate::net::frame::{Frames, ReadError};
 
 /// The version of this protocol. Both ends must have the same one.
 pub const PROTOCOL: u32 = 1;
@@ -124,6 +127,29 @@ impl fmt::Debug for WorkerApplicant {
     }
 }
 
+impl Frames {
+    /// Takes the next message; `None` if it was not read completely yet.
+    ///
+    /// # Errors
+    /// The next bytes are not a valid frame.
+    pub fn take(&mut self) -> Result<Option<PeerMessage>, ReadError> {
+        self.take_as()
+    }
+
+    /// Waits for the next message.
+    ///
+    /// # Errors
+    /// As [`Self::take`] and [`Self::read`].
+    pub async fn receive(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> Result<PeerMessage, ReadError> {
+        loop {
+            if let Some(message) = self.take()? {
+                return Ok(message);
+            }
+            self.read(socket).await?;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use capstan_api::ports::{
@@ -177,12 +203,15 @@ mod tests {
             from: OutputFrom::Lines { since: Some(Timestamp(5)), tail: Some(9) },
             stream: Some(OutputStream::Stderr),
             grep: None,
+            version: None,
         };
         let line = OutputLine {
             at: Timestamp(5),
             stream: OutputStream::Stderr,
             source: "APP".to_owned(),
             text: "hi".to_owned(),
+            version: None,
+            event: None,
         };
         let page = OutputPage {
             lines: vec![line],

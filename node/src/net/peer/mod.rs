@@ -9,20 +9,17 @@
 //! says so, and only without `peer.secret`.
 //!
 //! * `link`: the calls of one outgoing connection. `dialer`: connects a link and moves its bytes.
-//! * `listener`: accepts connections. `serving`: answers their calls. `exchange`: moves the bytes of both.
+//! * `listener`: accepts connections. `serving`: answers their calls.
 //! * `connect`: opens connections. `secure`: encrypts them. `socket`: their options.
 //! * `hello`: the handshake of nodes. `join`: that of a new machine. `proof`: proofs of a common secret.
 //! * `workers`: the connections of workers to the same port.
-//! * `message`: the messages. `frame`: their encoding.
+//! * `message`: the messages.
 //! * `log_limit`: limits repeated log lines.
 //!
 //! Some modules are public for the fuzzer.
 
 mod connect;
 mod dialer;
-pub(crate) mod exchange;
-#[doc(hidden)]
-pub mod frame;
 #[doc(hidden)]
 pub mod hello;
 pub mod join;

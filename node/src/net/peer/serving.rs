@@ -25,10 +25,12 @@ use tokio::{
 use tracing::error;
 
 use super::{
-    exchange::{Broken, exchange},
-    frame::{self, Frames},
     hello::{self, ThisNode},
     message::{Message, PeerMessage},
+};
+use crate::net::{
+    exchange::{Broken, exchange},
+    frame::{self, Frames},
 };
 
 /// The most calls of one connection that run at the same time. Others stay in the socket.

@@ -20,7 +20,6 @@ use tracing::debug;
 
 use super::{
     connect::{self, ConnectError},
-    frame::Frames,
     hello::{HelloError, receive, refuse},
     join::{self, AttemptError, JoinError},
     message::{Message, WorkerApplicant},
@@ -28,6 +27,7 @@ use super::{
     secure::Tls,
 };
 use crate::net::{
+    frame::Frames,
     gateway::{Gateway, Stream},
     tls::NodeKey,
     worker::{
@@ -118,10 +118,10 @@ impl TlsDialer {
 }
 
 impl Dialer for TlsDialer {
-    fn dial(&self, address: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
         let (this, address) = (self.clone(), address.to_owned());
         async move {
-            let (socket, secured) = this.connect(&address, WORK).await.map_err(|error| error.to_string())?;
+            let (socket, secured) = this.connect(&address, WORK).await.map_err(io::Error::other)?;
             Ok((Box::new(socket) as Box<dyn Stream>, secured.peer))
         }
         .boxed()

@@ -1,19 +1,13 @@
 //! Starts the work of a prepared server, and serves its peers and callers.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use capstan_api::{
     Api,
     server::{Options as HttpOptions, TlsConfigs},
 };
-use capstan_model::cluster::settings::PlainHttp;
-use capstan_raft_store::{
-    handle::ClusterHandle,
-    peer::{PeerService, Transport},
-};
+use capstan_model::{cluster::settings::PlainHttp, machine::versions};
+use capstan_raft_store::{handle::ClusterHandle, peer::Transport};
 use futures::future::FutureExt;
 use tokio::{signal::unix::Signal, sync::watch, time::interval};
 
@@ -35,14 +29,14 @@ use crate::{
     },
     os::{clock::SystemClock, entropy::SystemEntropy},
     rpc::{
-        dispatch::{CellCalls, PeersAnswered},
+        dispatch::{Dispatcher, ServerHandlers, ServerService},
+        exec::AllSessions,
         image_tags::TagResolver,
         instance_output::Outputs,
         instance_usage::Usages,
-        job_output::JobOutputs,
-        live_status::Statuses,
         node_status::AskedNodes,
         spans::WithRequestIds,
+        tries::{AllTries, TryList},
     },
     server::{
         actor_thread::ActorThread,
@@ -59,24 +53,12 @@ use crate::{
         specs,
         systemd::{Systemd, Vital},
     },
-    work::{cell::CellTools, exec::AllSessions, executor::lease},
+    work::{cell::CellTools, executor::lease},
 };
 
 /// The limit for HTTP calls in progress when the node stops.
 const HTTP_DRAIN: Duration = Duration::from_secs(3);
 const METRICS_UPKEEP_EVERY: Duration = Duration::from_secs(5);
-
-/// Finds answers about running processes, also those of other nodes.
-struct Answers {
-    statuses: Statuses,
-    job_outputs: JobOutputs,
-    cell: CellCalls,
-    keyring: Keyring,
-    /// Reaches servers and workers, for HTTP handlers.
-    transport: Arc<dyn Transport>,
-    /// Gets the API once this node serves callers.
-    api: Arc<OnceLock<Api>>,
-}
 
 impl Prepared {
     /// Starts the node's work, and everything that runs beside it. Call it on the node's runtime.
@@ -97,10 +79,14 @@ impl Prepared {
         let keyring = keyring.map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
         tokio::spawn(keyring.clone().follow());
         let gateway = start_gateway(&node, keyring.clone());
-        let answers = Answers::new(&node, cell.as_ref(), keyring.clone(), &gateway);
-        sample_usage(&answers.cell, cluster.clone());
+        let handlers =
+            ServerHandlers { keyring: keyring.clone(), gateway: gateway.clone(), api: Arc::default() };
+        let mut dispatcher = node.host.dispatcher(config, cell.as_ref(), TryList::State(cluster.clone()));
+        dispatcher.server = Some(handlers.clone());
+        sample_usage(&dispatcher, cluster.clone());
         let workers = WorkerPort::new(cluster.clone(), gateway.clone(), shares.workers);
-        node.net.serve_with(peer_listener, answers.for_peers(store_service, gateway.clone()), Some(workers));
+        let service = ServerService { store: store_service, dispatcher: dispatcher.clone() };
+        node.net.serve_with(peer_listener, Arc::new(service), Some(workers));
         // This must begin before the first job starts.
         let surface = JobsSurface::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
         tokio::spawn(surface.follow());
@@ -122,7 +108,7 @@ impl Prepared {
             Arc::clone(&machine),
             gateway.clone(),
         ));
-        let api = api(&node, answers, &shown, &health);
+        let api = api(&node, dispatcher, handlers, &shown, &health);
         gateway.list_endpoints(api.endpoints());
         let tls = Some(certificates(&node, certificate));
         let options = HttpOptions { connections_max: shares.callers, drain_max: HTTP_DRAIN, tls };
@@ -155,7 +141,7 @@ fn start_gateway(node: &OpenNode, keyring: Keyring) -> Gateway {
 }
 
 /// Reads the instances from the state. The link is for the actors: it announces changes since their last read.
-fn sample_usage(calls: &CellCalls, cluster: ClusterHandle) {
+fn sample_usage(calls: &Dispatcher, cluster: ClusterHandle) {
     let assigned = move || {
         let view = cluster.view();
         let records = view.state().lrps.on_cell(cluster.incarnation());
@@ -164,43 +150,6 @@ fn sample_usage(calls: &CellCalls, cluster: ClusterHandle) {
         instances.map(|instance| instance.instance_guid).collect()
     };
     tokio::spawn(calls.sampler.clone().run(calls.guardian.clone(), assigned));
-}
-
-impl Answers {
-    fn new(node: &OpenNode, cell: Option<&CellTools>, keyring: Keyring, gateway: &Gateway) -> Self {
-        let OpenNode { config, host, net, cluster, .. } = node;
-        let transport = gateway.transport(Arc::new(net.clone()));
-        let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: cluster.clone() });
-        Self {
-            statuses: Statuses {
-                cluster: cluster.clone(),
-                executor: Arc::clone(&host.executor) as _,
-                jobs: host.job_types.clone(),
-                transport: Arc::clone(&transport),
-            },
-            job_outputs: JobOutputs {
-                cluster: cluster.clone(),
-                executor: Arc::clone(&host.executor) as _,
-                transport: Arc::clone(&transport),
-            },
-            cell: host.cell_calls(config, cell),
-            keyring,
-            transport,
-            api: Arc::default(),
-        }
-    }
-
-    fn for_peers(&self, store: Arc<dyn PeerService>, gateway: Gateway) -> Arc<dyn PeerService> {
-        Arc::new(PeersAnswered {
-            store,
-            statuses: self.statuses.clone(),
-            job_outputs: self.job_outputs.clone(),
-            keyring: self.keyring.clone(),
-            cell: self.cell.clone(),
-            gateway,
-            api: Arc::clone(&self.api),
-        })
-    }
 }
 
 /// The dependencies of the actors.
@@ -240,18 +189,23 @@ fn tools(
     }
 }
 
-fn api(node: &OpenNode, answers: Answers, shown: &Shown, health: &Arc<Health>) -> Api {
+fn api(node: &OpenNode, own: Dispatcher, server: ServerHandlers, shown: &Shown, health: &Arc<Health>) -> Api {
     let config = &node.config;
     let metrics = Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health));
-    let CellCalls { folders, guardian, sampler, drivers, sessions } = answers.cell;
-    let (me, transport) = (node.member.node, || Arc::clone(&answers.transport));
+    let Dispatcher { tries, folders, guardian, sampler, drivers, sessions, .. } = own;
+    let transport = server.gateway.transport(Arc::new(node.net.clone()));
+    let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: node.cluster.clone() });
+    let (me, transport) = (node.member.node, || Arc::clone(&transport));
+    let tries = Arc::new(AllTries { own: tries, me, transport: transport() });
+    let cluster = node.cluster.clone();
+    let has_tags = Arc::new(move |node| cluster.view().state().allows_on(node, versions::V5));
     let parts = capstan_api::Parts {
         cluster: node.cluster.clone(),
         workflows: Arc::new(shown.specs.clone()),
         job_types: Arc::new(node.host.job_types.clone()),
-        live_status: Arc::new(answers.statuses),
-        output: Arc::new(Outputs { folders, me, transport: transport() }),
-        job_output: Arc::new(answers.job_outputs),
+        live_status: Arc::clone(&tries) as _,
+        output: Arc::new(Outputs { folders, me, transport: transport(), has_tags }),
+        job_output: tries,
         instance_usage: Arc::new(Usages { guardian, sampler, me, transport: transport() }),
         exec: Arc::new(AllSessions { own: sessions, me, transport: transport() }),
         image_tags: Arc::new(TagResolver { cluster: node.cluster.clone(), drivers, transport: transport() }),
@@ -261,14 +215,14 @@ fn api(node: &OpenNode, answers: Answers, shown: &Shown, health: &Arc<Health>) -
         log_lines: Arc::new(shown.log_lines.clone()),
         configuration: config.settings.without_secrets(),
         authorities: Arc::new(RealAuthorities),
-        secret_keys: Arc::new(answers.keyring),
+        secret_keys: Arc::new(server.keyring),
         clock: Arc::new(SystemClock),
         entropy: Arc::new(SystemEntropy),
         heartbeat_after: capstan_api::HEARTBEAT_AFTER,
     };
     let api = Api::guarded(parts, config.receptor.clone(), config.http_names.clone());
     // Nothing else sets it.
-    let _ = answers.api.set(api.clone());
+    let _ = server.api.set(api.clone());
     api
 }
 

@@ -9,8 +9,8 @@ use nix::unistd::geteuid;
 use tracing::{info, warn};
 
 use crate::{
-    commands::isolate::default_user,
     config::{Config, Start, directory},
+    os::work_user::default_user,
     server::error::ServerError,
     work::executor::local::HostExecutor,
 };

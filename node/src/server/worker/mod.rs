@@ -14,19 +14,15 @@ use std::{
 
 use capstan_guardian::Guardian;
 use capstan_model::{ids::Incarnation, machine::versions};
-use capstan_raft_store::{
-    engine::Space,
-    peer::{NodeFacts, Opaque, PeerReply},
-    ports::Entropy,
-};
-use futures::future::{BoxFuture, Fuse, FutureExt, ready};
+use capstan_raft_store::{engine::Space, peer::NodeFacts, ports::Entropy};
+use futures::future::{Fuse, FutureExt};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
     time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{Instrument, info, warn};
+use tracing::{info, warn};
 
 use super::{
     End,
@@ -44,7 +40,6 @@ use crate::{
     actors::{self, Alarm, host::HostTools},
     config::{Config, Start, directory, worker_identity::WorkerIdentity},
     net::{
-        calls::{IMAGE_PULLS, LIVE_STATUS, READ_JOB_OUTPUT},
         dns::{DnsServer, Lists},
         link::Link,
         peer::workers::TlsDialer,
@@ -52,14 +47,13 @@ use crate::{
         worker::connection::{Connection, Ended, WorkerLink, WorkerParts},
     },
     os::{clock::SystemClock, entropy::SystemEntropy},
-    rpc::{dispatch::CellCalls, job_output, live_status, node_status, spans},
+    rpc::tries::TryList,
     server::shutdown::leave,
     work::{
         executor::{
             DISK_POLL_EVERY, Executor, lease,
             local::{HostExecutor, space_at},
         },
-        images::Images,
         jobs::JobTypes,
     },
 };
@@ -116,17 +110,12 @@ impl WorkerStart {
         if let Some(dns) = dns {
             dns.serve(Lists::Fetched(link.clone())).map_err(ServerError::system("serve DNS"))?;
         }
-        let calls = WorkerCalls {
-            link: link.clone(),
-            executor: Arc::clone(&host.executor),
-            images: host.images.clone(),
-            cell: host.cell_calls(&config, cell.as_ref()),
-        };
+        let calls = host.dispatcher(&config, cell.as_ref(), TryList::Assignment(link.clone()));
         let assigned = {
             let link = link.clone();
             move || link.assignment().instances.keys().copied().collect()
         };
-        tokio::spawn(calls.cell.sampler.clone().run(host.executor.instances(), assigned));
+        tokio::spawn(calls.sampler.clone().run(host.executor.instances(), assigned));
         let Host { executor, job_types, .. } = host;
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
         tokio::spawn(join::keep_servers(config.data.clone(), identity, link.servers()));
@@ -142,7 +131,7 @@ impl WorkerStart {
         let actors = ActorThread::start(async || actors::host::run(tools).await);
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
         vital.send_replace(Some(Vital { cluster: None, actors: actors.pulse(), data: config.data }));
-        let connection = tokio::spawn(connection.run(Arc::new(move |message| calls.serve(message))));
+        let connection = tokio::spawn(connection.run(Arc::new(move |message| calls.dispatch(None, message))));
         info!(incarnation = %link.incarnation(), "running as a worker");
         systemd.ready();
 
@@ -203,34 +192,6 @@ async fn watch_disk(data: PathBuf, executor: Arc<HostExecutor>, link: WorkerLink
         link.set_alarm(is_low);
         was_low = is_low;
         sleep(DISK_POLL_EVERY).await;
-    }
-}
-
-/// Serves the calls that servers send through the gateway.
-struct WorkerCalls {
-    link: WorkerLink,
-    executor: Arc<HostExecutor>,
-    images: Option<Arc<Images>>,
-    cell: CellCalls,
-}
-
-impl WorkerCalls {
-    fn serve(&self, message: Opaque) -> BoxFuture<'static, PeerReply> {
-        let (message, span) = spans::unwrap(None, message);
-        let reply = if let Some(request) = LIVE_STATUS.read_request(&message) {
-            let statuses =
-                live_status::of_worker(&self.link.assignment(), Arc::clone(&self.executor) as _, request);
-            statuses.map(|statuses| LIVE_STATUS.reply(&statuses)).boxed()
-        } else if let Some(selection) = READ_JOB_OUTPUT.read_request(&message) {
-            let read = job_output::of_worker(&self.link.assignment(), &*self.executor, &selection);
-            read.map(|read| READ_JOB_OUTPUT.reply(&read)).boxed()
-        } else if IMAGE_PULLS.read_request(&message).is_some() {
-            let pulls: Vec<_> = self.images.iter().flat_map(|images| images.pulls.all()).collect();
-            ready(node_status::pulls_of_worker(&pulls)).boxed()
-        } else {
-            self.cell.serve(&message)
-        };
-        reply.instrument(span).boxed()
     }
 }
 

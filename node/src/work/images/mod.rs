@@ -34,7 +34,6 @@ use crate::{
         entropy::SystemEntropy,
         work_user::{ProgramFailed, WorkUser},
     },
-    rpc::image_tags::ImageQuery,
 };
 
 /// The time limit of resolving a tag. The process gives up earlier.
@@ -43,6 +42,14 @@ const RESOLVE_MAX: Duration = Duration::from_secs(25);
 const TRIAL_MAX: Duration = Duration::from_secs(60);
 /// The time limit of removing a directory.
 pub(crate) const REMOVAL_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// What a cell reads from a registry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ImageQuery {
+    Digest,
+    /// `ImageDefaults` in JSON.
+    Defaults,
+}
 
 #[derive(Debug)]
 pub struct Images {

@@ -15,7 +15,7 @@ use capstan_container::{
 };
 
 use super::{JobLaunch, SECRETS_DIRECTORY};
-use crate::work::jobs::MACHINE_NAME;
+use crate::config::environment::MACHINE_NAME;
 
 /// The directory with the files of a step.
 const WORK: &str = "/capstan/work";

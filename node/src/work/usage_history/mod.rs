@@ -12,21 +12,28 @@ use std::{
 };
 
 use capstan_api::ports::MeasuredInstance;
-use capstan_guardian::client::InstanceClient;
+use capstan_guardian::{
+    client::InstanceClient,
+    protocol::instance::{InstanceId, Usage},
+};
 use capstan_raft_store::ports::Clock;
 use capstan_types::cluster::UsageHistory;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use self::{
     machine::MachineCounters,
     ring::{Counters, INTERVAL_SECS, Ring},
 };
-use crate::{os::clock::SystemClock, rpc::instance_usage};
+use crate::os::clock::SystemClock;
 
 /// The time between two polls for rings that are due. A new instance has its first sample after two polls.
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// The instances in one request to the guardian, which does nothing else while it measures them.
 const BATCH: usize = 128;
+/// The most instances in one measurement.
+const INSTANCES_MAX: usize = 4_096;
+/// The time limit of the guardian's reply.
+const MEASURE_MAX: Duration = Duration::from_secs(1);
 
 /// Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -53,7 +60,7 @@ impl UsageSampler {
             }
             let due = self.rings().keep_only(&assigned(), SystemClock.monotonic());
             for batch in due.chunks(BATCH) {
-                let measured = instance_usage::of_this_node(guardian.clone(), batch.to_vec()).await;
+                let measured = measure(guardian.clone(), batch.to_vec()).await;
                 self.rings().record(measured, SystemClock.monotonic());
             }
             sleep(POLL_EVERY).await;
@@ -68,6 +75,19 @@ impl UsageSampler {
     fn rings(&self) -> MutexGuard<'_, Rings> {
         self.0.lock().expect("no holder of this lock panics")
     }
+}
+
+/// Measures instances of this machine, by their guids.
+pub(crate) async fn measure(guardian: InstanceClient, instances: Vec<u128>) -> Vec<MeasuredInstance> {
+    let asked = guardian.measure(instances.into_iter().take(INSTANCES_MAX).map(InstanceId).collect());
+    // No instance runs without a guardian.
+    let Ok(Ok(usages)) = timeout(MEASURE_MAX, asked).await else { return Vec::new() };
+    let measured = |(InstanceId(instance_guid), Usage { memory_bytes, cpu_ms })| MeasuredInstance {
+        instance_guid,
+        memory_bytes,
+        cpu_ms,
+    };
+    usages.into_iter().map(measured).collect()
 }
 
 impl Rings {

@@ -3,13 +3,11 @@
 use bytes::BytesMut;
 use capstan_node::net::{
     calls::{
-        CALL_WORKER, HOST_NAME, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT,
-        USAGE_HISTORY, WORKER_HEARTBEATS,
+        HOST_NAME, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT, USAGE_HISTORY,
     },
-    peer::{
-        frame::{self, Frames, ReadError},
-        message::{Message, PeerMessage},
-    },
+    frame::{self, Frames, ReadError},
+    gateway::{CALL_WORKER, WORKER_HEARTBEATS},
+    peer::message::{Message, PeerMessage},
 };
 use capstan_raft_store::peer::PeerRequest;
 use futures::FutureExt;

@@ -9,11 +9,13 @@ use capstan_model::{
     ids::{ClusterId, DiskId, Incarnation, NodeId},
     machine::versions,
 };
-use capstan_node::net::peer::{
+use capstan_node::net::{
     frame::{self, Frames},
-    hello::{Caller, ThisNode},
-    message::{Message, PeerMessage},
-    proof::Secured,
+    peer::{
+        hello::{Caller, ThisNode},
+        message::{Message, PeerMessage},
+        proof::Secured,
+    },
 };
 use capstan_raft_store::peer::{
     Channel, Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerReply, PeerRequest,

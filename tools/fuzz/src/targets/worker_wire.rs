@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use capstan_model::machine::encoding;
 use capstan_node::net::{
+    frame,
     gateway::wire::{Frame, Piece},
-    peer::frame,
 };
 use capstan_raft_store::peer::NodeFacts;
 use serde::Serialize;

@@ -2,9 +2,8 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{self, File, Permissions},
+    fs::{self, File},
     io,
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
@@ -12,6 +11,7 @@ use std::{
 use capstan_guardian::{output, protocol::instance::InstanceId};
 
 use super::{downloads, kept::Kept, output_name};
+use crate::os::files::make_unlisted;
 
 /// The directory of a container, in the folder of its instance.
 pub(super) const CONTAINER: &str = "container";
@@ -86,13 +86,6 @@ impl Folders {
         }
         Ok(())
     }
-}
-
-/// Makes a folder whose entries other users can reach by their names. Only the node can list them.
-pub(crate) fn make_unlisted(folder: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o711).create(folder)?;
-    // The umask may have taken that right from them.
-    fs::set_permissions(folder, Permissions::from_mode(0o711))
 }
 
 /// Marks an output as new. Its instance runs, but may have written nothing for long.

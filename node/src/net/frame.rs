@@ -1,5 +1,4 @@
-//! Frames: `u32 length, u32 crc32c, payload`, both numbers little-endian, the payload a [`PeerMessage`] in
-//! postcard.
+//! Frames: `u32 length, u32 crc32c, payload`, both numbers little-endian, the payload a message in postcard.
 //!
 //! The reader checks the length of a frame before it allocates memory, and the checksum before it decodes.
 
@@ -8,8 +7,6 @@ use std::io;
 use bytes::{Buf, BufMut, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncRead, AsyncReadExt};
-
-use super::message::PeerMessage;
 
 /// The largest payload.
 pub const PAYLOAD_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -100,15 +97,7 @@ impl Frames {
         self.limit = PAYLOAD_BYTES_MAX;
     }
 
-    /// Takes the next message; `None` if it was not read completely yet.
-    ///
-    /// # Errors
-    /// The next bytes are not a valid frame.
-    pub fn take(&mut self) -> Result<Option<PeerMessage>, ReadError> {
-        self.take_as()
-    }
-
-    /// As [`Self::take`], for another protocol.
+    /// Takes the next message of any protocol; `None` if it was not read completely yet.
     ///
     /// # Errors
     /// The next bytes are not a valid frame.
@@ -159,19 +148,6 @@ impl Frames {
             _ => Ok(()),
         }
     }
-
-    /// Waits for the next message.
-    ///
-    /// # Errors
-    /// As [`Self::take`] and [`Self::read`].
-    pub async fn receive(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> Result<PeerMessage, ReadError> {
-        loop {
-            if let Some(message) = self.take()? {
-                return Ok(message);
-            }
-            self.read(socket).await?;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -179,7 +155,7 @@ mod tests {
     use capstan_raft_store::peer::{PeerReply, PeerRequest};
 
     use super::*;
-    use crate::net::peer::message::Message;
+    use crate::net::peer::message::{Message, PeerMessage};
 
     fn call(id: u64, payload: &'static [u8]) -> PeerMessage {
         PeerMessage::V1(Message::Call { id, deadline_ms: 10, request: PeerRequest::Append(payload.into()) })

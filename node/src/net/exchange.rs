@@ -89,9 +89,9 @@ mod tests {
     };
 
     use super::*;
-    use crate::net::peer::{
+    use crate::net::{
         frame,
-        message::{Message, PeerMessage},
+        peer::message::{Message, PeerMessage},
     };
 
     #[tokio::test]

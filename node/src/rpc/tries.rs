@@ -1,0 +1,33 @@
+//! The running tries that `live_status` and `job_output` read.
+
+use std::sync::Arc;
+
+use capstan_model::ids::NodeId;
+use capstan_raft_store::{handle::ClusterHandle, peer::Transport};
+
+use crate::{
+    net::worker::connection::WorkerLink,
+    work::{executor::Executor, jobs::JobTypes},
+};
+
+/// The tries of this node.
+#[derive(Clone)]
+pub struct Tries {
+    pub list: TryList,
+    pub executor: Arc<dyn Executor>,
+    pub jobs: JobTypes,
+}
+
+/// Where a node finds its tries.
+#[derive(Clone)]
+pub enum TryList {
+    State(ClusterHandle),
+    Assignment(WorkerLink),
+}
+
+/// Reaches the tries of all nodes.
+pub struct AllTries {
+    pub own: Tries,
+    pub me: NodeId,
+    pub transport: Arc<dyn Transport>,
+}
