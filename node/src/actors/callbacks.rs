@@ -1,6 +1,6 @@
 //! The completion callbacks of tasks: a POST to the URL that a task names, when it has ended.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use capstan_model::processes::task::Task;
 use futures::future::{BoxFuture, FutureExt};
@@ -20,7 +20,7 @@ pub trait Callbacks: Send + Sync {
     ///
     /// # Errors
     /// There was no answer. The text may contain secrets of the URL.
-    fn post(&self, url: &str, body: String) -> BoxFuture<'static, Result<u16, String>>;
+    fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>>;
 }
 
 #[derive(Debug, Clone)]
@@ -43,11 +43,10 @@ pub(crate) fn agent() -> Agent {
 }
 
 impl Callbacks for HttpCallbacks {
-    fn post(&self, url: &str, body: String) -> BoxFuture<'static, Result<u16, String>> {
+    fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>> {
         let request = self.0.post(url).header(header::CONTENT_TYPE, "application/json");
         let called = spawn_blocking(move || request.send(body).map(|answer| answer.status().as_u16()));
-        async move { called.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string()) }
-            .boxed()
+        async move { called.await?.map_err(io::Error::other) }.boxed()
     }
 }
 

@@ -17,13 +17,23 @@ struct Own {
     is_running: bool,
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum HostError {
+    #[error("cannot list the addresses of this machine: {0}: add --address")]
+    Unlisted(nix::Error),
+    #[error("this machine has several addresses: {}\n\
+         next: add --address with the one that the other nodes can reach", .0.join(" and "))]
+    Several(Vec<String>),
+    #[error("peer.address = \"{address}\" is not a host that others can reach: {remedy}")]
+    Unreachable { address: String, remedy: String },
+}
+
 /// Chooses the address of this machine: the only one, or that of the last start if there are several.
 ///
 /// # Errors
 /// There are several, and none was used before.
-pub(crate) fn choose(last: Option<&str>) -> Result<String, String> {
-    let all = getifaddrs()
-        .map_err(|error| format!("cannot list the addresses of this machine: {error}: add --address"))?;
+pub(crate) fn choose(last: Option<&str>) -> Result<String, HostError> {
+    let all = getifaddrs().map_err(HostError::Unlisted)?;
     among(&all.filter_map(own).collect::<Vec<_>>(), last)
 }
 
@@ -46,7 +56,7 @@ pub(crate) fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| address.as_sockaddr_in6().map(|address| address.ip().into()))
 }
 
-fn among(all: &[Own], last: Option<&str>) -> Result<String, String> {
+fn among(all: &[Own], last: Option<&str>) -> Result<String, HostError> {
     // A name may stand for any address, but version 0.2.0 also kept that of an interface. A machine
     // without an address has no network now, and may get its last address again.
     let is_usable = |host: &&str| match host.parse::<IpAddr>() {
@@ -64,11 +74,7 @@ fn among(all: &[Own], last: Option<&str>) -> Result<String, String> {
         (None, [only]) => Ok(only.ip.to_string()),
         (None, several) => {
             let several: Vec<_> = several.iter().map(ToString::to_string).collect();
-            Err(format!(
-                "this machine has several addresses: {}\n\
-                 next: add --address with the one that the other nodes can reach",
-                several.join(" and ")
-            ))
+            Err(HostError::Several(several))
         }
     }
 }
@@ -130,7 +136,7 @@ mod tests {
             let all: Vec<_> = all.iter().map(|text| own(text)).collect();
             match (among(&all, last), expected) {
                 (Ok(chosen), expected) => assert_eq!(Ok(&*chosen), expected, "{all:?}"),
-                (Err(error), Err(expected)) => assert!(error.contains(expected), "{error}"),
+                (Err(error), Err(expected)) => assert!(error.to_string().contains(expected), "{error}"),
                 (Err(error), Ok(expected)) => panic!("{error}, not {expected}"),
             }
         }
@@ -140,7 +146,7 @@ mod tests {
     fn this_machine_has_an_address_or_several() {
         match choose(None) {
             Ok(host) => assert!(host.parse::<IpAddr>().is_ok(), "{host}"),
-            Err(error) => assert!(error.contains("add --address"), "{error}"),
+            Err(error) => assert!(error.to_string().contains("add --address"), "{error}"),
         }
     }
 

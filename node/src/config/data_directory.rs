@@ -11,7 +11,7 @@ pub enum DataDirectoryError {
     #[error(transparent)]
     File(#[from] FileError),
     #[error("node.data = {0}")]
-    Home(String),
+    Home(home::HomeError),
 }
 
 /// The directory that a flag or variable names, or else the one in the configuration file. `capstan server`

@@ -9,6 +9,17 @@ use std::{
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use nix::unistd::{User, getuid};
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HomeError {
+    #[error("{0}: this user has no home directory; write the whole path")]
+    Missing(PathBuf),
+    #[error(
+        "{0}: `~` stands for the home directory only before a `/`: write the whole path, or ./{0} for a \
+         directory of that name"
+    )]
+    OtherUser(PathBuf),
+}
+
 /// Parses a path on the command line, with [`expand`].
 pub fn parser() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(expand)
@@ -21,25 +32,18 @@ pub fn parser() -> impl TypedValueParser<Value = PathBuf> {
 ///
 /// # Errors
 /// There is no home directory, or the path names that of another user.
-pub fn expand(path: PathBuf) -> Result<PathBuf, String> {
+pub fn expand(path: PathBuf) -> Result<PathBuf, HomeError> {
     let mut parts = path.components();
     let Some(Component::Normal(first)) = parts.next() else { return Ok(path) };
     match first.to_string_lossy().strip_prefix('~') {
         None => Ok(path),
         Some(_) if path.exists() => Ok(path),
         Some("") => {
-            let home = home().ok_or_else(|| {
-                format!("{}: this user has no home directory; write the whole path", path.display())
-            })?;
+            let home = home().ok_or_else(|| HomeError::Missing(path.clone()))?;
             // Joining nothing would add a slash.
             Ok(if parts.as_path() == Path::new("") { home } else { home.join(parts) })
         }
-        Some(_) => Err(format!(
-            "{}: `~` stands for the home directory only before a `/`: write the whole path, or ./{} for a \
-             directory of that name",
-            path.display(),
-            path.display()
-        )),
+        Some(_) => Err(HomeError::OtherUser(path.clone())),
     }
 }
 
@@ -64,6 +68,6 @@ mod tests {
             assert_eq!(expand(same.into()).as_deref(), Ok(Path::new(same)), "{same}");
         }
         let error = expand("~ann/data".into()).expect_err("other users are not looked up");
-        assert!(error.starts_with("~ann/data: `~` stands for"), "{error}");
+        assert!(error.to_string().starts_with("~ann/data: `~` stands for"), "{error}");
     }
 }

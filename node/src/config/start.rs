@@ -33,6 +33,40 @@ pub enum Start {
     Restore(Restoration),
 }
 
+/// Why a node has no way to start.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum StartError {
+    #[error("node.id = {0}: the data directory belongs to worker {1}: leave it out")]
+    OtherWorker(NodeId, NodeId),
+    #[error(
+        "the data directory has a log, but its file `identity` is missing: \
+         restore that file, or empty the directory; after an interrupted --restore, run the \
+         same command again"
+    )]
+    NoIdentity,
+    #[error("node.id = {0}: the cluster chooses the id of a node that joins: leave it out")]
+    JoinWithId(NodeId),
+    #[error("--bootstrap starts a single-node cluster: leave out either --bootstrap or every [[voter]]")]
+    BootstrapWithVoters,
+    #[error("node.id = {0}: a node that bootstraps a cluster gets id {FOUNDER}: leave it out")]
+    BootstrapWithId(NodeId),
+    #[error("node.id = {0}: a restored cluster gets a new id for its node: leave it out")]
+    RestoreWithId(NodeId),
+    #[error("--restore bootstraps a single-node cluster: leave out every [[voter]]")]
+    RestoreWithVoters,
+    #[error("there is no [[voter]], and node.id is missing\n{WAYS}")]
+    NoVotersOrId,
+    #[error("there is no [[voter]]\n{WAYS}")]
+    NoVoters,
+    #[error("node.id is missing: set the id that this node has among the voters")]
+    NoId,
+    #[error(
+        "node.id = {0} is not among the voters ({1}): add a [[voter]] for it on every node of a new \
+         cluster; to join one that runs, leave node.id out and use a token from capstan node invite"
+    )]
+    NotAVoter(NodeId, String),
+}
+
 /// The content for a new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restoration {
@@ -113,12 +147,10 @@ impl Start {
         voters: &[Voter],
         directory: &Directory,
         wishes: &Wishes,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, StartError> {
         match (directory.worker, id) {
             (Some(worker), Some(id)) if id != worker => {
-                return Err(format!(
-                    "node.id = {id}: the data directory belongs to worker {worker}: leave it out"
-                ));
+                return Err(StartError::OtherWorker(id, worker));
             }
             (Some(worker), _) => return Ok(Self::Worker(worker)),
             (None, _) => {}
@@ -137,61 +169,43 @@ impl Start {
         let join = wishes.join.as_ref().or(directory.join.as_ref()).filter(|_| !wishes.found);
         let founds = wishes.found || directory.wants_to_found && join.is_none();
         if directory.is_incomplete && (founds || join.is_some() || voters.is_empty()) {
-            return Err("the data directory has a log, but its file `identity` is missing: \
-                        restore that file, or empty the directory; after an interrupted --restore, run the \
-                        same command again"
-                .to_owned());
+            return Err(StartError::NoIdentity);
         }
         match (join, id) {
             (Some(token), None) => Ok(Self::Join(token.clone())),
-            (Some(_), Some(id)) => {
-                Err(format!("node.id = {id}: the cluster chooses the id of a node that joins: leave it out"))
-            }
+            (Some(_), Some(id)) => Err(StartError::JoinWithId(id)),
             (None, id) if founds => found(id, voters),
             (None, id) => vote(id, voters),
         }
     }
 }
 
-fn found(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, String> {
+fn found(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, StartError> {
     match id {
-        _ if !voters.is_empty() => {
-            Err("--bootstrap starts a single-node cluster: leave out either --bootstrap or every [[voter]]"
-                .to_owned())
-        }
-        Some(id) if id != FOUNDER => {
-            Err(format!("node.id = {id}: a node that bootstraps a cluster gets id {FOUNDER}: leave it out"))
-        }
+        _ if !voters.is_empty() => Err(StartError::BootstrapWithVoters),
+        Some(id) if id != FOUNDER => Err(StartError::BootstrapWithId(id)),
         _ => Ok(Start::Found),
     }
 }
 
-fn restore(id: Option<NodeId>, voters: &[Voter], restoration: &Restoration) -> Result<Start, String> {
+fn restore(id: Option<NodeId>, voters: &[Voter], restoration: &Restoration) -> Result<Start, StartError> {
     match id {
-        Some(id) => {
-            Err(format!("node.id = {id}: a restored cluster gets a new id for its node: leave it out"))
-        }
-        None if !voters.is_empty() => {
-            Err("--restore bootstraps a single-node cluster: leave out every [[voter]]".to_owned())
-        }
+        Some(id) => Err(StartError::RestoreWithId(id)),
+        None if !voters.is_empty() => Err(StartError::RestoreWithVoters),
         None => Ok(Start::Restore(restoration.clone())),
     }
 }
 
 /// Starts as one of the voters that found a cluster together.
-fn vote(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, String> {
+fn vote(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, StartError> {
     match id {
-        None if voters.is_empty() => Err(format!("there is no [[voter]], and node.id is missing\n{WAYS}")),
-        Some(_) if voters.is_empty() => Err(format!("there is no [[voter]]\n{WAYS}")),
-        None => Err("node.id is missing: set the id that this node has among the voters".to_owned()),
+        None if voters.is_empty() => Err(StartError::NoVotersOrId),
+        Some(_) if voters.is_empty() => Err(StartError::NoVoters),
+        None => Err(StartError::NoId),
         Some(id) if voters.iter().any(|voter| voter.id == id) => Ok(Start::Node(id)),
         Some(id) => {
             let known: Vec<_> = voters.iter().map(|voter| voter.id.to_string()).collect();
-            Err(format!(
-                "node.id = {id} is not among the voters ({}): add a [[voter]] for it on every node of a new \
-                 cluster; to join one that runs, leave node.id out and use a token from capstan node invite",
-                known.join(", ")
-            ))
+            Err(StartError::NotAVoter(id, known.join(", ")))
         }
     }
 }
@@ -260,7 +274,9 @@ mod tests {
         ];
         for (number, (id, ids, directory, wishes, expected)) in cases.into_iter().enumerate() {
             match (Start::choose(id.map(NodeId), &voters(ids), &directory, &wishes), expected) {
-                (Err(error), Err(expected)) => assert!(error.contains(expected), "{number}: {error}"),
+                (Err(error), Err(expected)) => {
+                    assert!(error.to_string().contains(expected), "{number}: {error}");
+                }
                 (Ok(start), Ok(expected)) => assert_eq!(start, expected, "{number}"),
                 (chosen, expected) => panic!("{number}: {chosen:?}, not {expected:?}"),
             }

@@ -110,7 +110,7 @@ struct PipeEnd {
 }
 
 impl Dialer for SimDialer {
-    fn dial(&self, address: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
         let (dialer, server) = (self.clone(), self.net.lock().listener(address));
         async move {
             let Self { net, worker, .. } = &dialer;
@@ -120,10 +120,10 @@ impl Dialer for SimDialer {
             });
             let Some((server, takes)) = handshake else {
                 sleep(NOTICED_WITHIN).await;
-                return Err("the connection has timed out".to_owned());
+                return Err(io::Error::other("the connection has timed out"));
             };
             sleep(takes).await;
-            dialer.connect(server).ok_or_else(|| "connection refused".to_owned())
+            dialer.connect(server).ok_or_else(|| io::Error::other("connection refused"))
         }
         .boxed()
     }

@@ -152,10 +152,10 @@ mod tests {
     }
 
     impl Callbacks for Answers {
-        fn post(&self, url: &str, body: String) -> BoxFuture<'static, Result<u16, String>> {
+        fn post(&self, url: &str, body: String) -> BoxFuture<'static, std::io::Result<u16>> {
             self.calls.lock().unwrap().push((url.to_owned(), body));
             let status = self.statuses.lock().unwrap().remove(0);
-            async move { status }.boxed()
+            async move { status.map_err(std::io::Error::other) }.boxed()
         }
     }
 

@@ -10,7 +10,7 @@ use capstan_model::ids::NodeId;
 
 use crate::config::{
     Start, VOTERS_MAX, Voter,
-    advertised::{self, host_of},
+    advertised::{self, HostError, host_of},
     settings::{PeerSettings, Settings, VoterSettings},
 };
 
@@ -116,12 +116,12 @@ pub(super) fn own_host(
     me: Option<&Voter>,
     peer_listen: Option<SocketAddr>,
     last: Option<&str>,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, HostError> {
     if let Some(address) = &given.address {
         return match host_remedy(address) {
             None => Ok(Some(address.clone())),
             Some(remedy) => {
-                Err(format!("peer.address = \"{address}\" is not a host that others can reach: {remedy}"))
+                Err(HostError::Unreachable { address: address.clone(), remedy: remedy.to_owned() })
             }
         };
     }

@@ -80,7 +80,7 @@ pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, V
         Some(address) if is_worker => Ok(Some(address.clone())),
         _ => own_host(&settings.peer, start.as_ref(), me, peer_listen, directory.host.as_deref()),
     };
-    let own_host = own_host.map_err(|problem| problems.push(problem)).ok().flatten();
+    let own_host = own_host.map_err(|problem| problems.push(problem.to_string())).ok().flatten();
     let unlisted = own_host.clone().filter(|_| me.is_none());
     let http_names = http_names(&settings.http.names, &voters, unlisted, &mut problems);
     let receptor = receptor(&settings.receptor, &mut problems);
@@ -178,8 +178,9 @@ fn start(
     let is_worker = settings.node.data.as_ref().is_some_and(|data| data.join(worker_identity::FILE).exists());
     let is_decided = is_voter && !is_worker && !wishes.found && !has_token && wishes.restore.is_none();
     let read = settings.node.data.as_deref().filter(|_| !is_decided).map(Directory::read);
-    let started = read.unwrap_or_else(|| Ok(Directory::default())).and_then(|directory| {
-        let start = Start::choose(id, voters, &directory, wishes)?;
+    let read = read.transpose().map_err(|error| error.to_string());
+    let started = read.map(Option::unwrap_or_default).and_then(|directory| {
+        let start = Start::choose(id, voters, &directory, wishes).map_err(|error| error.to_string())?;
         Ok((Some(start), directory))
     });
     started.unwrap_or_else(|problem| {

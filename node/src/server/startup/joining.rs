@@ -108,7 +108,7 @@ pub(crate) async fn check_unused_token(
         Ok(Issuer::Own)
     } else {
         let asked = timeout(ISSUER_PATIENCE, join::issuer(key, token, &this, is_member)).await;
-        asked.unwrap_or_else(|_late| Err("no response in time".to_owned()))
+        asked.unwrap_or_else(|_late| Err(io::Error::other("no response in time")))
     };
     let of_cluster = cluster.cluster_id().map(|cluster| format!(" of cluster {}", cluster.short()));
     let owner = format!("{} belongs to node {id}{}", config.data.display(), of_cluster.unwrap_or_default());
@@ -118,8 +118,8 @@ pub(crate) async fn check_unused_token(
             return Err(ServerError::OtherCluster { owner, address, reason });
         }
         Err(reason) => tracing::warn!(
-            reason,
-            "not joining: {owner}; if the join token is of another cluster, stop the node, empty this \
+            %reason,
+        "not joining: {owner}; if the join token is of another cluster, stop the node, empty this \
              directory, and give it the token again"
         ),
     }

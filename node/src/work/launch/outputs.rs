@@ -23,15 +23,25 @@ pub struct StepOutputs {
     pub is_http: bool,
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OutputsError {
+    #[error("line {0} of $CAPSTAN_OUTPUT {1}")]
+    Line(usize, String),
+    #[error(
+        "the outputs that later steps read have more than {JOB_DATA_BYTES_MAX} bytes; use a workspace or a URL"
+    )]
+    TooLarge,
+}
+
 /// Reads lines of `name=string`, `name:=JSON`, and `name<<END` with the lines up to `END`. The last value of a
 /// name counts.
 ///
 /// # Errors
 /// The message names the line, but not its content: that may be a secret.
-pub fn parse(text: &str) -> Result<JsonMap, String> {
+pub fn parse(text: &str) -> Result<JsonMap, OutputsError> {
     let (mut outputs, mut lines) = (JsonMap::new(), (1..).zip(text.lines()));
     while let Some((number, line)) = lines.next() {
-        let wrong = |reason: &str| format!("line {number} of $CAPSTAN_OUTPUT {reason}");
+        let wrong = |reason: &str| OutputsError::Line(number, reason.to_owned());
         let name = line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
         let rest = Some(&line[name.len()..])
             .filter(|_| name.starts_with(|c: char| !c.is_ascii_digit()))
@@ -78,14 +88,14 @@ impl StepOutputs {
     ///
     /// # Errors
     /// They are too large. Nothing is cut.
-    pub fn job_data(&self, mut outputs: JsonMap, stdout: &[u8], masks: &Masks) -> Result<JsonMap, String> {
-        let too_large = || {
-            format!(
-                "the outputs that later steps read have more than {JOB_DATA_BYTES_MAX} bytes; use a workspace or a URL"
-            )
-        };
+    pub fn job_data(
+        &self,
+        mut outputs: JsonMap,
+        stdout: &[u8],
+        masks: &Masks,
+    ) -> Result<JsonMap, OutputsError> {
         if stdout.len() > JOB_DATA_BYTES_MAX {
-            return Err(too_large());
+            return Err(OutputsError::TooLarge);
         }
         // Before it is split, because a secret may span lines.
         let text = String::from_utf8_lossy(&masks.withhold(stdout)).into_owned();
@@ -102,7 +112,7 @@ impl StepOutputs {
         let data = read
             .map(|(name, value)| (format!("{}.{name}", self.step).into(), masks.withhold_json(&value)))
             .collect();
-        if json::size(&data) > JOB_DATA_BYTES_MAX { Err(too_large()) } else { Ok(data) }
+        if json::size(&data) > JOB_DATA_BYTES_MAX { Err(OutputsError::TooLarge) } else { Ok(data) }
     }
 }
 
@@ -130,7 +140,10 @@ mod tests {
     #[test]
     fn a_wrong_line_is_named_by_its_number() {
         for wrong in ["text", "my-name=1", "=1", "1a=1", "b:=text", "c<<EOF\none", "stdout=1"] {
-            assert!(parse(&format!("a=1\n{wrong}")).unwrap_err().starts_with("line 2 of"), "{wrong}");
+            assert!(
+                parse(&format!("a=1\n{wrong}")).unwrap_err().to_string().starts_with("line 2 of"),
+                "{wrong}"
+            );
         }
     }
 }

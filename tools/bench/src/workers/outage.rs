@@ -40,7 +40,7 @@ impl Network {
 }
 
 impl Dialer for DialerOn {
-    fn dial(&self, address: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
         let (network, changes_at_dial) = (self.0.clone(), self.0.changes());
         if changes_at_dial % 2 == 1 {
             return pending().boxed();

@@ -1,6 +1,7 @@
 //! Sends the messages of a gateway to a worker. Its assignment never goes back.
 
 use std::{
+    io,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -41,9 +42,9 @@ const KEY: KeyHash = KeyHash([1; 32]);
 struct Once(Mutex<Option<Box<dyn Stream>>>);
 
 impl Dialer for Once {
-    fn dial(&self, _: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+    fn dial(&self, _: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
         let stream = self.0.lock().expect("no holder panics").take();
-        ready(stream.map(|stream| (stream, KEY)).ok_or_else(|| "it is down".to_owned())).boxed()
+        ready(stream.map(|stream| (stream, KEY)).ok_or_else(|| io::Error::other("it is down"))).boxed()
     }
 }
 

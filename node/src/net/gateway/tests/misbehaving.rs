@@ -1,6 +1,6 @@
 //! Workers and gateways that break the protocol, or lag.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use capstan_model::{
     cluster::members::KeyHash,
@@ -136,7 +136,7 @@ fn a_gateway_sends_no_assignment_below_the_index_of_the_worker() {
 struct Puppet(mpsc::UnboundedSender<Wire>, KeyHash);
 
 impl Dialer for Puppet {
-    fn dial(&self, _: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+    fn dial(&self, _: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
         let (near, far) = duplex(4_096);
         _ = self.0.send(Wire::new(Box::new(far), usize::MAX));
         ready(Ok((Box::new(near) as _, self.1))).boxed()

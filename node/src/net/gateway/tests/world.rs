@@ -1,6 +1,7 @@
 //! A cluster of one server in virtual time, with a gateway, and workers that reach it through memory.
 
 use std::{
+    io,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -93,10 +94,10 @@ impl Cable {
 }
 
 impl Dialer for Cable {
-    fn dial(&self, _: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+    fn dial(&self, _: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
         let mut state = self.state.lock().unwrap();
         if state.1 {
-            return ready(Err("the cable is cut".to_owned())).boxed();
+            return ready(Err(io::Error::other("the cable is cut"))).boxed();
         }
         let (stream, session) = connect(&self.gateway, self.key);
         state.0 = Some(session);

@@ -44,6 +44,14 @@ struct Pair {
     key: Vec<u8>,
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CertificateError {
+    #[error("{0}")]
+    Unusable(String),
+    #[error("a certificate in {0} expired at {1}: replace it")]
+    Expired(PathBuf, UtcTime),
+}
+
 impl OwnCertificate {
     pub fn new(certificate: PathBuf, key: PathBuf) -> Self {
         Self { certificate: certificate.into(), key: key.into(), standing: Arc::default() }
@@ -65,13 +73,14 @@ impl OwnCertificate {
     ///
     /// # Errors
     /// The node cannot use them, or clients would refuse them because they have expired.
-    pub fn check(&self) -> Result<(), String> {
-        let prepared = self.prepare(&self.read()?, &ServerSessionMemoryCache::new(1))?;
-        match prepared.expires_at.filter(|end| *end < SystemClock.wall()) {
-            Some(end) => {
-                let (file, end) = (self.certificate.display(), UtcTime::from_unix_nanos(end.0));
-                Err(format!("a certificate in {file} expired at {end}: replace it"))
-            }
+    pub fn check(&self) -> Result<(), CertificateError> {
+        let prepared = self.read().and_then(|pair| self.prepare(&pair, &ServerSessionMemoryCache::new(1)));
+        match prepared.map_err(CertificateError::Unusable)?.expires_at.filter(|end| *end < SystemClock.wall())
+        {
+            Some(end) => Err(CertificateError::Expired(
+                self.certificate.to_path_buf(),
+                UtcTime::from_unix_nanos(end.0),
+            )),
             None => Ok(()),
         }
     }
@@ -231,7 +240,7 @@ mod tests {
             (&(signed(&other, 2100) + &good), &private, "does not belong to the first certificate"),
             (&(good.clone() + &signed(&other, 2020)), &private, "expired at 2020-01-01T00:00:00Z"),
         ] {
-            let error = check(chain, key).unwrap_err();
+            let error = check(chain, key).unwrap_err().to_string();
             assert!(error.contains(problem), "{error}");
         }
     }

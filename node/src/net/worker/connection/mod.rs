@@ -10,6 +10,7 @@ mod reconnect;
 mod session;
 
 use std::{
+    io,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -53,7 +54,7 @@ pub type Dialled = (Box<dyn Stream>, KeyHash);
 /// Opens connections to servers.
 pub trait Dialer: Send + Sync + 'static {
     /// Connects to `host:port`. The caller limits the time, and checks the key.
-    fn dial(&self, address: &str) -> BoxFuture<'static, Result<Dialled, String>>;
+    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Dialled>>;
 }
 
 /// Serves the calls of [`crate::net::calls`].

@@ -84,7 +84,8 @@ impl Connection {
     async fn dial(&mut self, address: &str, failures: u32) -> Result<Wire, String> {
         let time_max = self.timing.response_max() * failures.clamp(1, 3);
         let dialled = timeout(time_max, self.parts.dialer.dial(address)).await;
-        let (stream, key) = dialled.map_err(|_| "the server does not respond")??;
+        let (stream, key) =
+            dialled.map_err(|_| "the server does not respond")?.map_err(|error| error.to_string())?;
         if !self.shared.servers.borrow().iter().any(|server| server.key == Some(key)) {
             return Err(format!("its key {key} is not that of a known server"));
         }
