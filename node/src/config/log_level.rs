@@ -17,19 +17,52 @@ const LEVELS: [(&str, &[&str]); 6] = [
 /// Crates whose names may have no level. Then the log has all their lines.
 const CRATES: [&str; 8] = ["capstan", "h2", "hyper", "openraft", "reqwest", "rustls", "ureq", "warp"];
 
+/// The modules of `capstan_node` that log and have moved since 0.3.0: the old parent, the new one, and their names. `old>new`
+/// is one that was also renamed. The first match counts.
+const MOVED: [(&str, &str, &str); 14] = [
+    ("", "work::", "cell::host>cell::local executor::host>executor::local"),
+    ("instance::", "work::instance::", "host>processes steps>actions"),
+    ("", "work::", "cell exec executor images instance jobs usage_history"),
+    ("", "net::", "dns gateway keyring link peer_net>peer tls worker"),
+    ("", "rpc::", "live_status peer_spans>spans peers_answered>dispatch"),
+    ("", "", "telemetry>config::telemetry traces>actors::traces"),
+    ("", "server::shutdown::", "leave lost"),
+    ("", "server::specs::", "specs_dir>directory specs_seed>seed"),
+    ("actors::", "actors::", "cell>host::cell placed>host::placed request>owner::request leadership>leader"),
+    (
+        "actors::",
+        "actors::leader::",
+        "auctioneer converger liveness placer proposals resolver scheduler steward",
+    ),
+    ("server::", "server::", "callers>http host>work_parts page>metrics worker_join>worker::join"),
+    ("server::", "server::shutdown::", "server_role signals stopping"),
+    ("server::", "server::startup::", "addresses data descriptors founding>bootstrap joining listeners"),
+    ("server::", "server::startup::", "preparing restoring serving space storage work"),
+];
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum LevelError {
+    #[error("it has no level; use one of {}", names())]
+    Empty,
+    #[error("{0}; use one of {all}", all = names())]
+    Syntax(String),
+    #[error("\"{0}\" is not a level; use one of {all}, or set that of a module, as in warn,capstan_node=debug", all = names())]
+    Unknown(String),
+}
+
 /// Turns the text of `log.level` into a filter for `EnvFilter`.
 ///
 /// # Errors
 /// A part of it is neither a level nor a module with a level.
-pub(super) fn understand(text: &str) -> Result<String, String> {
+pub(super) fn understand(text: &str) -> Result<String, LevelError> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-    let filter = parts.map(understand_part).collect::<Result<Vec<_>, _>>()?.join(",");
+    let filter = parts.map(|part| understand_part(&relocate(part))).collect::<Result<Vec<_>, _>>()?.join(",");
     if filter.is_empty() {
-        return Err(format!("it has no level; use one of {}", names()));
+        return Err(LevelError::Empty);
     }
     match EnvFilter::builder().parse(&filter) {
         Ok(_) => Ok(filter),
-        Err(error) => Err(format!("{error}; use one of {}", names())),
+        Err(error) => Err(LevelError::Syntax(error.to_string())),
     }
 }
 
@@ -39,17 +72,31 @@ pub(super) fn was_taken(text: &str) -> bool {
     EnvFilter::builder().parse(text).is_ok()
 }
 
-fn understand_part(part: &str) -> Result<String, String> {
+/// Gives a module of [`MOVED`] its present path.
+fn relocate(part: &str) -> String {
+    let moved = MOVED.iter().find_map(|(from, to, names)| {
+        let path = part.strip_prefix("capstan_node::")?.strip_prefix(from)?;
+        names.split(' ').find_map(|name| {
+            let (old, new) = name.split_once('>').unwrap_or((name, name));
+            let rest = path.strip_prefix(old)?;
+            (rest.is_empty() || rest.starts_with([':', '=', '[', ' ']))
+                .then(|| format!("capstan_node::{to}{new}{rest}"))
+        })
+    });
+    moved.unwrap_or_else(|| part.to_owned())
+}
+
+fn understand_part(part: &str) -> Result<String, LevelError> {
     match part.rsplit_once('=') {
         // The `=` is one of a span's fields, as in `capstan_node[call{id=1}]`.
         Some((_, behind)) if behind.contains(']') => Ok(part.to_owned()),
         Some((module, word)) => match level(word.trim()) {
             Some(level) => Ok(format!("{}={level}", module.trim())),
-            None => Err(unknown(word.trim())),
+            None => Err(LevelError::Unknown(word.trim().to_owned())),
         },
         // A module without a level: all its lines.
         None if is_module(part) => Ok(part.to_owned()),
-        None => level(part).map(str::to_owned).ok_or_else(|| unknown(part)),
+        None => level(part).map(str::to_owned).ok_or_else(|| LevelError::Unknown(part.to_owned())),
     }
 }
 
@@ -62,13 +109,6 @@ fn level(word: &str) -> Option<&'static str> {
     let word = word.to_ascii_lowercase();
     let found = LEVELS.iter().find(|(name, others)| *name == word || others.contains(&&*word));
     found.map(|(name, _)| *name)
-}
-
-fn unknown(word: &str) -> String {
-    format!(
-        "\"{word}\" is not a level; use one of {}, or set that of a module, as in warn,capstan_node=debug",
-        names()
-    )
 }
 
 fn names() -> String {
@@ -99,9 +139,27 @@ mod tests {
     }
 
     #[test]
+    fn modules_keep_their_old_names() {
+        for (old, new) in [
+            ("cell=debug", "work::cell=debug"),
+            ("cell::host", "work::cell::local"),
+            ("peer_net::dialer=off", "net::peer::dialer=off"),
+            ("server::worker=info", "server::worker=info"),
+        ] {
+            assert_eq!(understand(&format!("capstan_node::{old}")), Ok(format!("capstan_node::{new}")));
+        }
+        for (_, to, names) in MOVED {
+            for name in names.split(' ').filter_map(|name| name.rsplit('>').next()) {
+                let path = std::path::Path::new("src").join(format!("{to}{name}").replace("::", "/"));
+                assert!(path.is_dir() || path.with_extension("rs").is_file(), "{to}{name} has moved again");
+            }
+        }
+    }
+
+    #[test]
     fn an_unknown_level_is_refused_with_the_list() {
         for text in ["loud", "debgu", "capstan=loud", "info,verbose", "", " , ", "info=", "5.5"] {
-            let error = understand(text).expect_err(text);
+            let error = understand(text).expect_err(text).to_string();
             assert!(error.contains("off, error, warn, info, debug, trace"), "{text}: {error}");
         }
     }
