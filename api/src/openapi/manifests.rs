@@ -24,10 +24,17 @@ Schema for editors.
 
 #[test]
 fn the_reference_of_manifests_is_current() {
-    let (lrp, task) = (manifest_schema(), with_short_forms::<Extended<TaskCreate>>());
+    let (lrp, mut task) = (manifest_schema(), with_short_forms::<Extended<TaskCreate>>());
     let mut types = lrp["$defs"].as_object().unwrap().clone();
     types.extend(task["$defs"].as_object().unwrap().clone());
-    let mut page = format!("{HEAD}\n## LRP\n\n{}\n## Task\n\n{}", table(&lrp), table(&task));
+    let mut shared = Vec::new();
+    task["properties"].as_object_mut().unwrap().retain(|name, field| {
+        let is_shared = lrp["properties"].get(name) == Some(&*field);
+        shared.extend(is_shared.then(|| format!("`{name}`")));
+        !is_shared
+    });
+    let shared = format!("These fields are as in an [LRP](#lrp): {}.", shared.join(", "));
+    let mut page = format!("{HEAD}\n## LRP\n\n{}\n## Task\n\n{shared}\n\n{}", table(&lrp), table(&task));
     for (name, schema) in &types {
         write!(page, "\n## {name}\n\n{}\n\n{}", description(name, schema), table(schema)).unwrap();
     }

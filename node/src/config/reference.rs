@@ -23,16 +23,10 @@ capstan server --check --config /etc/capstan/capstan.toml
 ```
 
 A duration is written as `100ms`, `5s` or `1h 30m`, and is from 1ms to 365days. A size is written as `64MiB`.
+The variable of `cell.memory_mb` is `CAPSTAN_CELL_MEMORY_MB`, and all others follow the same rule.
 
-| setting | default | bounds | meaning |
-|---|---|---|---|
-";
-
-const FLAGS: &str = "
-The same settings as flags and as variables:
-
-| setting | flag | variable |
-|---|---|---|
+| setting | flag | default | bounds | meaning |
+|---|---|---|---|---|
 ";
 
 const CLUSTER: &str = "
@@ -57,17 +51,10 @@ pub fn page() -> String {
     for setting in server.get_arguments() {
         let (meaning, default) = help_and_default(setting);
         let name = code(setting.get_id().as_str());
-        row(&mut page, &[&name, &default.unwrap_or_default(), &bounds(setting), &meaning]);
-    }
-    page += FLAGS;
-    for setting in server.get_arguments() {
         let others = setting.get_visible_aliases().unwrap_or_default();
         let others = others.iter().map(|alias| format!(", `--{alias}`")).collect::<String>();
-        let variable = setting.get_env().unwrap_or_default().to_string_lossy();
-        row(
-            &mut page,
-            &[&code(setting.get_id().as_str()), &(code(&setting.to_string()) + &others), &code(&variable)],
-        );
+        let flags = code(&setting.to_string()) + &others;
+        row(&mut page, &[&name, &flags, &default.unwrap_or_default(), &bounds(setting), &meaning]);
     }
     page += CLUSTER;
     for setting in DEFINITIONS {

@@ -10,7 +10,8 @@ const WIDTH: usize = 110;
 const INTRODUCTION: &str = "\
 # Commands
 
-Every command of `capstan` with its options. `capstan COMMAND --help` says the same.
+Every command of `capstan` with its options. `capstan COMMAND --help` says the same. `capstan server` also
+has a flag for each [setting](settings.md).
 
 ## Options of every client command
 
@@ -52,7 +53,9 @@ fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<
         let _ = writeln!(page, "Alias: `{alias}`.\n");
     }
     let _ = writeln!(page, "    {}", usage.trim_start_matches("Usage: "));
-    let is_listed = |arg: &Arg| arg.is_global_set() && globals.contains(arg.get_id());
+    // Settings, such as `cell.zone`, have their own page.
+    let is_setting = |arg: &Arg| arg.get_id().as_str().contains('.');
+    let is_listed = |arg: &Arg| is_setting(arg) || (arg.is_global_set() && globals.contains(arg.get_id()));
     let own = |arg: &&Arg| !is_listed(arg) && !arg.is_hide_set() && arg.get_id() != "help";
     let options: Vec<_> = command.get_arguments().filter(own).collect();
     if !options.is_empty() {
