@@ -136,10 +136,7 @@ async fn last_lines(reading: &Reading, guid: &ProcessGuid, indices: &[u32]) -> V
         let read = output::newest(reading, guid, *index..index + 1, None, SEARCHED_LINES).await;
         // The panel with the output shows the reason for missing lines.
         let (lines, _) = read.unwrap_or_default();
-        Crashing {
-            index: *index,
-            last_lines: evidence::last_lines(lines.iter().map(|line| &*line.line.text)),
-        }
+        Crashing { index: *index, last_lines: evidence::last_lines(lines.iter().map(|line| &line.line)) }
     });
     join_all(read).await
 }

@@ -15,6 +15,8 @@ pub enum Observation {
     },
     /// It ended because the node stopped it. Nothing of it is left.
     Stopped,
+    /// It did not start, because the node lacks the key of a secret.
+    NoKey { reason: String },
     /// The cell starts nothing at present, so nothing has happened.
     Refused {
         /// For the operator.

@@ -95,7 +95,7 @@ async fn reveal(name: &SecretName, link: &dyn Link) -> Result<Vec<u8>, OpenError
             Err(SecretError::NoKey(_)) if began.elapsed() < KEY_WAIT_MAX => sleep(TRY_AGAIN).await,
             Err(error @ SecretError::NoKey(_)) => {
                 let cause = format!("secret {name}: {error}");
-                return Err(OpenError::Refused(crash::reason_without_key(link.incarnation().node, &cause)));
+                return Err(OpenError::NoKey(crash::reason_without_key(link.incarnation().node, &cause)));
             }
             Err(error) => return Err(OpenError::Failed(error.to_string())),
         }

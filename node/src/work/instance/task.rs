@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     actions::{Failure, Scope, perform, user_of},
-    driver::{Driver, FileReader, OpenError, ProcessEnd, StepId, Stream},
+    driver::{Driver, FileReader, OutputEvent, ProcessEnd, StepId, Stream},
     run::{Clearance, bounded, open, prepare, say_creating, scope_of},
     stop::pass_on,
 };
@@ -35,7 +35,7 @@ impl TaskRun {
             say_creating(&*self.driver, &self.definition.log_source);
         }
         let ended = match open(&*self.driver, clearance).await {
-            Err(OpenError::Refused(reason) | OpenError::Failed(reason)) => {
+            Err(reason) => {
                 scope.say(&*self.driver, Stream::Stderr, "Failed to create container\n", "failed");
                 Err(Failure::plain(format!("failed to initialize container: {reason}")))
             }
@@ -55,7 +55,7 @@ impl TaskRun {
 
     /// Runs all steps, and passes on the request to stop.
     async fn run(&self, scope: &Scope) -> Result<String, Failure> {
-        scope.say(&*self.driver, Stream::Stdout, "Successfully created container\n", "created");
+        scope.report(&*self.driver, OutputEvent::Created, "Successfully created container\n");
         tokio::select! {
             biased;
             never = pass_on(&self.stop, scope, || Duration::ZERO) => match never {},
@@ -97,6 +97,7 @@ mod tests {
     use capstan_model::processes::lrp::action::{Action, Kind, Try};
 
     use super::*;
+    use crate::work::instance::driver::OpenError;
     use crate::work::instance::fake::{Fake, Program, action, boxed, cleared, list, machine, runs};
 
     fn task(fake: &Arc<Fake>, action: Action, result_file: &str) -> TaskRun {

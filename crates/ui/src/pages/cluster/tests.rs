@@ -135,12 +135,12 @@ fn a_healthy_cluster_says_that_a_node_may_fail() {
 #[test]
 fn problems_and_silent_nodes_are_named() {
     let mut ill = shown(vec![view(1), view(2), silent(3, "connection refused")]);
-    ill.findings = vec![Finding {
-        code: Problem::SilentNode,
-        problem: "node 3 is down, and the loss of another voter would stop the cluster".to_owned(),
-        evidence: "its last report to the leader was 12.3 s ago".to_owned(),
-        next: "start node 3; if its disk is lost: capstan node invite --replaces 3".to_owned(),
-    }];
+    ill.findings = vec![Finding::new(
+        Problem::SilentNode,
+        "node 3 is down, and the loss of another voter would stop the cluster",
+        "its last report to the leader was 12.3 s ago",
+        doctor::NextStep::run("capstan node invite --replaces 3").after("start node 3; if its disk is lost"),
+    )];
     let next = json!({ "to": 3, "at": null, "missing": [2, 3], "held_by": [] });
     ill.views[0].status.as_mut().unwrap().next_version = serde_json::from_value(next).unwrap();
     compare(&page(&ill), "cluster-problems.html");
@@ -203,7 +203,7 @@ fn a_reader_without_the_role_sees_why_nodes_cannot_be_drained() {
 fn names_and_errors_stay_text() {
     let text = || ODD.to_owned();
     let mut odd = shown(vec![view(1), silent(2, ODD)]);
-    odd.findings = vec![Finding { code: Problem::Alarm, problem: text(), evidence: text(), next: text() }];
+    odd.findings = vec![Finding::new(Problem::Alarm, text(), text(), text())];
     odd.drains = vec![Drain {
         node: 1,
         bound: vec![text()],
