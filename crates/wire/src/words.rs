@@ -12,6 +12,9 @@ use serde_json::Value;
 
 use crate::spin_cycle::UtcTime;
 
+/// The start of the line that a cell adds to the output when a process has exited, as those of Diego do.
+pub const EXIT_LINE: &str = "Exit status ";
+
 /// The name of a machine, or else its node id or cell id. Commands accept the result.
 pub fn machine(id: impl Display, name: Option<&str>) -> String {
     // A name such as `cell-3` could be taken for the cell of another machine.

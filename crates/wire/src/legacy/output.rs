@@ -4,7 +4,7 @@ use crate::receptor::OutputEvent;
 
 /// The event of a line that has only its text: it is from before cluster version 5, or a job has copied it.
 pub fn event(text: &str) -> Option<OutputEvent> {
-    if let Some(rest) = text.strip_prefix("Exit status ") {
+    if let Some(rest) = text.strip_prefix(crate::words::EXIT_LINE) {
         return Some(OutputEvent::Exited { status: rest.split(' ').next()?.parse().ok()? });
     }
     match text {

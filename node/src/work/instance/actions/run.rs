@@ -4,6 +4,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use capstan_model::{mutant, processes::lrp::action::Run};
 use capstan_types::receptor::OutputEvent;
+use capstan_types::words::EXIT_LINE;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
@@ -39,7 +40,7 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> End
             // After an update, this line follows the first lines of the new version.
             let stopped = scope.version().filter(|_| cancelled);
             let stopped = stopped.map(|version| format!(" (version {version}, stopped by Capstan)"));
-            let line = format!("Exit status {status}{suffix}{}\n", stopped.unwrap_or_default());
+            let line = format!("{EXIT_LINE}{status}{suffix}{}\n", stopped.unwrap_or_default());
             scope.report(driver, OutputEvent::Exited { status }, &line);
             match status {
                 _ if cancelled => Err(Failure::cancelled()),
