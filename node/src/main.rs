@@ -62,7 +62,7 @@ Exit codes of a node:
    1  another error";
 
 fn main() -> ExitCode {
-    // Processes that a node starts from this program. They need one thread, and clap must not parse their
+    // Processes that a node starts from this binary. They need one thread, and clap must not parse their
     // arguments.
     let mut args = std::env::args_os().skip(1);
     match args.next().as_deref().and_then(|first| first.to_str()) {

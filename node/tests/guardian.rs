@@ -193,7 +193,7 @@ async fn nothing_of_the_guardian_is_inherited() {
     let text = stdout(&outcome);
     let mut lines = text.lines();
     assert_eq!(lines.next(), Some("SigBlk:\t0000000000000000"));
-    // The fourth is the folder that `ls` reads.
+    // The fourth is the directory that `ls` reads.
     assert_eq!(lines.by_ref().take(4).collect::<Vec<_>>(), ["0", "1", "2", "3"]);
     let (soft, _) = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE).unwrap();
     assert_eq!(lines.next(), Some(&*soft.to_string()));

@@ -300,7 +300,7 @@ async fn a_guardian_continues_with_the_program_of_its_node() {
     let limits = node.run(service.script(7, step(4), "ulimit -Sn")).await;
     let (soft, _) = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE).unwrap();
     assert_eq!(String::from_utf8(limits.held.bytes).unwrap().trim(), soft.to_string());
-    // These processes inherit only the standard descriptors. `ls` opens one more for the folder.
+    // These processes inherit only the standard descriptors. `ls` opens one more for the directory.
     let open = node.run(service.script(8, step(5), "ls /proc/self/fd")).await;
     assert_eq!(open.held.bytes, b"0\n1\n2\n3\n");
 }
@@ -314,7 +314,7 @@ async fn instances_end_if_the_new_program_cannot_continue_them() {
     node.leave().await;
     service.replace_program(Path::new("/bin/false"));
     let (program, data) = (service.program.clone(), service.data());
-    // This call waits for an answer of the guardian, which never comes.
+    // This call waits for a response of the guardian, which never comes.
     thread::spawn(move || drop(Guardian::reach_as(&program, &data)));
     until("the guardian to end", || service.guardian.try_wait().unwrap().is_some()).await;
     let status = service.guardian.wait().unwrap();

@@ -233,7 +233,7 @@ async fn names_of_built_in_types_to_come_are_reserved() {
     assert!(error.contains("reserved for built-in types"), "{error}");
 }
 
-/// Answers one call with `answer`, and returns the call.
+/// Responds to one call with `answer`, and returns the call.
 fn serve_once(answer: impl Into<String>) -> (String, thread::JoinHandle<String>) {
     let answer = answer.into();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -358,7 +358,7 @@ async fn a_server_that_does_not_answer_is_given_up() {
     assert!(outcome.error.contains("refused"), "{}", outcome.error);
 }
 
-/// Runs an `lrp/…` job against a node that answers one call, and returns the outcome and the call.
+/// Runs an `lrp/…` job against a node that responds to one call, and returns the outcome and the call.
 async fn lrp(name: &str, object: &str, answer: &'static str) -> (Arc<Outcome>, String) {
     let (url, served) = serve_once(answer);
     let address = url.trim_start_matches("http://").trim_end_matches("/path").to_owned();

@@ -113,7 +113,7 @@ fn server(id: u64, data: &Path, more: &[&str]) -> (Command, SocketAddr) {
     server_at(Path::new(env!("CARGO_BIN_EXE_capstan")), id, data, more)
 }
 
-/// As [`server`], with this program.
+/// As [`server`], with this binary.
 fn server_at(program: &Path, id: u64, data: &Path, more: &[&str]) -> (Command, SocketAddr) {
     let (http, peer) = (free_address(), free_address());
     let mut command = Command::new(program);
@@ -125,8 +125,8 @@ fn server_at(program: &Path, id: u64, data: &Path, more: &[&str]) -> (Command, S
     (command, http)
 }
 
-/// A folder with all rights for all users, and a copy of the program in it. Other users may have no access to
-/// the folder of the build.
+/// A directory with all rights for all users, and a copy of the program in it. Other users may have no access to
+/// the directory of the build.
 fn open_folder() -> (tempfile::TempDir, PathBuf) {
     let folder = shared_tempdir();
     let program = folder.path().join("capstan");
@@ -306,7 +306,7 @@ async fn systemd_learns_that_a_node_serves_and_makes_progress() {
     };
     wait_for("READY=1");
     node.client().health().await.expect("a ready node answers");
-    // The parts of the node have answered at least once between these.
+    // The parts of the node have responded at least once between these.
     (0..3).for_each(|_| wait_for("WATCHDOG=1"));
     drop(systemd);
     node.signal(Signal::SIGTERM);
@@ -391,7 +391,7 @@ async fn data_of_another_user_is_named_and_ends_the_node_with_78() {
     first.ready().await;
     first.signal(Signal::SIGTERM);
     first.ended().await;
-    // Only the folder gets another owner, not the files in it.
+    // Only the directory gets another owner, not the files in it.
     std::os::unix::fs::chown(&data, Some(NOBODY), Some(NOBODY)).unwrap();
     let (mut command, _) = server_at(&program, 1, &data, &[]);
     let output = command.uid(NOBODY).gid(NOBODY).output().unwrap();
@@ -400,7 +400,7 @@ async fn data_of_another_user_is_named_and_ends_the_node_with_78() {
     assert!(said.contains(" belongs to user root and this node runs as "), "{said}");
 }
 
-/// Sends a call, and returns the status line of the answer. Keeps the connection open.
+/// Sends a call, and returns the status line of the response. Keeps the connection open.
 fn call(mut connection: &TcpStream, method_and_path: &str, body: &[u8]) -> String {
     let head = format!("{method_and_path} HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", body.len());
     connection.write_all(&[head.as_bytes(), body].concat()).unwrap();

@@ -100,7 +100,7 @@ impl Machine {
         }
         fs::write(machine.at("specs/run.yaml"), SPEC).unwrap();
         machine.write_script("probe", PROBE);
-        // Other users may have no access to the folder of the build.
+        // Other users may have no access to the directory of the build.
         fs::copy(env!("CARGO_BIN_EXE_capstan"), machine.at("capstan")).unwrap();
         fs::set_permissions(machine.at(""), Permissions::from_mode(0o755)).unwrap();
         if setup != Setup::Root {

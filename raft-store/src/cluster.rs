@@ -73,7 +73,7 @@ pub struct Options {
     pub timing: Timing,
     /// Its permanent key, which it shows to its peers.
     pub key: KeyHash,
-    /// The newest cluster version that this program knows. With [`versions::FIRST`] it behaves like a program
+    /// The newest cluster version that this binary knows. With [`versions::FIRST`] it behaves like a program
     /// of the first release.
     pub newest: u32,
     /// Peers whose addresses are configured.
@@ -119,7 +119,7 @@ pub(crate) struct Shared {
     pub(crate) incarnation: Incarnation,
     pub(crate) disk: DiskId,
     pub(crate) key: KeyHash,
-    /// The newest cluster version that this program knows.
+    /// The newest cluster version that this binary knows.
     pub(crate) newest: u32,
     /// `host:port` for its peers.
     pub(crate) address: Arc<str>,
@@ -151,7 +151,7 @@ pub(crate) struct Shared {
     pub(crate) leader: watch::Receiver<Option<NodeId>>,
     pub(crate) store: Store,
     pub(crate) tasks: Tasks,
-    /// This node answers heartbeats only while a quorum's acknowledgement is younger than this.
+    /// This node responds to heartbeats only while a quorum's acknowledgement is younger than this.
     pub(crate) ack_age_max: Duration,
 }
 

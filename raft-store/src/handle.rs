@@ -42,7 +42,7 @@ pub struct ClusterHandle {
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// The state machine's answer, the same on every node.
+    /// The state machine's response, the same on every node.
     pub reply: Reply,
     /// The log index of its entry.
     pub index: u64,
@@ -64,7 +64,7 @@ pub struct ProposeOptions {
     pub author: Option<Author>,
     /// Its `Idempotency-Key`, if the caller sent one.
     pub idempotency: Option<Idempotency>,
-    /// The time limit for the answer.
+    /// The time limit for the response.
     pub deadline: Duration,
 }
 
@@ -243,7 +243,7 @@ impl ClusterHandle {
         self.shared.heartbeats.give_up(term, incarnation, patience)
     }
 
-    /// Whether this node leads and a quorum has acknowledged it lately. Otherwise it answers no heartbeat,
+    /// Whether this node leads and a quorum has acknowledged it lately. Otherwise it responds to no heartbeat,
     /// and cannot know which nodes are silent.
     pub fn has_quorum(&self) -> bool {
         self.shared.has_quorum()
@@ -287,7 +287,7 @@ impl ClusterHandle {
         let _ = tokio::time::timeout(HANDOVER_TIMEOUT, leadership.wait_for(Option::is_none)).await;
     }
 
-    /// Returns once Raft's task has answered, or has ended.
+    /// Returns once Raft's task has responded, or has ended.
     pub async fn raft_answers(&self) {
         if !self.shared.outbox.is_closed() {
             // The node stops if Raft ends unexpectedly: see `self_check`.

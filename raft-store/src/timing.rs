@@ -23,7 +23,7 @@ pub struct Timing {
     pub election_max: Duration,
     /// The period of a node's heartbeats to the leader. They are not in the log.
     pub node_heartbeat: Duration,
-    /// A leader answers heartbeats only while its quorum's acknowledgement is younger than this.
+    /// A leader responds to heartbeats only while its quorum's acknowledgement is younger than this.
     pub ack_age_max: Duration,
     /// A node may run jobs for this long after it sent its last acknowledged heartbeat. Longer than an
     /// election on disks that take [`SYNC_MAX`] for a sync, so that an election ends no jobs.

@@ -22,7 +22,7 @@ openraft::declare_raft_types!(
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EntryData(pub(crate) Bytes);
 
-/// Apply's answer to openraft: the index alone. Replies reach their callers through the published view.
+/// Apply's response to openraft: the index alone. Replies reach their callers through the published view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppliedIndex(pub(crate) u64);
 

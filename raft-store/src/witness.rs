@@ -143,7 +143,7 @@ pub fn set_witness(witness: Option<Witness>) {
     WITNESS.set(witness);
 }
 
-/// The folder of the log engine.
+/// The directory of the log engine.
 pub const LOG: &str = storage::LOG;
 
 /// The key of the log entry at an index, in the log engine.

@@ -28,7 +28,7 @@ use crate::{
 
 /// A client waits this long for a response, which is longer than a node waits for an outcome.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A client waits this long for the next piece of an answer.
+/// A client waits this long for the next piece of a response.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A client sends a write at most this often under one key.
 const ATTEMPTS_MAX: u32 = 4;
@@ -58,7 +58,7 @@ pub(crate) struct Call {
 }
 
 pub(crate) enum Answer {
-    /// The answer says what happened.
+    /// The response says what happened.
     Response(Response<Bytes>),
     /// Nothing happened.
     NotDone,
@@ -69,7 +69,7 @@ pub(crate) enum Answer {
 /// The outcome of a write, as its client knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// It succeeded, and the answer showed this index.
+    /// It succeeded, and the response showed this index.
     Done(u64),
     Refused,
     /// The caller may not do it, or is unknown to the cluster.
@@ -97,7 +97,7 @@ pub(crate) struct Calls {
     kind: &'static str,
     told: Rc<RefCell<Vec<Told>>>,
     count: Rc<Cell<u64>>,
-    /// The highest log index in any answer.
+    /// The highest log index in any response.
     seen: Rc<Cell<u64>>,
 }
 
@@ -146,7 +146,7 @@ impl Calls {
         self.count.get()
     }
 
-    /// The highest log index in any answer so far. Later reads show at least this one.
+    /// The highest log index in any response so far. Later reads show at least this one.
     pub(crate) fn seen(&self) -> u64 {
         self.seen.get()
     }
@@ -171,7 +171,7 @@ impl Calls {
     }
 
     /// Reads a streamed answer to its end, through any node. Returns the index in its head and all bytes, or
-    /// `None` if no answer came or it broke off.
+    /// `None` if no response came or it broke off.
     pub(crate) async fn stream(&self, rng: &mut SmallRng, call: &Call) -> Option<(u64, Vec<u8>)> {
         self.count.set(self.count.get() + 1);
         let request = call.request(&Bearer::Everybody, None);
@@ -229,8 +229,8 @@ impl Calls {
         Answer::NotDone
     }
 
-    /// Chooses one of the answers to copies of one call, if possible one that only the log gives. The log
-    /// answers a key only once, so those answers must agree.
+    /// Chooses one of the responses to copies of one call, if possible one that only the log gives. The log
+    /// responds to a key only once, so those answers must agree.
     fn foremost(&self, answers: Vec<Response<Bytes>>) -> Option<Response<Bytes>> {
         let statuses: Vec<StatusCode> = answers.iter().map(Response::status).collect();
         let mut by_log = statuses.iter().filter(|status| is_by_log(**status));
@@ -243,7 +243,7 @@ impl Calls {
         answers.into_iter().nth(place)
     }
 
-    /// The outcome that an answer shows. If a node itself refuses one copy, this says nothing about copies at
+    /// The outcome that a response shows. If a node itself refuses one copy, this says nothing about copies at
     /// other nodes.
     fn outcome(&self, call: &Call, response: &Response<Bytes>, is_open: bool) -> Outcome {
         match response.status() {
@@ -256,7 +256,7 @@ impl Calls {
             },
             status if is_open && !is_by_log(status) => Outcome::Unknown,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Outcome::Denied,
-            // The request may have ended and been deleted before the answer.
+            // The request may have ended and been deleted before the response.
             StatusCode::NOT_FOUND
                 if call.method == Method::POST && self.oracle.with_lifetimes(Lifetimes::any_trimmed) =>
             {
@@ -290,7 +290,7 @@ impl Calls {
         }
     }
 
-    /// Reports an answer that does not tell the client what to do.
+    /// Reports a response that does not tell the client what to do.
     pub(crate) fn misunderstood(&self, what: &str, response: &Response<Bytes>) {
         let found = format!("{what} was answered {} {:?}", response.status(), response.body());
         self.oracle.violated("every answer is one that a client can act on", found);
@@ -308,7 +308,7 @@ impl Calls {
     }
 }
 
-/// A write that succeeded is in the log by the index in its answer. One that failed is not. None is there
+/// A write that succeeded is in the log by the index in its response. One that failed is not. None is there
 /// twice while its key is remembered.
 fn agrees(told: &Told, executed: &[Executed], window: Duration) -> Result<(), Broken> {
     let Told { key, what, bearer, outcome } = told;
@@ -353,12 +353,12 @@ impl fmt::Debug for Bearer {
     }
 }
 
-/// Whether only the log gives this answer. Then every copy of the call gets the same one.
+/// Whether only the log gives this response. Then every copy of the call gets the same one.
 fn is_by_log(status: StatusCode) -> bool {
     status.is_success() || status == StatusCode::PRECONDITION_FAILED
 }
 
-/// The log index in the head of an answer.
+/// The log index in the head of a response.
 pub(crate) fn index_of<B>(response: &Response<B>) -> Option<u64> {
     response.headers().get(INDEX_HEADER)?.to_str().ok()?.parse().ok()
 }

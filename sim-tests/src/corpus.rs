@@ -10,12 +10,12 @@ use anyhow::Context;
 
 use crate::plan::Plan;
 
-/// The folder that comes with the simulator.
+/// The directory that comes with the simulator.
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
 }
 
-/// Reads all plans in a folder, in the order of the file names. Fails if one cannot be read or is not a plan.
+/// Reads all plans in a directory, in the order of the file names. Fails if one cannot be read or is not a plan.
 pub fn read(folder: &Path) -> anyhow::Result<Vec<(PathBuf, Plan)>> {
     let entries = fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<anyhow::Result<Vec<_>>>()?;

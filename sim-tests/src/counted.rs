@@ -67,7 +67,7 @@ pub fn run(work: Work) -> anyhow::Result<u64> {
     };
     let done = tasks.block_on(&tokio, async { timeout(TIMEOUT, working).await });
     let (nodes, count) = done.with_context(|| format!("the work did not end within {TIMEOUT:?}"))??;
-    // The stores close with the last tasks. Until then they need their folders.
+    // The stores close with the last tasks. Until then they need their directories.
     drop(tasks);
     drop(tokio);
     drop(nodes);

@@ -38,13 +38,13 @@ pub fn twice(plan: &Plan) -> Result<TraceSummary, Box<Difference>> {
     Err(Box::new(Difference { same, first: nth(&first.events), second: nth(&second.events) }))
 }
 
-/// The hash of a seed's events, from a new process of this program. Fails if it cannot run or prints no hash.
+/// The hash of a seed's events, from a new process of this binary. Fails if it cannot run or prints no hash.
 pub fn alone(seed: u64) -> anyhow::Result<u64> {
     let program = env::current_exe().context("cannot find this program")?;
     hash_by(&program, seed)
 }
 
-/// As [`alone`], with another build of this program.
+/// As [`alone`], with another build of this binary.
 pub fn hash_by(program: &Path, seed: u64) -> anyhow::Result<u64> {
     let output = Command::new(program)
         .args(["--print-hash", "--seed", &seed.to_string()])

@@ -1,6 +1,6 @@
 //! A simulated disk. Written data is there at once. A power cut leaves synced data, and some of the rest.
 //!
-//! `files.rs` holds folders and files, `engine.rs` the key-value stores in them, `closed.rs` stores that are
+//! `files.rs` holds directories and files, `engine.rs` the key-value stores in them, `closed.rs` stores that are
 //! only read, `failures.rs` failures that lose no data, and `damage.rs` those that do. A [`SimDisk`] outlives
 //! the incarnations of its node. A [`DiskHandle`] belongs to one incarnation, and refuses everything after
 //! its crash. So nothing that the dropped tasks still write has an effect.
@@ -43,7 +43,7 @@ pub enum Loss {
 pub struct Usage {
     /// Rows in engines.
     pub rows: usize,
-    /// Folders and files that have a name.
+    /// Directories and files that have a name.
     pub files: usize,
     /// Bytes in files.
     pub bytes: usize,
@@ -98,7 +98,7 @@ impl SimDisk {
         self.speed_changed.notify_waiters();
     }
 
-    /// The row that a power cut would leave in the engine of a folder. `None` also if there is no such
+    /// The row that a power cut would leave in the engine of a directory. `None` also if there is no such
     /// engine.
     pub fn durable_row(&self, path: &str, key: &[u8]) -> Option<Bytes> {
         self.lock().files.store(path).ok()?.durable_row(key)
@@ -139,7 +139,7 @@ impl SimDisk {
         self.lock().failures.has_failed()
     }
 
-    /// Whether the node still changed data a while after a change had failed. Resets the answer.
+    /// Whether the node still changed data a while after a change had failed. Resets the response.
     pub fn take_used_after_failure(&self) -> bool {
         self.lock().failures.take_used_after_failure()
     }
@@ -149,7 +149,7 @@ impl SimDisk {
     }
 }
 
-/// A planted bug: syncs of files and folders do nothing.
+/// A planted bug: syncs of files and directories do nothing.
 fn keeps_no_files() -> bool {
     mutant!("files-never-durable")
 }

@@ -1,4 +1,4 @@
-//! The calls of clients and their answers, and whether one register for each key could have answered so.
+//! The calls of clients and their responses, and whether one register for each key could have responded so.
 
 pub(crate) mod callers;
 pub mod linearizable;
@@ -37,7 +37,7 @@ pub struct Listed {
     pub size: u64,
 }
 
-/// The answer to a call.
+/// The response to a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The value was written.
@@ -73,10 +73,10 @@ pub struct Operation {
     pub call: Call,
     /// The time of the call, in microseconds of virtual time.
     pub invoked_us: u64,
-    /// The time of the answer; `u64::MAX` if the outcome is unknown.
+    /// The time of the response; `u64::MAX` if the outcome is unknown.
     pub returned_us: u64,
     pub outcome: Outcome,
-    /// The log index in the answer; 0 without one.
+    /// The log index in the response; 0 without one.
     pub index: u64,
 }
 

@@ -5,7 +5,7 @@
 //! nodes dial, `hello.rs` how they begin, and `joining.rs` the machines that want to become nodes.
 //! `pipes.rs` has the connections of workers.
 //!
-//! A handler runs as a task of its node, so a crash ends it. The caller then gets no answer at first. A peer
+//! A handler runs as a task of its node, so a crash ends it. The caller then gets no response at first. A peer
 //! gets an error later, when its kernel would give the connection up.
 
 mod delivery;
@@ -104,7 +104,7 @@ struct Inner {
     stations: BTreeMap<Place, Station>,
     post: Post,
     connections: Connections,
-    /// Calls without an answer so far.
+    /// Calls without a response so far.
     waiting: BTreeMap<u64, Waiting>,
     /// The number of calls from one node to another among them.
     waiting_peers: BTreeMap<(Place, Place), usize>,
@@ -134,15 +134,15 @@ struct Station {
 enum Parcel {
     /// A call between nodes.
     Call(Arrived),
-    /// Its answer.
+    /// Its response.
     Reply { call: u64, from: Place, to: Place, bytes: Bytes },
     /// A call of a client.
     ClientCall { call: u64, to: Place, to_incarnation: u64, request: Request<Bytes> },
-    /// Its answer.
+    /// Its response.
     ClientReply { call: u64, from: Place, response: Response<Bytes> },
     /// No process took the call.
     Refused { call: u64, by: Place },
-    /// A call between nodes or its answer was lost.
+    /// A call between nodes or its response was lost.
     Lost { call: u64 },
     /// A connection between nodes breaks.
     Break { link: (Place, Place, Channel), number: u64 },
@@ -240,7 +240,7 @@ impl Net {
         }
     }
 
-    /// From now on the node answers calls.
+    /// From now on the node responds to calls.
     pub fn serve(&self, node: Place, incarnation_no: u64, services: Services) {
         if let Some(station) =
             self.lock().stations.get_mut(&node).filter(|station| station.incarnation_no == incarnation_no)
@@ -249,14 +249,14 @@ impl Net {
         }
     }
 
-    /// The state that a node has applied; `None` if it answers no calls.
+    /// The state that a node has applied; `None` if it responds to no calls.
     pub(crate) fn view_of(&self, node: Place) -> Option<View> {
         let inner = self.lock();
         let services = inner.stations.get(&node)?.services.as_ref()?;
         Some(services.cluster.view())
     }
 
-    /// The transport of a server that reaches workers too; `None` if it answers no calls.
+    /// The transport of a server that reaches workers too; `None` if it responds to no calls.
     pub(crate) fn transport_to_workers(&self, node: Place) -> Option<Arc<dyn Transport>> {
         let inner = self.lock();
         let station = inner.stations.get(&node)?;
@@ -419,7 +419,7 @@ impl Inner {
             leg: Leg::Call,
             channel: None,
             bytes: HTTP_BYTES + request.body().len(),
-            // A proxy repeats a call only after it got an answer, and passes on a refusal.
+            // A proxy repeats a call only after it got a response, and passes on a refusal.
             copies_max: 1,
         };
         self.post.send(way, Parcel::ClientCall { call, to, to_incarnation, request });
@@ -477,7 +477,7 @@ impl Inner {
         self.post.send_late(after, Parcel::Refused { call, by });
     }
 
-    /// Callers of a node that has ended learn after some time that no answer will come.
+    /// Callers of a node that has ended learn after some time that no response will come.
     fn lose_calls_to(&mut self, node: Place) {
         for call in self.calls_to(node) {
             let after = self.post.moment(NOTICED_WITHIN);

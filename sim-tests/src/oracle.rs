@@ -72,9 +72,9 @@ pub enum Observation<'a> {
     },
     /// An entry is applied for the first time on any node.
     Committed(&'a Committed),
-    /// A node has answered a write.
+    /// A node has responded to a write.
     Acknowledged {
-        /// The index in the answer.
+        /// The index in the response.
         index: u64,
     },
     /// A server applies an entry, or a worker gets the assignment at its index.
@@ -180,7 +180,7 @@ pub enum Observation<'a> {
     /// A client learned that its request is stored.
     StartTold {
         request: &'a str,
-        /// The version of its specs, according to the answer; `None` for those of a node's own directory.
+        /// The version of its specs, according to the response; `None` for those of a node's own directory.
         specs: Option<&'a str>,
     },
     /// A node has stored these keys of secrets.
@@ -248,7 +248,7 @@ struct Inner {
     was_clock_off: bool,
     /// The number of auctions during the brake, as of the last entry.
     braked_auctions: u64,
-    /// Whether the cluster was made of another one. The models of answers and events know no such clusters.
+    /// Whether the cluster was made of another one. The models of responses and events know no such clusters.
     is_made_anew: bool,
 }
 
@@ -472,7 +472,7 @@ impl Oracle {
         self.lock().states.values().map(State::log_time).find(|stamp| *stamp > Timestamp::default())
     }
 
-    /// Reads the model of the log's answers.
+    /// Reads the model of the log's responses.
     pub(crate) fn with_registers<T>(&self, look: impl FnOnce(&Registers) -> T) -> T {
         look(&self.lock().registers)
     }
@@ -541,7 +541,7 @@ impl Oracle {
         *self.at_acknowledgement.lock().expect("nothing panics while holding it") = Some(strike);
     }
 
-    /// Notes that a node has answered a write, with the index in the answer.
+    /// Notes that a node has responded to a write, with the index in the response.
     pub fn write_acknowledged(&self, index: Option<u64>) {
         if let Some(index) = index {
             self.observe(&Observation::Acknowledged { index });

@@ -83,7 +83,7 @@ pub(crate) struct Asked {
     tag: String,
     /// The outcome of the call that started it.
     start: Start,
-    /// The final state, once an answer has shown it.
+    /// The final state, once a response has shown it.
     end: Option<State>,
     /// The finished request that it retries.
     retry_of: Option<String>,
@@ -118,7 +118,7 @@ pub struct Requests {
     asked: Rc<RefCell<Vec<Asked>>>,
     decided: Rc<RefCell<Vec<Decided>>>,
     calls: Rc<RefCell<u64>>,
-    /// The highest log index in any answer.
+    /// The highest log index in any response.
     seen: Rc<Cell<u64>>,
     listings: Rc<RefCell<Vec<Listing>>>,
     is_closed: Rc<Cell<bool>>,
@@ -253,7 +253,7 @@ impl RequestClient {
                     if response.status() == StatusCode::CREATED { self.read(&response) } else { None };
                 match stored {
                     Some(RequestBody { id, .. }) => (Start::Done(id.clone()), Some(id)),
-                    // The request may have ended and been deleted before the answer. Or the specs changed
+                    // The request may have ended and been deleted before the response. Or the specs changed
                     // each time that the node built it, and an earlier attempt may still be under way.
                     None if self.has_trimmed(&response) || are_specs_new(&response) => (Start::Unknown, None),
                     None => {
@@ -301,7 +301,7 @@ impl RequestClient {
         self.note_end(place, found.state);
     }
 
-    /// Notes the final state that an answer has shown.
+    /// Notes the final state that a response has shown.
     fn note_end(&self, place: usize, end: State) {
         let asked = &mut self.requests.asked.borrow_mut()[place];
         let before = asked.end.replace(end);

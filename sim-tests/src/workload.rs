@@ -78,9 +78,9 @@ pub struct Client {
     workload: Workload,
     /// Counts its calls.
     calls: u64,
-    /// The highest log index in its answers.
+    /// The highest log index in its responses.
     index: u64,
-    /// A revision from an answer, for conditions.
+    /// A revision from a response, for conditions.
     revision: u64,
     /// The probability that a write has an idempotency key, so that the client can repeat it.
     key_odds: f64,
@@ -112,7 +112,7 @@ impl Workload {
         self.is_closed.set(true);
     }
 
-    /// A repeated call must get the first answer.
+    /// A repeated call must get the first response.
     fn compare(&self, call: &Call, idempotency_key: &str, first: &Told, again: &Told) {
         if first != again {
             let found =
@@ -284,7 +284,7 @@ impl Client {
         (if is_open { Outcome::Unknown } else { Outcome::NotDone }, 0)
     }
 
-    /// The outcome that an answer shows.
+    /// The outcome that a response shows.
     fn understand(&self, call: &Call, response: &Response<Bytes>) -> (Outcome, u64) {
         let number = |name: &str| {
             let text = response.headers().get(name).and_then(|value| value.to_str().ok());

@@ -39,7 +39,7 @@ pub trait Workflows: Send + Sync + 'static {
 
 /// Creates jobs through the `create` of their types.
 pub trait JobTypes: Send + Sync + 'static {
-    /// Runs at most 32 calls at a time, and answers all of them in any order. The caller drops the future to
+    /// Runs at most 32 calls at a time, and responds to all of them in any order. The caller drops the future to
     /// end them early.
     fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>>;
 }
@@ -64,7 +64,7 @@ pub struct TryStatus {
 
 /// Reads the output of LRP instances on any node.
 pub trait InstanceOutput: Send + Sync + 'static {
-    /// Reads some lines from the files of `node`. That node answers from its own files only, so no call is
+    /// Reads some lines from the files of `node`. That node responds from its own files only, so no call is
     /// passed on twice.
     fn read(
         &self,

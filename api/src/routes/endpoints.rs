@@ -1,4 +1,4 @@
-//! The calls about healthy endpoints. Any node answers them from its own state, also without a leader.
+//! The calls about healthy endpoints. Any node responds to them from its own state, also without a leader.
 
 use capstan_model::auth::Operation::Endpoints;
 use capstan_types::cluster::{EndpointList, EndpointLists};

@@ -97,7 +97,7 @@ pub struct Route {
 /// The kind of work that an HTTP request causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// None: the node answers from memory, even when it is overloaded.
+    /// None: the node responds from memory, even when it is overloaded.
     Local,
     /// Work that counts towards the limit of calls.
     Plain,
@@ -177,7 +177,7 @@ const fn delete(id: &'static str, path: &'static str, needs: Permission, descrip
 }
 
 impl Route {
-    /// A row without a handler. It answers 410 until [`Self::by`] adds one.
+    /// A row without a handler. It responds with 410 until [`Self::by`] adds one.
     const fn new(
         method: &'static str,
         id: &'static str,

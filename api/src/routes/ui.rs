@@ -7,7 +7,7 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    // Open, because a browser would answer a refusal here with a prompt for a password.
+    // Open, because a browser would respond to a refusal here with a prompt for a password.
     get("open_ui", "/", Open, "Redirect browsers to the web UI")
         .local()
         .by(serve!(|_, call| ui::enter(call.head))),

@@ -47,7 +47,7 @@ pub(super) enum Phase {
     Answering,
     /// The response is a stream, which may have nothing to send for a while.
     Streaming,
-    /// The last answer is sent, but the client may still be sending its body.
+    /// The last response is sent, but the client may still be sending its body.
     Closing,
 }
 
@@ -156,14 +156,14 @@ impl ResetOnClose for TcpStream {
     }
 }
 
-/// A stream that records progress, and closes so that the client gets the last answer and can tell whether it
+/// A stream that records progress, and closes so that the client gets the last response and can tell whether it
 /// is complete.
 #[derive(Debug)]
 pub(super) struct WatchedStream<S> {
     stream: S,
     activity: Arc<Activity>,
     closes_with_reset: bool,
-    /// The most bytes that the client may still send after the last answer.
+    /// The most bytes that the client may still send after the last response.
     rest_bytes_max: usize,
 }
 

@@ -40,7 +40,7 @@ use crate::Api;
 
 /// The most connections of a listener.
 const CONNECTIONS_MAX: usize = 10_240;
-/// The largest head of an HTTP request, in bytes; hyper answers a larger one with 431 or 414. Also bounds the
+/// The largest head of an HTTP request, in bytes; hyper responds to a larger one with 431 or 414. Also bounds the
 /// buffer of a response.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// The pause after a failed accept, such as for lack of files or memory.

@@ -92,7 +92,7 @@ impl Pipeline {
         if matches!(surface, Surface::Ui | Surface::Live) {
             ui::guard(&mut response);
         }
-        // A browser would answer a challenge to Basic with a prompt, keep the password, and send it for pages
+        // A browser would respond to a challenge to Basic with a prompt, keep the password, and send it for pages
         // of other sites too.
         if browsers::is_of_page(head.headers)
             && let Entry::Occupied(mut challenge) = response.headers_mut().entry(WWW_AUTHENTICATE)
@@ -113,7 +113,7 @@ impl Pipeline {
         response
     }
 
-    /// Answers a browser's preflight.
+    /// Responds to a browser's preflight.
     fn preflight(&self, surface: Surface, head: &Head<'_>) -> Option<Response> {
         if surface == Surface::Receptor { self.access.preflight(head) } else { None }
     }

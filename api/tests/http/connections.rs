@@ -130,7 +130,7 @@ async fn a_body_without_announced_length_is_bounded() {
     let chunk = format!("10000\r\n{}\r\n", "x".repeat(0x10000));
     let large = node.exchange(format!("{head}{chunk}1\r\ny\r\n0\r\n\r\n").as_bytes()).await;
     assert!(large.starts_with("HTTP/1.1 413 Payload Too Large\r\n"), "{large}");
-    // The answer does not wait for the end of the body.
+    // The response does not wait for the end of the body.
     let endless = node.exchange(format!("{head}{}", chunk.repeat(18)).as_bytes()).await;
     assert!(endless.starts_with("HTTP/1.1 413 Payload Too Large\r\n"), "{endless}");
 }

@@ -109,7 +109,7 @@ async fn a_caller_from_another_node_gets_no_older_list() {
     let node = serving().await;
     assert_eq!(indexes(&get(&node.api, WEB).await), [0]);
     step(&node.cluster, "run", Some("web-1/1"), "").await.unwrap();
-    // The other node may have answered with the list at this index.
+    // The other node may have responded with the list at this index.
     let known = node.cluster.view().index();
     let list = get(&node.api, &format!("{WEB}?after={known}&wait=0s")).await;
     assert_eq!(indexes(&list), [0, 1]);

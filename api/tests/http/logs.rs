@@ -57,7 +57,7 @@ async fn an_answer_without_follow_ends_while_more_is_written() {
     assert!(lines.len() == 1 && lines[0].ends_with(r#""text":"5"}"#), "{lines:?}");
     assert_eq!(read_all(&node, "tail=0").await.len(), 0);
     assert_eq!(read_all(&node, "tail=3").await.len(), 3, "more than a page");
-    // Without `tail`, the answer ends soon after the last line at the time of the call, the 17th.
+    // Without `tail`, the response ends soon after the last line at the time of the call, the 17th.
     let lines = read_all(&node, "").await;
     assert!((17..30).contains(&lines.len()), "{lines:?}");
 }

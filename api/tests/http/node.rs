@@ -1,4 +1,4 @@
-//! A cluster of one voter in a temporary folder, with the HTTP API and stand-ins for the rest of a node.
+//! A cluster of one voter in a temporary directory, with the HTTP API and stand-ins for the rest of a node.
 
 use std::{
     sync::{
@@ -51,7 +51,7 @@ pub(crate) struct TestNode {
     pub(crate) cluster: ClusterHandle,
     pub(crate) draining: Arc<AtomicBool>,
     pub(crate) output: TestOutput,
-    /// Deletes the folder when dropped.
+    /// Deletes the directory when dropped.
     _data: TempDir,
 }
 

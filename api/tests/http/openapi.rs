@@ -26,7 +26,7 @@ impl Described {
         Self { node, document }
     }
 
-    /// Makes a call and compares its answer with the description of `pattern`. Returns the body if it is
+    /// Makes a call and compares its response with the description of `pattern`. Returns the body if it is
     /// JSON.
     async fn call(&self, method: &str, path: &str, pattern: &str, body: &Value, status: u16) -> Value {
         let what = format!("{method} {path}");

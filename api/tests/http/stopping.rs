@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use crate::node::TestNode;
 
-/// Well below three seconds, after which the node answers a stop in any case.
+/// Well below three seconds, after which the node responds to a stop in any case.
 const SOON: Duration = Duration::from_secs(2);
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use crate::node::TestNode;
 /// Reached only if something hangs.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The body of an answer, block by block: an event or a comment, ended by an empty line.
+/// The body of a response, block by block: an event or a comment, ended by an empty line.
 pub(crate) struct Blocks {
     body: ResponseBody,
     read: String,

@@ -81,7 +81,7 @@ fn certificate() -> (Arc<ServerConfig>, RootCertStore) {
     (Arc::new(config), trust)
 }
 
-/// The answer to one call about the node's health.
+/// The response to one call about the node's health.
 async fn health(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> String {
     stream.write_all(HEALTH).await.unwrap();
     let mut answer = String::new();

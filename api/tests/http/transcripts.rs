@@ -1,4 +1,4 @@
-//! Golden transcripts: each `.txt` file here shows the answers of a part of the HTTP API.
+//! Golden transcripts: each `.txt` file here shows the responses of a part of the HTTP API.
 //!
 //! A line is a call: method, path, `body=` or `bytes=` (the size of a generated body), and headers as
 //! `Name=value`. The output is the status, the sorted headers and the body, with `<time>` for times. Other

@@ -93,7 +93,7 @@ pub enum BackupError {
     Damaged { reason: String },
     #[error("its cluster had version {found}; this binary knows versions up to {known}: use a newer one")]
     NewerVersion { found: u32, known: u32 },
-    /// The rows are intact, but are no state that this program can load.
+    /// The rows are intact, but are no state that this binary can load.
     #[error("its rows are not a valid state: {reason}")]
     Invalid { reason: String },
     #[error("cannot read it: {0}")]

@@ -40,7 +40,7 @@ pub trait SpecTools: Send + Sync {
     /// Reads every spec file below a directory.
     ///
     /// # Errors
-    /// The directory or a folder in it cannot be read.
+    /// The directory or a directory in it cannot be read.
     fn read(&self, directory: &Path) -> Result<SpecFiles, ToolError>;
 
     /// The job types of a node with this jobs directory, or of one without plugins.

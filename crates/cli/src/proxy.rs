@@ -99,7 +99,7 @@ async fn forward(mut program: TcpStream, client: Client) -> Result<(), CallError
     }
 }
 
-/// Answers the first call with 503. Reads the rest of it, because closing with unread bytes resets the
+/// Responds to the first call with 503. Reads the rest of it, because closing with unread bytes resets the
 /// connection.
 async fn refuse(mut program: TcpStream, error: &CallError) -> io::Result<()> {
     program.read_u8().await?;
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
     use crate::testing::{Reply, node, ok, run};
 
-    /// The answer to a call through a proxy to `nodes`, and the problems that the proxy reports.
+    /// The response to a call through a proxy to `nodes`, and the problems that the proxy reports.
     async fn call_through(nodes: &[&str]) -> (String, Vec<String>) {
         let client = Client::new(nodes.iter().map(|node| (*node).to_owned()).collect()).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

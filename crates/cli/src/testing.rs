@@ -1,4 +1,4 @@
-//! Tools for this crate's tests: a console that records output, and a node that answers from a table.
+//! Tools for this crate's tests: a console that records output, and a node that responds from a table.
 
 use std::{
     collections::BTreeMap,
@@ -172,8 +172,8 @@ impl Write for Sink {
     }
 }
 
-/// The answer to calls that contain the text `call`. If several entries match, each answers once, in order,
-/// and the last one answers all further calls.
+/// The response to calls that contain the text `call`. If several entries match, each answers once, in order,
+/// and the last one responds to all further calls.
 #[derive(Debug, Clone)]
 pub(crate) struct Reply {
     pub(crate) call: &'static str,
@@ -185,7 +185,7 @@ pub(crate) fn ok(call: &'static str, body: impl Into<String>) -> Reply {
     Reply { call, status: "200 OK", body: body.into() }
 }
 
-/// Starts a node that answers from the table until the test ends, and returns its address.
+/// Starts a node that responds from the table until the test ends, and returns its address.
 pub(crate) async fn node(mut replies: Vec<Reply>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! The client when a node refuses connections, hangs up, answers 503 or does not answer.
+//! The client when a node refuses connections, hangs up, answers 503 or does not respond.
 //!
 //! Each node is a socket with a script: one entry per connection, answered with `Connection: close`.
 
@@ -24,9 +24,9 @@ enum Step {
     Answer(&'static str, &'static str, &'static str),
     /// Responds with 202 and this body, after more than one attempt of an [`impatient`] client.
     Late(&'static str),
-    /// Closes the connection without an answer.
+    /// Closes the connection without a response.
     HangUp,
-    /// Keeps the connection open and never answers.
+    /// Keeps the connection open and never responds.
     Silence,
 }
 

@@ -11,7 +11,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// How a node ends an answer.
+/// How a node ends a response.
 #[derive(Clone, Copy)]
 enum End {
     /// With the last chunk, so that the caller knows that nothing is missing.
@@ -22,10 +22,10 @@ enum End {
     Never,
 }
 
-/// One answer of a node: its status, its chunks, and its end.
+/// One response of a node: its status, its chunks, and its end.
 type Answer = (&'static str, &'static [&'static str], End);
 
-/// Starts a node that gives one of these answers on each connection, and then is gone. Returns its address
+/// Starts a node that gives one of these responses on each connection, and then is gone. Returns its address
 /// and its calls.
 async fn node(answers: &[Answer]) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

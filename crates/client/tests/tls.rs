@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}";
 
-/// A node that gives every call the same answer.
+/// A node that gives every call the same response.
 struct Node {
     address: String,
     /// The certificate of its authority, in PEM.

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{processes::descends_from, protocol::instance::Resources};
 
-/// The folder in which the kernel shows control groups.
+/// The directory in which the kernel shows control groups.
 const MOUNT: &str = "/sys/fs/cgroup";
 /// The usual `cpu.shares` of version 1, for a weight of 100.
 const SHARES_USUAL: u64 = 1024;
@@ -33,7 +33,7 @@ pub(crate) struct Cgroups {
     place: OnceCell<CgroupParents>,
 }
 
-/// The parents of the groups. Also stored for another version of this program (`service/state.rs`).
+/// The parents of the groups. Also stored for another version of this binary (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CgroupParents {
     V2(PathBuf),
@@ -46,7 +46,7 @@ pub(crate) enum CgroupParents {
     None(String),
 }
 
-/// The control group of one instance. Also stored for another version of this program (`service/state.rs`).
+/// The control group of one instance. Also stored for another version of this binary (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cgroup {
     folders: Vec<PathBuf>,
@@ -328,7 +328,7 @@ fn node_group(name: &str) -> String {
     format!("{name}-node")
 }
 
-/// The existing folders with the groups of a node.
+/// The existing directories with the groups of a node.
 fn existing_bases(name: &str) -> Vec<PathBuf> {
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let v1 = ["memory", "cpu"].map(|controller| {
@@ -418,7 +418,7 @@ mod tests {
             (group.memory_bytes(), group.cpu_ms())
         };
         let throttled = "nr_periods 0\nnr_throttled 0\nthrottled_time 0\n";
-        /// The folder, the name and the text of a file.
+        /// The directory, the name and the text of a file.
         type File = (&'static str, &'static str, &'static str);
         let cases: [(&[File], _); 3] = [
             (

@@ -40,7 +40,7 @@ pub struct Cleanup {
 }
 
 /// Kills everything that earlier incarnations of the node with this data directory left, and removes their
-/// scratch folders. Blocks for up to eight seconds, usually not at all.
+/// scratch directories. Blocks for up to eight seconds, usually not at all.
 ///
 /// The caller must hold the lock of the database in that directory: otherwise this would kill the processes
 /// of a living node. It spares the caller's own guardian, which has started nothing yet. A node whose
@@ -83,7 +83,7 @@ pub(crate) fn claim(data: &Path) -> io::Result<Lock> {
     Ok(lock)
 }
 
-/// Kills everything that earlier guardians left, takes their lock, and removes the scratch folders and the
+/// Kills everything that earlier guardians left, takes their lock, and removes the scratch directories and the
 /// socket of a service that has crashed. Returns the number of killed processes.
 fn end_left(data: &Path, lock: &mut Lock) -> io::Result<usize> {
     let killed = kill_marked(data)?;

@@ -160,7 +160,7 @@ fn close_inherited() -> io::Result<()> {
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
         .collect();
     for descriptor in open.into_iter().filter(|descriptor| *descriptor > 2) {
-        // The descriptor of the folder itself is closed already.
+        // The descriptor of the directory itself is closed already.
         let _ = close(descriptor);
     }
     Ok(())

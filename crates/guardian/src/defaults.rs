@@ -55,7 +55,7 @@ impl ProcessDefaults {
         })
     }
 
-    /// The directory that holds the scratch folders.
+    /// The directory that holds the scratch directories.
     pub(crate) fn jobs_in(&self) -> &Path {
         self.work.as_ref().map_or(&self.data, |work| &work.directory)
     }

@@ -15,7 +15,7 @@ pub(crate) const DIRECTORY: &str = "CAPSTAN_NODE_DIR";
 pub(crate) const GUARDIAN_OF: &str = "CAPSTAN_GUARDIAN_OF";
 /// Marks keepers, which kill everything below them when their guardian is dead.
 pub(crate) const KEEPER: &str = "CAPSTAN_KEEPER";
-/// The folder in which programs look for the files of their user.
+/// The directory in which programs look for the files of their user.
 pub(crate) const HOME: &str = "HOME";
 
 /// The variables that a node passes on, and their values if the node has none.
@@ -27,7 +27,7 @@ const PASSED_ON: [(&str, Option<&str>); 4] = [
 ];
 
 /// Marks the processes of one data directory: its device, inode and path. The path alone could be the same in
-/// two containers, and one folder can have several paths.
+/// two containers, and one directory can have several paths.
 ///
 /// # Errors
 /// The directory cannot be read.
@@ -46,7 +46,7 @@ pub(crate) fn passed_on() -> Vec<(OsString, OsString)> {
 }
 
 /// The variables that the guardian of a data directory passes on to processes. `HOME` is among them only if
-/// it is a folder other than the data directory. A node that runs as a service has its data directory as
+/// it is a directory other than the data directory. A node that runs as a service has its data directory as
 /// `HOME`, and jobs must not keep files there.
 pub(crate) fn passed_on_to_processes(data: &Path) -> Vec<(OsString, OsString)> {
     let is_home = |value: &OsString| {

@@ -41,7 +41,7 @@ pub(crate) struct Instances {
     seen: ProcessTable,
 }
 
-/// The instances for another version of this program (`service/state.rs`).
+/// The instances for another version of this binary (`service/state.rs`).
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedInstances {
     all: Vec<(InstanceId, SavedInstance)>,
@@ -97,7 +97,7 @@ impl Instances {
     }
 
     /// Starts a process, unless its step has one. Also returns its events so far, which the caller reports
-    /// before the answer.
+    /// before the response.
     pub(crate) fn start(
         &mut self,
         keepers: &mut KeeperPool,
@@ -181,7 +181,7 @@ impl Instances {
         instance.map(|instance| instance.steps_mut().since(step, BootTime::now())).unwrap_or_default()
     }
 
-    /// Begins to end an instance. If there is no such instance, returns the answer at once.
+    /// Begins to end an instance. If there is no such instance, returns the response at once.
     pub(crate) fn end(&mut self, id: InstanceId, question: QuestionId) -> Option<ToNode> {
         match self.all.get_mut(&id) {
             Some(instance) => {
@@ -246,7 +246,7 @@ impl Instances {
         self.all.values().any(Instance::has_lost_keeper)
     }
 
-    /// Removes the instances that have ended, and returns the answers for the node. `has_orphans`: whether a
+    /// Removes the instances that have ended, and returns the responses for the node. `has_orphans`: whether a
     /// process is left that was below any killed keeper.
     pub(crate) fn take_ended(&mut self, has_orphans: bool) -> Vec<ToNode> {
         if !has_orphans {
@@ -271,7 +271,7 @@ impl Instances {
         self.all.values().flat_map(Instance::kept_keepers).collect()
     }
 
-    /// Removes all instances, when nothing of them runs any more, and returns the answers for the node.
+    /// Removes all instances, when nothing of them runs any more, and returns the responses for the node.
     pub(crate) fn clear(&mut self) -> Vec<ToNode> {
         let all = std::mem::take(&mut self.all).into_values();
         let questions: Vec<QuestionId> = all.flat_map(|instance| instance.close(&self.recorder)).collect();

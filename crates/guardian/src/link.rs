@@ -21,7 +21,7 @@ const RECEIVE_TURN_BYTES: usize = 1024 * 1024;
 /// The socket to the node, and its buffers.
 ///
 /// If the node stops reading, the messages to send stay bounded: one end for each process that the node has
-/// started, and one answer for each question that it has asked.
+/// started, and one response for each question that it has asked.
 #[derive(Debug)]
 pub(crate) struct Link {
     socket: UnixStream,

@@ -1,6 +1,6 @@
 //! Finds and signals other processes through `/proc`.
 //!
-//! The answers may be stale at once. Callers that kill processes look again until none is left.
+//! The responses may be stale at once. Callers that kill processes look again until none is left.
 
 use std::{
     collections::BTreeMap,

@@ -47,7 +47,7 @@ pub(crate) struct Feed {
     queue: Arc<Queue>,
 }
 
-/// A stream of a process whose lines so far are in the files. Also stored for another version of this program
+/// A stream of a process whose lines so far are in the files. Also stored for another version of this binary
 /// (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Written {
@@ -120,7 +120,7 @@ enum Item {
     },
     Say(OwnLines),
     Close(PathBuf),
-    /// Asks for the open streams. The answer comes after all earlier items are written.
+    /// Asks for the open streams. The response comes after all earlier items are written.
     Flush(mpsc::Sender<BTreeMap<u64, Written>>),
 }
 

@@ -35,7 +35,7 @@ impl<P> Default for Register<P> {
 }
 
 impl<P> Register<P> {
-    /// Whether `key` may be entered. Otherwise returns the answer for the node.
+    /// Whether `key` may be entered. Otherwise returns the response for the node.
     pub fn vacant(&self, key: &ProcessKey) -> Result<(), StartAnswer> {
         match self.entries.get(key) {
             Some(Entry::Running(_)) => Err(StartAnswer::Registered(Stage::Running)),

@@ -1,4 +1,4 @@
-//! The scratch folder of a registered process: `jobs/KEY` in the work directory, or in the data directory if
+//! The scratch directory of a registered process: `jobs/KEY` in the work directory, or in the data directory if
 //! work is not isolated.
 //!
 //! The keeper makes it, and removes it if it stays empty. Otherwise the node reads and removes it. So the
@@ -22,12 +22,12 @@ use crate::{clock::BootTime, protocol::key::ProcessKey};
 pub(crate) const RESULT: &str = "result";
 const STATUS: &str = "status";
 
-/// The folder of all scratch folders.
+/// The directory of all scratch directories.
 pub fn root(data: &Path) -> PathBuf {
     data.join("jobs")
 }
 
-/// Removes all scratch folders. No job may run. Each incarnation numbers its calls from 1, so it would find
+/// Removes all scratch directories. No job may run. Each incarnation numbers its calls from 1, so it would find
 /// the results of another one.
 pub(crate) fn remove_all(data: &Path) -> io::Result<()> {
     let jobs = root(data);
@@ -100,7 +100,7 @@ pub fn result_file(data: &Path, key: &ProcessKey) -> PathBuf {
     folder(data, key).join(RESULT)
 }
 
-/// The two places of the file that `CAPSTAN_STATUS` names: in the scratch folder, and beside it. A process may append
+/// The two places of the file that `CAPSTAN_STATUS` names: in the scratch directory, and beside it. A process may append
 /// lines to it.
 pub fn status_files(data: &Path, key: &ProcessKey) -> [PathBuf; 2] {
     let folder = folder(data, key);

@@ -42,7 +42,7 @@ pub(crate) fn remove(data: &Path) -> io::Result<()> {
 }
 
 /// A path of the socket that the kernel accepts: the longest has 107 bytes. If the usual path is longer, the
-/// other one is valid as long as the returned folder is open.
+/// other one is valid as long as the returned directory is open.
 fn address(data: &Path) -> io::Result<(PathBuf, Option<File>)> {
     let path = data.join(SOCKET_FILE);
     if SocketAddr::from_pathname(&path).is_ok() {

@@ -40,7 +40,7 @@ fn chain(text: &str, is_labelled: bool) -> ValidChain {
             Building::Done(built) => return built.chain,
             Building::Refused(refused) => panic!("{refused}"),
             Building::Need(calls) => {
-                // Answers the last call first.
+                // Responds to the last call first.
                 let answer = |job| Created { job, result: Ok(Default::default()) };
                 created.extend(calls.into_iter().rev().map(|call| answer(call.job)));
             }

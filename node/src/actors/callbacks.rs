@@ -16,10 +16,10 @@ use ureq::{
 const CALL_MAX: Duration = Duration::from_secs(10);
 
 pub trait Callbacks: Send + Sync {
-    /// Sends a JSON body to a URL, once, and returns the status of the answer.
+    /// Sends a JSON body to a URL, once, and returns the status of the response.
     ///
     /// # Errors
-    /// There was no answer. The text may contain secrets of the URL.
+    /// There was no response. The text may contain secrets of the URL.
     fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>>;
 }
 

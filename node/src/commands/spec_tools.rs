@@ -84,7 +84,7 @@ impl JobFactory for Factory {
     }
 }
 
-/// A guardian in a temporary folder.
+/// A guardian in a temporary directory.
 struct Workshop {
     executor: Arc<HostExecutor>,
     folder: PathBuf,
@@ -102,7 +102,7 @@ impl Workshop {
 
 impl Drop for Workshop {
     fn drop(&mut self) {
-        // On an error a few empty folders stay in the system's temporary directory.
+        // On an error a few empty directories stay in the system's temporary directory.
         let _ = fs::remove_dir_all(&self.folder);
     }
 }

@@ -75,7 +75,7 @@ fn misspelt_among(given: impl Iterator<Item = (String, String)>) -> Vec<String> 
     problems
 }
 
-/// The variables that the commands of this program read.
+/// The variables that the commands of this binary read.
 fn known() -> BTreeSet<String> {
     fn collect(command: &Command, into: &mut BTreeSet<String>) {
         let variables = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str());

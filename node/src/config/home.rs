@@ -27,7 +27,7 @@ pub fn parser() -> impl TypedValueParser<Value = PathBuf> {
 
 /// Replaces a leading `~` by the home directory of this process's user.
 ///
-/// Earlier versions took `~` for the name of a folder. If there is such a folder, it stays in use, because it
+/// Earlier versions took `~` for the name of a directory. If there is such a directory, it stays in use, because it
 /// may have the data of a node.
 ///
 /// # Errors

@@ -61,7 +61,7 @@ pub(super) fn own_pulls(images: Option<&Images>) -> PeerReply {
     IMAGE_PULLS.reply(&serde_json::to_vec(&pulls).expect("wire types are plain data with string keys"))
 }
 
-/// The answer of this node. `api` is `None` until the node serves callers.
+/// The response of this node. `api` is `None` until the node serves callers.
 pub(crate) fn of_this_node(api: Option<&Api>) -> PeerReply {
     match api {
         Some(api) => {

@@ -21,7 +21,7 @@ pub(super) struct ActorThread {
 pub(super) struct ActorPulse(mpsc::Sender<oneshot::Sender<()>>);
 
 impl ActorPulse {
-    /// Returns once the thread has answered, or has ended.
+    /// Returns once the thread has responded, or has ended.
     pub(super) async fn answer(&self) {
         let (answers, answered) = oneshot::channel();
         if self.0.send(answers).await.is_ok() {

@@ -93,7 +93,7 @@ pub enum ServerError {
     EarlierProcesses(#[source] io::Error),
     #[error("the guardian has ended, and all processes of this node with it")]
     Guardian,
-    /// It refuses this node, or does not answer.
+    /// It refuses this node, or does not respond.
     #[error("cannot use the guardian service: {0}")]
     GuardianService(#[from] ServiceError),
     #[error("bug: an actor has panicked; the log has the details")]

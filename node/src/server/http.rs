@@ -76,7 +76,7 @@ async fn be_informed(cluster: &ClusterHandle, exposed: Option<SocketAddr>) -> Re
 }
 
 impl Doors {
-    /// Serves callers until `stop` turns true. The DNS server starts at once: it answers with a failure until
+    /// Serves callers until `stop` turns true. The DNS server starts at once: it responds with a failure until
     /// this node knows the state of the cluster.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! Messages to systemd: that the node serves, and that it makes progress.
 //!
 //! A process can be alive and stuck. So the node reports progress only after Raft's task, the actors' thread
-//! and the disk have answered. Without a report within `WatchdogSec=`, systemd ends the node and starts it
+//! and the disk have responded. Without a report within `WatchdogSec=`, systemd ends the node and starts it
 //! again. Other supervisors may use the same protocol, sd_notify(3). Without a supervisor, the node sends
 //! nothing.
 
@@ -90,7 +90,7 @@ impl Systemd {
 }
 
 impl Vital {
-    /// Returns once all parts have answered. A part that has ended counts as an answer, because the server
+    /// Returns once all parts have responded. A part that has ended counts as a response, because the server
     /// itself notices its end.
     async fn answer(self, patience: Duration) {
         let Self { cluster, actors, data } = self;
@@ -113,7 +113,7 @@ async fn all_answered(
     );
 }
 
-/// Waits for an answer. Logs a late one, because systemd may end the node before it arrives.
+/// Waits for a response. Logs a late one, because systemd may end the node before it arrives.
 async fn answered(part: &str, patience: Duration, answer: impl Future<Output = ()>) {
     let mut answer = pin!(answer);
     if timeout(patience, &mut answer).await.is_err() {

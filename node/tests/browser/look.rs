@@ -76,7 +76,7 @@ impl Browser {
         BASE64_STANDARD.decode(taken["data"].as_str().expect("a picture has data")).unwrap()
     }
 
-    /// Makes the page as slow as on a slow phone: 1.6 Mbit/s, 150 ms until each answer, and a processor with
+    /// Makes the page as slow as on a slow phone: 1.6 Mbit/s, 150 ms until each response, and a processor with
     /// a quarter of the speed of this one.
     pub(crate) async fn slow_down(&mut self, page: &Page) {
         self.on(page, "Network.enable", json!({})).await;

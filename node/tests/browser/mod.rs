@@ -191,7 +191,7 @@ impl Browser {
         }
     }
 
-    /// The next answer or event. Keeps the loaders of loaded documents, and the lines that pages log.
+    /// The next response or event. Keeps the loaders of loaded documents, and the lines that pages log.
     async fn message(&mut self) -> Value {
         let mut bytes = Vec::new();
         let read =

@@ -58,7 +58,7 @@ async fn pass_on(mut stream: TcpStream, to: SocketAddr) -> std::io::Result<()> {
     copy_bidirectional(&mut stream, &mut TcpStream::connect(to).await?).await.map(drop)
 }
 
-/// Answers one call after its last byte.
+/// Responds to one call after its last byte.
 async fn answer(stream: TcpStream) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
     let (mut first, mut line) = (String::new(), String::new());

@@ -67,7 +67,7 @@ pub(crate) const ROOT: &str =
     "4b92734f9b21496e.25ae7f27cacdcf7c64b0145a1e9a3105e2c8763a0b00c8d79cbdeb70b236f464";
 /// The file with the admin token in the data of later versions.
 const TOKEN: &str = "node-1/data/admin-token";
-/// The time limit for an answer that depends on the work of other nodes.
+/// The time limit for a response that depends on the work of other nodes.
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 
 /// A caller with a token of the stored cluster.
@@ -78,7 +78,7 @@ pub(crate) struct Caller {
     pub(crate) token: String,
 }
 
-/// A call, and the answer of the release.
+/// A call, and the response of the release.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Recorded {
     pub(crate) path: String,
@@ -244,7 +244,7 @@ async fn a_restored_cluster_is_released(version: u32) {
 }
 
 impl Caller {
-    /// An administrator of the cluster in this folder.
+    /// An administrator of the cluster in this directory.
     pub(crate) fn of(folder: &Path, http: SocketAddr) -> Self {
         let token = fs::read_to_string(folder.join(TOKEN)).unwrap_or_else(|_| ROOT.to_owned());
         Self { http, token: token.trim_end().to_owned() }
@@ -269,7 +269,7 @@ impl Caller {
             .unwrap_or_else(|error| panic!("{path}: {error}: {}", answer.text()))
     }
 
-    /// Makes a call that must succeed. Returns its answer if that is JSON.
+    /// Makes a call that must succeed. Returns its response if that is JSON.
     pub(crate) async fn done(&self, method: &str, path: &str, body: impl Display) -> Value {
         self.done_with(method, path, &[], body).await
     }
@@ -302,13 +302,13 @@ impl Caller {
     }
 }
 
-/// Starts three nodes with the data in the folder of the cluster.
+/// Starts three nodes with the data in the directory of the cluster.
 pub(crate) fn start(cluster: &mut Cluster) {
     configure_all(cluster);
     cluster.nodes.iter_mut().for_each(Node::start);
 }
 
-/// Configures three nodes for the data in the folder of the cluster.
+/// Configures three nodes for the data in the directory of the cluster.
 pub(crate) fn configure_all(cluster: &mut Cluster) {
     let folder = cluster.directory.path().to_owned();
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| (node.peer, node.http)).collect();
@@ -340,7 +340,7 @@ fn configure(node: &mut Node, folder: &Path, addresses: &[(SocketAddr, SocketAdd
 }
 
 impl Recorded {
-    /// Waits until a caller gets this answer.
+    /// Waits until a caller gets this response.
     async fn is_given_to(&self, caller: &Caller) {
         let mut differences = Vec::new();
         let same = until("the recorded answer", async || {
@@ -445,7 +445,7 @@ fn answers(version: u32) -> Vec<Recorded> {
     serde_json::from_slice(&text).expect("a list of answers")
 }
 
-/// The folder with the data of a version.
+/// The directory with the data of a version.
 pub(crate) fn stored(version: u32) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/compat").join(version.to_string())
 }

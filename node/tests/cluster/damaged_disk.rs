@@ -39,7 +39,7 @@ async fn slow_a_node_with_a_damaged_state_continues_with_that_of_another() {
     cluster.end().await;
 }
 
-/// Damages all tables in a folder and those below it, and returns their number. Snapshots share tables with
+/// Damages all tables in a directory and those below it, and returns their number. Snapshots share tables with
 /// the state, so this may damage one twice.
 fn damage_tables(folder: &Path) -> usize {
     let mut damaged = 0;

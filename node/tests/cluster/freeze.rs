@@ -32,7 +32,7 @@ const STATUS: &str = "/cluster/v1/status";
 const SETTINGS: &str = "/cluster/v1/settings";
 const MACHINES: &str = "/cluster/v1/machines";
 const TRIGGERS: &str = "/cluster/v1/triggers";
-/// Reads of the whole cluster. Those of cells, instances and tasks are missing, because their answers change
+/// Reads of the whole cluster. Those of cells, instances and tasks are missing, because their responses change
 /// when the nodes start again.
 const READS: [&str; 23] = [
     STATUS,
@@ -59,7 +59,7 @@ const READS: [&str; 23] = [
     "/v1/desired_lrps/nowhere",
     "/v1/domains",
 ];
-/// Members of answers that depend on the time, on the node or on the instances that run now.
+/// Members of responses that depend on the time, on the node or on the instances that run now.
 const PASSING: [&str; 8] =
     ["jrURL", "node", "node_name", "deadline", "running", "updated", "replacing", "waits_for"];
 /// The only members of the status that depend on none of these.
@@ -238,7 +238,7 @@ async fn answers(admin: &Caller, outputs: &str, requests: &[String]) -> Vec<Reco
     answers
 }
 
-/// Records an answer without the members that change.
+/// Records a response without the members that change.
 async fn answer(admin: &Caller, path: String) -> Recorded {
     let answer = admin.call("GET", &path, &[], "").await.unwrap();
     assert_eq!(answer.status, 200, "{path}: {}", answer.text());

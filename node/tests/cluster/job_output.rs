@@ -52,7 +52,7 @@ async fn next(output: &mut JobOutputStream) -> Option<JobOutputLine> {
     timeout(PATIENCE, output.next()).await.expect("a line in time").unwrap()
 }
 
-/// The texts up to the end of the answer.
+/// The texts up to the end of the response.
 async fn rest(output: &mut JobOutputStream) -> Vec<String> {
     let mut texts = Vec::new();
     while let Some(line) = next(output).await {

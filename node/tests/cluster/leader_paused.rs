@@ -74,7 +74,7 @@ async fn put(cluster: &Cluster, node: u64, value: &str) {
     .await;
 }
 
-/// Connections to a node. Each has had an answer already.
+/// Connections to a node. Each has had a response already.
 async fn connected(cluster: &Cluster, node: u64) -> Vec<Wire> {
     let address = cluster.nodes.iter().find(|known| known.id == node).expect("there are three nodes").http;
     let mut wires = Vec::new();

@@ -111,7 +111,7 @@ async fn lost_writes(node: SocketAddr, writes: &[Acknowledged], last: u64) -> Ve
         let newest = if answer.status == 404 { 0 } else { answer.revision() };
         for write in writes.iter().filter(|write| write.writer == writer) {
             let is_kept = write.revision <= newest;
-            // An answer may show a later entry than that of its write.
+            // A response may show a later entry than that of its write.
             if write.index.is_some_and(|index| index <= last) {
                 assert!(is_kept, "the node has all entries up to {last}: {write:?}");
             }

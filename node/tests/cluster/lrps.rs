@@ -278,7 +278,7 @@ async fn the_callback_of_a_task_is_called_until_it_succeeds() {
     cluster.end().await;
 }
 
-/// Answers one call with a JSON body, and returns its head and its body.
+/// Responds to one call with a JSON body, and returns its head and its body.
 async fn answer_one_call(listener: &TcpListener, status: &str) -> (String, Value) {
     let (mut stream, _) = listener.accept().await.unwrap();
     let mut bytes = Vec::new();

@@ -26,7 +26,7 @@ use serde_json::Value;
 
 use crate::harness::{Rounds, program, until, wire::Wire, without_settings};
 
-/// The variable that passes the folder for the machines to the process that makes them.
+/// The variable that passes the directory for the machines to the process that makes them.
 const FOLDER: &str = "MACHINES_OF_TEST";
 const TEST: &str =
     "cluster::machines::three_commands_on_three_empty_machines_make_a_cluster_that_nobody_can_read";

@@ -1,4 +1,4 @@
-//! Malformed calls: the node answers each with an error or closes its connection, and other callers notice
+//! Malformed calls: the node responds to each with an error or closes its connection, and other callers notice
 //! nothing.
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::{
     harness::{Cluster, wire::Wire},
 };
 
-/// The time limit for an answer, or for the end of a connection without one.
+/// The time limit for a response, or for the end of a connection without one.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// The number of connections that send nothing.
 const IDLE: usize = 1_000;
@@ -23,7 +23,7 @@ const VARIABLE: &str = "/cluster/v1/variables/a";
 const REQUESTS: &str = "/api/v1/requests";
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
-/// Stands for the end of a connection without an answer, among the statuses that a case expects.
+/// Stands for the end of a connection without a response, among the statuses that a case expects.
 const CLOSED: u16 = 0;
 
 struct Case {
@@ -314,7 +314,7 @@ async fn put_variable(cluster: &mut Cluster) {
 /// Sends bytes on a new connection, and returns status and body, or [`CLOSED`].
 async fn answer_to(cluster: &mut Cluster, node: u64, bytes: &[u8]) -> (u16, String) {
     let mut wire = Wire::to(cluster.node(node).http);
-    // The server may answer and close before it has read everything.
+    // The server may respond and close before it has read everything.
     let _ = wire.send(bytes).await;
     match timeout(ANSWER_MAX, wire.answer(false)).await.expect("an answer, or the end of the connection") {
         Ok(answer) => (answer.status, answer.text()),

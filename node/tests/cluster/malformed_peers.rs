@@ -108,12 +108,12 @@ async fn malformed_and_foreign_peers_are_refused_and_do_no_harm() {
     cluster.end().await;
 }
 
-/// The answer of node 1 to a valid hello without encryption, as nodes of the first release send it.
+/// The response of node 1 to a valid hello without encryption, as nodes of the first release send it.
 pub(crate) async fn plain_hello_to(cluster: &Cluster) -> String {
     answer_to(cluster, &hello(1, Identity { cluster: None, node: 2, disk: 4, version: 1 })).await
 }
 
-/// Sends bytes to the peer port of node 1, and returns its answer before it closes the connection.
+/// Sends bytes to the peer port of node 1, and returns its response before it closes the connection.
 async fn answer_to(cluster: &Cluster, bytes: &[u8]) -> String {
     let mut socket = TcpStream::connect(cluster.nodes[0].peer).await.unwrap();
     // The node may close before it has read everything.

@@ -14,7 +14,7 @@ use crate::harness::{
     wire::Wire,
 };
 
-/// Serves its folder, where the file `me` has its process id, port and network.
+/// Serves its directory, where the file `me` has its process id, port and network.
 const SERVES: &str = "echo $$ $CAPSTAN_PORT_8080 $(readlink /proc/self/ns/net) > me; \
     exec python3 -m http.server $CAPSTAN_PORT_8080";
 
@@ -33,7 +33,7 @@ fn lrp() -> Value {
     })
 }
 
-/// The answer of an instance at the address that the API shows.
+/// The response of an instance at the address that the API shows.
 #[derive(Debug)]
 struct Me {
     pid: i32,

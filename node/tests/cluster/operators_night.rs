@@ -63,7 +63,7 @@ async fn slow_an_operators_night_ends_with_a_healthy_cluster() {
     fill(&dumps.join("core"), RESERVE_BYTES / 2);
     let next = next_after(&cluster, FULL_DISK, "on node n1").await;
     let listed = shell(between(&next, "find what fills the disk: ", "\n"));
-    // The last line has the whole disk, and the one before it the largest folder.
+    // The last line has the whole disk, and the one before it the largest directory.
     let largest = listed.lines().rev().nth(1).and_then(|line| line.split('\t').nth(1));
     assert_eq!(largest.map(Path::new), Some(&*dumps), "{listed}");
     fs::remove_dir_all(&dumps).unwrap();

@@ -19,7 +19,7 @@ use crate::harness::{
     until,
 };
 
-/// Serves its folder over HTTP, as `SERVES` does, and writes numbered lines without a pause.
+/// Serves its directory over HTTP, as `SERVES` does, and writes numbered lines without a pause.
 const WRITES: &str = "echo $$ > pid; python3 -m http.server $CAPSTAN_PORT_8080 >/dev/null 2>&1 & \
     i=0; while :; do i=$((i+1)); echo line $i; sleep 0.02; done";
 

@@ -1,4 +1,4 @@
-//! All machines of a cluster are destroyed, and only a backup is left. A new cluster gives the answers of the
+//! All machines of a cluster are destroyed, and only a backup is left. A new cluster gives the responses of the
 //! old one, and continues its work after the release.
 //!
 //! The calls to compare come from the table of routes. So a new call needs an object in this test, or a
@@ -237,7 +237,7 @@ async fn answer(node: SocketAddr, path: &str) -> Value {
     json!({ "status": answer.status, "etag": answer.header("etag"), "body": body })
 }
 
-/// Waits until a node gives these answers, apart from the differences that a restore makes.
+/// Waits until a node gives these responses, apart from the differences that a restore makes.
 async fn answers_as_before(node: SocketAddr, old: &Old, answers: &[(String, Value)]) {
     let (mut expected, mut others) = (BTreeMap::new(), Vec::new());
     let same = until("the answers of the old cluster", async || {
@@ -265,7 +265,7 @@ async fn answers_as_before(node: SocketAddr, old: &Old, answers: &[(String, Valu
 
 #[derive(Debug)]
 struct Difference {
-    /// The path of the call, and the place in its answer.
+    /// The path of the call, and the place in its response.
     at: String,
     was: Value,
     now: Value,

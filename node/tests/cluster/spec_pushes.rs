@@ -319,7 +319,7 @@ async fn current(cluster: &mut Cluster, dead: u64) -> String {
     until("the current version", async || client.specs(ReadOptions::default()).await.ok()?.current).await
 }
 
-/// Writes the specs of a release to a new folder.
+/// Writes the specs of a release to a new directory.
 fn write(cluster: &Cluster, release: u32) -> PathBuf {
     let folder = cluster.directory.path().join(format!("release-{release}"));
     fs::create_dir(&folder).unwrap();

@@ -1,4 +1,4 @@
-//! The calls of `spinc`, the client of Spin Cycle, command by command. The answers are decoded as strictly as
+//! The calls of `spinc`, the client of Spin Cycle, command by command. The responses are decoded as strictly as
 //! in Go.
 //!
 //! Only 200 and 201 are a success for spinc, and each call may take five seconds. It fails if a member has

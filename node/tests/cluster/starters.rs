@@ -1,4 +1,4 @@
-//! Clients that start requests all the time, through any node, and record the answers.
+//! Clients that start requests all the time, through any node, and record the responses.
 //!
 //! Every start has an `Idempotency-Key`, and is repeated until it is acknowledged. So there must be exactly
 //! one request for each acknowledgement, even if nodes are killed meanwhile.
@@ -42,7 +42,7 @@ struct Shared {
 pub(crate) struct Started {
     /// The id of the request.
     pub(crate) id: String,
-    /// The version of the specs in the answer.
+    /// The version of the specs in the response.
     pub(crate) specs: String,
     /// The time of the first attempt.
     pub(crate) sent: Instant,

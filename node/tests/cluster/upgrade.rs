@@ -149,7 +149,7 @@ async fn is_refused(cluster: &mut Cluster, id: u64, old: &Path, writers: &Writer
     status
 }
 
-/// Stops a node in order, and starts it with this program.
+/// Stops a node in order, and starts it with this binary.
 async fn replace(cluster: &mut Cluster, id: u64, program: &Path) {
     let node = cluster.node(id);
     node.stop().await;

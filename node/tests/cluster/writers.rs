@@ -41,7 +41,7 @@ struct Shared {
     stop: AtomicBool,
     /// The length that the values at least have.
     value_bytes: AtomicUsize,
-    /// The times of all acknowledged writes, in the order of their answers. Only the last attempt of a write
+    /// The times of all acknowledged writes, in the order of their responses. Only the last attempt of a write
     /// counts.
     acknowledged: Mutex<Vec<Acknowledged>>,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Acknowledged {
     pub(crate) index: Option<u64>,
     sent: Instant,
     answered: Instant,
-    /// The wall clock when the answer arrived.
+    /// The wall clock when the response arrived.
     pub(crate) at: SystemTime,
 }
 
@@ -147,7 +147,7 @@ impl Writers {
     }
 
     /// Ends all writers at once, because their cluster is lost. Returns the writes that succeeded, in the
-    /// order of their answers.
+    /// order of their responses.
     pub(crate) async fn abandon(mut self) -> Vec<Acknowledged> {
         self.tasks.abort_all();
         while let Some(ended) = self.tasks.join_next().await {
@@ -167,7 +167,7 @@ impl Writers {
         for node in &self.nodes {
             let mut wire = Wire::to(*node);
             for record in &records {
-                // A node answers 503 while it knows no leader.
+                // A node responds with 503 while it knows no leader.
                 let read = until("a read", async || {
                     let answer = wire.call("GET", &record.path, &[], b"").await.unwrap();
                     assert!(matches!(answer.status, 200 | 503), "{answer:?}");

@@ -34,7 +34,7 @@ pub(crate) struct Following {
 }
 
 impl User {
-    /// A caller without credentials. It calls the first of these nodes that answers.
+    /// A caller without credentials. It calls the first of these nodes that responds.
     pub(crate) fn of(nodes: &[SocketAddr]) -> Self {
         let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
         Self { nodes: nodes.join(","), credentials: None, token: None }

@@ -39,7 +39,7 @@ pub(crate) async fn ids(node: SocketAddr, path: &str, behind: &str, last: &str) 
     ids
 }
 
-/// Moves the complete chunks of a body to the text, and skips the head of the answer.
+/// Moves the complete chunks of a body to the text, and skips the head of the response.
 fn take_chunks(raw: &mut Vec<u8>, text: &mut String) {
     if raw.starts_with(b"HTTP/1.1 ") {
         let Some(head) = raw.windows(4).position(|bytes| bytes == b"\r\n\r\n") else { return };

@@ -16,7 +16,7 @@ use super::{
 /// The guid of the LRP in these functions.
 pub(crate) const GUID: &str = "some-app";
 
-/// Serves its folder over HTTP. The file `pid` has its process id.
+/// Serves its directory over HTTP. The file `pid` has its process id.
 pub(crate) const SERVES: &str = "echo $$ > pid; exec python3 -m http.server $CAPSTAN_PORT_8080";
 
 /// A script for /bin/sh. Without root, the name of the user has no effect.
@@ -80,7 +80,7 @@ pub(crate) async fn actual(cluster: &mut Cluster) -> Vec<ActualLrp> {
 pub(crate) async fn actual_at(http: SocketAddr) -> Vec<ActualLrp> {
     let path = format!("/v1/actual_lrps/{GUID}");
     let answer = Wire::to(http).call("GET", &path, &[], b"").await;
-    // Without a leader there is no answer.
+    // Without a leader there is no response.
     let Ok(answer) = answer else { return vec![] };
     if answer.status == 200 { serde_json::from_slice(&answer.body).unwrap() } else { vec![] }
 }

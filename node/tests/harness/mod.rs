@@ -78,7 +78,7 @@ pub(crate) struct Plan {
     pub(crate) program: Option<PathBuf>,
 }
 
-/// Three voters, each a process with its own folder. They end when this value is dropped.
+/// Three voters, each a process with its own directory. They end when this value is dropped.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) workers: Vec<Node>,
@@ -197,7 +197,7 @@ impl Cluster {
         .await
     }
 
-    /// The status of each node that answers.
+    /// The status of each node that responds.
     pub(crate) async fn statuses(&self) -> Vec<ClusterStatus> {
         let all = futures::future::join_all(self.nodes.iter().map(Node::status)).await;
         all.into_iter().flatten().collect()

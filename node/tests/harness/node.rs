@@ -36,7 +36,7 @@ pub(crate) struct Node {
     pub(crate) peer: SocketAddr,
     pub(crate) data: PathBuf,
     pub(crate) config: PathBuf,
-    /// Its next start runs this program.
+    /// Its next start runs this binary.
     pub(crate) program: PathBuf,
     log: PathBuf,
     process: Option<Child>,
@@ -85,7 +85,7 @@ pub(super) fn configure(directory: &Path, nodes: &mut [Node], plan: &Plan, cable
     }
 }
 
-/// Copies the request specs of the examples and of these tests to one folder. Older releases load them too,
+/// Copies the request specs of the examples and of these tests to one directory. Older releases load them too,
 /// so all are in Spin Cycle's format.
 fn gather_specs(specs: &Path) {
     fs::create_dir(specs).unwrap();
@@ -114,7 +114,7 @@ fn examples() -> PathBuf {
 /// The program under test: `CAPSTAN_BIN`, or the one that was built with this test.
 pub(crate) fn program() -> PathBuf {
     let given = std::env::var_os("CAPSTAN_BIN").map(PathBuf::from);
-    // Tests run in the folder of their crate, but the path is relative to that of the workspace.
+    // Tests run in the directory of their crate, but the path is relative to that of the workspace.
     let from_root = |path: PathBuf| Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
     given.map_or_else(|| env!("CARGO_BIN_EXE_capstan").into(), from_root)
 }
@@ -124,7 +124,7 @@ pub(crate) fn server(config: &Path) -> Command {
     server_of(&program(), config)
 }
 
-/// As [`server`], with this program.
+/// As [`server`], with this binary.
 fn server_of(program: &Path, config: &Path) -> Command {
     let mut command = without_settings(program);
     command.arg("server").arg("--config").arg(config).env("PATH", path(config));
@@ -156,7 +156,7 @@ pub(crate) fn without_settings(program: &Path) -> Command {
 }
 
 impl Node {
-    /// A node with its own folder and addresses. It is neither configured nor started.
+    /// A node with its own directory and addresses. It is neither configured nor started.
     pub(super) fn place(directory: &Path, id: u64) -> Self {
         Self {
             id,
@@ -311,7 +311,7 @@ impl Node {
         lines[lines.len().saturating_sub(20)..].join("\n")
     }
 
-    /// Its own status; `None` without an answer.
+    /// Its own status; `None` without a response.
     pub(crate) async fn status(&self) -> Option<ClusterStatus> {
         let mut wire = Wire::to(self.http);
         let answer = wire.call("GET", "/cluster/v1/status", &[], b"").await.ok()?;

@@ -13,7 +13,7 @@ use tokio::{
     time::timeout,
 };
 
-/// The time limit for an answer. It is longer than all deadlines of the server, so that a late answer does
+/// The time limit for a response. It is longer than all deadlines of the server, so that a late response does
 /// not count as a lost one.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
@@ -25,7 +25,7 @@ pub(crate) struct Wire {
     buffer: Vec<u8>,
 }
 
-/// An answer, with its body unchanged.
+/// A response, with its body unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -61,7 +61,7 @@ impl Wire {
         Self { address, stream: None, buffer: Vec::new() }
     }
 
-    /// Sends one call and reads its answer.
+    /// Sends one call and reads its response.
     ///
     /// # Errors
     /// With [`ErrorKind::ConnectionRefused`] nothing was sent. After any other error, the node may have
@@ -101,7 +101,7 @@ impl Wire {
         self.stream.as_mut().expect("just connected").write_all(bytes).await
     }
 
-    /// Reads the next answer.
+    /// Reads the next response.
     pub(crate) async fn answer(&mut self, is_head: bool) -> io::Result<Answer> {
         loop {
             if let Some((answer, end)) = parse(&self.buffer, is_head)? {
@@ -122,7 +122,7 @@ impl Wire {
     }
 }
 
-/// The first answer in `bytes`, and its end; `None` if it is not complete.
+/// The first response in `bytes`, and its end; `None` if it is not complete.
 fn parse(bytes: &[u8], is_head: bool) -> io::Result<Option<(Answer, usize)>> {
     let Some(head_len) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else { return Ok(None) };
     let head = std::str::from_utf8(&bytes[..head_len]).map_err(|_| ErrorKind::InvalidData)?;

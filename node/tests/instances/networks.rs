@@ -31,7 +31,7 @@ fn listen(test: u8) -> IpAddr {
     Ipv4Addr::new(127, 0, 78, test).into()
 }
 
-/// Answers each caller with the name of its network and the text that it received. The environment has the
+/// Responds to each caller with the name of its network and the text that it received. The environment has the
 /// port and the address.
 #[test]
 #[ignore = "the instances of these tests run it"]
@@ -100,7 +100,7 @@ fn relay(machine: &Machine) -> (Pid, SocketAddr) {
     relays[0]
 }
 
-/// Sends a text to an address, and returns the answer.
+/// Sends a text to an address, and returns the response.
 fn ask(address: SocketAddr, question: &str) -> std::io::Result<String> {
     let mut caller = TcpStream::connect(address)?;
     caller.write_all(question.as_bytes())?;

@@ -150,7 +150,7 @@ async fn an_archive_with_another_checksum_is_neither_unpacked_nor_cached() {
 
 #[tokio::test]
 async fn a_download_ends_when_the_instance_is_stopped() {
-    // The server accepts the connection, and never answers.
+    // The server accepts the connection, and never responds.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/slow", listener.local_addr().unwrap());
     let mut machine = Machine::new(unwatched(download(url, ""))).await;

@@ -57,7 +57,7 @@ pub(crate) struct Echo {
     seen: mpsc::Sender<(NodeId, PeerRequest)>,
     /// Holds back the appends that start with `h`.
     pub(crate) held: Arc<Notify>,
-    /// Gets a message for each answer to such an append.
+    /// Gets a message for each response to such an append.
     released: mpsc::UnboundedSender<()>,
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use crate::browser::look::{Size, Theme};
 
-/// The folder that `CAPSTAN_SHOTS` names. Without it, no pictures are taken.
+/// The directory that `CAPSTAN_SHOTS` names. Without it, no pictures are taken.
 pub(crate) struct Album(Option<PathBuf>);
 
 impl Album {

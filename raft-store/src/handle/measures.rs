@@ -7,7 +7,7 @@ use capstan_model::ids::NodeId;
 use super::ClusterHandle;
 use crate::storage::engine::Space;
 
-/// The name of the metric for the time from a command to its answer. The page of metrics describes it.
+/// The name of the metric for the time from a command to its response. The page of metrics describes it.
 pub const COMMIT_SECONDS: &str = "capstan_commit_seconds";
 /// The name of the metric for the time to apply entries.
 pub const APPLY_SECONDS: &str = "capstan_apply_seconds";

@@ -159,7 +159,7 @@ impl Shared {
         )
     }
 
-    /// The answer to a machine whose invitation this node does not know.
+    /// The response to a machine whose invitation this node does not know.
     pub(crate) fn refuse_token(&self) -> JoinRefusal {
         if self.is_led() {
             let reason =
@@ -210,7 +210,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Answers a heartbeat if this node leads and a quorum has acknowledged it lately.
+    /// Responds to a heartbeat if this node leads and a quorum has acknowledged it lately.
     pub(crate) fn acknowledge(&self, heartbeat: Heartbeat) -> HeartbeatReply {
         if !self.has_quorum() || buggify!("buggify: a leader doubts that a quorum hears it") {
             let leader = self.raft.metrics().borrow_watched().current_leader.map(NodeId);
@@ -282,7 +282,7 @@ impl Shared {
     }
 }
 
-/// Makes a machine a member. Its key identifies it, so a repeat gets the same answer.
+/// Makes a machine a member. Its key identifies it, so a repeat gets the same response.
 pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Joined, JoinRefusal> {
     let handle = ClusterHandle { shared };
     let JoinRequest { invitation, hash, key, address, newest } = request;

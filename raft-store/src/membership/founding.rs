@@ -1,7 +1,7 @@
 //! The first start of a cluster.
 //!
 //! The voter with the lowest id draws the cluster's id and initialises Raft, but only after *every*
-//! configured voter has answered that its data directory is empty: a voter that lost its disk must not found
+//! configured voter has responded that its data directory is empty: a voter that lost its disk must not found
 //! a second cluster beside the first.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -22,9 +22,9 @@ use crate::{
 
 /// The pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The time limit for an answer of a voter.
+/// The time limit for a response of a voter.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// Attempts between two log lines about a voter that does not answer.
+/// Attempts between two log lines about a voter that does not respond.
 const ATTEMPTS_PER_LOG_LINE: u32 = 100;
 
 pub(crate) struct Founding {
@@ -76,7 +76,7 @@ impl Founding {
         self.name_the_cluster().await;
     }
 
-    /// Waits until every other voter has answered that it is empty; `false` if one holds a cluster's data.
+    /// Waits until every other voter has responded that it is empty; `false` if one holds a cluster's data.
     async fn every_voter_is_empty(&self) -> bool {
         for voter in self.voters.iter().copied().filter(|voter| *voter != self.node) {
             let mut attempts = 0_u32;

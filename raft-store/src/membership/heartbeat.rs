@@ -33,7 +33,7 @@ use crate::{
     timing::Timing,
 };
 
-/// A node that has been silent for longer counts as unable to answer.
+/// A node that has been silent for longer counts as unable to respond.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(1_500);
 
 /// The liveness of all nodes, as far as this node knows it.

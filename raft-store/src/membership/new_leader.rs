@@ -1,4 +1,4 @@
-//! Notices that another node leads, so that no caller keeps waiting for an answer of the old leader.
+//! Notices that another node leads, so that no caller keeps waiting for a response of the old leader.
 //!
 //! A killed node closes its connections. One that is suspended, or whose machine lost power, keeps its
 //! callers waiting until their deadline, which is longer than an election takes.

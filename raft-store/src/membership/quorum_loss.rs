@@ -1,6 +1,6 @@
 //! A leader without a quorum gives up its leadership.
 //!
-//! If a link fails in one direction, a leader may reach the others without receiving their answers. Its
+//! If a link fails in one direction, a leader may reach the others without receiving their responses. Its
 //! heartbeats restart their election timeouts, so they elect no leader that could commit. openraft pauses
 //! these heartbeats from time to time, but that is not always enough. If the first candidate lacks entries,
 //! the next one stands only after the pause. And replicated entries restart the election timeouts too.

@@ -1,10 +1,10 @@
 //! Prepares the next cluster version.
 //!
-//! While the cluster is below the newest version that this program knows, the node reports that to the leader
-//! once a second ([`Ready`]), and the leader answers with the [`Upgrade`] that it plans. State is not
+//! While the cluster is below the newest version that this binary knows, the node reports that to the leader
+//! once a second ([`Ready`]), and the leader responds with the [`Upgrade`] that it plans. State is not
 //! involved, so this works while some nodes run the first release. The file `version` has the time at which
-//! this program first ran here, and the wish of the operators. An older program raises the boot count, but
-//! does not write this file. So this program notices that the node went back to an older one, and starts the
+//! this binary first ran here, and the wish of the operators. An older program raises the boot count, but
+//! does not write this file. So this binary notices that the node went back to an older one, and starts the
 //! waiting time anew.
 
 use std::{
@@ -65,12 +65,12 @@ pub(crate) struct Upgrades {
     left_out: Mutex<Option<(Vec<NodeId>, Instant)>>,
     /// On the leader: the reports of other nodes, with the times of their arrival.
     reports: Mutex<BTreeMap<NodeId, (Ready, Instant)>>,
-    /// On other nodes: the last answer of the leader.
+    /// On other nodes: the last response of the leader.
     planned: Mutex<Option<Upgrade>>,
 }
 
 impl Upgrades {
-    /// Reads the file. The time starts anew if this program knows other versions than the last one. `boot` is
+    /// Reads the file. The time starts anew if this binary knows other versions than the last one. `boot` is
     /// the boot count of this incarnation.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
@@ -143,7 +143,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no holder of this lock panics")
 }
 
-/// Reports to the leader until the cluster has the newest version that this program knows.
+/// Reports to the leader until the cluster has the newest version that this binary knows.
 pub(crate) async fn report(shared: Arc<Shared>, transport: Arc<dyn Transport>) {
     let is_below = || shared.publisher.view().state().version() < shared.newest;
     let was_below = is_below();
@@ -196,7 +196,7 @@ impl Shared {
         versions::next(state.version(), &required, &lost, &ready, now)
     }
 
-    /// Answers the report of another node, if this one leads.
+    /// Responds to the report of another node, if this one leads.
     pub(crate) async fn take_report(
         &self,
         from: NodeId,

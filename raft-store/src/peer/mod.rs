@@ -76,12 +76,12 @@ pub enum PeerRequest {
     FetchSnapshot(FetchStep),
 }
 
-/// The answer to a [`PeerRequest`]. `wire.rs` has its bytes.
+/// The response to a [`PeerRequest`]. `wire.rs` has its bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerReply {
-    /// openraft's answer to its own message.
+    /// openraft's response to its own message.
     Raft(Bytes),
-    /// The answer to the last step has openraft's answer.
+    /// The response to the last step has openraft's response.
     Snapshot(Option<Bytes>),
     /// The leader has applied the commands, up to this index.
     Forwarded(Result<u64, ForwardError>),
@@ -94,7 +94,7 @@ pub enum PeerReply {
     IsEmpty(bool),
     /// The call failed; openraft's errors travel as text.
     Failed(String),
-    /// An answer of the program above the store.
+    /// A response of the program above the store.
     Application(Opaque),
     /// The next version of the cluster; `None` if it has the newest that its leader knows.
     Ready(Result<Option<Upgrade>, ForwardError>),
@@ -181,7 +181,7 @@ pub enum SnapshotStep {
     },
 }
 
-/// One step of fetching a snapshot. The answer is the [`SnapshotStep`] of the same name.
+/// One step of fetching a snapshot. The response is the [`SnapshotStep`] of the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FetchStep {
     /// Opens a transfer; the member drops any other to the same node.
@@ -228,7 +228,7 @@ pub struct NodeFacts {
     pub job_types: Vec<Arc<str>>,
 }
 
-/// The leader's answer to a heartbeat.
+/// The leader's response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HeartbeatReply {
     /// From a leader that its own quorum has acknowledged lately. The lease counts from the moment when the
@@ -340,7 +340,7 @@ pub struct Joined {
     pub learner: bool,
 }
 
-/// A call without an answer.
+/// A call without a response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// The call's bytes were never sent: nothing happened at the other end.
@@ -353,7 +353,7 @@ pub enum PeerError {
 
 /// Carries calls to other nodes.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends a call and waits for its answer, at most until `deadline` has passed. The future does nothing
+    /// Sends a call and waits for its response, at most until `deadline` has passed. The future does nothing
     /// before it is polled, and calls on [`Channel::Raft`] to one node arrive in the order in which their
     /// futures were first polled.
     fn call(
@@ -408,7 +408,7 @@ pub trait PeerService: Send + Sync + 'static {
     /// The hash of an invitation's secret. A machine that joins checks with it that it talks to a member.
     fn invitation(&self, id: InvitationId) -> Result<SecretHash, JoinRefusal>;
 
-    /// Makes a machine a member. A repeat gets the same answer.
+    /// Makes a machine a member. A repeat gets the same response.
     fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>>;
 
     /// Serves one call. On [`Channel::Raft`] a transport first polls the futures of one peer in the order in

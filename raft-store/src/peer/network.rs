@@ -86,7 +86,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 impl PeerNetwork {
     /// The time limit of an append or a vote. It is long enough that a slow disk does not look like a dead
-    /// node: the answer waits for at most the sync under way, the next one, and as much again for a vote that
+    /// node: the response waits for at most the sync under way, the next one, and as much again for a vote that
     /// the node saves at that moment.
     fn sync_timeout(&self) -> Duration {
         (self.timing.election_max * 5).max(SYNC_MAX * 4)
@@ -205,9 +205,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         self.append(rpc).await
     }
 
-    /// Sends appends without waiting for the answers of earlier ones. Answers come back in order.
+    /// Sends appends without waiting for the responses of earlier ones. Answers come back in order.
     ///
-    /// The stream ends at the first answer that is not a full success. A transport error is its last item.
+    /// The stream ends at the first response that is not a full success. A transport error is its last item.
     /// Without that item, openraft would count the entries as under way for ever and never purge them. Then a
     /// leader would keep its whole log while a follower is away.
     fn stream_append<'s, S>(
@@ -303,7 +303,7 @@ fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     }
 }
 
-/// The error for an answer of the wrong kind.
+/// The error for a response of the wrong kind.
 pub(crate) fn unexpected(reply: &PeerReply) -> String {
     match reply {
         PeerReply::Failed(reason) => reason.clone(),

@@ -53,7 +53,7 @@ impl OutgoingSnapshots {
 }
 
 impl Shared {
-    /// Answers one step of a node that fetches a snapshot. The error is for its log.
+    /// Responds to one step of a node that fetches a snapshot. The error is for its log.
     pub(crate) async fn send_snapshot(&self, to: NodeId, step: FetchStep) -> Result<SnapshotStep, String> {
         match step {
             FetchStep::Begin { index } => self.offer_snapshot(to, index).await,

@@ -175,7 +175,7 @@ impl PeerService for Service {
     }
 }
 
-/// Decodes a message of openraft, lets `handle` answer it, and encodes the answer.
+/// Decodes a message of openraft, lets `handle` answer it, and encodes the response.
 async fn raft_call<Q, A, E, F>(bytes: &[u8], handle: impl FnOnce(Q) -> F) -> PeerReply
 where
     Q: Message,
@@ -255,7 +255,7 @@ impl Shared {
         if let Poll::Ready(answer) = poll!(&mut appending) {
             return answer;
         }
-        // Raft handles messages in order. So once it answers, the append has restarted its election timeout.
+        // Raft handles messages in order. So once it responds, the append has restarted its election timeout.
         let follows = self.raft.with_raft_state(move |state| *state.vote_ref() == sender).await;
         let flushed = self.raft.watch_log_progress().get();
         let is_durable =

@@ -114,7 +114,7 @@ impl Rounds {
         Ok(leader.committed)
     }
 
-    /// Confirms an index with a round of heartbeats. Older programs do not answer questions for their votes.
+    /// Confirms an index with a round of heartbeats. Older programs do not respond to questions for their votes.
     async fn send_heartbeats(&self) -> Result<u64, RoundError> {
         let round = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
         match tokio::time::timeout(ROUND_TIMEOUT, round).await {

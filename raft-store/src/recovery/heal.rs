@@ -143,7 +143,7 @@ async fn fetch(options: &Options, parts: &Parts, cure: Cure) -> Result<bool, Sta
 struct Member<'a> {
     node: NodeId,
     transport: &'a dyn Transport,
-    /// The time limit for the answer to one step.
+    /// The time limit for the response to one step.
     step_timeout: Duration,
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct OfflineState<'a> {
     last: Option<LogId>,
 }
 
-/// Applies an entry to a state. Refuses one that raises the cluster to a version that this program does not
+/// Applies an entry to a state. Refuses one that raises the cluster to a version that this binary does not
 /// know.
 pub(crate) fn follow(state: &mut State, entry: &LoggedEntry) -> io::Result<Vec<RowChange>> {
     let &LoggedEntry { index, term, entry: ref commands } = entry;

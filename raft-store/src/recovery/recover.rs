@@ -91,7 +91,7 @@ pub struct LastEntry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
     pub cluster: ClusterId,
-    /// The folder in the data directory with a copy of log, state and identity as they were. It takes little
+    /// The directory in the data directory with a copy of log, state and identity as they were. It takes little
     /// space at first, because both share their tables.
     pub kept: String,
 }
@@ -287,7 +287,7 @@ impl Outlook {
     }
 }
 
-/// Copies log, state and identity into a folder with the form of a data directory.
+/// Copies log, state and identity into a directory with the form of a data directory.
 fn keep(opened: &Opened, live: &Generation, folder: &str) -> io::Result<()> {
     let disk = opened.store.disk();
     disk.remove_dir_all(folder)?;

@@ -36,7 +36,7 @@ impl Closed {
 }
 
 /// Reads a directory whose identity names this cluster. `None` if its node has done nothing yet. `newest` is
-/// the newest cluster version that this program knows.
+/// the newest cluster version that this binary knows.
 ///
 /// A state with some unreadable rows is used if no snapshot can replace it.
 pub(crate) fn read(

@@ -1,4 +1,4 @@
-//! The names of the store's files and folders in a data directory, for programs that look at a directory
+//! The names of the store's files and directories in a data directory, for programs that look at a directory
 //! without opening it.
 
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 /// Names the owner of the directory.
 pub const IDENTITY: &str = identity::FILE;
 pub const LOG: &str = storage::LOG;
-/// The folder with the state.
+/// The directory with the state.
 pub const STATE: &str = generation::FOLDER;
 /// The file in [`STATE`] that names the live database. It is missing until the first start, or a restore, is
 /// complete.

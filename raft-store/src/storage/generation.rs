@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Installing builds a new generation beside the old one and switches the pointer by a rename. Views keep
-//! their generation open; when the last one is dropped, its folder is removed. The next start removes
+//! their generation open; when the last one is dropped, its directory is removed. The next start removes
 //! generations that the pointer does not name.
 //!
 //! A damaged generation stays until the pointer names another one.
@@ -29,7 +29,7 @@ use crate::storage::{
     snapshot::SnapshotDir,
 };
 
-/// The folder of all generations.
+/// The directory of all generations.
 pub(crate) const FOLDER: &str = "state";
 /// The file that names the live one.
 pub(crate) const POINTER: &str = "CURRENT";
@@ -207,7 +207,7 @@ pub(crate) fn copy(
     Ok(generation)
 }
 
-/// Copies a database into a folder with the form of a data directory, where it is the live one.
+/// Copies a database into a directory with the form of a data directory, where it is the live one.
 pub(crate) fn copy_into(generation: &Generation, directory: &str) -> io::Result<()> {
     let disk = &*generation.disk;
     let folder = join(directory, FOLDER);
@@ -216,7 +216,7 @@ pub(crate) fn copy_into(generation: &Generation, directory: &str) -> io::Result<
     replace_file(disk, &folder, POINTER, &encode_pointer(1))
 }
 
-/// Copies an engine to a new folder, durably except for the folder's name.
+/// Copies an engine to a new directory, durably except for the directory's name.
 pub(crate) fn copy_engine(disk: &dyn Disk, engine: &dyn Engine, path: &str) -> io::Result<()> {
     engine.checkpoint(path)?;
     for name in disk.list(path)? {
@@ -235,7 +235,7 @@ pub(crate) fn encode_pointer(generation: u64) -> Bytes {
     rows::seal(&Pointer::V1 { generation }, &[])
 }
 
-/// Marks a generation as replaced: its folder is removed with its last view.
+/// Marks a generation as replaced: its directory is removed with its last view.
 pub(crate) fn retire(generation: &Generation) {
     generation.is_retired.store(true, Ordering::Release);
 }

@@ -122,7 +122,7 @@ impl LogStore {
         self.tail().last
     }
 
-    /// The newest vote of this node. The node answers a candidate only after this function returns that vote.
+    /// The newest vote of this node. The node responds to a candidate only after this function returns that vote.
     pub(crate) fn vote(&self) -> Option<GivenVote> {
         let vote = self.tail().vote?;
         Some(GivenVote { term: vote.leader_id.term, candidate: NodeId(vote.leader_id.voted_for) })
@@ -148,7 +148,7 @@ impl LogStore {
         Ok(found.first().is_some_and(|entry| entry.log_id == log_id))
     }
 
-    /// Copies log and vote into a new folder, durably except for the folder's name.
+    /// Copies log and vote into a new directory, durably except for the directory's name.
     pub(crate) fn copy_to(&self, path: &str, disk: &dyn Disk) -> io::Result<()> {
         copy_engine(disk, &*self.shared.engine, path)
     }

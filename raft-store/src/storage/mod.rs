@@ -51,7 +51,7 @@ use crate::{
     write::machine::{Checksums, Live, Loaded, Parts, StateMachine, load, position, version},
 };
 
-/// The log engine's folder.
+/// The log engine's directory.
 pub(crate) const LOG: &str = "log";
 
 /// The parameters for opening a data directory.
@@ -61,7 +61,7 @@ pub(crate) struct Opening {
     pub(crate) node: NodeId,
     /// The id of the disk, if it is a new one.
     pub(crate) new_disk: DiskId,
-    /// The newest cluster version that this program knows.
+    /// The newest cluster version that this binary knows.
     pub(crate) newest: u32,
     /// Called if a write fails later.
     pub(crate) fatal: Arc<dyn FatalSink>,
@@ -231,7 +231,7 @@ fn find_state(disk: &dyn Disk, log: &LogStore) -> Result<Found, OpenError> {
     Ok(found)
 }
 
-/// Loads a state, if this program and the log fit it.
+/// Loads a state, if this binary and the log fit it.
 fn load_state(
     generation: &Generation,
     log: &LogStore,
@@ -356,7 +356,7 @@ async fn finish_install(machine: &mut StateMachine, snapshots: &Snapshots) -> io
     {
         capstan_model::sometimes!("state taken from a snapshot at the start");
         let Err(error) = machine.install(Arc::clone(&newest)).await else { break };
-        // An intact snapshot fails too, for instance if this program does not know its cluster version.
+        // An intact snapshot fails too, for instance if this binary does not know its cluster version.
         match newest.check() {
             Ok(()) => return Err(error),
             Err(damage) => snapshots.set_aside(&newest, damage)?,

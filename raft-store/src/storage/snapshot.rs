@@ -1,4 +1,4 @@
-//! Snapshots: folders that hold a checkpoint of the state engine and a manifest with a hash for each file.
+//! Snapshots: directories that hold a checkpoint of the state engine and a manifest with a hash for each file.
 //!
 //! ```text
 //! snapshots/<index>-<number>/manifest    kept; at most two, and those being sent
@@ -9,7 +9,7 @@
 //! snapshots/removing-<number>/           no longer kept
 //! ```
 //!
-//! A folder gets its final name only once its content is durable, so every folder with such a name is
+//! A directory gets its final name only once its content is durable, so every directory with such a name is
 //! complete. An installed snapshot stays unchanged: the live database is built beside it, because openraft
 //! may send it on or install it again.
 //!
@@ -40,11 +40,11 @@ pub(crate) use self::{
 };
 use crate::storage::engine::{Disk, join};
 
-/// The folder of all snapshots.
+/// The directory of all snapshots.
 pub(crate) const FOLDER: &str = "snapshots";
-/// The engine's folder in a snapshot's.
+/// The engine's directory in a snapshot's.
 const DB: &str = "db";
-/// The manifest in a snapshot's folder.
+/// The manifest in a snapshot's directory.
 const MANIFEST: &str = "manifest";
 /// Snapshots kept, beside those that are being sent.
 const KEPT_MAX: usize = 2;
@@ -117,7 +117,7 @@ impl SnapshotDir {
         self.disk.read(&join(&self.db(), &file.name), offset, len)
     }
 
-    /// The folder of its engine.
+    /// The directory of its engine.
     pub(crate) fn db(&self) -> String {
         join(&self.path, DB)
     }
@@ -144,7 +144,7 @@ impl std::fmt::Debug for SnapshotDir {
     }
 }
 
-/// The number in the name of a complete snapshot; `None` for any other folder.
+/// The number in the name of a complete snapshot; `None` for any other directory.
 fn number_in(name: &str) -> Option<u64> {
     let (index, number) = name.split_once('-')?;
     index.parse::<u64>().ok()?;
@@ -254,7 +254,7 @@ impl Snapshots {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Gives a complete and durable folder its final name and offers it. Removes the oldest if there are too
+    /// Gives a complete and durable directory its final name and offers it. Removes the oldest if there are too
     /// many.
     fn offer(&self, path: &str, manifest: Manifest, number: u64) -> io::Result<SnapshotHandle> {
         let kept = join(FOLDER, &format!("{:020}-{number:06}", manifest.last_log_id.index()));
@@ -291,7 +291,7 @@ impl Snapshots {
         removed.iter().try_for_each(|snapshot| self.remove(&snapshot.path, snapshot.number))
     }
 
-    /// Renames the folder before it removes files. So a folder with a final name is complete, even after a
+    /// Renames the directory before it removes files. So a directory with a final name is complete, even after a
     /// crash at any point.
     fn remove(&self, path: &str, number: u64) -> io::Result<()> {
         let doomed = join(FOLDER, &format!("removing-{number:06}"));
@@ -306,7 +306,7 @@ impl Snapshots {
     }
 }
 
-/// Makes the folder of a snapshot durable: first the files, then the folders that name them.
+/// Makes the directory of a snapshot durable: first the files, then the directories that name them.
 fn sync_all(disk: &dyn Disk, path: &str, manifest: &Manifest) -> io::Result<()> {
     let db = join(path, DB);
     for file in &manifest.files {

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// After this time without an answer, the commands of a batch are sent again under the same ids.
+/// After this time without a response, the commands of a batch are sent again under the same ids.
 pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a refused batch is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -158,7 +158,7 @@ mod tests {
     const ME: Incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 9 };
     const DONE: Reply = Ok(CommandOutput::Done);
 
-    /// The answer of a scripted node to a batch.
+    /// The response of a scripted node to a batch.
     #[derive(Debug, Clone)]
     enum Reaction {
         /// Accepts it. This node has applied all of it when the call returns.

@@ -1,7 +1,7 @@
 //! The state machine: applies committed entries through the model and writes the rows they change.
 //!
 //! Entries that are ready together become one batch. First it writes their rows, the applied log id and the
-//! membership at once. Then it publishes the view, answers the callers, and answers openraft. So a caller
+//! membership at once. Then it publishes the view, responds to the callers, and answers openraft. So a caller
 //! with the reply to a command also finds its effect in the view.
 
 mod checksums;
@@ -77,7 +77,7 @@ pub(crate) struct Parts {
     pub(crate) checksums: Arc<Checksums>,
     pub(crate) live: Arc<Live>,
     pub(crate) health: Health,
-    /// The newest cluster version that this program knows.
+    /// The newest cluster version that this binary knows.
     pub(crate) newest: u32,
     /// `None` while the data directory is being opened.
     pub(crate) publisher: Option<Arc<Publisher>>,
@@ -222,7 +222,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Decodes an entry. Fails if it raises the cluster version above those that this program knows.
+    /// Decodes an entry. Fails if it raises the cluster version above those that this binary knows.
     fn read(&self, index: u64, bytes: &[u8]) -> io::Result<Entry> {
         let entry: Entry = postcard::from_bytes(bytes).map_err(|error| self.undecodable(index, error))?;
         if let Entry::V2 { act: Act::Raise(raise), .. } = &entry

@@ -1,6 +1,6 @@
 //! The proposer's side of a write: commands that wait for their replies, in two lanes.
 //!
-//! A command waits here from [`Outbox::propose`] until the local apply answers it or its deadline passes.
+//! A command waits here from [`Outbox::propose`] until the local apply responds to it or its deadline passes.
 //! Commands that are lost on the way to the leader are sent again under the same id. The session in the
 //! replicated state makes repeats harmless.
 
@@ -49,7 +49,7 @@ pub(crate) struct Outbox {
     inner: Mutex<Inner>,
     /// Notified when a command waits to be sent.
     pub(crate) ready: Notify,
-    /// The times from commands to their answers.
+    /// The times from commands to their responses.
     commit_seconds: Histogram,
 }
 
@@ -79,7 +79,7 @@ struct Waiting {
 /// The known progress of a command on its way to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Delivery {
-    /// It was never sent, or the answer was that nothing was appended.
+    /// It was never sent, or the response was that nothing was appended.
     NotSent,
     Sent,
     /// A send had no definite answer. The command may be in the log, even if a later send is refused.
@@ -87,7 +87,7 @@ enum Delivery {
 }
 
 impl Delivery {
-    /// The progress after a refused send. An earlier send without an answer stays in doubt.
+    /// The progress after a refused send. An earlier send without a response stays in doubt.
     fn refused(self) -> Self {
         if capstan_model::mutant!("earlier-unknown-forgotten") {
             return Self::NotSent;
@@ -115,7 +115,7 @@ impl Outbox {
         }
     }
 
-    /// Queues a command and waits for the local apply to answer it.
+    /// Queues a command and waits for the local apply to respond to it.
     pub(crate) async fn propose(
         &self,
         command: Command,
@@ -175,7 +175,7 @@ impl Outbox {
         inner.progress.len() + inner.client.len()
     }
 
-    /// The number of commands that are likely to come: callers often send the next command after an answer.
+    /// The number of commands that are likely to come: callers often send the next command after a response.
     pub(crate) fn expected(&self) -> usize {
         self.lock().expected
     }
@@ -249,7 +249,7 @@ impl Outbox {
         Batch { settled: batch.settled, progress, client: vec![] }
     }
 
-    /// Answers the commands of this incarnation among those just applied.
+    /// Responds to the commands of this incarnation among those just applied.
     pub(crate) fn applied(&self, index: u64, replies: Vec<(CommandId, Reply)>) {
         if replies.iter().all(|(id, _)| id.incarnation != self.incarnation) {
             return;

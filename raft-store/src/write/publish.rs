@@ -126,7 +126,7 @@ impl Publisher {
         self.index.send_replace(index);
     }
 
-    /// Publishes the view after a batch, then answers the commands of this node in it.
+    /// Publishes the view after a batch, then responds to the commands of this node in it.
     pub(crate) fn applied(&self, view: View, effects: Effects) {
         let Effects { replies, requests, owner_changed, nodes_changed } = effects;
         let index = view.index();

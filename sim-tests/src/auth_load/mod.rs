@@ -2,7 +2,7 @@
 //! meanwhile, also after their end.
 //!
 //! All other clients use one lasting token, which the network adds ([`Net::call_as`]). `history/callers.rs`
-//! checks which commands the log accepted. At the end [`Calls::judge`] compares the answers to clients with
+//! checks which commands the log accepted. At the end [`Calls::judge`] compares the responses to clients with
 //! the log, and [`verdict`] compares the audit.
 
 mod setup;
@@ -45,7 +45,7 @@ const ROLES: [&[&str]; 7] = [
     &["reader"],
     &["admin"],
 ];
-/// Reads that need a valid token. A node answers the first one without any other node.
+/// Reads that need a valid token. A node responds to the first one without any other node.
 const READS: [&str; 3] = ["/version", POLICY, "/cluster/v1/variables"];
 /// Clients use and revoke this many of the newest tokens, revoked ones included.
 const TOKENS_USED: usize = 8;
@@ -82,7 +82,7 @@ struct Known {
     id: TokenId,
     /// The text after `Bearer`.
     text: String,
-    /// The log index in the answer to its creation.
+    /// The log index in the response to its creation.
     index: u64,
 }
 
@@ -110,7 +110,7 @@ impl AuthClients {
         self.is_closed.set(true);
     }
 
-    /// Compares the answers that clients got with the log.
+    /// Compares the responses that clients got with the log.
     pub(crate) fn judge(&self) {
         self.calls.judge();
     }
@@ -181,7 +181,7 @@ impl AuthClient {
                     None => self.shared.calls.misunderstood("a new token", &response),
                 }
             }
-            // A copy of this call created the token, and no answer repeats the secret.
+            // A copy of this call created the token, and no response repeats the secret.
             StatusCode::CONFLICT => {}
             _ => self.shared.calls.misunderstood("a new token", &response),
         }
@@ -273,7 +273,7 @@ impl AuthClient {
         self.shared.tokens.borrow_mut().extend(sessions);
     }
 
-    /// Makes a call once, through any node. `None` if there is no answer.
+    /// Makes a call once, through any node. `None` if there is no response.
     async fn post(&mut self, call: &Call, bearer: &Bearer) -> Option<Response<Bytes>> {
         let node = self.shared.calls.any_node(&mut self.rng);
         let Answer::Response(response) = self.shared.calls.read_through(node, call, bearer).await else {

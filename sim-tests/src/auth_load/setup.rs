@@ -26,7 +26,7 @@ impl AuthClients {
         let _: serde_json::Value = self.insist(&mut rng, &require).await;
     }
 
-    /// Repeats a call until it succeeds, each time under another key. A token whose creation had no answer
+    /// Repeats a call until it succeeds, each time under another key. A token whose creation had no response
     /// does no harm.
     async fn insist<T: serde::de::DeserializeOwned>(&self, rng: &mut SmallRng, call: &Call) -> T {
         loop {

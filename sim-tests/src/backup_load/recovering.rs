@@ -103,7 +103,7 @@ fn judge(old: &OldCluster<'_>, plan: &Plan) -> Result<(), Broken> {
     }
 }
 
-/// Whether a client saw the operation end before this time. One without an answer never ends.
+/// Whether a client saw the operation end before this time. One without a response never ends.
 fn is_told_before(operation: &Operation, until: Timestamp) -> bool {
     Timestamp(operation.returned_us.saturating_mul(1_000).saturating_add(EPOCH_NS)) < until
 }

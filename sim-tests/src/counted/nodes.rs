@@ -109,7 +109,7 @@ impl Nodes {
         Ok(body)
     }
 
-    /// Stops the nodes. Their folders stay.
+    /// Stops the nodes. Their directories stay.
     pub(super) async fn stop(&mut self) {
         self.apis.clear();
         for node in NODES {

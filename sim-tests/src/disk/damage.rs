@@ -8,7 +8,7 @@ use super::{SimDisk, files::Files};
 
 /// The engine of the log.
 const LOG: &str = "log";
-/// The folder with the engines of the state.
+/// The directory with the engines of the state.
 const STATE: &str = "state";
 const SNAPSHOTS: &str = "snapshots";
 

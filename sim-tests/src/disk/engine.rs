@@ -292,7 +292,7 @@ fn bytes_of(batch: &Batch) -> usize {
 
 impl Drop for SimEngine {
     fn drop(&mut self) {
-        // After a crash of the disk, or without the folder, there is nothing to close.
+        // After a crash of the disk, or without the directory, there is nothing to close.
         let _ = self.with(|store| {
             store.close();
             Ok(())

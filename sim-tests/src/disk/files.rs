@@ -1,4 +1,4 @@
-//! Folders and files. Each has the data that a reader sees, and the data that a power cut leaves.
+//! Directories and files. Each has the data that a reader sees, and the data that a power cut leaves.
 
 mod power_cut;
 
@@ -34,7 +34,7 @@ enum Node {
     File(File),
 }
 
-/// A folder, with the unsynced changes of its names.
+/// A directory, with the unsynced changes of its names.
 #[derive(Default, Clone)]
 struct Dir {
     names: BTreeMap<String, Inode>,
@@ -127,7 +127,7 @@ impl Files {
         Ok(())
     }
 
-    /// Renames within one folder, as the store always does.
+    /// Renames within one directory, as the store always does.
     pub(super) fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         let ((from_dir, from_name), (to_dir, to_name)) = (split(from), split(to));
         if from_dir != to_dir {
@@ -139,7 +139,7 @@ impl Files {
         Ok(())
     }
 
-    /// Removes the files first, one by one. So a crash may leave a folder without some of its files.
+    /// Removes the files first, one by one. So a crash may leave a directory without some of its files.
     pub(super) fn remove_dir_all(&mut self, path: &str) -> io::Result<()> {
         if self.find(path).is_none() {
             return Ok(());
@@ -158,7 +158,7 @@ impl Files {
         Ok(())
     }
 
-    /// Opens the engine of a folder: with its rows, with those of a checkpoint, or empty.
+    /// Opens the engine of a directory: with its rows, with those of a checkpoint, or empty.
     pub(super) fn open_engine(&mut self, path: &str) -> io::Result<()> {
         self.create_dir(path)?;
         if self.dir(path)?.store.is_none() {
@@ -202,7 +202,7 @@ impl Files {
         Ok(Store::from_checkpoint(rows, is_durable))
     }
 
-    /// The rows in a folder's file, and whether a power cut would keep them.
+    /// The rows in a directory's file, and whether a power cut would keep them.
     fn checkpoint_in(&mut self, path: &str) -> io::Result<Option<(Rows, bool)>> {
         let rows_path = format!("{path}/{ROWS_FILE}");
         if !self.exists(&rows_path) {
@@ -226,7 +226,7 @@ impl Files {
         }
     }
 
-    /// The paths of all files below a folder.
+    /// The paths of all files below a directory.
     pub(super) fn files_below(&self, path: &str) -> Vec<String> {
         self.walk(path)
             .into_iter()
@@ -235,7 +235,7 @@ impl Files {
             .collect()
     }
 
-    /// The paths of all folders with an engine, at or below this one.
+    /// The paths of all directories with an engine, at or below this one.
     pub(super) fn stores_below(&self, path: &str) -> Vec<String> {
         let holds = |node: &Node| matches!(node, Node::Dir(Dir { store: Some(_), .. }));
         self.walk(path).into_iter().filter(|(_, node)| holds(node)).map(|(path, _)| path).collect()
@@ -258,7 +258,7 @@ impl Files {
         })
     }
 
-    /// Loses a file, or the rows of a folder's engine.
+    /// Loses a file, or the rows of a directory's engine.
     pub(super) fn lose(&mut self, path: &str) {
         if let Ok(dir) = self.dir(path) {
             dir.store = Some(Store::default());
@@ -271,7 +271,7 @@ impl Files {
         }
     }
 
-    /// Replaces a folder with that of another disk.
+    /// Replaces a directory with that of another disk.
     pub(super) fn graft(&mut self, path: &str, from: &Self) {
         let (parent, name) = split(path);
         let inode = from.find(path).map(|inode| self.plant(inode, from));

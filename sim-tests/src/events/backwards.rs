@@ -60,7 +60,7 @@ fn rest_of(log: &EventLog, end: usize, page: &EventPage) -> Result<usize, String
         }
         rest -= 1;
     }
-    // Deleted events may be missing, also those that the cluster deleted after its answer.
+    // Deleted events may be missing, also those that the cluster deleted after its response.
     if page.next.is_none() && rest > log.floor_at(u64::MAX) {
         return Err(format!("{rest} older events are missing"));
     }

@@ -38,7 +38,7 @@ pub struct EventLog {
     told: Vec<Told>,
     /// The number of deleted events at the start, by the index from which on it holds.
     floors: BTreeMap<u64, usize>,
-    /// The newest index in any answer to a client.
+    /// The newest index in any response to a client.
     acknowledged: u64,
     /// Every request, with its jobs.
     requests: BTreeMap<RequestId, Arc<CreateRequest>>,
@@ -95,7 +95,7 @@ impl EventLog {
         }
     }
 
-    /// Notes the index in an answer to a client.
+    /// Notes the index in a response to a client.
     pub(crate) fn acknowledge(&mut self, index: u64) {
         self.acknowledged = self.acknowledged.max(index);
     }
@@ -105,7 +105,7 @@ impl EventLog {
         self.installed.insert(node, index);
     }
 
-    /// The newest index in any answer to a client.
+    /// The newest index in any response to a client.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.acknowledged
     }

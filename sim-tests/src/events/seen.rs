@@ -37,7 +37,7 @@ pub struct Beginning {
     pub behind: Option<EventId>,
     /// The index of the state in which the node looked.
     pub index: u64,
-    /// The newest index in any answer to a client before the tailer opened the stream.
+    /// The newest index in any response to a client before the tailer opened the stream.
     pub acknowledged: u64,
 }
 

@@ -207,7 +207,7 @@ impl Tailer {
         self.tailers.oracle.tailed(&Seen { tailer, node, kinds: &self.kinds, step });
     }
 
-    /// Reports an answer that the API does not document.
+    /// Reports a response that the API does not document.
     fn odd(&self, what: &str) {
         let found = format!("tailer {} of {} was sent {what}", self.number, self.path);
         self.tailers.oracle.violated("streams of events are as they are described", found);

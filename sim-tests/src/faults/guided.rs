@@ -286,7 +286,7 @@ async fn power_loss_at_snapshot(strike: Strike, after: Duration) {
 async fn power_loss_at_acknowledgement(strike: Strike, after: Duration) {
     strike.set_speeds(&disk::slow(400));
     let Strike { world, lasts, .. } = &strike;
-    // Calls under way get their answers first. So the next acknowledgement needs a slow sync.
+    // Calls under way get their responses first. So the next acknowledgement needs a slow sync.
     tokio::time::sleep(Duration::from_millis(50)).await;
     let (sender, acknowledged) = oneshot::channel();
     let machines = Arc::downgrade(&world.machines);

@@ -183,7 +183,7 @@ impl Strike {
         }
     }
 
-    /// A node receives no entries and no snapshots. Its own reports get answers.
+    /// A node receives no entries and no snapshots. Its own reports get responses.
     fn without_entries(&self, node: Place) -> Vec<Rule> {
         let cut = |channel| self.others(node).map(move |other| Rule::CutChannel(other, node, channel));
         cut(Channel::Raft).chain(cut(Channel::Snapshot)).collect()

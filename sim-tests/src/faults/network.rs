@@ -56,17 +56,17 @@ pub enum NetworkFault {
     Breaks(f64),
     /// Messages of openraft are cut short with this probability.
     Truncate(f64),
-    /// A node accepts no call before the end. Its own calls get answers.
+    /// A node accepts no call before the end. Its own calls get responses.
     HalfOpen(Target),
     /// The way between two places carries at most this many bytes a second.
     Bandwidth(u64),
-    /// The second node answers at the address of the first.
+    /// The second node responds at the address of the first.
     WrongPeer(Target, Target),
     /// A node of another cluster answers at this node's address.
     OtherCluster(Target),
     /// Clients and a node cannot reach each other.
     ClientsApart(Target),
-    /// A firewall drops calls to the peer port of a node. Its own calls get answers, and clients reach it.
+    /// A firewall drops calls to the peer port of a node. Its own calls get responses, and clients reach it.
     PortClosed(Target),
     /// Messages between a node and the other nodes are lost if they have more bytes than this.
     Mtu(Target, usize),

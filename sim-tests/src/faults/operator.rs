@@ -17,7 +17,7 @@ use crate::{
     world::World,
 };
 
-/// An operator waits this long for an answer.
+/// An operator waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
@@ -95,7 +95,7 @@ pub(super) async fn leave(strike: Strike, node: Place) {
     restart_load::leave(&strike.world, node, strike.lasts).await;
 }
 
-/// Undrains all drained nodes, for as long as the world exists. A drain without an answer may be committed
+/// Undrains all drained nodes, for as long as the world exists. A drain without a response may be committed
 /// late. Nodes that are to leave the cluster stay drained.
 pub(crate) async fn keep_undrained(world: World) {
     loop {
@@ -130,7 +130,7 @@ pub(crate) async fn set_drained(world: &World, node: Place, is_drained: bool) {
     ask_someone(world, &path, &Bytes::new()).await;
 }
 
-/// Calls one node after another until one answers.
+/// Calls one node after another until one responds.
 async fn ask_someone(world: &World, path: &str, body: &Bytes) {
     let net = &world.machines.net;
     for through in net.nodes() {

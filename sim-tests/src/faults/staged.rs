@@ -49,7 +49,7 @@ pub enum StagedFault {
     InstallOfDamaged(Target, f64),
     /// The others receive messages from the leader, but it receives none until its clients have given up.
     LeaderDeafened,
-    /// The leader executes the commands that a node forwards, but its answers are lost. Then it refuses all
+    /// The leader executes the commands that a node forwards, but its responses are lost. Then it refuses all
     /// commands. The slow disk of the node keeps it from seeing that they were executed.
     RefusedInDoubt(Target),
     /// A node starts again and gets work, but no leader acknowledges it. Then it is declared lost.
@@ -375,7 +375,7 @@ impl Strike {
         self.world.machines.disk(leader).set_speed(DiskSpeed::default());
     }
 
-    /// A node gets no answer to its commands, and then refusals. It must not conclude that nothing happened.
+    /// A node gets no response to its commands, and then refusals. It must not conclude that nothing happened.
     async fn refuse_in_doubt(&self, target: Target) {
         let (node, leader) = (self.resolve(target), self.resolve(Target::Leader));
         if node == leader {

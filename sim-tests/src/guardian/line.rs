@@ -92,7 +92,7 @@ impl Line {
         drop(self.letters.send(Letter { from: Some(self.incarnation_no), message }));
     }
 
-    /// Sends a question, and waits for the answer.
+    /// Sends a question, and waits for the response.
     pub(super) fn ask<T: Send + 'static>(
         &self,
         question: impl FnOnce(oneshot::Sender<T>) -> Message,

@@ -145,7 +145,7 @@ impl Callers {
         }
     }
 
-    /// The correct answer to a command about tokens or the policy.
+    /// The correct response to a command about tokens or the policy.
     pub(crate) fn execute(&mut self, command: &AuthCommand, at: Timestamp) -> Reply {
         self.is_touched = true;
         match command {

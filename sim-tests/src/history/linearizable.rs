@@ -18,7 +18,7 @@ const STEPS_MAX: u64 = 3_000_000;
 /// The operation that wrote the value of the register; `None` if the key does not exist.
 type Register = Option<usize>;
 
-/// Checks all keys of a history. The error names a key whose answers no register can explain, or whose search
+/// Checks all keys of a history. The error names a key whose responses no register can explain, or whose search
 /// took too long.
 pub fn check(history: &[Operation]) -> Result<(), String> {
     let mut by_key: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
@@ -43,9 +43,9 @@ fn is_ordered(operation: &Operation) -> bool {
 
 struct Search<'a> {
     operations: Vec<&'a Operation>,
-    /// The revision of each write, if any answer showed it.
+    /// The revision of each write, if any response showed it.
     revisions: Vec<Option<u64>>,
-    /// The value in the register after a write whose revision no answer showed.
+    /// The value in the register after a write whose revision no response showed.
     unseen: Register,
     /// The operation that wrote each value.
     writers: BTreeMap<&'a Bytes, usize>,
@@ -142,7 +142,7 @@ impl<'a> Search<'a> {
     }
 
     /// The operations that may come next. No other open operation ended before they began, and the register
-    /// can give their answer.
+    /// can give their response.
     fn candidates(&self, done: &Done, register: Register) -> impl Iterator<Item = (usize, Register)> {
         let undone = (done.first..self.operations.len()).filter(|number| !done.contains(*number));
         let mut returned_first = u64::MAX;
@@ -168,7 +168,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// The register after the operation; `None` if the register cannot give its answer.
+    /// The register after the operation; `None` if the register cannot give its response.
     fn step(&self, number: usize, register: Register) -> Option<Register> {
         let operation = self.operations[number];
         let has_revision =
@@ -249,7 +249,7 @@ impl Done {
         self.first = self.first.min(number);
     }
 
-    /// Whether all operations with an answer are in the order. The others may never have happened.
+    /// Whether all operations with a response are in the order. The others may never have happened.
     fn returned_are_all(&self, operations: &[&Operation]) -> bool {
         (self.first..self.count)
             .all(|number| self.contains(number) || operations[number].outcome == Outcome::Unknown)
@@ -340,7 +340,7 @@ mod tests {
         assert!(found.contains("not linearizable"), "{found}");
     }
 
-    /// Whether a register explains some order of all operations with an answer, and of some others. Tries all
+    /// Whether a register explains some order of all operations with a response, and of some others. Tries all
     /// orders.
     fn is_explained(search: &Search<'_>, left: &[usize], register: Register) -> bool {
         let is_over = left.iter().all(|number| search.operations[*number].outcome == Outcome::Unknown);

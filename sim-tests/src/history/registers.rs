@@ -1,6 +1,6 @@
-//! A model of the correct answers in the committed log: registers and idempotency keys.
+//! A model of the correct responses in the committed log: registers and idempotency keys.
 //!
-//! It reads only the commands, and compares its answers with those of apply. It shares no code with
+//! It reads only the commands, and compares its responses with those of apply. It shares no code with
 //! `capstan_model::machine::apply`, because a shared mistake would go unnoticed.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -30,7 +30,7 @@ const NAME: &str = "the log answers as registers do, and a call made again as it
 pub(crate) struct Registers {
     variables: BTreeMap<VariableName, (u64, Bytes)>,
     revision: u64,
-    /// The answer to each command that passed its session.
+    /// The response to each command that passed its session.
     answers: BTreeMap<CommandId, Reply>,
     keys: BTreeMap<IdempotencyScope, Remembered>,
     puts: BTreeMap<Bytes, Vec<Execution>>,
@@ -73,7 +73,7 @@ pub(crate) struct Executed {
 }
 
 impl Registers {
-    /// Takes the next entry. Fails if a command has a wrong answer, or if the state has wrong variables,
+    /// Takes the next entry. Fails if a command has a wrong response, or if the state has wrong variables,
     /// specs or tokens.
     pub(crate) fn heed(&mut self, committed: &Committed) -> Result<(), Broken> {
         let at = committed.after.log_time();
@@ -116,7 +116,7 @@ impl Registers {
         Self { puts: BTreeMap::from([(value, executions)]), ..Self::default() }
     }
 
-    /// Compares the answer to a command with the correct one, if this model knows it.
+    /// Compares the response to a command with the correct one, if this model knows it.
     fn judge(
         &mut self,
         committed: &Committed,
@@ -158,7 +158,7 @@ impl Registers {
         }
     }
 
-    /// The correct answer to a permitted command; `None` if this model does not know it.
+    /// The correct response to a permitted command; `None` if this model does not know it.
     fn answer(
         &mut self,
         index: u64,
@@ -252,7 +252,7 @@ impl Registers {
     }
 }
 
-/// The property that a wrong answer to this command violates.
+/// The property that a wrong response to this command violates.
 fn name_for(command: &Command) -> &'static str {
     match command {
         Command::PushSpecs(_) | Command::RevertSpecs(_) => spec_versions::NAME,
@@ -324,7 +324,7 @@ mod tests {
         (Sent { id: CommandId { incarnation: INCARNATION, seq }, idempotency, author: None }, command)
     }
 
-    /// The answers of the model to these calls, each in its own entry, an hour apart.
+    /// The responses of the model to these calls, each in its own entry, an hour apart.
     fn log_of(calls: &[Called]) -> Vec<Committed> {
         let joined = Command::NodeJoined(NodeJoined {
             incarnation: INCARNATION,

@@ -1,4 +1,4 @@
-//! A model of the versions of the cluster's specs: which ones exist, and the correct answers to pushes and
+//! A model of the versions of the cluster's specs: which ones exist, and the correct responses to pushes and
 //! reverts.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,13 +37,13 @@ impl SpecVersions {
         self.dropped = numbers.filter_map(|number| self.kept.get(&number).copied()).collect();
     }
 
-    /// The correct answer to a push.
+    /// The correct response to a push.
     pub(crate) fn push(&mut self, push: &PushSpecs) -> Reply {
         let files = push.files.iter().map(|file| (&*file.path, &*file.text));
         self.append(push.expected, content(files))
     }
 
-    /// The correct answer to a revert.
+    /// The correct response to a revert.
     pub(crate) fn revert(&mut self, revert: &RevertSpecs, reply: &Reply) -> Reply {
         let gone = Err(Rejection::NoSuchSpecs { version: revert.to });
         let is_kept = self.kept.values().any(|id| *id == revert.to);

@@ -1,4 +1,4 @@
-//! Compares every answer with the state at its index. This takes linear time, so every run does it.
+//! Compares every response with the state at its index. This takes linear time, so every run does it.
 
 use std::collections::BTreeMap;
 
@@ -31,13 +31,13 @@ pub(crate) fn check(history: &[Operation], oracle: &Oracle, end: &State) {
 fn shows_its_index(operation: &Operation, oracle: &Oracle) -> Result<(), String> {
     match oracle.state_at(operation.index) {
         Some(state) => agrees(operation, &state),
-        // A call without an answer has no index.
+        // A call without a response has no index.
         None if operation.index == 0 => Ok(()),
         None => Err(format!("nothing is committed at its index: {operation:?}")),
     }
 }
 
-/// A successful write is in the log by the index of its answer. A failed one is not there. None is there
+/// A successful write is in the log by the index of its response. A failed one is not there. None is there
 /// twice.
 fn executed_as_told(operation: &Operation, registers: &Registers, end: &State) -> Result<(), String> {
     let Call::Put { value, .. } = &operation.call else { return Ok(()) };
@@ -91,7 +91,7 @@ fn agrees(operation: &Operation, state: &State) -> Result<(), String> {
     if holds { Ok(()) } else { Err(format!("index {} has {found:?}: {operation:?}", state.index())) }
 }
 
-/// A call sees at least the index of every earlier answer, and a write gets a later one.
+/// A call sees at least the index of every earlier response, and a write gets a later one.
 fn time_orders_indexes(history: &[Operation], registers: &Registers) -> Result<(), String> {
     let answered = |operation: &&Operation| {
         operation.index > 0
@@ -111,7 +111,7 @@ fn time_orders_indexes(history: &[Operation], registers: &Registers) -> Result<(
             Call::GetStale { at_least } => at_least,
             Call::Get | Call::List | Call::Put { .. } | Call::Delete => newest,
         };
-        // The index in the answer to a write is that of the visible state, which may be later than the write.
+        // The index in the response to a write is that of the visible state, which may be later than the write.
         let executed = match &operation.call {
             Call::Put { value, .. } => registers.executions(value).first().map(|first| first.index),
             _ => None,

@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(Default)]
 pub(crate) struct NewestApplyWins {
-    /// The successful commands and calls. Their repeats have the same answers and no effect.
+    /// The successful commands and calls. Their repeats have the same responses and no effect.
     done: BTreeSet<CommandId>,
     keys: BTreeSet<IdempotencyScope>,
 }

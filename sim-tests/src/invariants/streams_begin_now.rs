@@ -1,4 +1,4 @@
-//! A new stream starts at a state that is at least as new as every earlier answer to a client.
+//! A new stream starts at a state that is at least as new as every earlier response to a client.
 
 use super::Invariant;
 use crate::{events::Step, oracle::Observation};

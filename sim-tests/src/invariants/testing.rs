@@ -34,7 +34,7 @@ pub(crate) fn stepped(
     invariant.observe(&Observation::Stepped { node, step, disks: &Disks::new() })
 }
 
-/// A stream that resumes after an event, or starts at index 3. Index 2 was the newest in any answer.
+/// A stream that resumes after an event, or starts at index 3. Index 2 was the newest in any response.
 pub(crate) fn begun(behind: Option<(u64, u32)>) -> events::Step<'static> {
     let behind = behind.map(|(index, ordinal)| EventId { index, ordinal });
     events::Step::Begun(Beginning { behind, index: 3, acknowledged: 2 })

@@ -1,4 +1,4 @@
-//! The answers to owners of LRPs are true: a successful call had its effect once, and a refused one had none.
+//! The responses to owners of LRPs are true: a successful call had its effect once, and a refused one had none.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +28,7 @@ use crate::{
 /// The shortest time for which idempotency keys are remembered, in log time.
 const KEYS_REMEMBERED: Duration = Duration::from_secs(60 * 60);
 
-/// Finds calls with a mark by it, and others among the entries up to the index in the answer.
+/// Finds calls with a mark by it, and others among the entries up to the index in the response.
 #[derive(Default)]
 pub(crate) struct WishesAreDoneOnce {
     /// The index at which each mark appeared.
@@ -129,7 +129,7 @@ impl WishesAreDoneOnce {
     }
 
     /// Removes the newest matching command up to an index, so that it counts for one call only. The index in
-    /// an answer may be later than that of the command.
+    /// a response may be later than that of the command.
     fn take_grant(&mut self, index: u64, asked: &Asked) -> bool {
         self.granted.range_mut(..=index).rev().any(|(_, granted)| {
             let place = granted.iter().position(|command| is_asked(command, asked));
@@ -215,7 +215,7 @@ fn keeps_condition(committed: &Committed, command: &Command) -> Result<(), Strin
         }
         _ => false,
     });
-    // A repeated call gets its first answer, and changes nothing.
+    // A repeated call gets its first response, and changes nothing.
     let changes_it = committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::DesiredChanged { before, .. } | LrpEvent::DesiredRemoved(before)) => {
             before.guid == *guid

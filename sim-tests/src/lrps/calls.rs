@@ -37,7 +37,7 @@ pub(super) struct Call {
 }
 
 pub(super) enum Answer {
-    /// The answer says what happened.
+    /// The response says what happened.
     Response(Response<Bytes>),
     /// Nothing happened.
     NotDone,
@@ -136,7 +136,7 @@ impl LrpClient {
         }
     }
 
-    /// Two copies of one call must get the same answer.
+    /// Two copies of one call must get the same response.
     fn compare(&self, one: &Response<Bytes>, other: &Response<Bytes>) {
         if (one.status(), one.body()) != (other.status(), other.body()) {
             let found =
@@ -145,7 +145,7 @@ impl LrpClient {
         }
     }
 
-    /// The outcome that an answer shows.
+    /// The outcome that a response shows.
     pub(super) fn outcome(&self, call: &Call, response: &Response<Bytes>) -> Outcome {
         match response.status() {
             StatusCode::OK | StatusCode::CREATED | StatusCode::NO_CONTENT => match index_of(response) {
@@ -165,7 +165,7 @@ impl LrpClient {
         }
     }
 
-    /// Reports an answer that does not tell the client what to do.
+    /// Reports a response that does not tell the client what to do.
     pub(super) fn misunderstood(&self, what: &str, response: &Response<Bytes>) {
         let found = format!("{what} was answered {} {:?}", response.status(), response.body());
         self.lrps.oracle.violated("every answer is one that a client can act on", found);

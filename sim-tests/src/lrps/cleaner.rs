@@ -15,7 +15,7 @@ use crate::{rollout_load::waits, world::World};
 
 /// The pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The cleaner waits this long for an answer.
+/// The cleaner waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Deletes all faulty LRPs, those with a crashed index and those that name a removed cell, and promotes waiting

@@ -190,7 +190,7 @@ impl Inner {
         pair.is_some_and(|pair| self.introduced.contains(&pair))
     }
 
-    /// The node at the address that `from` has for `to`, if any node answers there. Fails if `from` cannot
+    /// The node at the address that `from` has for `to`, if any node responds there. Fails if `from` cannot
     /// dial.
     pub(super) fn at_known_address(&self, from: Place, to: Place) -> Result<Option<Place>, &'static str> {
         let caller = self.stations.get(&from).and_then(|station| station.services.as_ref());

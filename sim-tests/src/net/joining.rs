@@ -13,13 +13,13 @@ use super::{
     rules::{Leg, Place, Way},
 };
 
-/// A machine waits this long for an answer.
+/// A machine waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(8);
 
 /// The reason why a machine has not joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NotJoined {
-    /// No answer came. The machine may be a member.
+    /// No response came. The machine may be a member.
     Unanswered,
     /// The member refuses it, or does not know the invitation.
     Refused(String),

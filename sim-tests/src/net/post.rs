@@ -98,7 +98,7 @@ impl Post {
         }
     }
 
-    /// Handles a lost message. A node that waits for the answer gets an error after a while. A part of a
+    /// Handles a lost message. A node that waits for the response gets an error after a while. A part of a
     /// stream is sent again.
     pub(super) fn lose(&mut self, parcel: &Parcel) {
         if let Parcel::Call(Arrived { call, .. }) | Parcel::Reply { call, .. } = parcel {
@@ -185,7 +185,7 @@ impl Post {
     }
 }
 
-/// Whether a second copy may come long after the first, because a sender without an answer repeats this call.
+/// Whether a second copy may come long after the first, because a sender without a response repeats this call.
 fn may_come_late(parcel: &Parcel) -> bool {
     matches!(parcel, Parcel::Call(Arrived { channel: Channel::Forward, .. }) | Parcel::ClientCall { .. })
 }

@@ -22,15 +22,15 @@ pub enum Rule {
     CutChannel(Place, Place, Channel),
     /// Messages from the first place to the second wait, and arrive together when this ends.
     Clog(Place, Place),
-    /// The node accepts connections, but takes no calls before this ends. Its own calls get answers.
+    /// The node accepts connections, but takes no calls before this ends. Its own calls get responses.
     HalfOpen(Place),
-    /// Calls of other nodes to this one are lost. Its own calls get answers.
+    /// Calls of other nodes to this one are lost. Its own calls get responses.
     PortClosed(Place),
     /// Messages from the first place to the second are lost if they have more bytes than this.
     Mtu(Place, Place, usize),
     /// A message is lost.
     Loss(f64),
-    /// The answer to a client or to a forwarded batch is lost, though the call had its effect.
+    /// The response to a client or to a forwarded batch is lost, though the call had its effect.
     AnswerLoss(f64),
     /// A message arrives twice.
     Duplicate(f64),
@@ -46,7 +46,7 @@ pub enum Rule {
         /// The shortest and the longest delay.
         by: (Duration, Duration),
     },
-    /// The connection breaks before the call arrives, or before its answer does.
+    /// The connection breaks before the call arrives, or before its response does.
     Break(f64),
     /// A message of openraft is cut short inside a complete frame.
     Truncate(f64),
@@ -54,11 +54,11 @@ pub enum Rule {
     Damage(f64),
     /// Each connection carries at most this many bytes a second.
     Bandwidth(u64),
-    /// Another node answers the first place at the address of the second.
+    /// Another node responds to the first place at the address of the second.
     Misroute(Place, Place, Stranger),
 }
 
-/// The node that answers at the address of another.
+/// The node that responds at the address of another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stranger {
     /// Another node of the cluster, or the caller itself.
@@ -131,7 +131,7 @@ impl Rules {
         self.all().any(|rule| rule.is_holding(way))
     }
 
-    /// The node that answers when `from` dials `to`, if it is not `to`.
+    /// The node that responds when `from` dials `to`, if it is not `to`.
     pub(super) fn stranger(&self, from: Place, to: Place) -> Option<Stranger> {
         self.all().find_map(|rule| match rule {
             Rule::Misroute(a, b, stranger) if (*a, *b) == (from, to) => Some(*stranger),
@@ -229,7 +229,7 @@ impl Rule {
 }
 
 impl Way {
-    /// Whether it is the answer to a command.
+    /// Whether it is the response to a command.
     fn is_outcome(&self) -> bool {
         self.leg == Leg::Answer && matches!(self.channel, None | Some(Channel::Forward))
     }

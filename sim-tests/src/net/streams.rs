@@ -31,9 +31,9 @@ const WINDOW_LOG_MAX: u32 = 5;
 /// The next thing that a reader gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Item {
-    /// A piece of the answer.
+    /// A piece of the response.
     Piece(Bytes),
-    /// The answer is complete.
+    /// The response is complete.
     End,
     /// The connection has ended.
     Broken,
@@ -85,12 +85,12 @@ pub struct Pieces {
     taken: u64,
 }
 
-/// The answer to a call that may start a stream.
+/// The response to a call that may start a stream.
 #[derive(Debug)]
 pub enum Opened {
-    /// The answer is complete.
+    /// The response is complete.
     Whole(Response<Bytes>),
-    /// The head of the answer, and the stream.
+    /// The head of the response, and the stream.
     GoesOn(Response<()>, Pieces),
 }
 
@@ -117,7 +117,7 @@ impl Drop for Pieces {
 }
 
 impl Net {
-    /// Makes a call that may start a stream. `patience` limits only the wait for the head of the answer.
+    /// Makes a call that may start a stream. `patience` limits only the wait for the head of the response.
     pub async fn open(
         &self,
         to: Place,
@@ -190,7 +190,7 @@ impl Net {
         })
     }
 
-    /// Sends the pieces of an answer until the reader leaves.
+    /// Sends the pieces of a response until the reader leaves.
     async fn write(&self, call: u64, node: Place, incarnation_no: u64, mut body: ResponseBody) {
         loop {
             let Some(moved) = self.lock().moved(call) else { return };
@@ -286,7 +286,7 @@ impl Part {
 }
 
 impl Inner {
-    /// Whether the answer was complete with its head.
+    /// Whether the response was complete with its head.
     fn is_whole(&self, call: u64) -> bool {
         !self.lines.contains_key(&call)
     }
@@ -317,7 +317,7 @@ impl Inner {
         (writer.sent - writer.taken >= writer.window).then(|| Arc::clone(&writer.moved))
     }
 
-    /// Sends an item to the reader. The last one closes the node's end. If the answer broke off, a reset may
+    /// Sends an item to the reader. The last one closes the node's end. If the response broke off, a reset may
     /// overtake earlier items.
     fn send_item(&mut self, call: u64, item: Item) {
         let Some(writer) = self.writer(call) else { return };

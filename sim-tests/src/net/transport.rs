@@ -16,9 +16,9 @@ use super::{
 };
 
 /// The longest deadline that a node may set. Without one it could wait for ever for a node that accepts a
-/// call and never answers.
+/// call and never responds.
 const DEADLINE_MAX: Duration = Duration::from_secs(60);
-/// At most this many calls of a node may wait for one other node, which might never answer. More would fill
+/// At most this many calls of a node may wait for one other node, which might never respond. More would fill
 /// its memory.
 const WAITING_MAX: usize = 64;
 /// The time limit for the list of members.
@@ -203,7 +203,7 @@ enum Dialled {
     Nobody,
     /// The call cannot leave.
     Failed(&'static str),
-    /// Another node answers at this address.
+    /// Another node responds at this address.
     Strange(Stranger),
 }
 
@@ -262,7 +262,7 @@ impl Inner {
         }
     }
 
-    /// Checks that the hello fails when another node answers at the address of `dialled`.
+    /// Checks that the hello fails when another node responds at the address of `dialled`.
     fn meets(&self, from: Place, dialled: Place, stranger: Stranger) -> Result<(), String> {
         // A node that does not serve yet has no services that could check the hello.
         let Some(caller) = self.party(from) else { return Ok(()) };

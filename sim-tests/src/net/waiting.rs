@@ -1,4 +1,4 @@
-//! Calls without an answer so far.
+//! Calls without a response so far.
 
 use bytes::Bytes;
 use capstan_raft_store::peer::{Channel, PeerError, PeerReply};
@@ -13,7 +13,7 @@ pub(super) enum Waiting {
     Client(oneshot::Sender<Result<Response<Bytes>, NoResponse>>),
 }
 
-/// A call between nodes without an answer so far.
+/// A call between nodes without a response so far.
 pub(super) struct PeerWaiting {
     pub(super) from: Place,
     pub(super) to: Place,

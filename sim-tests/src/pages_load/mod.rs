@@ -23,7 +23,7 @@ use crate::{
     oracle::Oracle,
 };
 
-/// A browser waits this long for the head of an answer.
+/// A browser waits this long for the head of a response.
 const PATIENCE: Duration = Duration::from_secs(6);
 /// The time in which the pages of a healed cluster become current. A browser may have to notice a silent
 /// stream first.
@@ -182,7 +182,7 @@ impl Browsers {
         }
     }
 
-    /// Loads a document. Returns the log index of its state, and its text. `None` if the node cannot answer
+    /// Loads a document. Returns the log index of its state, and its text. `None` if the node cannot respond
     /// now.
     async fn document(&self, node: Place, path: &str) -> Option<(u64, String)> {
         let request = Request::get(path).header("Accept", "text/html").body(Bytes::new());

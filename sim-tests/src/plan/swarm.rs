@@ -190,7 +190,7 @@ fn timing(rng: &mut SmallRng, latency: Latency) -> Timing {
         timing.ack_age_max = millis(heartbeat * rng.random_range(5.0..6.0));
         timing.node_heartbeat = millis(rng.random_range(0.2..0.8));
     }
-    // A lease lasts for a heartbeat, its answer, and another one if that is lost.
+    // A lease lasts for a heartbeat, its response, and another one if that is lost.
     let lease_least = 3 * (timing.node_heartbeat + latency.most());
     timing.lease = lease_least + Duration::from_millis(rng.random_range(0..=4_000));
     // From the shortest time that `Timing::check` allows to a third more.

@@ -34,7 +34,7 @@ pub(super) enum Freshness {
 }
 
 impl RequestClient {
-    /// Whether the answer says that a request does not exist, because it was deleted.
+    /// Whether the response says that a request does not exist, because it was deleted.
     pub(super) fn is_trimmed(&self, id: &str, response: &Response<Bytes>) -> bool {
         let is_trimmed = response.status() == StatusCode::NOT_FOUND
             && self.requests.oracle.with_lifetimes(|lifetimes| lifetimes.is_trimmed(id));
@@ -42,7 +42,7 @@ impl RequestClient {
         is_trimmed
     }
 
-    /// Whether the answer says that a request does not exist, and some were deleted.
+    /// Whether the response says that a request does not exist, and some were deleted.
     pub(super) fn has_trimmed(&self, response: &Response<Bytes>) -> bool {
         response.status() == StatusCode::NOT_FOUND
             && self.requests.oracle.with_lifetimes(Lifetimes::any_trimmed)
@@ -100,7 +100,7 @@ impl RequestClient {
             (Answer::Response(one), Answer::Response(other)) => {
                 sometimes!("a call through two nodes at once is answered by both");
                 let id = |response| self.read::<serde_json::Value>(response)?.get("id").cloned();
-                // The request may have been deleted between the two answers.
+                // The request may have been deleted between the two responses.
                 let is_gone = self.has_trimmed(&one) || self.has_trimmed(&other);
                 if !is_gone && (one.status() != other.status() || id(&one) != id(&other)) {
                     let found = format!(
@@ -163,7 +163,7 @@ impl RequestClient {
 }
 
 pub(super) enum Answer {
-    /// The answer says what happened.
+    /// The response says what happened.
     Response(Response<Bytes>),
     /// Nothing happened.
     NotDone,

@@ -275,7 +275,7 @@ impl ControlClient {
         };
         let start = match self.caller.call(Method::POST, path, &body).await {
             Answer::Response(response) if has_args && is_refused(response.status()) => Start::NotDone,
-            // The failed request may be deleted, or the new one, before the answer.
+            // The failed request may be deleted, or the new one, before the response.
             Answer::Response(response) if self.caller.has_trimmed(&response) => Start::Unknown,
             Answer::Response(response) => {
                 let new = self.caller.read::<RequestDetail>(&response);

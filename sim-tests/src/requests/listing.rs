@@ -31,9 +31,9 @@ struct Lifetime {
 /// A list, as a client received it: ids and the names of states.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Listing {
-    /// The index in the answer.
+    /// The index in the response.
     pub(crate) index: u64,
-    /// The newest committed index after the answer.
+    /// The newest committed index after the response.
     pub(crate) upto: u64,
     pub(crate) requests: Vec<(String, String)>,
 }

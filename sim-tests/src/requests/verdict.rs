@@ -1,4 +1,4 @@
-//! Compares the answers to clients of requests with the rows at the end.
+//! Compares the responses to clients of requests with the rows at the end.
 
 use capstan_model::{
     ids::RequestId,

@@ -84,7 +84,7 @@ impl Readers {
         self.is_closed.set(true);
     }
 
-    /// Compares the answers with the log.
+    /// Compares the responses with the log.
     pub(crate) fn judge(&self) {
         self.calls.judge();
     }
@@ -129,7 +129,7 @@ impl Reader {
         }
     }
 
-    /// Exports all requests, and compares them with the state at the index in the answer.
+    /// Exports all requests, and compares them with the state at the index in the response.
     async fn export(&mut self) {
         let call = Call::new(Method::GET, "/cluster/v1/requests/export");
         let Some((index, bytes)) = self.shared.calls.stream(&mut self.rng, &call).await else { return };

@@ -3,7 +3,7 @@
 //!
 //! `manifests.rs` draws the versions. `looks.rs` compares lists of endpoints and versions with the state at
 //! their index, and `planned.rs` compares plans with the updates that follow in a calm cluster. [`Calls`]
-//! compares the answers to writes with the log.
+//! compares the responses to writes with the log.
 //!
 //! `newest_apply_wins.rs`, `updates_keep_copies.rs`, `updates_end.rs` and `last_copies_are_kept.rs` in
 //! `invariants/` check the updates themselves.
@@ -116,7 +116,7 @@ impl Rollouts {
         self.is_closed.set(true);
     }
 
-    /// Compares the answers with the log.
+    /// Compares the responses with the log.
     pub(crate) fn judge(&self) {
         self.calls.judge();
     }
@@ -143,7 +143,7 @@ pub(crate) struct RolloutClient {
     shared: Rollouts,
     /// Counts its manifests.
     marks: u64,
-    /// The version of each LRP in the last answer, and the manifest that the client applied last.
+    /// The version of each LRP in the last response, and the manifest that the client applied last.
     known: BTreeMap<String, (u32, Value)>,
 }
 
@@ -210,7 +210,7 @@ impl RolloutClient {
         self.apply(guid, manifest).await;
     }
 
-    /// Applies a manifest, and returns the answer if it was accepted.
+    /// Applies a manifest, and returns the response if it was accepted.
     async fn apply(&mut self, guid: &str, manifest: Value) -> Option<LrpApplied> {
         let call = Call::new(Method::PUT, path(guid, "")).with_body(manifest.to_string());
         let call = self.maybe_conditional(guid, call);
@@ -248,7 +248,7 @@ impl RolloutClient {
         applied
     }
 
-    /// Writes, and returns the answer if the call has succeeded.
+    /// Writes, and returns the response if the call has succeeded.
     async fn write(&mut self, call: Call) -> Option<Response<Bytes>> {
         match self.shared.calls.write(&mut self.rng, &call, &Bearer::Everybody).await {
             Answer::Response(response) if response.status().is_success() => Some(response),
@@ -256,7 +256,7 @@ impl RolloutClient {
         }
     }
 
-    /// Reads through any node; `None` without an answer, and for the status 404.
+    /// Reads through any node; `None` without a response, and for the status 404.
     async fn read(&mut self, path: String) -> Option<Response<Bytes>> {
         let call = Call::new(Method::GET, path);
         let Answer::Response(response) = self.shared.calls.read(&mut self.rng, &call).await else {

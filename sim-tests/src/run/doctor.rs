@@ -14,7 +14,7 @@ use http::{Request, StatusCode};
 use super::rest;
 use crate::world::World;
 
-/// A node answers from memory, so only the network takes time.
+/// A node responds from memory, so only the network takes time.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Examines a healed cluster as `capstan cluster doctor` does.
@@ -43,7 +43,7 @@ async fn findings(world: &World) -> Vec<Finding> {
     found
 }
 
-/// The status of each node that answers.
+/// The status of each node that responds.
 async fn statuses(world: &World) -> Vec<ClusterStatus> {
     let net = &world.machines.net;
     let mut statuses = Vec::new();

@@ -1,6 +1,6 @@
 //! Clients that push, revert and read specs, and start requests from them, through any node.
 //!
-//! [`Calls::judge`] compares the answers to writes with the log at the end. Answers to reads are compared at
+//! [`Calls::judge`] compares the responses to writes with the log at the end. Answers to reads are compared at
 //! once with the state at their index. `history/spec_versions.rs` has the model of versions, and
 //! `invariants/requests_keep_their_specs.rs` checks which specs a request was built from.
 
@@ -91,7 +91,7 @@ impl SpecClients {
         self.is_closed.set(true);
     }
 
-    /// Compares the answers with the log.
+    /// Compares the responses with the log.
     pub(crate) fn judge(&self) {
         self.calls.judge();
     }
@@ -197,7 +197,7 @@ impl SpecClient {
         }
     }
 
-    /// Lists the versions, and compares them with the state at the index in the answer.
+    /// Lists the versions, and compares them with the state at the index in the response.
     async fn look(&mut self) {
         let least = self.shared.calls.seen();
         let call = Call::new(Method::GET, PATH);

@@ -1,7 +1,7 @@
 //! Calls that repeat an earlier one under its idempotency key, at once or much later, and calls that use its
 //! key for something else.
 //!
-//! A repeated call must get the first answer, through any node and after any failover, for as long as the key
+//! A repeated call must get the first response, through any node and after any failover, for as long as the key
 //! is remembered in log time.
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ pub(super) struct Answered {
     answer: Told,
 }
 
-/// The part of an answer that repeats must share. The index may differ, because it is that of the visible
+/// The part of a response that repeats must share. The index may differ, because it is that of the visible
 /// state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Told {
@@ -52,7 +52,7 @@ impl Client {
         self.workload.answered.borrow_mut().push(answered);
     }
 
-    /// Repeats an earlier call of any client. It must get the same answer, and have no effect.
+    /// Repeats an earlier call of any client. It must get the same response, and have no effect.
     pub(super) async fn repeat_some(&mut self) {
         let Some(first) = self.some_answered() else { return };
         let node = self.workload.net.any(&mut self.rng);
@@ -85,7 +85,7 @@ impl Client {
         if self.is_remembered(&first) {
             match outcome {
                 Outcome::KeyReused | Outcome::NotDone => {}
-                // The answer was lost. The call has no effect in any case.
+                // The response was lost. The call has no effect in any case.
                 Outcome::Unknown => outcome = Outcome::KeyReused,
                 ref done => {
                     let found = format!("{call:?} under the key of {first:?} was answered {done:?}");

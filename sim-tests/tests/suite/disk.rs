@@ -1,8 +1,8 @@
 //! The simulated disk must behave like RocksDB on a real file system.
 //!
-//! Both get the same random operations, on engines and on files, and must give the same answers. Errors need
+//! Both get the same random operations, on engines and on files, and must give the same responses. Errors need
 //! to agree only as far as callers rely on them. The tests leave out cases that the documentation of `Disk`
-//! and `Engine` leaves open and the store never needs: a file shared onto an existing one, a folder renamed
+//! and `Engine` leaves open and the store never needs: a file shared onto an existing one, a directory renamed
 //! onto another, and a range that ends before it starts. `raft-store` tests power cuts, with a real disk.
 
 use std::{future::Future, io, path::Path, sync::Arc};
@@ -20,10 +20,10 @@ use tempfile::TempDir;
 
 /// The number of random sequences.
 const CASES: u32 = 40;
-/// The folders of the engines. Checkpoints create all but the first.
+/// The directories of the engines. Checkpoints create all but the first.
 const ENGINES: [&str; 3] = ["db", "copy1", "copy2"];
 
-/// The answer to an operation. Errors have only the part on which callers rely.
+/// The response to an operation. Errors have only the part on which callers rely.
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
     Done,
@@ -38,7 +38,7 @@ enum Answer {
 }
 
 impl Answer {
-    /// An answer whose errors callers distinguish.
+    /// A response whose errors callers distinguish.
     fn of<T>(result: io::Result<T>, answer: impl FnOnce(T) -> Self) -> Self {
         match result {
             Ok(value) => answer(value),
@@ -49,7 +49,7 @@ impl Answer {
         }
     }
 
-    /// An answer whose errors callers do not distinguish.
+    /// A response whose errors callers do not distinguish.
     fn plain<T>(result: io::Result<T>, answer: impl FnOnce(T) -> Self) -> Self {
         result.map_or(Self::Failed(None), answer)
     }
@@ -244,7 +244,7 @@ impl Engines {
     }
 }
 
-/// An operation on files and folders. Paths are indexes in [`PATHS`].
+/// An operation on files and directories. Paths are indexes in [`PATHS`].
 #[derive(Debug, Clone)]
 enum FileOperation {
     CreateDir(usize),
@@ -263,7 +263,7 @@ enum FileOperation {
     Restart,
 }
 
-/// The operations decide which of these are folders.
+/// The operations decide which of these are directories.
 const PATHS: [&str; 10] = ["", "a", "b", "d", "d/a", "d/b", "d/e", "d/e/a", "f/a", "f"];
 
 fn file_operation() -> impl Strategy<Value = FileOperation> {
@@ -295,7 +295,7 @@ fn is_file(disk: &dyn Disk, path: &str) -> bool {
     disk.exists(path).is_ok_and(|exists| exists) && !is_folder(disk, path)
 }
 
-/// Whether a file stands where the path needs a folder.
+/// Whether a file stands where the path needs a directory.
 fn is_below_file(disk: &dyn Disk, path: &str) -> bool {
     path.match_indices('/').any(|(end, _)| is_file(disk, &path[..end]))
 }

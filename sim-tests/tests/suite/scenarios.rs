@@ -152,7 +152,7 @@ fn a_write_sent_again_to_another_node_happens_once() {
         let leads = leader(&world).await;
         let mut client = workload.client(1, 1).always_with_key();
         assert!(matches!(client.call(leads, "key-0", put("first")).await, Outcome::Put { .. }));
-        // The node executes the call, but its answer is lost.
+        // The node executes the call, but its response is lost.
         world.machines.net.begin(1, vec![Rule::Cut(leads, CLIENTS)]);
         let sent = tokio::task::spawn_local(async move { client.call(leads, "key-0", put("second")).await });
         let name: VariableName = "key-0".parse().expect("a legal name");

@@ -28,7 +28,7 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ClusterArgs {
-    /// The program of the nodes [default: the capstan beside this program]
+    /// The program of the nodes [default: the capstan beside this binary]
     #[arg(long, value_name = "FILE")]
     capstan: Option<PathBuf>,
     /// Number of nodes
@@ -37,7 +37,7 @@ pub(crate) struct ClusterArgs {
     /// HTTP port of the first node
     #[arg(long, value_name = "PORT", default_value_t = 19_641)]
     pub(crate) base_port: u16,
-    /// Folder for temporary data; the benchmark measures its file system
+    /// Directory for temporary data; the benchmark measures its file system
     #[arg(long, value_name = "DIR", default_value = "/tmp")]
     pub(crate) data: PathBuf,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Cluster {
     pub(crate) addresses: Vec<SocketAddr>,
     ready_file: Option<PathBuf>,
     supervisor: Option<Process>,
-    /// Rust drops fields in this order, so the folder is removed after the supervisor has stopped.
+    /// Rust drops fields in this order, so the directory is removed after the supervisor has stopped.
     _scratch: Option<Scratch>,
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct ContainersArgs {
     /// The binary that runs containers [default: the capstan beside this binary]
     #[arg(long, value_name = "FILE")]
     capstan: Option<PathBuf>,
-    /// Folder for temporary data
+    /// Directory for temporary data
     #[arg(long, value_name = "DIR", default_value = "/tmp")]
     data: PathBuf,
     /// Also write the figures to this file, as JSON

@@ -19,7 +19,7 @@ use tokio::{
 const TIMEOUT: Duration = Duration::from_secs(6);
 const HEADERS_MAX: usize = 32;
 
-/// Opens a connection with the first call. Opens another one after a failed call, and after an answer with
+/// Opens a connection with the first call. Opens another one after a failed call, and after a response with
 /// which the server closes the connection.
 pub(crate) struct HttpClient {
     address: SocketAddr,
@@ -112,7 +112,7 @@ struct Head {
     /// The length of the head itself.
     bytes: usize,
     body_bytes: usize,
-    /// Whether the server closes the connection after this answer.
+    /// Whether the server closes the connection after this response.
     closes: bool,
 }
 
@@ -133,7 +133,7 @@ impl Head {
     }
 }
 
-/// Whether a call or an answer is the last one of its connection.
+/// Whether a call or a response is the last one of its connection.
 pub(crate) fn closes(headers: &[httparse::Header<'_>]) -> bool {
     let mut connection = headers.iter().filter(|header| header.name.eq_ignore_ascii_case("connection"));
     connection.any(|header| header.value.eq_ignore_ascii_case(b"close"))

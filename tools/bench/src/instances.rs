@@ -56,7 +56,7 @@ pub(crate) struct InstancesArgs {
     /// Instances of each LRP
     #[arg(long, default_value_t = 50)]
     per_lrp: usize,
-    /// Folder for temporary data
+    /// Directory for temporary data
     #[arg(long, value_name = "DIR", default_value = "/tmp")]
     data: PathBuf,
     /// Also write the figures to this file, as JSON

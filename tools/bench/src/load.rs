@@ -1,4 +1,4 @@
-//! Load from closed loops: every client sends its next call after the answer to the previous one.
+//! Load from closed loops: every client sends its next call after the response to the previous one.
 
 use std::{
     future::Future,
@@ -18,7 +18,7 @@ const LATENCY_MAX_US: u64 = 60_000_000;
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(20);
 
 pub(crate) trait Caller: Send + 'static {
-    /// Makes the next call and checks its answer.
+    /// Makes the next call and checks its response.
     fn call(&mut self) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
@@ -111,7 +111,7 @@ impl Clients {
         Self { window, tasks }
     }
 
-    /// Ends the measured time, unless its end is known, and waits for the last answers.
+    /// Ends the measured time, unless its end is known, and waits for the last responses.
     async fn end(self, now: Instant) -> Measured {
         let to = *self.window.to.get_or_init(|| now);
         let elapsed = to - self.window.from;

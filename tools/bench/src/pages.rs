@@ -40,7 +40,7 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// Requests that run until the end, with a hundred jobs each.
 const RUNNING: usize = 20;
 const ENDED: usize = 200;
-/// The beginning of an answer with the changes of a page.
+/// The beginning of a response with the changes of a page.
 const OK: &[u8] = b"HTTP/1.1 200";
 const PIECE_BYTES: usize = 64 * 1024;
 

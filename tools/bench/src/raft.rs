@@ -30,7 +30,7 @@ const DISK_PROBE: Duration = Duration::from_secs(1);
 pub(crate) struct RaftArgs {
     #[command(flatten)]
     load: LoadArgs,
-    /// Folder for temporary data; the benchmark measures its file system
+    /// Directory for temporary data; the benchmark measures its file system
     #[arg(long, value_name = "DIR", default_value = "/tmp")]
     data: std::path::PathBuf,
 }

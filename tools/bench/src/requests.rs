@@ -305,7 +305,7 @@ mod tests {
         }
     }
 
-    /// Answers each call with the page that it asks for, from a list of `total` requests.
+    /// Responds to each call with the page that it asks for, from a list of `total` requests.
     async fn serve_list(listener: TcpListener, total: usize) {
         loop {
             let (mut socket, _) = listener.accept().await.unwrap();

@@ -56,7 +56,7 @@ struct Round {
     program: &'static str,
     calls: u64,
     failed_calls: u64,
-    /// Instances with another process than before, or without an answer.
+    /// Instances with another process than before, or without a response.
     ended_instances: u64,
     lost_lines: u64,
     doubled_lines: u64,
@@ -69,7 +69,7 @@ struct Round {
 struct Waits {
     /// From the join of a node until its cell had the instances again.
     adoption_ms: f64,
-    /// From a greeting until the answer of the guardian.
+    /// From a greeting until the response of the guardian.
     guardian_ms: f64,
 }
 
@@ -125,7 +125,7 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
     ])
 }
 
-/// The instances that still have the process of an earlier answer, with their newest answers.
+/// The instances that still have the process of an earlier response, with their newest answers.
 fn unchanged(before: &BTreeMap<u32, Answer>, now: &BTreeMap<u32, Answer>) -> BTreeMap<u32, Answer> {
     let is_same = |index: &u32, answer: &Answer| before.get(index).is_some_and(|old| old.pid == answer.pid);
     now.iter()

@@ -1,4 +1,4 @@
-//! A temporary folder for the data of one run.
+//! A temporary directory for the data of one run.
 
 use std::{
     fs, io,
@@ -9,15 +9,15 @@ use std::{
     time::Duration,
 };
 
-/// A database that closes in the background may write into the folder while it is being removed.
+/// A database that closes in the background may write into the directory while it is being removed.
 const ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Removes the folder and its contents when dropped.
+/// Removes the directory and its contents when dropped.
 pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
-    /// Makes a new folder below `parent`.
+    /// Makes a new directory below `parent`.
     pub(crate) fn below(parent: &Path) -> io::Result<Self> {
         static MADE: AtomicU32 = AtomicU32::new(0);
         let number = MADE.fetch_add(1, Ordering::Relaxed);

@@ -49,7 +49,7 @@ pub(crate) async fn start(scratch: &Scratch, count: u64) -> anyhow::Result<Vec<S
     start_on(scratch.path(), count, Arc::new(SystemClock)).await
 }
 
-/// Like [`start`], with any clock, and in a folder that may already have the data of the stores.
+/// Like [`start`], with any clock, and in a directory that may already have the data of the stores.
 pub(crate) async fn start_on(folder: &Path, count: u64, clock: Arc<dyn Clock>) -> anyhow::Result<Vec<Store>> {
     let mut listeners = BTreeMap::new();
     for id in 1..=count {

@@ -107,7 +107,7 @@ pub(crate) async fn run(args: &UpdatesArgs) -> anyhow::Result<()> {
     let mut rounds = Vec::new();
     for version in [Version::Good, Version::Crashing, Version::NeverHealthy] {
         eprintln!("updating to another version: {}", version.name());
-        // The folders stay, because a good instance may start again later.
+        // The directories stay, because a good instance may start again later.
         let marks = marks.path().join(version.name());
         fs::create_dir(&marks)?;
         let mut proxy = Proxy::start(&cluster, data, version.retries()).await?;

@@ -12,7 +12,7 @@ pub use verdict::Verdict;
 
 /// A decoder, or several with one subject.
 pub struct Target {
-    /// Also the name of its folder in `corpus/`.
+    /// Also the name of its directory in `corpus/`.
     pub name: &'static str,
     pub run: fn(&[u8]) -> Verdict,
     /// Encoded from real values. [`Self::run`] understands all of them.

@@ -1,4 +1,4 @@
-//! A cluster in one process: real nodes over RocksDB in temporary folders, and links that can be cut. Nodes
+//! A cluster in one process: real nodes over RocksDB in temporary directories, and links that can be cut. Nodes
 //! find each other by their addresses.
 
 use std::{
@@ -93,7 +93,7 @@ impl Station {
 }
 
 impl Net {
-    /// Cuts a node off from all others, both ways. Calls get no answer, not even a refusal.
+    /// Cuts a node off from all others, both ways. Calls get no response, not even a refusal.
     pub fn isolate(&self, node: u64) {
         let others = (1..=NODES_MAX).filter(|other| *other != node);
         let links = others.flat_map(|other| [(NodeId(node), NodeId(other)), (NodeId(other), NodeId(node))]);
@@ -115,7 +115,7 @@ impl Net {
         *self.not_empty.lock().expect("no holder panics") = Some(NodeId(node));
     }
 
-    /// The number of answers that a directory is not empty.
+    /// The number of responses that a directory is not empty.
     pub fn told_not_empty(&self) -> u64 {
         self.told_not_empty.load(Ordering::Relaxed)
     }
@@ -285,7 +285,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Three folders, and no running node.
+    /// Three directories, and no running node.
     pub fn down() -> Self {
         Self::down_on(|folder| Ok(Arc::new(RocksDisk::open(folder)?)))
     }
@@ -319,7 +319,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a node on its folder.
+    /// Starts a node on its directory.
     pub async fn up(&mut self, node: u64) {
         self.up_with(node, |_| ()).await;
     }
@@ -329,7 +329,7 @@ impl Cluster {
         let start = Instant::now();
         let started = loop {
             match self.open(node, &change).await {
-                // Its former incarnation still holds the folder.
+                // Its former incarnation still holds the directory.
                 Err(StartError::Open(error)) if start.elapsed() < PATIENCE => {
                     eprintln!("node {node}: {error}");
                     tokio::time::sleep(Duration::from_millis(20)).await;
@@ -393,7 +393,7 @@ impl Cluster {
         handle.shutdown().await;
     }
 
-    /// Gives a stopped node an empty folder, and so another key.
+    /// Gives a stopped node an empty directory, and so another key.
     pub fn wipe(&mut self, node: u64) {
         let address = self.machines[&node].address.clone();
         let key = self.new_key();
@@ -401,7 +401,7 @@ impl Cluster {
         self.folders.insert(node, TempDir::new().expect("a folder"));
     }
 
-    /// Replaces the folder of a stopped node with an earlier copy.
+    /// Replaces the directory of a stopped node with an earlier copy.
     pub fn roll_back(&mut self, node: u64, copy: TempDir) {
         self.folders.insert(node, copy);
     }

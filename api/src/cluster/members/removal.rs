@@ -48,7 +48,7 @@ pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<R
     if now {
         return Err(Refusal::NotAWorker { node: node_name(state, node) }.into());
     }
-    // Apply answers a repeated call, and one from a caller who has not seen the newest members.
+    // Apply responds to a repeated call, and one from a caller who has not seen the newest members.
     let is_repeated = match member {
         Member::Present(present) => present.role == Role::Leaving && !lost,
         Member::Removed(_) => true,
@@ -107,7 +107,7 @@ fn check(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> Result<(
     check_votes(node_name(state, node), remaining.len(), silent, has_successor)
 }
 
-/// Refuses a removal after which no majority of the voters would answer. A successor gets the node's vote.
+/// Refuses a removal after which no majority of the voters would respond. A successor gets the node's vote.
 fn check_votes(
     node: String,
     remaining: usize,

@@ -60,7 +60,7 @@ fn check_lost(state: &State, without: &[NodeId]) -> Result<(), ApiError> {
     if active.is_empty() { Ok(()) } else { Err(Refusal::NotLost { nodes: active }.into()) }
 }
 
-/// The version that the cluster gets next; the present one if this program knows no newer one. Refuses to
+/// The version that the cluster gets next; the present one if this binary knows no newer one. Refuses to
 /// finalize a version that a node does not support, unless the caller leaves that node out.
 fn next(
     version: u32,

@@ -22,7 +22,7 @@ pub struct Access {
 }
 
 impl Access {
-    /// Answers a preflight for any path and any caller.
+    /// Responds to a preflight for any path and any caller.
     pub(crate) fn preflight(&self, head: &Head<'_>) -> Option<Response> {
         (self.cors && *head.method == Method::OPTIONS).then(|| cors::preflight(head.headers))
     }

@@ -89,7 +89,7 @@ fn a_closed_node_gives_the_reason_and_retry_after() {
 fn a_browser_is_refused_with_403_everywhere() {
     let refusal = browsers::Refusal::UnknownHost { host: "a.example".to_owned() };
     for surface in [Surface::Cluster, Surface::SpinCycle, Surface::Receptor] {
-        // A browser would answer a 401 with a password prompt.
+        // A browser would respond to a 401 with a password prompt.
         assert_eq!(error_response(&ApiError::from(InputError::from(refusal.clone())), surface).status(), 403);
     }
 }

@@ -40,7 +40,7 @@ fn status(second: &str) -> Reply {
     ok("GET /cluster/v1/status ", status.to_string())
 }
 
-/// A node that closes each connection in the middle of its answer.
+/// A node that closes each connection in the middle of its response.
 async fn breaking_node() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -54,7 +54,7 @@ async fn breaking_node() -> String {
     address
 }
 
-/// The names and texts of all files in a folder.
+/// The names and texts of all files in a directory.
 fn files(folder: &Path) -> Vec<(String, String)> {
     let files = fs::read_dir(folder).unwrap().map(|entry| {
         let entry = entry.unwrap();

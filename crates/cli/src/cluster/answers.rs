@@ -1,4 +1,4 @@
-//! The answers of all nodes to the same call, for commands that compare or collect them.
+//! The responses of all nodes to the same call, for commands that compare or collect them.
 //!
 //! Each node is called separately, so that an operator sees where nodes disagree. Nodes that the first
 //! answers name are called too, so one good address is enough.
@@ -17,16 +17,16 @@ use crate::{
     options::CallOptions,
 };
 
-/// The answer from one address, or the reason why there is none.
+/// The response from one address, or the reason why there is none.
 #[derive(Debug)]
 pub(super) struct NodeResponse<T = ClusterStatus> {
     pub(super) address: String,
-    /// The node at the address. `None` if neither this answer nor another names it.
+    /// The node at the address. `None` if neither this response nor another names it.
     pub(super) node_id: Option<u64>,
     pub(super) result: Result<T, CallError>,
 }
 
-/// An answer that has the status of its node.
+/// A response that has the status of its node.
 pub(super) trait HasStatus: Send + 'static {
     fn status(&self) -> &ClusterStatus;
 }
@@ -37,7 +37,7 @@ impl HasStatus for ClusterStatus {
     }
 }
 
-/// The status of each node. Nodes that do not answer here are asked through one that does: a firewall, a load
+/// The status of each node. Nodes that do not respond here are asked through one that does: a firewall, a load
 /// balancer or a certificate may let this machine reach only that one.
 pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>, Failure> {
     let mut answers = of_all_nodes(options, |client| async move { client.cluster_status().await }).await?;
@@ -62,7 +62,7 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>,
     Ok(answers)
 }
 
-/// Makes a call to all nodes. The answers are in the order of the ids.
+/// Makes a call to all nodes. The responses are in the order of the ids.
 pub(super) async fn of_all_nodes<T, F>(
     options: &CallOptions,
     call: impl Fn(Client) -> F,
@@ -118,7 +118,7 @@ fn addresses_not_called<T: HasStatus>(answers: &[NodeResponse<T>]) -> Vec<String
     missing.into_iter().map(str::to_owned).collect()
 }
 
-/// Fills in the ids of silent nodes from the answers of the others.
+/// Fills in the ids of silent nodes from the responses of the others.
 fn name_silent_nodes<T: HasStatus>(answers: &mut [NodeResponse<T>]) {
     let known: BTreeMap<String, u64> = statuses_of(answers)
         .into_iter()
@@ -147,7 +147,7 @@ pub(super) fn nobody(responses: Vec<NodeResponse>) -> Failure {
     }
 }
 
-/// The reason why a node did not answer. Its address is left out, because the same line has it.
+/// The reason why a node did not respond. Its address is left out, because the same line has it.
 pub(super) fn reason(error: &CallError) -> String {
     match error {
         CallError::Unreachable { tried } | CallError::Timeout { tried, .. } => {

@@ -20,7 +20,7 @@ use crate::{
     text::escape,
 };
 
-/// The folder in the archive.
+/// The directory in the archive.
 const FOLDER: &str = "capstan-support";
 
 #[derive(Debug, clap::Args)]
@@ -74,7 +74,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Packs three files for each node, and one with the reasons of nodes that did not answer.
+/// Packs three files for each node, and one with the reasons of nodes that did not respond.
 fn archive(nodes: &BTreeMap<u64, NodeBundle>, failures: &BTreeMap<String, String>) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     let mut newest = 0;

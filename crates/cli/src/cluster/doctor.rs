@@ -93,7 +93,7 @@ fn render(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(
     Ok(())
 }
 
-/// Names a node of the cluster that did not answer. Skips addresses without a known node, because the default
+/// Names a node of the cluster that did not respond. Skips addresses without a known node, because the default
 /// addresses may have none.
 fn note_silent(answer: &NodeResponse, all: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
     let NodeResponse { node_id: Some(node), result: Err(error), .. } = answer else { return Ok(()) };

@@ -9,7 +9,7 @@ use crate::{failure::Failure, options::CallOptions};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The status that the leader reports, because it alone receives heartbeats. If it answers neither
+/// The status that the leader reports, because it alone receives heartbeats. If it responds neither
 /// directly nor through another node, that of the other node.
 pub(crate) async fn of_leader(options: &CallOptions) -> Result<ClusterStatus, Failure> {
     let reachable = options.client()?;

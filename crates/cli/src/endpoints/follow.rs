@@ -23,7 +23,7 @@ use crate::{
 const WAIT: Duration = Duration::from_secs(10);
 /// The pause after a change, in which more changes may follow.
 const SETTLE: Duration = Duration::from_secs(1);
-/// The pause after a call without an answer.
+/// The pause after a call without a response.
 const RETRY_WAIT: Duration = Duration::from_secs(2);
 /// A node that has had no leader for longer than this may miss changes that other nodes have.
 const STALE_MAX: Duration = Duration::from_secs(10);

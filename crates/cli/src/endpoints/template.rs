@@ -50,7 +50,7 @@ struct Shown<'a> {
 }
 
 impl Template {
-    /// Finds a template that comes with this program, or reads a file.
+    /// Finds a template that comes with this binary, or reads a file.
     pub(super) fn read(name: &str) -> Result<Self, Failure> {
         let text = match name {
             "nginx" => NGINX.to_owned(),

@@ -8,7 +8,7 @@ use crate::testing::{Reply, node, ok, run};
 
 const CALL: &str = "GET /cluster/v1/endpoints/web";
 
-/// An answer with instances of `web-1` on different cells. Each has a port for 8080 and one for 9090.
+/// A response with instances of `web-1` on different cells. Each has a port for 8080 and one for 9090.
 fn list(index: u64, instances: &[u32]) -> Reply {
     let endpoint = |instance: u32, port: u32, container_port: u32| {
         json!({
@@ -89,7 +89,7 @@ async fn templates_become_configuration_files() {
     }
 }
 
-/// Follows the answers of a node until the file and the notes of its command have the expected texts.
+/// Follows the responses of a node until the file and the notes of its command have the expected texts.
 /// `before` is the first content of the file.
 async fn written(before: &str, replies: Vec<Reply>, file: &str, notes: &str) {
     let directory = tempfile::tempdir().unwrap();

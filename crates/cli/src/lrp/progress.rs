@@ -18,7 +18,7 @@ const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     started: Instant,
-    /// The newest state in words; `None` before the first answer.
+    /// The newest state in words; `None` before the first response.
     shown: Option<String>,
     silent: bool,
     said: BTreeSet<String>,

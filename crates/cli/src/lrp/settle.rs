@@ -139,7 +139,7 @@ pub(crate) async fn until_settled(
     })
 }
 
-/// Looks at the update until it has ended or waits. After the first answer, errors of an unavailable cluster
+/// Looks at the update until it has ended or waits. After the first response, errors of an unavailable cluster
 /// do not end this, because they may come from a failover.
 async fn follow(
     client: &Client,

@@ -57,7 +57,7 @@ pub(crate) async fn until(
     })
 }
 
-/// Looks at the LRP until the goal is reached. After the first answer, errors of an unavailable cluster do
+/// Looks at the LRP until the goal is reached. After the first response, errors of an unavailable cluster do
 /// not end the wait, because they may come from a failover.
 async fn follow(
     goal: Goal,

@@ -130,7 +130,7 @@ pub(super) async fn run(
             Some((followed, next)) = follower.streams.next() => follower.take(&followed, next, console)?,
             () = sleep_until(look_at), if !is_over => {
                 is_over = match follower.poll(console).await {
-                    // The cluster has answered before, so this may be a failover.
+                    // The cluster has responded before, so this may be a failover.
                     Err(failure) if failure.is_unavailable() => false,
                     looked => looked?,
                 };

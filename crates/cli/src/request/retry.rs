@@ -43,7 +43,7 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
         return plan::print(&plan, options, console);
     }
     let request = client.retry_request(&retry.id, args).await.map_err(about_request(&retry.id))?;
-    // The retry has started, so its id must be shown even if no node answers now.
+    // The retry has started, so its id must be shown even if no node responds now.
     let counts = outline::kept(&client, &request).await.ok();
     // A group that runs again finds its kept steps only when it starts. `finally` keeps none.
     let is_known = request.jobs.iter().all(|job| job.kept || !is_child(&job.kind) || job.name == FINALLY);

@@ -36,7 +36,7 @@ pub(super) async fn run(stop: Stop, options: &CallOptions, console: &mut Console
     console.line(match request.state {
         State::Stopped => format!("stopped {}", stop.id),
         state if state.is_final() => format!("{} had already ended: {state}", stop.id),
-        // A job may take up to 10 s to be killed, and the server answers after 3.
+        // A job may take up to 10 s to be killed, and the server responds after 3.
         _ => format!("stopping {}; capstan request wait {} waits for its end", stop.id, stop.id),
     })?;
     Ok(())

@@ -79,7 +79,7 @@ pub(super) async fn until_ended(
     if complete { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }
 
-/// Looks at the request until it ends. After the first answer, errors of an unavailable cluster do not end
+/// Looks at the request until it ends. After the first response, errors of an unavailable cluster do not end
 /// the wait, because they may come from a failover.
 async fn follow(
     client: &Client,

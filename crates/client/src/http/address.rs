@@ -69,7 +69,7 @@ impl AddressBook {
         self.urls.iter().any(|url| url.scheme() == "http" && !is_loopback(url))
     }
 
-    /// All nodes, starting with the one that answered last.
+    /// All nodes, starting with the one that responded last.
     pub(super) fn in_order(&self) -> impl Iterator<Item = Node<'_>> {
         let first = self.preferred.load(Ordering::Relaxed);
         (0..self.urls.len()).map(move |step| {

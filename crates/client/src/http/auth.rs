@@ -37,7 +37,7 @@ impl Client {
         self.call(&call.with_json(change)).await?.json()
     }
 
-    /// Creates a token. The status is 409 if the first answer was lost, because a repeated call cannot show
+    /// Creates a token. The status is 409 if the first response was lost, because a repeated call cannot show
     /// the secret again.
     pub async fn create_token(&self, create: &TokenCreate) -> Result<TokenCreated, CallError> {
         let call = self.keyed(Method::POST, TOKENS.to_owned()).with_json(create);
@@ -63,7 +63,7 @@ impl Client {
         let call = HttpRequest::new(Method::DELETE, format!("{TOKENS}/{}", segment(id)?), Repeat::Harmless);
         let outcome = self.call_noting_repeats(&call).await;
         match outcome.result {
-            // An earlier attempt revoked the token, and its answer was lost.
+            // An earlier attempt revoked the token, and its response was lost.
             Err(error) if outcome.repeated && error.is_not_found() => Ok(()),
             result => result.map(drop),
         }
@@ -72,7 +72,7 @@ impl Client {
     /// Creates a code with which a browser signs in as the caller. The status is 409 if the cluster requires
     /// no tokens.
     pub async fn session_code(&self) -> Result<SessionCode, CallError> {
-        // If the answer is lost, the code expires unused.
+        // If the response is lost, the code expires unused.
         let call =
             HttpRequest::new(Method::POST, "/cluster/v1/auth/sessions/codes".to_owned(), Repeat::Harmless);
         self.call(&call).await?.json()

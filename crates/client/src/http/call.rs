@@ -1,4 +1,4 @@
-//! One call: the client tries one node after the other until one answers or the time is up.
+//! One call: the client tries one node after the other until one responds or the time is up.
 //!
 //! A refused connection and the statuses 429 and 503 mean that nothing happened, so the client tries the next
 //! node. After a lost connection, a timeout or the statuses 502 and 504 the write may have happened. Then the
@@ -40,16 +40,16 @@ pub(super) struct HttpRequest {
 pub(super) enum Repeat {
     /// A read, or a write that has the same effect when repeated.
     Harmless,
-    /// A repetition would have another effect, or get another answer.
+    /// A repetition would have another effect, or get another response.
     Harmful,
 }
 
-/// The subject of a call, which decides whether any answer counts.
+/// The subject of a call, which decides whether any response counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
     /// The cluster: the client skips a node that cannot serve the call now.
     Cluster,
-    /// The called node: its first answer counts, whatever the status.
+    /// The called node: its first response counts, whatever the status.
     Node,
 }
 
@@ -75,7 +75,7 @@ pub(super) enum Verdict {
     MayHaveHappened,
 }
 
-/// The cause of an attempt without an answer.
+/// The cause of an attempt without a response.
 pub(super) enum NoAnswer {
     BeforeSending(String),
     AfterSending(String),
@@ -143,7 +143,7 @@ impl HttpRequest {
 }
 
 impl Client {
-    /// Makes the call and returns its answer, which has a status of success unless the call is about a node.
+    /// Makes the call and returns its response, which has a status of success unless the call is about a node.
     pub(super) async fn call(&self, call: &HttpRequest) -> Result<HttpResponse, CallError> {
         self.call_noting_repeats(call).await.result
     }
@@ -161,7 +161,7 @@ impl Client {
         }
     }
 
-    /// Tries the nodes in turn until one answers. Returns `None` when the time is up or a repetition would do
+    /// Tries the nodes in turn until one responds. Returns `None` when the time is up or a repetition would do
     /// harm.
     async fn try_nodes(
         &self,
@@ -263,7 +263,7 @@ impl Client {
         call
     }
 
-    /// Makes a read, and decodes the JSON of its answer.
+    /// Makes a read, and decodes the JSON of its response.
     pub(super) async fn read_json<T: DeserializeOwned>(
         &self,
         path: String,
@@ -325,7 +325,7 @@ impl HttpResponse {
         })
     }
 
-    /// The log index of the state that the answer shows.
+    /// The log index of the state that the response shows.
     pub(super) fn index(&self) -> Option<u64> {
         self.header(&index_header())?.parse().ok()
     }

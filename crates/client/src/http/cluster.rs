@@ -21,13 +21,13 @@ pub struct Ready {
 }
 
 impl Client {
-    /// Reads the status of the cluster from the first node that answers. For the view of a certain node, make
+    /// Reads the status of the cluster from the first node that responds. For the view of a certain node, make
     /// a client with only its address.
     pub async fn cluster_status(&self) -> Result<ClusterStatus, CallError> {
         self.call(&HttpRequest::read("/cluster/v1/status".to_owned(), ReadOptions::default())).await?.json()
     }
 
-    /// Reads a node's part of a support bundle, from the first node that answers.
+    /// Reads a node's part of a support bundle, from the first node that responds.
     pub async fn node_bundle(&self) -> Result<NodeBundle, CallError> {
         let call = HttpRequest::read("/cluster/v1/bundle".to_owned(), ReadOptions::default());
         // Its log may take longer than the time limit of one attempt.
@@ -77,12 +77,12 @@ impl Client {
         self.read_json(path, query, ReadOptions::default()).await
     }
 
-    /// Succeeds if any node answers.
+    /// Succeeds if any node responds.
     pub async fn health(&self) -> Result<(), CallError> {
         self.call(&HttpRequest::read("/health".to_owned(), ReadOptions::default())).await.map(drop)
     }
 
-    /// Reads from the first node that answers whether it is ready.
+    /// Reads from the first node that responds whether it is ready.
     pub async fn ready(&self) -> Result<Ready, CallError> {
         let mut call = HttpRequest::new(Method::GET, "/ready".to_owned(), Repeat::Harmless);
         call.target = Target::Node;

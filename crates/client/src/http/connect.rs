@@ -22,7 +22,7 @@ use super::{
     tls,
 };
 
-/// A node that takes longer to answer `GET /ready` counts as not ready.
+/// A node that takes longer to respond to `GET /ready` counts as not ready.
 const READY_WAIT: Duration = Duration::from_secs(1);
 
 /// An open connection to a node, with TLS if its address has HTTPS.
@@ -31,7 +31,7 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 impl Client {
-    /// Connects to the first node that is ready, beginning with the one that answered last. If none is ready,
+    /// Connects to the first node that is ready, beginning with the one that responded last. If none is ready,
     /// connects to the first that accepts. The caller sends HTTP/1.1 over it.
     ///
     /// # Errors

@@ -5,10 +5,10 @@ use std::time::Duration;
 use super::{Client, ReadOptions, call::HttpRequest, error::CallError, segment};
 use crate::cluster::EndpointList;
 
-/// Selects a version of a list. The default is the present one of the first node that answers.
+/// Selects a version of a list. The default is the present one of the first node that responds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EndpointQuery {
-    /// Waits for a newer version than this one: the `index` of an earlier answer.
+    /// Waits for a newer version than this one: the `index` of an earlier response.
     pub after: Option<u64>,
     /// The longest wait. The node then answers with the same version.
     pub wait: Duration,

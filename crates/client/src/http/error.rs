@@ -24,7 +24,7 @@ pub enum CallError {
         /// The node's address.
         address: String,
     },
-    /// No node answered a read in time; nothing happened.
+    /// No node responded to a read in time; nothing happened.
     #[error("no response within {:.1} s: {}", .waited.as_secs_f64(), list(.tried))]
     Timeout {
         /// The duration of the call.
@@ -32,7 +32,7 @@ pub enum CallError {
         /// The failure of each attempt.
         tried: Vec<Tried>,
     },
-    /// A write got no answer. It may have happened, and may still happen.
+    /// A write got no response. It may have happened, and may still happen.
     #[error("outcome unknown after {:.1} s: {}", .waited.as_secs_f64(), list(.tried))]
     UnknownOutcome {
         /// The duration of the call.
@@ -42,7 +42,7 @@ pub enum CallError {
         /// The failure of each attempt.
         tried: Vec<Tried>,
     },
-    /// The body of an answer has an unexpected form. The address may belong to another program.
+    /// The body of a response has an unexpected form. The address may belong to another program.
     #[error("{address} returned HTTP {status} with a body that cannot be read")]
     Unreadable {
         /// The status code.

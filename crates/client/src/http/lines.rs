@@ -51,12 +51,12 @@ impl Lines {
         }
     }
 
-    /// Takes the text after the last line feed of an answer that has ended.
+    /// Takes the text after the last line feed of a response that has ended.
     pub(super) fn take_rest(&mut self) -> Option<Vec<u8>> {
         Some(std::mem::take(&mut self.part)).filter(|rest| !rest.is_empty())
     }
 
-    /// Ends the answer with an error.
+    /// Ends the response with an error.
     pub(super) fn broken(&mut self, failure: String) -> CallError {
         self.end();
         self.opened.broken(failure)

@@ -16,7 +16,7 @@ use crate::cluster::{
 const INVITATIONS: &str = "/cluster/v1/invitations";
 
 impl Client {
-    /// Creates a token with which new machines join. The status is 409 if the first answer was lost, because
+    /// Creates a token with which new machines join. The status is 409 if the first response was lost, because
     /// a repeated call cannot show the token again.
     pub async fn invite(&self, create: &InvitationCreate) -> Result<InvitationCreated, CallError> {
         let call = self.keyed(Method::POST, INVITATIONS.to_owned()).with_json(create);
@@ -29,7 +29,7 @@ impl Client {
             HttpRequest::new(Method::DELETE, format!("{INVITATIONS}/{}", segment(id)?), Repeat::Harmless);
         let outcome = self.call_noting_repeats(&call).await;
         match outcome.result {
-            // An earlier attempt withdrew the invitation, and its answer was lost.
+            // An earlier attempt withdrew the invitation, and its response was lost.
             Err(error) if outcome.repeated && error.is_not_found() => Ok(()),
             result => result.map(drop),
         }

@@ -56,7 +56,7 @@ pub use variables::{Precondition, Variable, VariableQuery, Written};
 
 /// Calls the nodes of one cluster over HTTP.
 ///
-/// Any node serves any call. A call goes first to the node that answered last, and then to the others if that
+/// Any node serves any call. A call goes first to the node that responded last, and then to the others if that
 /// one cannot be reached or answers 503. Clones share connections and the choice of the first node.
 #[derive(Clone)]
 pub struct Client {
@@ -75,12 +75,12 @@ pub struct Client {
 pub struct ClientOptions {
     /// The longest time of a call with all its attempts.
     pub timeout: Duration,
-    /// The longest time of one attempt at one node. A node answers a write with 504 after 4 s, so this limit
+    /// The longest time of one attempt at one node. A node responds to a write with 504 after 4 s, so this limit
     /// is longer.
     pub attempt_timeout: Duration,
     /// The longest time of a call while no node accepts a connection. It covers the restart of a node.
     pub connect_patience: Duration,
-    /// Whether writes have an `Idempotency-Key`, so that the client can repeat them after a lost answer. The
+    /// Whether writes have an `Idempotency-Key`, so that the client can repeat them after a lost response. The
     /// cluster remembers at most 100,000 keys for 24 hours. A program that starts many more requests should
     /// turn keys off, and handle [`CallError::UnknownOutcome`] instead.
     pub idempotency_keys: bool,
@@ -107,18 +107,18 @@ pub enum Consistency {
     /// As in the setting `read_consistency`, which is linearizable by default.
     #[default]
     Default,
-    /// The answer shows every write that was answered before the read.
+    /// The response shows every write that was answered before the read.
     Linearizable,
-    /// The called node answers from its own state, which may be old.
+    /// The called node responds from its own state, which may be old.
     Stale,
 }
 
 /// Options of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// The freshness of the answer.
+    /// The freshness of the response.
     pub consistency: Consistency,
-    /// The log index that the node must have applied before it answers, such as that of an earlier write.
+    /// The log index that the node must have applied before it responds, such as that of an earlier write.
     pub at_least: Option<u64>,
 }
 
@@ -139,7 +139,7 @@ impl Client {
             .map_err(|reason| AddressError::Authority { reason })?;
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls.clone())
-            // A proxy from the environment would hide the node that answered, and cannot reach loopback.
+            // A proxy from the environment would hide the node that responded, and cannot reach loopback.
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(Duration::from_secs(1).min(options.attempt_timeout))

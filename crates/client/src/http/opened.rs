@@ -1,4 +1,4 @@
-//! Opens streams: the client tries one node after the other until one begins to answer.
+//! Opens streams: the client tries one node after the other until one begins to respond.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// Waits for the next piece of the answer; `None` at its end.
+    /// Waits for the next piece of the response; `None` at its end.
     ///
     /// # Errors
     /// The connection broke, or the node is silent.
@@ -42,7 +42,7 @@ impl Opened {
         }
     }
 
-    /// Reads the whole answer as JSON.
+    /// Reads the whole response as JSON.
     pub(super) async fn json<T: DeserializeOwned>(mut self) -> Result<T, CallError> {
         let mut body = Vec::new();
         while let Some(piece) = self.piece().await? {
@@ -62,7 +62,7 @@ impl Opened {
 }
 
 impl Client {
-    /// Tries the nodes in turn until one begins to answer or the time is up. Starts with the node after the
+    /// Tries the nodes in turn until one begins to respond or the time is up. Starts with the node after the
     /// index `after`, so that a broken stream resumes at another one.
     pub(super) async fn open(&self, call: &HttpRequest, after: Option<usize>) -> Result<Opened, CallError> {
         let started = Instant::now();

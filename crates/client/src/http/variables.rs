@@ -15,7 +15,7 @@ use crate::cluster::{VariableList, VariablePut};
 pub struct Variable {
     /// The bytes as stored.
     pub value: Bytes,
-    /// The revision of the value, for a later [`Precondition::Revision`]; 0 if the answer has none.
+    /// The revision of the value, for a later [`Precondition::Revision`]; 0 if the response has none.
     pub revision: u64,
     /// The log index of the state that was read.
     pub index: Option<u64>,
@@ -26,7 +26,7 @@ pub struct Variable {
 pub struct Written {
     /// The variable's new revision.
     pub revision: u64,
-    /// Whether the variable is new. After a lost answer this may be false although the call created the
+    /// Whether the variable is new. After a lost response this may be false although the call created the
     /// variable.
     pub created: bool,
     /// The log index of the write, for a later [`ReadOptions::at_least`].
@@ -65,7 +65,7 @@ impl Client {
 
     /// Writes a variable.
     ///
-    /// After a lost answer the client repeats a write without a precondition. With one the outcome stays
+    /// After a lost response the client repeats a write without a precondition. With one the outcome stays
     /// unknown, because a repetition would fail on the first attempt's change. Then read the variable.
     pub async fn put_variable(
         &self,
@@ -94,7 +94,7 @@ impl Client {
         let call = conditional(Method::DELETE, path(name)?, precondition);
         let outcome = self.call_noting_repeats(&call).await;
         match outcome.result {
-            // An earlier attempt deleted the variable, and its answer was lost.
+            // An earlier attempt deleted the variable, and its response was lost.
             Err(error) if outcome.repeated && error.is_not_found() => Ok(None),
             result => Ok(result?.index()),
         }

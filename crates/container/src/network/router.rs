@@ -236,7 +236,7 @@ impl Router {
         let _ = self.device.get_ref().write(packet);
     }
 
-    /// A container that was killed has closed no connection. The answers to the probes lead to resets.
+    /// A container that was killed has closed no connection. The responses to the probes lead to resets.
     fn forget(&self, state: &mut State, id: PeerId) {
         state.routes.down.remove(&id);
         let open =

@@ -110,7 +110,7 @@ impl Routes {
     /// Notes a packet that went to `callee`.
     pub(super) fn note_sent(&mut self, flow: Flow, kind: Kind, callee: PeerId, packet: &[u8]) {
         if kind != Kind::Call {
-            // The answer may have taken a bridge.
+            // The response may have taken a bridge.
             return drop(self.end_call(flow, kind, callee));
         } else if self.calls.get(&flow).and_then(Call::substitute) == Some(callee) {
             return;

@@ -98,7 +98,7 @@ fn may_define(lost: Option<&str>, name: &str) -> bool {
     text.lines().any(|line| key(line) == Some(true))
 }
 
-/// Reads all files in Spin Cycle's order, folder by folder. If two sequences have the same name, the first is
+/// Reads all files in Spin Cycle's order, directory by directory. If two sequences have the same name, the first is
 /// kept. A file that could not be read comes with the reason.
 pub(super) fn parse<P, T>(
     files: impl IntoIterator<Item = (P, Result<T, Malformed>)>,

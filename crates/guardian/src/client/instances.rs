@@ -87,7 +87,7 @@ impl InstanceClient {
         let id = self.0.next_question();
         let answer = self.0.start_by(id, &ToGuardian::StartInInstance { id, spec })?;
         let (watcher, started) = Watcher::new();
-        // Before the answer: the end may come first.
+        // Before the response: the end may come first.
         self.0.waiting().in_instances.insert(process, watcher);
         let refused = match answer.await {
             Ok(StartAnswer::Started) => return Ok(started),

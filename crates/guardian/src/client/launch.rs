@@ -26,7 +26,7 @@ pub struct Guardian {
 }
 
 impl Guardian {
-    /// Starts a guardian of this program for a data directory. Call it before the runtime has threads: then
+    /// Starts a guardian of this binary for a data directory. Call it before the runtime has threads: then
     /// the memory to copy is small, and no other thread has its signals blocked for the start.
     ///
     /// # Errors

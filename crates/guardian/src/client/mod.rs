@@ -265,7 +265,7 @@ impl Client {
         self.answer_to(id, frame).await
     }
 
-    /// Sends a question and waits for its answer.
+    /// Sends a question and waits for its response.
     async fn answer_to(&self, id: QuestionId, frame: Vec<u8>) -> Result<GuardianReply, GuardianGone> {
         let (sender, receiver) = oneshot::channel();
         {
@@ -279,7 +279,7 @@ impl Client {
         receiver.await.map_err(|_| GuardianGone)
     }
 
-    /// Sends a message that has no answer. Without a guardian it has no effect.
+    /// Sends a message that has no response. Without a guardian it has no effect.
     fn order(&self, message: &ToGuardian) {
         self.send(encode(message).expect("only the description of a process can be too large"));
     }

@@ -14,7 +14,7 @@ use crate::{
     scratch, socket,
 };
 
-/// The longest wait for an answer. The guardian first ends the jobs of an earlier node, and may have to
+/// The longest wait for a response. The guardian first ends the jobs of an earlier node, and may have to
 /// continue with a new program.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// The time for a guardian to return after a crash, which leaves its socket behind. A supervisor may start
@@ -95,7 +95,7 @@ impl Guardian {
     }
 }
 
-/// Connects, and waits for the answer to a greeting. Sets `is_connected` when a guardian listens.
+/// Connects, and waits for the response to a greeting. Sets `is_connected` when a guardian listens.
 fn greet(
     data: &Path,
     program: ProgramId,

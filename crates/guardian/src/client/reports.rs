@@ -14,7 +14,7 @@ use crate::protocol::{
 /// One read from the socket, in bytes.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The receiving end of the socket. It also delivers the answers for [`Client`], so a task must read it all
+/// The receiving end of the socket. It also delivers the responses for [`Client`], so a task must read it all
 /// the time.
 #[derive(Debug)]
 pub struct Reports {
@@ -51,8 +51,8 @@ impl Reports {
 
     /// Waits for the next report; `None` if the guardian has closed its socket.
     ///
-    /// The next call delivers the answers that came after a report. So the caller has handled a report before
-    /// others get a later answer.
+    /// The next call delivers the responses that came after a report. So the caller has handled a report before
+    /// others get a later response.
     ///
     /// # Errors
     /// Nothing more can be read.
@@ -81,7 +81,7 @@ impl Reports {
         waiting.in_instances.clear();
     }
 
-    /// Delivers an answer, or returns a report.
+    /// Delivers a response, or returns a report.
     fn handle(&mut self, message: ToNode) -> Option<Report> {
         match message {
             ToNode::Begun { id } => {

@@ -27,7 +27,7 @@ use crate::{
 
 impl EventLoop {
     /// Takes over from another program, which has called [`upgrade::replace`] in this process. Serves the
-    /// node that runs this program.
+    /// node that runs this binary.
     ///
     /// # Errors
     /// Something was not handed over, or the operating system refuses a descriptor or a thread.

@@ -101,7 +101,7 @@ impl EventLoop {
         }
     }
 
-    /// Starts a process of a job. If it cannot be made, reports its end before the answer.
+    /// Starts a process of a job. If it cannot be made, reports its end before the response.
     fn start(&mut self, spec: StartSpec) -> StartAnswer {
         let key = spec.key;
         if let Err(answer) = self.register.vacant(&key) {
@@ -128,7 +128,7 @@ impl EventLoop {
         StartAnswer::Started
     }
 
-    /// Starts a process of an instance. Reports its events so far before the answer.
+    /// Starts a process of an instance. Reports its events so far before the response.
     fn start_in_instance(&mut self, spec: &InstanceSpec) -> StartAnswer {
         let Some(incarnation) = self.incarnation else {
             return StartAnswer::NotBegun;

@@ -2,7 +2,7 @@
 //!
 //! * [`streams`]: the pipes of the processes;
 //! * [`steps`]: the ends of steps, which the guardian reports again to a restarted node;
-//! * [`saved`]: an instance for another version of this program.
+//! * [`saved`]: an instance for another version of this binary.
 
 mod saved;
 mod steps;
@@ -58,7 +58,7 @@ pub(crate) struct Instance {
     last_number: u32,
     steps: Steps,
     streams: Streams,
-    /// The folders of the outputs that its processes write to.
+    /// The directories of the outputs that its processes write to.
     outputs: BTreeSet<PathBuf>,
     cgroup: Option<Cgroup>,
     /// Its own network. Its path may vanish with the node, so the guardian keeps the network open.
@@ -74,7 +74,7 @@ pub(crate) struct Instance {
     kill_at: Option<BootTime>,
 }
 
-/// A process of an instance, and its keeper. Also stored for another version of this program
+/// A process of an instance, and its keeper. Also stored for another version of this binary
 /// (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Main {

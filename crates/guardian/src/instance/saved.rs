@@ -1,4 +1,4 @@
-//! An instance as another version of this program gets it (`service/state.rs`).
+//! An instance as another version of this binary gets it (`service/state.rs`).
 
 use std::{collections::BTreeMap, fs::File, io, os::fd::AsFd, path::PathBuf};
 

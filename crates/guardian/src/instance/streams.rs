@@ -34,7 +34,7 @@ pub(super) enum Kept {
     Tail(Tail),
 }
 
-/// The pipes for another version of this program (`service/state.rs`).
+/// The pipes for another version of this binary (`service/state.rs`).
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SavedStreams {
     all: Vec<SavedStream>,

@@ -1,6 +1,6 @@
 //! Starts the process that becomes the program.
 //!
-//! The new process sets its session, limits, folders and signals, and then executes the program. It writes
+//! The new process sets its session, limits, directories and signals, and then executes the program. It writes
 //! failures to a pipe, which the system closes when it executes the program. So a missing program is never
 //! confused with one that exits with 127.
 //!
@@ -154,7 +154,7 @@ pub(crate) fn was_executed(written: &[u8]) -> bool {
 }
 
 impl<'a> Prepared<'a> {
-    /// Also makes the scratch folder.
+    /// Also makes the scratch directory.
     fn new(plan: &'a Plan, files: &'a Files) -> Result<Self, StartFailure> {
         let cgroups = plan.cgroup_procs.iter().map(|file| File::options().write(true).open(file));
         let cgroups = cgroups.collect::<io::Result<_>>().map_err(failed_io(StartStep::Limits))?;

@@ -1,4 +1,4 @@
-//! The description of a program, and its scratch folder.
+//! The description of a program, and its scratch directory.
 
 use std::{
     ffi::OsString,
@@ -16,18 +16,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::{containers::Withheld, scratch};
 
-/// A program, with its folders, limits and user.
+/// A program, with its directories, limits and user.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Plan {
     /// The process id of the parent. The program must not run without it.
     pub(crate) parent: i32,
     /// Soft and hard limit of open files.
     pub(crate) open_files: (u64, u64),
-    /// The scratch folder to make.
+    /// The scratch directory to make.
     pub(crate) scratch: OsString,
-    /// Whether the keeper removes that folder at the end, if the program has left nothing in it.
+    /// Whether the keeper removes that directory at the end, if the program has left nothing in it.
     pub(crate) removes_scratch: bool,
-    /// The working directory. A relative one is below the scratch folder; empty is the scratch folder itself.
+    /// The working directory. A relative one is below the scratch directory; empty is the scratch directory itself.
     pub(crate) directory: OsString,
     /// The user of the program; that of the guardian if empty.
     pub(crate) user: OsString,
@@ -48,14 +48,14 @@ pub(crate) struct Plan {
 pub(crate) enum Isolation {
     None,
     Instance,
-    /// The node reads this status file, and the result in the scratch folder.
+    /// The node reads this status file, and the result in the scratch directory.
     Job {
         status: OsString,
     },
 }
 
 impl Plan {
-    /// Makes the scratch folder and gives it to the user.
+    /// Makes the scratch directory and gives it to the user.
     pub(super) fn make_scratch(&self, user: Option<&User>) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.scratch)?;
         let Some(user) = user.filter(|user| !user.uid.is_root()) else { return Ok(()) };
@@ -71,7 +71,7 @@ impl Plan {
         chown(&self.scratch, owner, None)
     }
 
-    /// Leaves the scratch folder to the node, when nothing of the program is alive. Returns whether it was
+    /// Leaves the scratch directory to the node, when nothing of the program is alive. Returns whether it was
     /// removed instead. Most jobs write no files, and the node would need another thread to find that out.
     pub(super) fn release_scratch(&self) -> bool {
         let folder = Path::new(&self.scratch);
@@ -84,7 +84,7 @@ impl Plan {
     }
 }
 
-/// Gives the scratch folder and the result of an isolated job to the node, whatever modes the job has set.
+/// Gives the scratch directory and the result of an isolated job to the node, whatever modes the job has set.
 fn hand_back(folder: &Path) -> io::Result<()> {
     let (job, node) = (fs::metadata(folder)?.uid(), Some(geteuid().as_raw()));
     chown(folder, node, None)?;

@@ -45,7 +45,7 @@ pub struct Page {
 /// Whether the output has a file, even one without lines.
 ///
 /// # Errors
-/// The folder cannot be read.
+/// The directory cannot be read.
 pub fn exists(folder: &Path) -> io::Result<bool> {
     Ok(!segments::list(folder)?.is_empty())
 }
@@ -53,7 +53,7 @@ pub fn exists(folder: &Path) -> io::Result<bool> {
 /// Finds the first line that matches, or the end. Reads the newest files first, and no more than needed.
 ///
 /// # Errors
-/// The files cannot be read. A missing folder has no lines.
+/// The files cannot be read. A missing directory has no lines.
 pub fn find(folder: &Path, query: &Query) -> io::Result<Cursor> {
     find_where(folder, query, |_| Ok(true))
 }

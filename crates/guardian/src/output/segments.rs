@@ -25,7 +25,7 @@ impl Default for Bounds {
     }
 }
 
-/// The numbers of the files, oldest first; none if the folder is missing.
+/// The numbers of the files, oldest first; none if the directory is missing.
 pub(super) fn list(folder: &Path) -> io::Result<Vec<u64>> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -63,11 +63,11 @@ pub(super) fn trim(folder: &Path, bounds: &Bounds, now: SystemTime) -> io::Resul
     Ok(())
 }
 
-/// Removes the outputs below `root` that have no line younger than `age_max`. `root` has a folder for each
-/// LRP, with a folder for each index. Blocks.
+/// Removes the outputs below `root` that have no line younger than `age_max`. `root` has a directory for each
+/// LRP, with a directory for each index. Blocks.
 ///
 /// # Errors
-/// A file or folder cannot be read or removed. A missing `root` is not an error.
+/// A file or directory cannot be read or removed. A missing `root` is not an error.
 pub fn remove_old(root: &Path, age_max: Duration) -> io::Result<()> {
     let now = SystemTime::now();
     for lrp in folders(root)? {

@@ -35,7 +35,7 @@ impl Writer {
     /// complete.
     ///
     /// # Errors
-    /// The folder cannot be made, or its files cannot be written.
+    /// The directory cannot be made, or its files cannot be written.
     pub fn open(folder: &Path, bounds: Bounds) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
         let number = segments::list(folder)?.last().copied().unwrap_or(1);

@@ -2,7 +2,7 @@
 //!
 //! The two programs may have any versions, so this format never changes. The node sends [`HELLO_BYTES`]
 //! bytes: [`MAGIC`], and then the device, the inode and the change time (seconds and nanoseconds) of its
-//! program file, as four numbers of 8 bytes. The guardian answers with a byte, the length of a text in 2
+//! program file, as four numbers of 8 bytes. The guardian responds with a byte, the length of a text in 2
 //! bytes, and the text. The byte is 0 if the guardian is ready, and frames follow. It is 1 if the guardian
 //! refuses the node for the reason in the text. All numbers are little endian.
 
@@ -27,7 +27,7 @@ pub(crate) struct ProgramId {
     changed: (i64, i64),
 }
 
-/// The answer of a guardian.
+/// The response of a guardian.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum HelloReply {
     Ready,

@@ -24,7 +24,7 @@ pub struct InstanceProcess {
 /// step under the same id.
 ///
 /// The id is a hash of the path from the root. It must never change, because a node and its successor may be
-/// different versions of this program.
+/// different versions of this binary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StepId(pub u64);
 
@@ -70,9 +70,9 @@ pub struct InstanceSpec {
     pub args: Vec<String>,
     /// Variables beside the usual ones. The guardian sets its own after them.
     pub env: Vec<(String, String)>,
-    /// The folder of the instance, an absolute path. Made if it is missing.
+    /// The directory of the instance, an absolute path. Made if it is missing.
     pub folder: PathBuf,
-    /// The working directory. A relative one is below the folder; `None` is the folder itself.
+    /// The working directory. A relative one is below the directory; `None` is the directory itself.
     pub directory: Option<PathBuf>,
     /// The user of the process; `None` is that of the guardian.
     pub user: Option<String>,
@@ -130,7 +130,7 @@ pub enum Output {
 /// One source of the lines in an output ([`crate::output`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
-    /// The folder of the output, an absolute path.
+    /// The directory of the output, an absolute path.
     pub folder: PathBuf,
     pub source: String,
     /// The version of the LRP. Without it, lines have the format of 0.3.0.
@@ -179,7 +179,7 @@ pub struct Usage {
     pub cpu_ms: u64,
 }
 
-/// The value of `CAPSTAN_INSTANCE`, also used as the name of a folder.
+/// The value of `CAPSTAN_INSTANCE`, also used as the name of a directory.
 impl fmt::Display for InstanceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hex = format!("{:032x}", self.0);

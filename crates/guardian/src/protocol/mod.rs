@@ -30,7 +30,7 @@ use crate::clock::BootTime;
 /// The version byte of every frame.
 pub const PROTOCOL_VERSION: u8 = 5;
 
-/// Matches an answer to its question. The node uses each number once on a socket.
+/// Matches a response to its question. The node uses each number once on a socket.
 pub type QuestionId = u64;
 
 /// From the node. New variants go at the end.
@@ -176,7 +176,7 @@ pub enum Stage {
     Ended,
 }
 
-/// The answer to [`ToGuardian::Start`]. Only the first one means that a process was started.
+/// The response to [`ToGuardian::Start`]. Only the first one means that a process was started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StartAnswer {
     /// A process was made. If it cannot execute its program, its end has the reason.

@@ -20,7 +20,7 @@ pub struct StartSpec {
     pub env: Vec<(String, String)>,
     /// The content of standard input.
     pub stdin: Vec<u8>,
-    /// The working directory; `None` is the scratch folder of the process.
+    /// The working directory; `None` is the scratch directory of the process.
     pub directory: Option<String>,
     pub limits: Limits,
     /// The time after which the process gets SIGKILL.
@@ -34,7 +34,7 @@ pub struct StartSpec {
 }
 
 impl StartSpec {
-    /// A process with the usual environment, no input, no limits and no deadline, in its scratch folder.
+    /// A process with the usual environment, no input, no limits and no deadline, in its scratch directory.
     pub fn new(key: impl Into<ProcessKey>, program: impl Into<String>) -> Self {
         Self {
             key: key.into(),
@@ -87,7 +87,7 @@ pub struct EndReport {
     pub finished_at: Timestamp,
     pub stdout: Captured,
     pub stderr: Captured,
-    /// Whether the process left no file, and its scratch folder is gone. Then it has no result.
+    /// Whether the process left no file, and its scratch directory is gone. Then it has no result.
     pub is_scratch_removed: bool,
 }
 
@@ -116,7 +116,7 @@ pub enum StartStep {
     Spawn,
     /// Setting session, signals and limits of the process.
     Setup,
-    /// Making its scratch folder.
+    /// Making its scratch directory.
     Scratch,
     /// Entering its working directory.
     Directory,

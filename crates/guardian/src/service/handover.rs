@@ -23,7 +23,7 @@ pub(crate) struct Handle(u32);
 #[derive(Debug, Default)]
 pub(crate) struct Handed<'a>(Vec<BorrowedFd<'a>>);
 
-/// The files that this program got.
+/// The files that this binary got.
 #[derive(Debug)]
 pub(crate) struct Received(Vec<Option<OwnedFd>>);
 

@@ -61,7 +61,7 @@ pub(crate) struct Service {
     rest: Option<Duration>,
 }
 
-/// The service for another version of this program (`state.rs`).
+/// The service for another version of this binary (`state.rs`).
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedService {
     listener: Handle,

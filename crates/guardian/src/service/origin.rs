@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::hello::ProgramId;
 
-/// Also stored for another version of this program (`state.rs`).
+/// Also stored for another version of this binary (`state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub(super) program: OsString,

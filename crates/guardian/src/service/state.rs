@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{SavedService, handover::Handle};
 use crate::instances::SavedInstances;
 
-/// The version of the state that this program writes.
+/// The version of the state that this binary writes.
 const VERSION: u32 = 1;
 
 /// The jobs are missing: a service replaces its program only between two nodes.
@@ -27,7 +27,7 @@ pub(crate) struct State {
     pub(crate) open_files: (u64, u64),
     pub(crate) lock: Handle,
     pub(crate) service: SavedService,
-    /// The next node. It waits for an answer to its greeting.
+    /// The next node. It waits for a response to its greeting.
     pub(crate) node: Handle,
     pub(crate) instances: SavedInstances,
 }
@@ -38,7 +38,7 @@ impl State {
     }
 
     /// # Errors
-    /// This program does not know the version of the state.
+    /// This binary does not know the version of the state.
     pub(super) fn read(mut file: File) -> io::Result<Self> {
         let mut bytes = Vec::new();
         file.rewind()?;

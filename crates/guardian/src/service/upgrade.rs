@@ -30,7 +30,7 @@ pub(crate) const RESUME: &str = "--resume";
 pub(crate) const CAN_READ: &str = "--can-read";
 /// The argument of `__guardian` with which a program confirms that its keepers drop the capabilities.
 pub(crate) const DROPS_CAPABILITIES: &str = "--drops-capabilities";
-/// The time for an answer to [`CAN_READ`], in milliseconds. It takes a few.
+/// The time for a response to [`CAN_READ`], in milliseconds. It takes a few.
 const ANSWER_MS: u16 = 10_000;
 
 /// The reason that another program has not taken over.
@@ -102,7 +102,7 @@ fn confirms(program: &File, question: &str, state: &File) -> io::Result<bool> {
     answer_of(child.wait()?)
 }
 
-/// The answer of a program to [`CAN_READ`]. A program that a signal ended has given none: the machine may be
+/// The response of a program to [`CAN_READ`]. A program that a signal ended has given none: the machine may be
 /// out of memory. Instances end only if the program itself refuses their state.
 fn answer_of(status: ExitStatus) -> io::Result<bool> {
     let no_answer = || io::Error::other(format!("the new binary did not respond: {status}"));

@@ -62,7 +62,7 @@ pub enum NotAuthenticated {
     /// It has no credentials, and the cluster requires some.
     #[error("authentication required: send a token, as a bearer token or as name and password")]
     Nothing,
-    /// The credentials match no token of this cluster, or the secret is wrong. The answer does not say which.
+    /// The credentials match no token of this cluster, or the secret is wrong. The response does not say which.
     #[error("no such token, or the wrong secret: it may have been revoked")]
     NoSuchToken,
     #[error("token {id} of {name} has expired (at {at} of the cluster's clock): ask for a new one")]

@@ -318,7 +318,7 @@ pub struct NewCluster {
 pub enum SealError {
     #[error("a command of {bytes} bytes; the most is {COMMAND_BYTES_MAX}")]
     TooLarge { bytes: usize },
-    /// The bytes are not a command of a version that this program knows.
+    /// The bytes are not a command of a version that this binary knows.
     #[error("undecodable command: {0}")]
     Undecodable(String),
 }

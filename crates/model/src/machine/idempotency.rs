@@ -1,7 +1,7 @@
-//! `Idempotency-Key`: a client that repeats a call gets the first answer, through any node and after any
+//! `Idempotency-Key`: a client that repeats a call gets the first response, through any node and after any
 //! failover.
 //!
-//! State remembers the reply of an *executed* command: an answer, or a refusal that depended on the state at
+//! State remembers the reply of an *executed* command: a response, or a refusal that depended on the state at
 //! that moment, such as a revision mismatch (as Stripe does). It does not remember refusals after which the
 //! client should send the call again: a limit ([`Rejection::TooMany`], [`Rejection::StateFull`]), a contained
 //! bug ([`Rejection::Bug`]) and outdated specs ([`Rejection::BuiltFromOtherSpecs`]). They have changed
@@ -225,7 +225,7 @@ mod tests {
         }
         let full = Rejection::TooMany { what: "idempotency keys".to_owned(), count_max: 100_000 };
         assert_eq!(keys.check_count(), Err(full));
-        // A remembered key still gets its answer.
+        // A remembered key still gets its response.
         assert_eq!(keys.earlier_reply(&call(0)), Some(Ok(CommandOutput::Done)));
 
         let last = Timestamp(KEYS_MAX as u64 - 1).after(window);

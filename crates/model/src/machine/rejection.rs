@@ -231,7 +231,7 @@ pub enum Rejection {
         "you would lock yourself out: none of your roles would be an admin role any more; a caller that keeps one can make this change"
     )]
     LocksOut,
-    /// The invitation does not exist, or the secret is wrong, or it is expired or used up. The answer does
+    /// The invitation does not exist, or the secret is wrong, or it is expired or used up. The response does
     /// not say which.
     #[error("the join token is unknown, expired or used up: make another with capstan node invite")]
     NotInvited,

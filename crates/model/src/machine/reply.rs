@@ -12,7 +12,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// An answer, or a refusal that changed nothing.
+/// A response, or a refusal that changed nothing.
 pub type Reply = Result<CommandOutput, Rejection>;
 
 /// The result of a command. New variants go at the end.

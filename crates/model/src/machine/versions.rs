@@ -22,7 +22,7 @@ pub const UPDATES: u32 = 3;
 pub const V4: u32 = 4;
 /// Everything that Capstan 0.3.0 cannot read. It is not released, so its formats may still change.
 pub const V5: u32 = 5;
-/// The newest version that this program knows.
+/// The newest version that this binary knows.
 pub const NEWEST: u32 = V5;
 
 /// The time for which all nodes must have known a version before the leader raises the cluster to it. Until

@@ -57,7 +57,7 @@ impl RequestState {
         }
     }
 
-    /// The name in answers and filters of the API.
+    /// The name in responses and filters of the API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Pending => "PENDING",

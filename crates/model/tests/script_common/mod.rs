@@ -24,7 +24,7 @@ impl FromStr for IncarnationArg {
     }
 }
 
-/// Runs every script of a folder under `tests`, and fails if one of them does. Scripts of numbered cases of a
+/// Runs every script of a directory under `tests`, and fails if one of them does. Scripts of numbered cases of a
 /// reference are printed as a table: number, result, script.
 pub(crate) fn run_all<R: goldenscript::Runner + Default>(folder: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder);

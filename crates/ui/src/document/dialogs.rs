@@ -51,7 +51,7 @@ fn question() -> Markup {
     }
 }
 
-/// The answer of a call, such as the value of a variable.
+/// The response of a call, such as the value of a variable.
 fn answer() -> Markup {
     html! {
         dialog id="answer" aria-labelledby="answer-name" {

@@ -5,7 +5,7 @@
 //! code behind its address, as in `/ui/requests#code=CODE`, which the script exchanges for a session.
 //!
 //! The script follows the page at `GET /ui/live?page=ADDRESS&version=VERSION`. `ADDRESS` is the path of the
-//! page with its query, and `VERSION` is [`Around::version`]. Each line of the answer is a step or a list of
+//! page with its query, and `VERSION` is [`Around::version`]. Each line of the response is a step or a list of
 //! steps, as JSON: [`Sent::steps_to`](crate::changes::Sent::steps_to) and [`Around::state`] make them. An
 //! empty line is a heartbeat. The script connects again after 30 s without any line.
 

@@ -1,4 +1,4 @@
-//! The notices about the node and the cluster: no leader, a node that is behind or does not answer, and
+//! The notices about the node and the cluster: no leader, a node that is behind or does not respond, and
 //! problems.
 
 use capstan_types::{spin_cycle::UtcTime, words::count};

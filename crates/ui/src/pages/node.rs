@@ -125,7 +125,7 @@ fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
     head(title, badge(look, word), actions, &facts)
 }
 
-/// The problems that the node reports, or the reason why it does not answer.
+/// The problems that the node reports, or the reason why it does not respond.
 fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
     let restarting = shown.cell.as_ref().map(|cell| &cell.status).filter(|cell| restarts(cell));
     let alarms = seen.status.into_iter().flat_map(|status| &status.alarms);

@@ -7,7 +7,7 @@ use crate::{
     parts,
 };
 
-/// Shows the error message of the API, and the next step. `status` is the HTTP status of the answer.
+/// Shows the error message of the API, and the next step. `status` is the HTTP status of the response.
 /// The caller sets the section.
 pub fn page(status: u16, message: &str) -> Page {
     let (title, next) = match status {

@@ -25,10 +25,10 @@ pub struct Action {
     pub refused: Option<String>,
     /// Whether it is the usual choice.
     pub is_main: bool,
-    /// The page that opens after the call. `{id}` stands for the member `id` of the answer. `None` stays on
+    /// The page that opens after the call. `{id}` stands for the member `id` of the response. `None` stays on
     /// this one.
     pub then: Option<String>,
-    /// What the user sees of the answer: one of its members, such as a new token, or all of it if this is
+    /// What the user sees of the response: one of its members, such as a new token, or all of it if this is
     /// empty, such as the value of a variable.
     pub shows: Option<&'static str>,
 }

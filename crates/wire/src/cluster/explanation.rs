@@ -119,7 +119,7 @@ pub struct ExplainedRecord {
     pub pull: Option<ImagePull>,
 }
 
-/// The default for answers of older nodes, which know no versions.
+/// The default for responses of older nodes, which know no versions.
 fn first_version() -> u32 {
     1
 }

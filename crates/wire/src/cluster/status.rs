@@ -1,4 +1,4 @@
-//! The status of a cluster, as one node sees it. The node answers from memory, without a leader.
+//! The status of a cluster, as one node sees it. The node responds from memory, without a leader.
 
 use std::{fmt, net::SocketAddr};
 

@@ -60,7 +60,7 @@ fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
     Some(Finding::new(Problem::SilentNode, problem, evidence, next))
 }
 
-/// The nodes that did not answer, and have no other finding.
+/// The nodes that did not respond, and have no other finding.
 fn unchecked(seen: &Observations<'_>, failed: &BTreeMap<u64, Finding>) -> Option<Finding> {
     let ids = seen.best.nodes.iter().map(|node| node.id);
     let ids: Vec<u64> = ids.filter(|id| !seen.answered(*id) && !failed.contains_key(id)).collect();

@@ -1,6 +1,6 @@
 //! Names the problems of a cluster, the facts that show them, and the commands that mend them.
 //!
-//! [`findings`] is pure: it looks at the status of each node that answered. `capstan cluster doctor` prints
+//! [`findings`] is pure: it looks at the status of each node that responded. `capstan cluster doctor` prints
 //! the result, and the web UI shows it. `deploy/monitoring/alerts.yaml` has an alert for almost every
 //! [`Problem`], because operators do not run the doctor all the time.
 //!
@@ -206,7 +206,7 @@ impl Finding {
 /// and report only the [`lasting`] ones.
 pub const LASTS_MIN: Duration = Duration::from_secs(2);
 
-/// The problems that the nodes show, the worst ones first. `statuses` has one for each node that answered.
+/// The problems that the nodes show, the worst ones first. `statuses` has one for each node that responded.
 pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     let Some(seen) = Observations::of(statuses, now) else { return Vec::new() };
     let all = [members::find, workers::find, machines::find, access::find, work::find];

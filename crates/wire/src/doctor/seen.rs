@@ -10,7 +10,7 @@ use crate::{
 const SILENT_MS: u64 = 5_000;
 
 pub(super) struct Observations<'a> {
-    /// One for each node that answered.
+    /// One for each node that responded.
     pub(super) statuses: &'a [&'a ClusterStatus],
     /// The status of the leader, which alone gets the reports of all nodes. Without a leader, that of the
     /// newest term.
@@ -19,7 +19,7 @@ pub(super) struct Observations<'a> {
 }
 
 impl<'a> Observations<'a> {
-    /// `None` if no node answered.
+    /// `None` if no node responded.
     pub(super) fn of(statuses: &'a [&'a ClusterStatus], now: UtcTime) -> Option<Self> {
         Some(Self { statuses, best: best(statuses)?, now })
     }
@@ -28,7 +28,7 @@ impl<'a> Observations<'a> {
         self.best.state == Role::Leader
     }
 
-    /// Whether a leader with a majority behind it acknowledges one of the nodes that answered. Followers also
+    /// Whether a leader with a majority behind it acknowledges one of the nodes that responded. Followers also
     /// name a leader that is gone, until another one is elected.
     pub(super) fn has_leader(&self) -> bool {
         self.statuses.iter().any(|status| match &status.diagnosis {
@@ -41,7 +41,7 @@ impl<'a> Observations<'a> {
         self.statuses.iter().any(|status| status.node_id == node)
     }
 
-    /// Whether a node answered, or has reported to the leader a moment ago.
+    /// Whether a node responded, or has reported to the leader a moment ago.
     pub(super) fn is_up(&self, node: u64) -> bool {
         self.answered(node) || self.node(node).is_some_and(reports)
     }
@@ -57,7 +57,7 @@ impl<'a> Observations<'a> {
         format!("{noun} {}", list(&nodes.iter().map(machine).collect::<Vec<_>>()))
     }
 
-    /// The facts of each node that answered, with its id. Nodes of older releases have none.
+    /// The facts of each node that responded, with its id. Nodes of older releases have none.
     pub(super) fn diagnoses(&self) -> impl Iterator<Item = (u64, &'a Diagnosis)> {
         self.statuses.iter().filter_map(|status| Some((status.node_id, status.diagnosis.as_ref()?)))
     }
@@ -80,7 +80,7 @@ impl<'a> Observations<'a> {
 }
 
 /// The status of the leader, which alone gets the reports of all nodes. Without a leader, that of the newest
-/// term; `None` if no node answered.
+/// term; `None` if no node responded.
 pub fn best<'a>(statuses: &[&'a ClusterStatus]) -> Option<&'a ClusterStatus> {
     statuses.iter().copied().max_by_key(|status| (status.state == Role::Leader, status.term))
 }

@@ -192,7 +192,7 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         Problem::SilentNode,
         "to give it up: capstan node remove 4 --lost",
     ),
-    // One node answers, and the leader hears the others.
+    // One node responds, and the leader hears the others.
     (|all| all.truncate(1), Problem::UncheckedNode, "on node 2: capstan cluster doctor"),
     (|all| drop(all.drain(..1)), Problem::UncheckedNode, "on node 1: capstan cluster doctor"),
     // The others may make backups.

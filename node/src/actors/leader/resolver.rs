@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    /// Gives these answers in their order, and records all calls.
+    /// Gives these responses in their order, and records all calls.
     struct Answers {
         statuses: Mutex<Vec<Result<u16, String>>>,
         calls: Mutex<Vec<(String, String)>>,

@@ -41,7 +41,7 @@ const SPANS: Metric = Metric::counter(
 pub(crate) const METRICS: &[Metric] = &[SPANS];
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The longest pause while the collector does not answer.
+/// The longest pause while the collector does not respond.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The most events of one step.
 const EVENTS_MAX: usize = 256;

@@ -32,7 +32,7 @@ const LOCK: &str = "dev.lock";
 
 #[derive(Debug)]
 pub(super) struct Layout {
-    /// Has a folder for each node; absolute.
+    /// Has a directory for each node; absolute.
     pub(super) directory: PathBuf,
     /// In order of their ids, from 1.
     pub(super) nodes: Vec<NodeLayout>,
@@ -98,7 +98,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Creates the folders of the nodes, and writes their configuration files.
+    /// Creates the directories of the nodes, and writes their configuration files.
     pub(super) fn write_configs(&self, given: &Given) -> Result<(), DevError> {
         let secret = format!("{:032x}", SystemEntropy.u128());
         let of_nodes =

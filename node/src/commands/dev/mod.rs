@@ -338,7 +338,7 @@ impl Signals {
         self.next().await;
         say("stopping all nodes; a second ctrl-C kills them");
         stop.cancel();
-        // One ctrl-C may arrive twice: from the terminal, and from a script that runs this program.
+        // One ctrl-C may arrive twice: from the terminal, and from a script that runs this binary.
         tokio::time::sleep(Duration::from_millis(200)).await;
         self.next().await;
         kill.cancel();

@@ -44,7 +44,7 @@ pub enum HelloError {
 /// This node, as its peers get to know it.
 pub struct ThisNode {
     pub service: Arc<dyn PeerService>,
-    /// The newest cluster version that this program knows.
+    /// The newest cluster version that this binary knows.
     pub newest: u32,
     /// `host:port` at which it listens to its peers.
     pub address: Arc<str>,
@@ -66,7 +66,7 @@ impl ThisNode {
     /// `None` if any member will do.
     ///
     /// # Errors
-    /// One end refused the other, or there was no answer.
+    /// One end refused the other, or there was no response.
     pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: &mut S,
@@ -86,7 +86,7 @@ impl ThisNode {
     /// Sends the hello of this node, and returns that of the other end.
     ///
     /// # Errors
-    /// The other end refused this node, or did not answer.
+    /// The other end refused this node, or did not respond.
     pub(super) async fn introduce<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: &mut S,

@@ -46,7 +46,7 @@ const ADMISSION_PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// Another attempt gets the same answer, unless the cause is gone.
+    /// Another attempt gets the same response, unless the cause is gone.
     #[error("{address} refused this machine: {reason}")]
     Refused { address: String, reason: String },
     /// The cluster has no leader, or is busy.
@@ -80,7 +80,7 @@ pub(super) enum AttemptError {
 /// `host:port` at which the cluster expects it.
 ///
 /// That address is `listens_at`, or else the one from which this machine has reached the cluster. It gets the
-/// port `peer_port` unless it has a port. If an answer is lost, the next call returns the same id.
+/// port `peer_port` unless it has a port. If a response is lost, the next call returns the same id.
 ///
 /// # Errors
 /// No address of the token has a member that accepts this machine.
@@ -279,7 +279,7 @@ pub(super) async fn conclude<S: AsyncWrite + Unpin>(
         Ok(joined) => {
             let node = joined.node;
             send(socket, Message::Joined(joined)).await?;
-            // The machine has its answer, however the connection ends.
+            // The machine has its response, however the connection ends.
             let _ = socket.shutdown().await;
             Ok(node)
         }

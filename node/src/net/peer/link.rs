@@ -1,4 +1,4 @@
-//! The calls of one outgoing connection: those that wait to be sent, and those that wait for an answer.
+//! The calls of one outgoing connection: those that wait to be sent, and those that wait for a response.
 //!
 //! A failed call gets `Unreachable` only if none of its bytes were sent. The link has no socket:
 //! [`super::dialer`] moves the bytes.
@@ -49,11 +49,11 @@ pub(super) struct Link {
 #[derive(Debug)]
 struct Calls {
     phase: Phase,
-    /// Attempts to connect since the last answer.
+    /// Attempts to connect since the last response.
     failures: u32,
     queue: VecDeque<Queued>,
     queue_bytes: usize,
-    /// The calls without an answer whose callers still wait.
+    /// The calls without a response whose callers still wait.
     waiting: HashMap<u64, Waiting>,
 }
 
@@ -169,7 +169,7 @@ impl Link {
         self.queued.notified().await;
     }
 
-    /// Passes an answer to its caller.
+    /// Passes a response to its caller.
     pub(super) fn answer(&self, id: u64, reply: PeerReply) {
         let mut calls = self.lock();
         calls.failures = 0;
@@ -226,7 +226,7 @@ impl Link {
 }
 
 impl Ticket {
-    /// Waits for the answer, at most until `deadline` has passed.
+    /// Waits for the response, at most until `deadline` has passed.
     ///
     /// # Errors
     /// `Unreachable` when the call's bytes never left, `NoAnswer` when they may have.

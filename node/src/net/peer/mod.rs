@@ -71,7 +71,7 @@ pub struct PeerNetOptions {
     pub secret: Option<String>,
     /// `host:port` at which peers reach this node.
     pub address: Arc<str>,
-    /// The newest cluster version that this program knows.
+    /// The newest cluster version that this binary knows.
     pub newest: u32,
     /// Lets this node trust members that it does not know, if they know the invitation.
     pub invitation: Option<JoinToken>,

@@ -24,7 +24,7 @@ pub async fn declared(cluster: ClusterHandle) {
     }
 }
 
-/// Executes this program again with the same arguments. Returns only if that fails.
+/// Executes this binary again with the same arguments. Returns only if that fails.
 pub fn restart() -> io::Result<Infallible> {
     Err(Command::new("/proc/self/exe").arg0("capstan").args(std::env::args_os().skip(1)).exec())
 }

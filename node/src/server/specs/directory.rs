@@ -77,12 +77,12 @@ fn check(files: &[SpecFile]) -> Result<Specs, Vec<Finding>> {
 }
 
 /// Reads every file below `directory` whose name ends in `.yaml` or `.yml`, in any case, hidden ones too. As
-/// in Spin Cycle, it follows links to files but not to folders. The files are named by their path within the
+/// in Spin Cycle, it follows links to files but not to directories. The files are named by their path within the
 /// directory, and sorted by it. A file that cannot be read, is not text or is too large has the reason in the
 /// place of its text. Files that steps name are read too. `directory` may also be one spec.
 ///
 /// # Errors
-/// A folder cannot be read.
+/// A directory cannot be read.
 pub fn read(directory: &Path) -> Result<SpecFiles, UnreadableFolder> {
     let mut found = SpecFiles::default();
     let top = match (directory.is_file(), directory.parent().zip(directory.file_name())) {
@@ -137,10 +137,10 @@ fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableFolder> {
     Ok(())
 }
 
-/// Adds the files of a folder; `within` is its path within the directory.
+/// Adds the files of a directory; `within` is its path within the directory.
 fn collect(folder: &Path, within: &Path, found: &mut SpecFiles) -> Result<(), UnreadableFolder> {
     let failed = |path: &Path, source| UnreadableFolder { path: path.to_owned(), source };
-    // Kubernetes mounts a volume with its files in a folder, a link `..data` to that folder, and links to
+    // Kubernetes mounts a volume with its files in a directory, a link `..data` to that directory, and links to
     // each file.
     let volume = folder.join("..data").canonicalize().ok().filter(|data| {
         let folder = folder.canonicalize().ok();
@@ -201,7 +201,7 @@ fn is_spec(name: &OsStr) -> bool {
     is_yaml && !name.starts_with(b"._") && !name.starts_with(b".#")
 }
 
-/// Whether a file, or a folder it is in, is hidden.
+/// Whether a file, or a directory it is in, is hidden.
 fn is_hidden(path: &Path) -> bool {
     path.iter().any(|name| name.as_encoded_bytes().starts_with(b"."))
 }

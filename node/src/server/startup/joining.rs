@@ -37,7 +37,7 @@ use crate::{
     server::{error::ServerError, open_node::OpenNode},
 };
 
-/// The most attempts in a row without any answer. After them the process ends, and a supervisor may start it
+/// The most attempts in a row without any response. After them the process ends, and a supervisor may start it
 /// again.
 const UNANSWERED_MAX: u32 = 10;
 /// The most refused attempts. Unanswered attempts between them do not reset the count. A member that lags
@@ -181,7 +181,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_machine_waits_for_a_leader_and_not_for_another_token() {
-        // One letter for each answer: not now, refused, silent or admitted.
+        // One letter for each response: not now, refused, silent or admitted.
         let cases = [
             ("n".repeat(100) + "a", true),
             ("rrnrra".to_owned(), true),

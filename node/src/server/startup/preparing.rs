@@ -1,4 +1,4 @@
-//! Prepares a server, up to its open store. Until then, the node starts no work and answers no calls.
+//! Prepares a server, up to its open store. Until then, the node starts no work and responds to no calls.
 
 use std::{io, sync::Arc};
 
@@ -67,7 +67,7 @@ pub(crate) struct Prepared {
     /// Passes addresses and credentials to `lrp/…` jobs.
     pub(crate) surface: watch::Sender<lrp::Surface>,
     pub(super) peer_listener: TcpListener,
-    /// Answers the messages of other nodes to the store.
+    /// Responds to the messages of other nodes to the store.
     pub(crate) store_service: Arc<dyn PeerService>,
     pub(super) doors: Doors,
     pub(super) shown: Shown,

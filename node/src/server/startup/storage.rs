@@ -103,7 +103,7 @@ async fn open(opening: Opening<'_>, disk: RocksDisk) -> Result<Started, ServerEr
     })
 }
 
-/// Ends the process at once, since a node with failed storage must not answer any call.
+/// Ends the process at once, since a node with failed storage must not respond to any call.
 struct ExitOnFatal;
 
 impl FatalSink for ExitOnFatal {

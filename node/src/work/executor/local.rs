@@ -45,7 +45,7 @@ use super::{
 };
 use crate::work::images::Images;
 
-/// The name of a workspace in its scratch folder.
+/// The name of a workspace in its scratch directory.
 const WORKSPACE: &str = "workspace";
 /// A receiver that is further behind gets an error, and reads the register instead.
 const EVENTS_MAX: usize = 1_024;
@@ -84,14 +84,14 @@ struct Known {
     node: NodeId,
     /// Until then, the data directory and its processes may belong to another node.
     has_begun: bool,
-    /// Each with whether its scratch folder stays.
+    /// Each with whether its scratch directory stays.
     calls: BTreeMap<ProcessKey, (oneshot::Sender<Arc<Outcome>>, bool)>,
     /// Every process that has not ended, with the words for its outcome.
     started: BTreeMap<ProcessKey, Origin>,
     ended: BTreeMap<ProcessKey, Arc<Outcome>>,
-    /// The ended tries whose scratch folders are gone.
+    /// The ended tries whose scratch directories are gone.
     removed: BTreeSet<ProcessKey>,
-    /// A workspace is in the scratch folder of a call that has ended.
+    /// A workspace is in the scratch directory of a call that has ended.
     workspaces: BTreeMap<RequestId, Arc<OnceCell<ProcessKey>>>,
 }
 
@@ -264,7 +264,7 @@ impl Executor for HostExecutor {
         async move {
             match shared.client.output(key, after).await {
                 Ok(Some(pieces)) => pieces,
-                // If the process has ended, this node has noted its outcome before this answer.
+                // If the process has ended, this node has noted its outcome before this response.
                 Ok(None) | Err(GuardianGone) => shared.known().rest_of(key, after),
             }
         }
@@ -289,7 +289,7 @@ impl Executor for HostExecutor {
                 let spec = StartSpec { args, ..StartSpec::new(ProcessKey::Call(0), "mkdir") };
                 let call = Arc::clone(&shared).call(spec, Duration::from_secs(10), true);
                 let (key, outcome) = call.await.map_err(io::Error::other)?;
-                // The folder of an ended call belongs to the node again, and work has to pass through it.
+                // The directory of an ended call belongs to the node again, and work has to pass through it.
                 let folder = scratch::folder(shared.jobs_in(), &key);
                 let opened = match outcome.end {
                     TryEnd::Complete => {
@@ -309,7 +309,7 @@ impl Executor for HostExecutor {
     }
 
     fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool) {
-        // One that a caller still holds may not have its folder yet.
+        // One that a caller still holds may not have its directory yet.
         let is_over =
             |request: &RequestId, cell: &mut Arc<_>| !is_kept(*request) && Arc::strong_count(cell) == 1;
         let ended: Vec<_> = self.shared.known().workspaces.extract_if(.., is_over).collect();
@@ -353,7 +353,7 @@ impl Shared {
         })
     }
 
-    /// The directory that holds the scratch folders.
+    /// The directory that holds the scratch directories.
     fn jobs_in(&self) -> &Path {
         self.work.get().unwrap_or(&self.data)
     }
@@ -373,7 +373,7 @@ impl Shared {
         let origin =
             Origin { program: spec.program.clone(), directory: spec.directory.clone().unwrap_or_default() };
         let answer = self.client.start(spec)?;
-        // Before the answer: the end may come first.
+        // Before the response: the end may come first.
         self.known().started.entry(key).or_insert(origin);
         let answer = answer.await?;
         self.known().started_as(key, answer)
@@ -399,7 +399,7 @@ impl Shared {
         self.guardian_gone(reports).await;
     }
 
-    /// Forgets the jobs of earlier incarnations, which the guardian has killed, and removes their folders.
+    /// Forgets the jobs of earlier incarnations, which the guardian has killed, and removes their directories.
     /// Jobs of this incarnation start after that.
     async fn forget_all(self: &Arc<Self>) {
         {
@@ -412,13 +412,13 @@ impl Shared {
         }
         let (root, shared) = (scratch::root(self.jobs_in()), Arc::clone(self));
         let removed = spawn_blocking(move || {
-            // Listed first, because a removal may rename a folder.
+            // Listed first, because a removal may rename a directory.
             let folders: Vec<_> = fs::read_dir(root).into_iter().flatten().flatten().collect();
             for folder in folders {
                 shared.remove_folder(&folder.path());
             }
         });
-        // Removing a folder does not panic.
+        // Removing a directory does not panic.
         let _ = removed.await;
     }
 

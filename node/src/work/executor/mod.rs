@@ -94,7 +94,7 @@ pub enum ExecEvent {
     Gone,
 }
 
-/// The answer to a start.
+/// The response to a start.
 #[derive(Debug, Clone)]
 pub enum Started {
     Now,

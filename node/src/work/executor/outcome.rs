@@ -38,7 +38,7 @@ pub struct Outcome {
     /// By the owner's wall clock; zero if the job could not be made.
     pub finished_at: Timestamp,
     pub job_data: JsonMap,
-    /// The answer of a `create` call.
+    /// The response of a `create` call.
     pub created: CreateOutput,
     /// Whether the `if` of a step was false.
     pub skipped: bool,

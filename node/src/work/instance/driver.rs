@@ -20,7 +20,7 @@ pub use super::{error::DriverError, secrets::Secrets};
 /// the driver continues each process that has a [`StepId`]. So a caller that drops a future stops nothing,
 /// unless the scope of the step is cancelled.
 pub trait Driver: Send + Sync {
-    /// Creates the instance: its folder, its limits, its network. All its processes get these secrets.
+    /// Creates the instance: its directory, its limits, its network. All its processes get these secrets.
     fn open(&self, secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>>;
 
     /// Provides the image, the volumes and the files, as steps inside `scope`. A pull may take any time.
@@ -96,7 +96,7 @@ pub struct Process {
     /// A path, or a name to look up in `PATH`; empty for the command of the image.
     pub path: Arc<str>,
     pub args: Vec<Arc<str>>,
-    /// The working directory; empty is the folder of the instance.
+    /// The working directory; empty is the directory of the instance.
     pub dir: Arc<str>,
     /// Variables beside those of the instance.
     pub env: Vec<EnvVar>,
@@ -193,7 +193,7 @@ pub struct Fetched {
 /// The step of an upload that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadError {
-    /// The folder for a copy cannot be made.
+    /// The directory for a copy cannot be made.
     TempDir,
     /// The file cannot be read.
     Establish,

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use super::observation::Observation;
 
 /// Sends [`Observation::Running`] once: when a program of the action was executed and, with a monitor, a
-/// check has succeeded. A successful check is not enough, because another program may have answered it.
+/// check has succeeded. A successful check is not enough, because another program may have responded to it.
 #[derive(Debug)]
 pub struct Readiness {
     awaited: Mutex<Awaited>,

@@ -108,7 +108,7 @@ pub struct JobTypes {
 }
 
 impl JobTypes {
-    /// The types that are part of this program.
+    /// The types that are part of this binary.
     pub fn built_in() -> Self {
         let mut types = Self::default();
         types.add(Arc::new(approval::Approval));

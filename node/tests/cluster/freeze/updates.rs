@@ -14,7 +14,7 @@ const SLEEPS: &str = "exec sleep 100000";
 /// Stores every member that versions and updates can have. Afterwards `waits` and `updated` wait for a
 /// promotion, `rolls` finds no cell for its new version, and the new version of `halted` has failed.
 pub(super) async fn begin(admin: &Caller) {
-    // Without instances, nothing has to answer these checks.
+    // Without instances, nothing has to respond to these checks.
     for (version, health) in [(1, json!({ "http": "/ready", "port": 9000 })), (2, json!({ "tcp": 8080 }))] {
         let manifest = json!({ "instances": 0, "ports": [8080, 9000], "health": health });
         apply(admin, "updated", SLEEPS, manifest).await;

@@ -26,7 +26,7 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// Reports until the node stops. A report never waits longer than the period, so one lost answer delays
+    /// Reports until the node stops. A report never waits longer than the period, so one lost response delays
     /// nothing.
     pub(crate) async fn run(mut self) {
         self.heartbeats.begun().await;

@@ -16,7 +16,7 @@ use crate::{
 const EVERY: Duration = Duration::from_secs(1);
 /// The time limit for the list of a peer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Rounds between two log lines about an address that does not answer.
+/// Rounds between two log lines about an address that does not respond.
 const ROUNDS_PER_LOG_LINE: u32 = 30;
 
 /// `seeds` are addresses of any members.

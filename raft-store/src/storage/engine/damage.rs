@@ -1,7 +1,7 @@
-//! Notes in the folder of a state engine that a part of its data is damaged.
+//! Notes in the directory of a state engine that a part of its data is damaged.
 //!
 //! The node stops then. Its next start finds the note and replaces the state (`heal.rs`). The note vanishes
-//! with the folder.
+//! with the directory.
 
 use std::io;
 

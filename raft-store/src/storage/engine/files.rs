@@ -67,7 +67,7 @@ impl HostFiles {
         OpenOptions::new().create(true).append(true).open(self.path(path))?.write_all(bytes)
     }
 
-    /// Works for folders too, because Linux can sync them like files.
+    /// Works for directories too, because Linux can sync them like files.
     pub(super) fn sync(&self, path: &str) -> io::Result<()> {
         File::open(self.path(path))?.sync_all()
     }

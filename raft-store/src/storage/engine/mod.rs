@@ -147,36 +147,36 @@ pub trait Engine: Send + Sync + 'static {
     /// checkpoint has little to do. Blocks.
     fn flush(&self) -> io::Result<()>;
 
-    /// Writes a consistent copy of the visible data to a new folder of the same [`Disk`]. Its parent must
-    /// exist. The copy is durable only after its files and folder were synced. Fails if the folder exists.
+    /// Writes a consistent copy of the visible data to a new directory of the same [`Disk`]. Its parent must
+    /// exist. The copy is durable only after its files and directory were synced. Fails if the directory exists.
     /// Blocks.
     fn checkpoint(&self, path: &str) -> io::Result<()>;
 }
 
 /// One data directory. Paths are relative to it and use `/`.
 ///
-/// The content of a file is durable after [`Disk::sync_file`], the names in a folder after
+/// The content of a file is durable after [`Disk::sync_file`], the names in a directory after
 /// [`Disk::sync_dir`]. Every call can fail because the disk failed, writes also because it is full. After a
-/// failed sync, a crash may leave any part of the data. A missing file or folder is an
+/// failed sync, a crash may leave any part of the data. A missing file or directory is an
 /// [`io::ErrorKind::NotFound`].
 pub trait Disk: Send + Sync + 'static {
-    /// Opens an engine in a folder, creating both if they are missing. Blocks. Fails with
+    /// Opens an engine in a directory, creating both if they are missing. Blocks. Fails with
     /// [`io::ErrorKind::ResourceBusy`] if it is open already, here or in another process.
     fn open_engine(&self, path: &str, kind: EngineKind) -> io::Result<Arc<dyn Engine>>;
 
-    /// Reads values from the folder of a closed engine, for instance a checkpoint, without changing its
-    /// files. Blocks. Fails if the folder holds no engine.
+    /// Reads values from the directory of a closed engine, for instance a checkpoint, without changing its
+    /// files. Blocks. Fails if the directory holds no engine.
     fn read_closed(&self, path: &str, keys: &[&[u8]]) -> io::Result<Vec<Option<Bytes>>>;
 
-    /// Opens the folder of a closed engine, for instance a checkpoint, to read all its rows. Changes of the
-    /// returned engine fail or are lost, and the files stay as they are. Blocks. Fails if the folder holds no
+    /// Opens the directory of a closed engine, for instance a checkpoint, to read all its rows. Changes of the
+    /// returned engine fail or are lost, and the files stay as they are. Blocks. Fails if the directory holds no
     /// engine, and with [`io::ErrorKind::ResourceBusy`] if another process has it open.
     fn open_closed(&self, path: &str) -> io::Result<Arc<dyn Engine>>;
 
-    /// Creates a folder whose parent exists. Does nothing if the folder exists.
+    /// Creates a directory whose parent exists. Does nothing if the directory exists.
     fn create_dir(&self, path: &str) -> io::Result<()>;
 
-    /// The names in a folder, sorted.
+    /// The names in a directory, sorted.
     fn list(&self, path: &str) -> io::Result<Vec<String>>;
 
     fn exists(&self, path: &str) -> io::Result<bool>;
@@ -197,14 +197,14 @@ pub trait Disk: Send + Sync + 'static {
 
     fn sync_dir(&self, path: &str) -> io::Result<()>;
 
-    /// Renames a file or folder atomically, replacing a file of the new name.
+    /// Renames a file or directory atomically, replacing a file of the new name.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Makes the file `to` equal to `from`, a file of a closed engine. Files that engines never change may be
     /// shared (a hard link), all others are copied.
     fn share(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Does nothing if there is no such folder.
+    /// Does nothing if there is no such directory.
     fn remove_dir_all(&self, path: &str) -> io::Result<()>;
 
     /// The room on the file system.
@@ -232,7 +232,7 @@ pub(crate) fn is_table_file(path: &str) -> bool {
     path.ends_with(".sst")
 }
 
-/// The path of a name in a folder; the empty folder is the data directory itself.
+/// The path of a name in a directory; the empty directory is the data directory itself.
 pub(crate) fn join(folder: &str, name: &str) -> String {
     if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
 }

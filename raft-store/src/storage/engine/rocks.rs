@@ -50,7 +50,7 @@ const TABLES_READ_MAX: i32 = 50;
 /// Above this size RocksDB starts a new manifest.
 const MANIFEST_BYTES_MAX: usize = 16 << 20;
 
-/// The file that RocksDB locks while it may write to a folder.
+/// The file that RocksDB locks while it may write to a directory.
 const LOCK: &str = "LOCK";
 
 /// The format of table files, which RocksDB reads from version 10.4 on. Snapshots consist of such files, so
@@ -124,7 +124,7 @@ impl RocksDisk {
     /// memory, and leaves the blocks of the live engines in their cache.
     fn open_read_only(&self, path: &str) -> io::Result<DB> {
         let folder = self.files.path(path);
-        // RocksDB would create a missing folder.
+        // RocksDB would create a missing directory.
         if !folder.try_exists()? {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -355,7 +355,7 @@ impl Engine for RocksEngine {
 }
 
 impl Drop for RocksEngine {
-    /// Waits for the flusher, so that the lock on the folder is free when this returns.
+    /// Waits for the flusher, so that the lock on the directory is free when this returns.
     fn drop(&mut self) {
         drop(self.syncs.take());
         if let Some(flusher) = self.flusher.take()
@@ -389,7 +389,7 @@ fn get(db: &DB, key: &[u8]) -> io::Result<Option<Bytes>> {
     db.get(key).map(|value| value.map(Bytes::from)).map_err(to_io)
 }
 
-/// RocksDB reports a full disk, a locked folder and a missing file only in the text of an error.
+/// RocksDB reports a full disk, a locked directory and a missing file only in the text of an error.
 fn to_io(error: rocksdb::Error) -> io::Error {
     let text = error.to_string();
     let kind = match error.kind() {

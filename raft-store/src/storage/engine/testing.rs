@@ -44,7 +44,7 @@ enum Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
     Nothing,
-    /// All of it: only the answer is an error.
+    /// All of it: only the response is an error.
     Everything,
 }
 

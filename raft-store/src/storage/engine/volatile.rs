@@ -1,6 +1,6 @@
 //! A disk in memory that distinguishes written and synced data, for tests that cut the power.
 //!
-//! Everything that can be synced by itself (an engine, a file, the names in a folder) is a [`Buffered`]: its
+//! Everything that can be synced by itself (an engine, a file, the names in a directory) is a [`Buffered`]: its
 //! visible content, its durable content, and the changes between the two.
 //! [`VolatileDisk::after_power_cut`] returns a copy of the disk in which only some of those changes survive.
 //! The original stays usable, so a test can cut the power after each step of one run.
@@ -132,7 +132,7 @@ struct Folder {
     engine: Option<Store>,
 }
 
-/// The engine of a folder, open or not.
+/// The engine of a directory, open or not.
 #[derive(Clone, Default)]
 struct Store {
     rows: Buffered<Rows>,
@@ -170,7 +170,7 @@ impl VolatileDisk {
         Self { tree: Arc::new(Mutex::new(tree)), syncs: Arc::default() }
     }
 
-    /// The disk after a power cut at this moment. For each engine, file and folder with unsynced steps,
+    /// The disk after a power cut at this moment. For each engine, file and directory with unsynced steps,
     /// `survivors` gets their number, and returns the number of the oldest ones that survive.
     pub fn after_power_cut(&self, survivors: &mut dyn FnMut(usize) -> usize) -> Self {
         let mut tree = self.tree().clone();
@@ -372,7 +372,7 @@ impl Disk for VolatileDisk {
         Ok(())
     }
 
-    /// Renames only within one folder, because the store needs no more.
+    /// Renames only within one directory, because the store needs no more.
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut tree = self.tree();
         let ((folder, from_name), (to_folder, to_name)) = (split(from), split(to));
@@ -471,7 +471,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Removes the content first, name by name, so that a power cut may leave a folder without some of its
+    /// Removes the content first, name by name, so that a power cut may leave a directory without some of its
     /// files.
     fn remove_dir_all(&mut self, path: &str) -> io::Result<()> {
         if self.find(path).is_none() {
@@ -490,7 +490,7 @@ impl Tree {
         Ok(())
     }
 
-    /// The closed engine in a folder, read from its file of rows.
+    /// The closed engine in a directory, read from its file of rows.
     fn checkpoint(&mut self, path: &str) -> io::Result<Option<Store>> {
         let is_named = self.folder(path)?.names.durable.contains_key(ROWS_FILE);
         let rows_path = format!("{path}/{ROWS_FILE}");

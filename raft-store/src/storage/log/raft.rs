@@ -101,7 +101,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     ///
     /// The fact that a quorum has granted a vote needs no sync of its own. The next entries are the first to
     /// depend on it, and their sync covers it. A crash before that leaves the durable vote for the same
-    /// candidate, as if the answer of the quorum had not arrived. This saves one of three syncs on each node
+    /// candidate, as if the response of the quorum had not arrived. This saves one of three syncs on each node
     /// in an election.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let adds_only_the_quorum =

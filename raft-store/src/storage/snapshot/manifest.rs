@@ -31,7 +31,7 @@ pub(crate) struct Manifest {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotFile {
-    /// Without a folder.
+    /// Without a directory.
     pub(crate) name: String,
     /// In bytes.
     pub(crate) len: u64,
@@ -55,7 +55,7 @@ impl Manifest {
         rows::seal(&stored, &[])
     }
 
-    /// Fails if the bytes are damaged, of an unknown version, or name a file outside the snapshot's folder.
+    /// Fails if the bytes are damaged, of an unknown version, or name a file outside the snapshot's directory.
     pub(crate) fn decode(bytes: &Bytes) -> io::Result<Self> {
         let StoredManifest::V1 { last, membership, checksum, files } = rows::decode(bytes)?;
         if let Some(file) = files.iter().find(|file| !is_plain(&file.name)) {
@@ -90,7 +90,7 @@ impl Manifest {
         Ok(())
     }
 
-    /// Checks that a folder holds exactly these files.
+    /// Checks that a directory holds exactly these files.
     pub(crate) fn check_files(&self, disk: &dyn Disk, folder: &str) -> io::Result<()> {
         let found = list_files(disk, folder, &[])?;
         if capstan_model::mutant!("snapshot-not-compared") || found == self.files {
@@ -103,7 +103,7 @@ impl Manifest {
     }
 }
 
-/// Measures and hashes the files of a folder. `earlier` are those of another checkpoint of the same open engine,
+/// Measures and hashes the files of a directory. `earlier` are those of another checkpoint of the same open engine,
 /// sorted by name. Their table files are not read again, or each snapshot would read the whole state.
 pub(crate) fn list_files(
     disk: &dyn Disk,

@@ -1,4 +1,4 @@
-//! A data directory in a temporary folder, with functions that write to it.
+//! A data directory in a temporary directory, with functions that write to it.
 
 use std::{
     path::{Path, PathBuf},

@@ -18,7 +18,7 @@ async fn receive_and_install(to: &mut Opened, snapshot: &SnapshotHandle) -> std:
     to.machine.install_snapshot(&meta, received).await
 }
 
-/// The names of the folders in a folder.
+/// The names of the directories in a directory.
 fn folders(directory: &Directory, path: &str) -> Vec<String> {
     let entries = std::fs::read_dir(directory.path().join(path)).unwrap().map(Result::unwrap);
     let folders = entries.filter(|entry| entry.file_type().unwrap().is_dir());

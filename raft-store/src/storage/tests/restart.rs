@@ -131,7 +131,7 @@ async fn a_log_purged_past_the_state_is_refused() {
     let refused = directory.try_open().await.err();
     assert!(matches!(refused, Some(OpenError::Incomplete { .. })), "{refused:?}");
 
-    // Above, the folder of the state is missing. Here it is an old copy, which ends too early.
+    // Above, the directory of the state is missing. Here it is an old copy, which ends too early.
     let directory = Directory::new();
     directory.open().await.commit(history(5)).await;
     let old = directory.copy();

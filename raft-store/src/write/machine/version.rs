@@ -20,7 +20,7 @@ pub(crate) fn newer(engine: &dyn Engine, known: u32) -> io::Result<Option<Raised
     Ok(raised.filter(|raised| raised.version > known))
 }
 
-/// Marks the rows with a version that this program does not know, and returns the error.
+/// Marks the rows with a version that this binary does not know, and returns the error.
 pub(super) fn refuse(engine: &dyn Engine, raised: Raised, known: u32) -> io::Error {
     // A program of the first release marks nothing.
     if known > versions::FIRST {

@@ -6,7 +6,7 @@ use capstan_sim_tests::{corpus, report, run};
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The folder with the plans; by default the one that comes with the simulator
+    /// The directory with the plans; by default the one that comes with the simulator
     #[arg(long, value_name = "FOLDER")]
     folder: Option<PathBuf>,
 }

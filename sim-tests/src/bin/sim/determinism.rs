@@ -14,7 +14,7 @@ use crate::sweep::Seeds;
 pub(crate) struct Args {
     #[command(flatten)]
     seeds: Seeds,
-    /// Another build of this program that runs the seeds too, such as one with debug assertions
+    /// Another build of this binary that runs the seeds too, such as one with debug assertions
     #[arg(long, value_name = "PROGRAM")]
     against: Option<PathBuf>,
 }

@@ -34,7 +34,7 @@ const THIS_FILE: &str = "sim-tests/src/bin/sim/instructions.rs";
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Also writes a profile of each run to this folder, for callgrind_annotate
+    /// Also writes a profile of each run to this directory, for callgrind_annotate
     #[arg(long, value_name = "DIR")]
     profiles: Option<PathBuf>,
     /// Does this work without valgrind, and prints the number of its writes or jobs

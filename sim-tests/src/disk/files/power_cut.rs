@@ -1,4 +1,4 @@
-//! The folders and files that a power cut leaves.
+//! The directories and files that a power cut leaves.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,7 +7,7 @@ use rand::{RngExt, rngs::SmallRng};
 use super::{Dir, File, Files, Node, ROOT, take_steps};
 
 impl Files {
-    /// Keeps all synced data, and a random prefix of the unsynced changes of each folder, file and engine.
+    /// Keeps all synced data, and a random prefix of the unsynced changes of each directory, file and engine.
     pub(in crate::disk) fn lose_unsynced(&mut self, rng: &mut SmallRng) {
         let loses = Loses::draw(rng);
         for node in self.inodes.values_mut() {
@@ -76,7 +76,7 @@ impl File {
 pub(in crate::disk) enum Loses {
     All,
     Nothing,
-    /// Some of the newest changes of each file, folder and engine.
+    /// Some of the newest changes of each file, directory and engine.
     Some,
 }
 

@@ -10,7 +10,7 @@ use crate::world::World;
 
 /// The pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The cleaner waits this long for an answer.
+/// The cleaner waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Resumes and approves for as long as the world exists.
@@ -30,7 +30,7 @@ pub(crate) async fn clean(world: World) {
     }
 }
 
-/// Calls one node after another until one answers.
+/// Calls one node after another until one responds.
 async fn call(world: &World, method: Method, path: String) {
     for through in world.serving() {
         let call = Request::builder().method(&method).uri(&path).body(Bytes::new());

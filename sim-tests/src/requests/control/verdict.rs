@@ -1,4 +1,4 @@
-//! Compares the answers to decisions and retries with the rows at the end.
+//! Compares the responses to decisions and retries with the rows at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -31,7 +31,7 @@ pub(super) struct Restored {
     /// The HTTP addresses of the nodes.
     pub(super) addresses: Vec<SocketAddr>,
     nodes: Vec<Process>,
-    /// Rust drops fields in this order, so the folder is removed after the nodes have stopped.
+    /// Rust drops fields in this order, so the directory is removed after the nodes have stopped.
     scratch: Scratch,
 }
 

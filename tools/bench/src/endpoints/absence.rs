@@ -87,7 +87,7 @@ async fn remove(
         }
         anyhow::Ok(begun)
     };
-    // The calls to the nodes start before the removal, so each node answers as soon as its list changes.
+    // The calls to the nodes start before the removal, so each node responds as soon as its list changes.
     let absent = try_join_all(nodes.iter_mut().map(|node| node.absence(&endpoint)));
     let (absent, begun) = try_join(absent, removed).await?;
     let last = absent.into_iter().max().context("the cluster has no nodes")?;

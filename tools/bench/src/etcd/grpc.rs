@@ -49,7 +49,7 @@ impl Grpc {
         Ok(())
     }
 
-    /// Makes one unary call and returns the number of bytes in the answer.
+    /// Makes one unary call and returns the number of bytes in the response.
     async fn call(&self, uri: &Uri, message: Bytes) -> anyhow::Result<usize> {
         let answer = tokio::time::timeout(TIMEOUT, self.exchange(uri, message)).await;
         answer.context("no answer in time").flatten().with_context(|| uri.to_string())

@@ -37,7 +37,7 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 pub(crate) struct Etcd {
     addresses: Vec<SocketAddr>,
     clients_per_connection: usize,
-    /// Rust drops fields in this order, so the nodes stop before their folder is removed.
+    /// Rust drops fields in this order, so the nodes stop before their directory is removed.
     _nodes: Vec<Process>,
     _scratch: Scratch,
 }
@@ -51,7 +51,7 @@ pub(crate) enum Way {
 
 impl Etcd {
     /// Starts a cluster on loopback. `port` is the client port of its first node, and `data` the parent of
-    /// its folder.
+    /// its directory.
     pub(crate) async fn start(port: u16, data: &Path, clients_per_connection: usize) -> anyhow::Result<Self> {
         let scratch = Scratch::below(data)?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
@@ -81,7 +81,7 @@ impl Etcd {
                 tokio::time::sleep(POLL_EVERY).await;
             }
         }
-        // Another program may hold the ports and have answered. Then a node has ended.
+        // Another program may hold the ports and have responded. Then a node has ended.
         nodes.iter_mut().try_for_each(Process::check)?;
         Ok(Self { addresses, clients_per_connection, _nodes: nodes, _scratch: scratch })
     }

@@ -52,7 +52,7 @@ pub(crate) struct Guarded {
     cluster: Cluster,
     nodes: Vec<Node>,
     program: PathBuf,
-    /// Rust drops fields in this order, so the folder is removed after the processes have ended.
+    /// Rust drops fields in this order, so the directory is removed after the processes have ended.
     _scratch: Scratch,
 }
 
@@ -88,7 +88,7 @@ impl Guarded {
         &self.cluster.addresses
     }
 
-    /// The address at which the first node answers DNS queries.
+    /// The address at which the first node responds to DNS queries.
     pub(crate) fn dns(&self) -> SocketAddr {
         after(self.cluster.addresses[0], DNS_PORTS_AFTER)
     }

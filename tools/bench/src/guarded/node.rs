@@ -22,14 +22,14 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 pub(super) struct Node {
     pub(super) id: u64,
     program: PathBuf,
-    /// The configuration and the logs are beside this folder.
+    /// The configuration and the logs are beside this directory.
     data: PathBuf,
     starts: u32,
     server: Process,
     guardian: Process,
 }
 
-/// A command of this program. It ignores the settings in the environment of the benchmark.
+/// A command of this binary. It ignores the settings in the environment of the benchmark.
 pub(super) fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CAPSTAN_")) {
@@ -93,8 +93,8 @@ fn start_server(program: &Path, data: &Path, start: u32) -> anyhow::Result<Proce
     Process::start(command(program).args(["server", "--config"]).arg(config), &log)
 }
 
-/// Greets the guardian of a data directory like a node that runs this program, and leaves. Returns the time
-/// until the answer; `None` if no guardian listens.
+/// Greets the guardian of a data directory like a node that runs this binary, and leaves. Returns the time
+/// until the response; `None` if no guardian listens.
 async fn greet(program: &Path, data: &Path) -> anyhow::Result<Option<Duration>> {
     let (program, data) = (program.to_owned(), data.to_owned());
     let answered = spawn_blocking(move || {

@@ -51,13 +51,13 @@ pub(crate) struct HistoryArgs {
     /// Calls of each list, with different values each time
     #[arg(long, default_value_t = 300)]
     rounds: u32,
-    /// Folder for temporary data, about 3 GB for a million requests
+    /// Directory for temporary data, about 3 GB for a million requests
     #[arg(long, value_name = "DIR", default_value = "/tmp")]
     dir: PathBuf,
     /// Also write the figures to this file, as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Only start with the data in this folder, and print the time and memory that this took
+    /// Only start with the data in this directory, and print the time and memory that this took
     #[arg(long, value_name = "DIR", hide = true)]
     started_with: Option<PathBuf>,
 }
@@ -166,7 +166,7 @@ async fn start(folder: &Path, clock: Arc<dyn Clock>) -> anyhow::Result<(Store, D
     }
 }
 
-/// Starts another process with the data in a folder, because this process has memory in use already.
+/// Starts another process with the data in a directory, because this process has memory in use already.
 async fn start_elsewhere(folder: &Path) -> anyhow::Result<Started> {
     let mut command = Command::new(env::current_exe()?);
     command.args(["history", "--started-with"]).arg(folder);
@@ -204,7 +204,7 @@ async fn measure(api: &Api, dataset: &Dataset, query: &Query, rounds: u32) -> an
     Ok(Listed { name: query.name, p50_ms: at(0.5), p99_ms: at(0.99) })
 }
 
-/// The bytes of all files below a folder. A file with several names counts once.
+/// The bytes of all files below a directory. A file with several names counts once.
 fn size(folder: &Path) -> anyhow::Result<u64> {
     use std::os::unix::fs::MetadataExt;
 

@@ -15,7 +15,7 @@ use super::TIMEOUT;
 pub(crate) struct Follower(EventStream);
 
 impl Follower {
-    /// Connects to the first of these nodes that answers.
+    /// Connects to the first of these nodes that responds.
     pub(crate) async fn start(nodes: &[SocketAddr]) -> anyhow::Result<Self> {
         let client = Client::new(nodes.iter().map(ToString::to_string).collect())?;
         Ok(Self(client.lrp_events(None).await?))

@@ -1,4 +1,4 @@
-//! Files that servers leave in the folder of their version: `INDEX-PID` for each start. The file is empty
+//! Files that servers leave in the directory of their version: `INDEX-PID` for each start. The file is empty
 //! until its server crashes. The time of its last change is then that of the crash.
 
 use std::{

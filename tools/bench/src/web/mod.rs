@@ -41,7 +41,7 @@ const PORT: u16 = 8080;
 const STALLED_AFTER: Duration = Duration::from_secs(120);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// The manifest of servers with these arguments, which leave their marks in this folder. Another folder makes
+/// The manifest of servers with these arguments, which leave their marks in this directory. Another directory makes
 /// another version.
 pub(crate) fn manifest(instances: usize, marks: &Path, arguments: &[&str]) -> anyhow::Result<LrpManifest> {
     let program = env::current_exe()?;
@@ -89,7 +89,7 @@ pub(crate) async fn run(client: &Client, manifest: &LrpManifest) -> anyhow::Resu
     Ok(())
 }
 
-/// Calls every instance, without a proxy. Instances that do not answer are missing.
+/// Calls every instance, without a proxy. Instances that do not respond are missing.
 pub(crate) async fn answers(client: &Client) -> anyhow::Result<BTreeMap<u32, Answer>> {
     let mut answers = BTreeMap::new();
     for instance in client.instances_of(GUID).await? {

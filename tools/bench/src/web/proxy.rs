@@ -21,7 +21,7 @@ use crate::{guarded::Guarded, http_client::HttpClient, load::Caller, process::Pr
 const PROGRAMS: [&str; 2] = ["haproxy", "/usr/sbin/haproxy"];
 const READY_WITHIN: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(20);
-/// The pause of a client after each answer. It leaves processor time for the nodes.
+/// The pause of a client after each response. It leaves processor time for the nodes.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The calls that HAProxy sends again.
@@ -116,7 +116,7 @@ impl Caller for Visitor {
     }
 }
 
-/// The configuration without the servers. After a reload, the old process answers each client once more, and
+/// The configuration without the servers. After a reload, the old process responds to each client once more, and
 /// the client connects again.
 fn config(address: SocketAddr, retries: Retries) -> String {
     let retries = match retries {

@@ -39,7 +39,7 @@ const CALL_BYTES: usize = 1024;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ServerArgs {
-    /// Folder for the marks of this start
+    /// Directory for the marks of this start
     #[arg(long, value_name = "DIR")]
     marks: PathBuf,
     /// Crash after this time
@@ -50,7 +50,7 @@ pub(crate) struct ServerArgs {
     unhealthy: bool,
 }
 
-/// The answer to every call.
+/// The response to every call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer {
     pub(crate) pid: u32,
@@ -98,7 +98,7 @@ fn variable<T: FromStr<Err: Display>>(name: &str) -> anyhow::Result<T> {
     text.parse().map_err(|error| anyhow!("{name} = {text}: {error}"))
 }
 
-/// Answers the calls of a connection.
+/// Responds to the calls of a connection.
 async fn serve(mut caller: TcpStream, status: StatusCode, lines: Arc<AtomicU64>) -> io::Result<()> {
     caller.set_nodelay(true)?;
     let mut received = BytesMut::with_capacity(CALL_BYTES);

@@ -98,7 +98,7 @@ fn job_id(number: u32) -> JobId {
     JobId([digit(3), digit(2), digit(1), digit(0)])
 }
 
-/// Answers a `create` call. The job returns its args.
+/// Responds to a `create` call. The job returns its args.
 fn created(call: CreateCall) -> Created {
     let output = CreateOutput { args: call.args, ..CreateOutput::default() };
     Created { job: call.job, result: Ok(output) }

@@ -36,7 +36,7 @@ impl Client {
     /// next event was deleted.
     ///
     /// # Errors
-    /// No node begins to answer within the time limit of one call.
+    /// No node begins to respond within the time limit of one call.
     pub async fn lrp_events(&self, after: Option<&str>) -> Result<EventStream, CallError> {
         let mut stream = EventStream {
             client: self.clone(),

@@ -162,7 +162,7 @@ fn withdraw(members: &Members, id: InvitationId) -> Decision {
     Ok((CommandOutput::Done, vec![Event::Members(MembersEvent::InvitationEnded { id })]))
 }
 
-/// A machine that asks again after a lost answer is a member already, and gets its node id again. That
+/// A machine that asks again after a lost response is a member already, and gets its node id again. That
 /// consumes no use of the invitation, which may be used up.
 fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
     match state.members.with_key(admit.key) {

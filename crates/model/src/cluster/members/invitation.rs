@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// A used-up invitation expires after this time at the latest. Until then, the machine that used it last can
-/// ask again after a lost answer.
+/// ask again after a lost response.
 const USED_UP_KEPT: Duration = Duration::from_secs(3_600);
 
 /// The public part of a join token.

@@ -48,7 +48,7 @@ pub struct Download {
     pub artifact: Arc<str>,
     /// The URL of a tgz or zip archive.
     pub from: Arc<str>,
-    /// A folder in the instance.
+    /// A directory in the instance.
     pub to: Arc<str>,
     /// The cell keeps the archive under this key for the next download; empty keeps nothing.
     pub cache_key: Arc<str>,
@@ -82,7 +82,7 @@ pub struct Run {
     /// The program; empty for the command of an image.
     pub path: Arc<str>,
     pub args: Vec<Arc<str>>,
-    /// The working directory; empty is the instance's own folder.
+    /// The working directory; empty is the instance's own directory.
     pub dir: Arc<str>,
     /// Added to the environment of the instance.
     pub env: Vec<EnvVar>,

@@ -65,7 +65,7 @@ impl<'a> Draft<'a> {
         Self { proposer: Some(proposer), ..Self::new(state, at) }
     }
 
-    /// Adds an event to the answer, and applies it to the copy.
+    /// Adds an event to the response, and applies it to the copy.
     pub(crate) fn record(&mut self, event: WorkflowEvent) {
         self.live.apply_to_copy(&event);
         self.events.push(event);

@@ -1,4 +1,4 @@
-//! Decides on commands about specs: a refusal, or an answer and events. Nothing is changed here.
+//! Decides on commands about specs: a refusal, or a response and events. Nothing is changed here.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -49,7 +49,7 @@ pub enum Work {
     Child(Box<Built>),
     /// Build a request of this type, and start it as a child.
     Request { request_type: Arc<str>, args: JsonMap },
-    /// Run this program, with the arguments behind it.
+    /// Run this binary, with the arguments behind it.
     Run(Vec<String>, Process),
     /// Create a job of the try's type with these args, and run it.
     Job(JsonMap, Process),

@@ -23,9 +23,9 @@ pub fn behind(committed: u64, applied: u64) -> u64 {
 
 pub(crate) struct ObservedNode<'a> {
     pub(crate) id: u64,
-    /// The status that the node reports; `None` if it did not answer.
+    /// The status that the node reports; `None` if it did not respond.
     pub(crate) status: Option<&'a ClusterStatus>,
-    /// Why it did not answer.
+    /// Why it did not respond.
     error: Option<&'a str>,
     /// The facts that other nodes know about it; `None` before its first start.
     pub(crate) known: Option<&'a NodeStatus>,
@@ -79,7 +79,7 @@ impl<'a> ObservedNode<'a> {
         }
     }
 
-    /// Why it did not answer; `None` if it did, or was not asked.
+    /// Why it did not respond; `None` if it did, or was not asked.
     pub(crate) fn error(&self) -> Option<&str> {
         self.error.filter(|_| self.is_asked)
     }

@@ -220,7 +220,7 @@ mod tests {
             let name = ServerName::try_from("localhost").unwrap();
             let (shown, seen) = tokio::join!(server.accept(ours), client.connect(name, theirs));
             let (mut shown, mut seen) = (shown.unwrap(), seen.unwrap());
-            // The client reads its tickets together with the first answer.
+            // The client reads its tickets together with the first response.
             shown.write_all(b"x").await.unwrap();
             shown.flush().await.unwrap();
             assert_eq!(seen.read_u8().await.unwrap(), b'x');

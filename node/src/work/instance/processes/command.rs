@@ -30,7 +30,7 @@ pub(super) struct Command {
     invocation: Invocation,
     /// The request, if the program is a helper.
     request: Option<Vec<u8>>,
-    /// Empty is the folder of the instance.
+    /// Empty is the directory of the instance.
     directory: String,
     user: Option<String>,
     open_files: Option<u64>,

@@ -1,4 +1,4 @@
-//! The folders of a cell.
+//! The directories of a cell.
 
 use std::{
     collections::BTreeSet,
@@ -13,22 +13,22 @@ use capstan_guardian::{output, protocol::instance::InstanceId};
 use super::{downloads, kept::Kept, output_name};
 use crate::os::files::make_unlisted;
 
-/// The directory of a container, in the folder of its instance.
+/// The directory of a container, in the directory of its instance.
 pub(super) const CONTAINER: &str = "container";
 
-/// The folders of a cell. All paths are absolute.
+/// The directories of a cell. All paths are absolute.
 #[derive(Debug, Clone)]
 pub struct Folders {
-    /// Has a folder for each instance. If instances run as other users, these must be able to reach it.
+    /// Has a directory for each instance. If instances run as other users, these must be able to reach it.
     pub instances: PathBuf,
-    /// Has a folder for the output of each index of each LRP.
+    /// Has a directory for the output of each index of each LRP.
     pub outputs: PathBuf,
     /// Fetched archives.
     pub downloads: PathBuf,
 }
 
 impl Folders {
-    /// The folders in a data directory, whose path is absolute.
+    /// The directories in a data directory, whose path is absolute.
     pub fn of(data: &Path) -> Self {
         let cell = data.join("cell");
         let below = |name| cell.join(name);
@@ -44,13 +44,13 @@ impl Folders {
         }
     }
 
-    /// The folder for the output of an index of an LRP, which may not exist. [`output::read_from`] reads it.
+    /// The directory for the output of an index of an LRP, which may not exist. [`output::read_from`] reads it.
     pub fn output_of(&self, process_guid: &str, index: u32) -> PathBuf {
         self.outputs.join(output_name(process_guid, index))
     }
 
     /// Removes the files of all instances but the `kept` ones. No others may run. Cached archives stay, and
-    /// so does output with lines younger than `output_age_max`. `remove` removes the folder of an instance.
+    /// so does output with lines younger than `output_age_max`. `remove` removes the directory of an instance.
     /// Blocks.
     ///
     /// # Errors
@@ -74,12 +74,12 @@ impl Folders {
         output::remove_old(&self.outputs, output_age_max)
     }
 
-    /// The folder of an instance.
+    /// The directory of an instance.
     pub(crate) fn instance(&self, id: InstanceId) -> PathBuf {
         self.instances.join(id.to_string())
     }
 
-    /// Makes the folders that are missing.
+    /// Makes the directories that are missing.
     pub(super) fn make(&self) -> io::Result<()> {
         for folder in [&self.instances, &self.outputs, &self.downloads] {
             make_unlisted(folder)?;
@@ -98,7 +98,7 @@ fn renew(output: &Path) -> io::Result<()> {
     }
 }
 
-/// The paths in a folder, which may be missing.
+/// The paths in a directory, which may be missing.
 fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

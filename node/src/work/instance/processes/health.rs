@@ -14,9 +14,9 @@ use tokio::{
 
 use crate::work::instance::driver::DriverError;
 
-/// The most bytes that a check reads of an answer.
+/// The most bytes that a check reads of a response.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
-/// The time for the rest of an answer after its status.
+/// The time for the rest of a response after its status.
 const REST_MAX: Duration = Duration::from_millis(100);
 /// The time for a relay to find out that no process listens inside.
 const RESET_MAX: Duration = Duration::from_millis(250);
@@ -107,7 +107,7 @@ mod tests {
 
     use super::*;
 
-    /// Gives this answer to one caller, and returns its request.
+    /// Gives this response to one caller, and returns its request.
     async fn answering(answer: &'static str) -> (SocketAddr, JoinHandle<String>) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();

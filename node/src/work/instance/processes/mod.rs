@@ -1,6 +1,6 @@
 //! The driver of a real cell: processes of this machine, started by the guardian.
 //!
-//! An instance has its own folder. Its processes run in a container (`container.rs`, `pull.rs`), or else on
+//! An instance has its own directory. Its processes run in a container (`container.rs`, `pull.rs`), or else on
 //! the machine itself, with `cell.netns` in their own network (`network.rs`). `contents.rs` provides its
 //! volumes and files, and `command.rs` starts its processes. The guardian writes their output to files.
 //! Processes of this binary move archives and files (`transfer.rs`), and end with the instance. The cell
@@ -186,7 +186,7 @@ impl HostCell {
     /// Removes the files of an instance that has ended.
     async fn remove_after(&self, id: InstanceId, ended: Result<(), GuardianGone>) {
         if ended.is_err() {
-            // The guardian is gone, and everything with it. The next incarnation removes the folder.
+            // The guardian is gone, and everything with it. The next incarnation removes the directory.
             return;
         }
         let downloads = self.folders.downloads.clone();
@@ -199,9 +199,9 @@ impl HostCell {
         }
     }
 
-    /// Removes the folder of an instance that has ended.
+    /// Removes the directory of an instance that has ended.
     pub(crate) async fn remove(&self, folder: PathBuf) -> io::Result<()> {
-        // The node cannot look into the folder of isolated work. The guardian can delete all files then.
+        // The node cannot look into the directory of isolated work. The guardian can delete all files then.
         let container = folder.join(CONTAINER);
         if let Some(images) = &self.images
             && !geteuid().is_root()
@@ -442,7 +442,7 @@ impl Driver for HostDriver {
     }
 }
 
-/// The folder for the output of one index, below [`Folders::outputs`]. A hash stands for a guid that is too
+/// The directory for the output of one index, below [`Folders::outputs`]. A hash stands for a guid that is too
 /// long for a file's name.
 pub fn output_name(process_guid: &str, index: u32) -> PathBuf {
     const NAME_BYTES_MAX: usize = 200;

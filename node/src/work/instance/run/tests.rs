@@ -123,7 +123,7 @@ async fn an_instance_whose_program_is_never_executed_never_runs() {
     let fake = || machine([("app", missing.clone()), ("check", checks(0)), ("first", checks(0))]);
     let mut run = start(&fake(), unwatched("app"));
     assert_eq!(run.next().await, (crashed("no such file"), 4));
-    // A successful check is not enough: another program may answer it.
+    // A successful check is not enough: another program may respond to it.
     let mut run = start(&fake(), watched("app", "check", 0));
     let reason = "2 error(s) occurred:\n\n* no such file\n* cancelled";
     assert_eq!(run.next().await, (crashed(reason), 4));

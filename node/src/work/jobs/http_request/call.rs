@@ -1,5 +1,5 @@
 //! The process of an `http-request`. It reads the description of the call from standard input, and makes the
-//! call. The body of the answer goes to standard output.
+//! call. The body of the response goes to standard output.
 
 use std::{
     fmt,
@@ -17,7 +17,7 @@ use ureq::{
 use super::{Stored, credentials::Target, redirect};
 use crate::work::helper;
 
-/// The most bytes of an answer that are read. The output of the job keeps the last of them.
+/// The most bytes of a response that are read. The output of the job keeps the last of them.
 const BODY_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The most redirections that one call follows.
 const REDIRECTS_MAX: u32 = 10;
@@ -105,7 +105,7 @@ fn request(stored: &Stored, target: &Target<'_>) -> Result<Request<()>, ureq::ht
     request.body(())
 }
 
-/// Calls once. `left` is the time limit for the whole call, the body of the answer included.
+/// Calls once. `left` is the time limit for the whole call, the body of the response included.
 fn send(
     agent: &Agent,
     request: Request<impl AsSendBody>,

@@ -1,7 +1,7 @@
-//! `http-request`: makes one HTTP call, and fails if the status of the answer is not an expected one.
+//! `http-request`: makes one HTTP call, and fails if the status of the response is not an expected one.
 //!
-//! A process of this program makes the call ([`call::main`]). So the call is stopped, fenced, bounded and
-//! logged like every other job. The body of the answer is the standard output of the job.
+//! A process of this binary makes the call ([`call::main`]). So the call is stopped, fenced, bounded and
+//! logged like every other job. The body of the response is the standard output of the job.
 
 pub mod call;
 mod credentials;

@@ -1,6 +1,6 @@
 //! `lrp/…`: jobs for requests that deploy long-running processes.
 //!
-//! Like an `http-request`, each is a process of this program ([`process::main`]), which reads its order from
+//! Like an `http-request`, each is a process of this binary ([`process::main`]), which reads its order from
 //! standard input and calls the API of the nodes (ADR 10). So it is fenced, bounded and logged like every
 //! other job. All of them can be repeated safely.
 

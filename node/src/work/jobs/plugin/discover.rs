@@ -19,7 +19,7 @@ use crate::work::{
 const PLUGINS_MAX: usize = 256;
 /// The beginning of the names of built-in types that take no slot.
 const RESERVED: &str = "lrp/";
-/// The most folders between the jobs directory and a plugin.
+/// The most directories between the jobs directory and a plugin.
 const DEPTH_MAX: usize = 4;
 
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +36,7 @@ pub enum DiscoverError {
 }
 
 /// Adds every executable below `directory` to `types`. Its name is its path within the directory, such as
-/// `host/stop`. Skips names that begin with a dot, and links to folders. A link to a file must not lead out
+/// `host/stop`. Skips names that begin with a dot, and links to directories. A link to a file must not lead out
 /// of the directory. Notes files that are not executable, for errors about a type of their name.
 ///
 /// # Errors

@@ -57,7 +57,7 @@ pub struct Plugin {
     described: Arc<Mutex<Option<Described>>>,
 }
 
-/// The answer of `describe`, shared by all callers that wait for it.
+/// The response of `describe`, shared by all callers that wait for it.
 type Described = Shared<BoxFuture<'static, Result<Arc<Manifest>, CreateError>>>;
 
 /// Runs the calls of all plugins of a node, at most [`CALLS_AT_ONCE`] at the same time.
@@ -103,13 +103,13 @@ impl Plugin {
             manifest.map(Arc::new).map_err(|error| plugin.failure("describe", &error.to_string()))
         };
         let answer = answer.boxed().shared();
-        // If the caller stops waiting, others still get the answer.
+        // If the caller stops waiting, others still get the response.
         runtime::spawn(answer.clone());
         *described = Some(answer.clone());
         answer
     }
 
-    /// Runs the plugin for an answer. The error of a failed run quotes the last line of its standard error.
+    /// Runs the plugin for a response. The error of a failed run quotes the last line of its standard error.
     async fn call(&self, verb: &str, stdin: Vec<u8>) -> Result<Arc<Outcome>, CreateError> {
         let spec = StartSpec {
             args: vec![verb.to_owned()],
@@ -160,7 +160,7 @@ impl Caller {
         Self { executor, permits: Arc::new(Semaphore::new(CALLS_AT_ONCE)) }
     }
 
-    /// Runs a process for its answer. It counts among the running calls until it has ended, even if its
+    /// Runs a process for its response. It counts among the running calls until it has ended, even if its
     /// caller has given up.
     async fn call(&self, spec: StartSpec) -> Result<Arc<Outcome>, StartRefused> {
         let permit = Arc::clone(&self.permits).acquire_owned().await.expect("it is never closed");
@@ -169,7 +169,7 @@ impl Caller {
             let _permit = permit;
             executor.call(spec, CALL_MAX).await
         });
-        // Without an answer, the runtime has ended, and this incarnation with it.
+        // Without a response, the runtime has ended, and this incarnation with it.
         called.await.unwrap_or(Err(StartRefused::NotBegun))
     }
 }

@@ -58,7 +58,7 @@ fn parts(offset: u64, len: usize) -> impl Iterator<Item = Part> {
     })
 }
 
-/// A request that the device has answered.
+/// A request that the device has completed.
 enum Request {
     Write { offset: u64, bytes: Vec<u8> },
     Flush,
@@ -108,12 +108,12 @@ impl Recorder {
         self.lock().now.clone()
     }
 
-    /// The number of requests that it has answered.
+    /// The number of requests that it has completed.
     pub(super) fn answered(&self) -> usize {
         self.lock().requests.len()
     }
 
-    /// Its content after a power cut, at the moment when it had answered this number of requests.
+    /// Its content after a power cut, at the moment when it had completed this number of requests.
     pub(super) fn after_power_cut(&self, answered: usize, cache: &mut Cache) -> Blocks {
         let state = self.lock();
         let requests = &state.requests[..answered];

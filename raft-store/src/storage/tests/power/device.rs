@@ -47,7 +47,7 @@ pub(super) fn connect() -> io::Result<File> {
     OpenOptions::new().read(true).write(true).custom_flags(nix::libc::O_CLOEXEC).open("/dev/fuse")
 }
 
-/// Answers the kernel from the mount until the unmount.
+/// Responds to the kernel from the mount until the unmount.
 pub(super) fn serve(mut kernel: File, recorder: Arc<Recorder>) -> JoinHandle<io::Result<()>> {
     thread::spawn(move || {
         let mut request = vec![0; WRITE_BYTES_MAX as usize + 4096];
@@ -74,7 +74,7 @@ pub(super) fn serve(mut kernel: File, recorder: Arc<Recorder>) -> JoinHandle<io:
     })
 }
 
-/// The answer to one request; `None` if none is expected.
+/// The response to one request; `None` if none is expected.
 fn answer(request: &[u8], recorder: &Recorder) -> Option<Vec<u8>> {
     let (opcode, unique) = (u32_at(request, 4), u64_at(request, 8));
     let body = &request[HEADER_BYTES..];

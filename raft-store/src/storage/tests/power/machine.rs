@@ -2,7 +2,7 @@
 //! mounted as ext4.
 //!
 //! Its mounts vanish with it. It prints lines to its standard output, which is a socket, and waits for an
-//! answer to each. So for each line, the test knows exactly how many requests the disk had answered by then.
+//! answer to each. So for each line, the test knows exactly how many requests the disk had completed by then.
 
 use std::{
     fs::{self, File},
@@ -130,7 +130,7 @@ impl Inside {
         Some((inside, std::env::var(TASK).unwrap()))
     }
 
-    /// Prints a line and waits for the answer.
+    /// Prints a line and waits for the response.
     pub(super) fn print(&mut self, line: &str) {
         let printed = self.socket.write_all(format!("> {line}\n").as_bytes());
         if printed.and_then(|()| self.socket.read_exact(&mut [0])).is_err() {
@@ -161,7 +161,7 @@ impl Inside {
             .arg(self.device()))
     }
 
-    /// Mounts the file system, which repairs it after a power cut, and returns its folder.
+    /// Mounts the file system, which repairs it after a power cut, and returns its directory.
     pub(super) fn mount(&self) -> io::Result<&Path> {
         let folder = self.folder.join("data");
         run(Command::new("mount")

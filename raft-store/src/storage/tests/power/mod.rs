@@ -87,7 +87,7 @@ fn formatted() -> io::Result<Blocks> {
     if line == "formatted" { Ok(disk.blocks()) } else { Err(io::Error::other(line)) }
 }
 
-/// The lines of a writer, each with the number of requests that its disk had answered by then, and its disk.
+/// The lines of a writer, each with the number of requests that its disk had completed by then, and its disk.
 struct Run {
     lines: Vec<(usize, String)>,
     disk: Arc<Recorder>,
@@ -231,7 +231,7 @@ fn a_power_cut_loses_nothing_that_was_acknowledged() {
     assert!(forgetful > 0 || cuts < CUTS_DEFAULT, "none of {cuts} power cuts has taken anything");
 }
 
-/// This does not leave out the syncs of folders, because ext4 commits all names with the next sync of any
+/// This does not leave out the syncs of directories, because ext4 commits all names with the next sync of any
 /// file. `exhaustive` does.
 #[test]
 fn a_sync_that_is_left_out_shows_in_a_power_cut() {

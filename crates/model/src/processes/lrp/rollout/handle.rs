@@ -145,7 +145,7 @@ fn earlier(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Option<u32> {
     before.filter(|number| lrps.program(guid, *number) != present).max()
 }
 
-/// The answer to a command that was accepted. `state` does not include its events yet.
+/// The response to a command that was accepted. `state` does not include its events yet.
 pub(crate) fn answer(state: &State, command: &LrpCommand, events: &[LrpEvent]) -> CommandOutput {
     let guid = match command {
         LrpCommand::Apply(apply) => &apply.guid,

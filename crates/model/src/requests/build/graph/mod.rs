@@ -2,7 +2,7 @@
 //!
 //! A [`Builder`] walks the request's sequence and those it calls. It builds each node once all its
 //! dependencies are built. [`Builder::step`] returns the jobs that need their type's `create`, in groups as
-//! large as the order allows. The answers may arrive in any order: the chain does not depend on it.
+//! large as the order allows. The responses may arrive in any order: the chain does not depend on it.
 //!
 //! A sequence called by node `n` becomes `sequence_n_begin → S_begin → … → S_end → sequence_n_end`, all of
 //! them real jobs of type `noop`. The request itself becomes `request_R_begin → R_begin → … → R_end →
@@ -63,7 +63,7 @@ pub enum BuildProgress {
 /// A job that its type has to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateCall {
-    /// The answer repeats it. The job may get another id in the chain.
+    /// The response repeats it. The job may get another id in the chain.
     pub job: JobId,
     pub job_type: Arc<str>,
     /// Its node's name.
@@ -72,7 +72,7 @@ pub struct CreateCall {
     pub args: JsonMap,
 }
 
-/// The answer of a job type.
+/// The response of a job type.
 #[derive(Debug, Clone)]
 pub struct Created {
     pub job: JobId,

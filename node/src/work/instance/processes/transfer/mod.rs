@@ -35,7 +35,7 @@ pub(super) const WRONG_CHECKSUM: i32 = 5;
 /// The time to connect.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-/// The validators from the server of an archive. With them it can answer that it has no newer one.
+/// The validators from the server of an archive. With them it can respond that it has no newer one.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Validators {
     etag: Option<String>,

@@ -238,7 +238,7 @@ impl Default for Watch {
 }
 
 impl Watch {
-    /// Reports progress. `None` means that the cluster cannot answer now, as during a failover.
+    /// Reports progress. `None` means that the cluster cannot respond now, as during a failover.
     fn poll<P: Display, T>(
         &mut self,
         seen: Result<(P, T), CallError>,
@@ -261,7 +261,7 @@ impl Watch {
     }
 
     async fn pause(&mut self, started: Instant, wait_max: Duration) -> Result<(), LrpJobError> {
-        // Without answers, nothing else notices the time limit.
+        // Without responses, nothing else notices the time limit.
         if !self.answered && started.elapsed() >= wait_max {
             return Err(LrpJobError::Unreachable(format_duration(wait_max)));
         }

@@ -1,4 +1,4 @@
-//! The jobs against a node that answers from a script.
+//! The jobs against a node that responds from a script.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +10,7 @@ use tokio::{
 
 use super::*;
 
-/// The beginning of the next call, and the status and body of its answer.
+/// The beginning of the next call, and the status and body of its response.
 type Expected = (&'static str, u16, String);
 
 /// A node, and the calls that it received.
@@ -20,7 +20,7 @@ struct Node {
 }
 
 impl Node {
-    /// Starts a node that answers these calls in this order. The last answer repeats.
+    /// Starts a node that responds to these calls in this order. The last response repeats.
     async fn start(script: Vec<Expected>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -37,7 +37,7 @@ impl Node {
                 }
                 let call = String::from_utf8(call).unwrap();
                 let (begin, status, body) = script.next().or(last.clone()).unwrap();
-                // An unexpected call gets an answer that shows it.
+                // An unexpected call gets a response that shows it.
                 let (status, body) = if call.starts_with(begin) {
                     (status, body.clone())
                 } else {
