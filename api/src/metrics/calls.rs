@@ -38,7 +38,7 @@ impl CallMetrics {
         Self(operations.map(|operation| (operation, OperationMetrics::new(operation))).collect())
     }
 
-    /// Counts one answered call.
+    /// Counts one completed call.
     pub(crate) fn record(&self, operation: &str, status: StatusCode, took: Duration) {
         let metrics = &self.0[operation];
         let counter = match status.as_u16() {

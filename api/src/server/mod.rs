@@ -213,7 +213,7 @@ async fn serve_calls<S>(
     }
 }
 
-/// Answers 503 without waiting for the client. Reads an HTTP request that has already arrived, because
+/// Returns 503 without waiting for the client. Reads an HTTP request that has already arrived, because
 /// closing with unread bytes resets the connection.
 fn refuse(stream: TcpStream) {
     let sent = stream.into_std().and_then(|mut stream| {

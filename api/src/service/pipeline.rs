@@ -44,7 +44,7 @@ use crate::{
 /// for a commit.
 const CALLS_MAX: usize = 16_384;
 
-/// The delay of some calls and answers in simulations.
+/// The delay of some calls and responses in simulations.
 const LATE: Duration = Duration::from_millis(15);
 
 pub(super) struct Pipeline {

@@ -22,7 +22,7 @@ pub struct Reports {
     reader: OwnedReadHalf,
     inbox: Inbox<ToNode>,
     buffer: Vec<u8>,
-    /// The question that [`Report::Begun`] answers. It is answered after the caller has handled that report.
+    /// The question that [`Report::Begun`] is the reply. It is answered after the caller has handled that report.
     begun: Option<QuestionId>,
 }
 

@@ -40,7 +40,7 @@ pub enum ToGuardian {
     /// with [`ToNode::Begun`]. It starts nothing before the first of these. `keeps` spares the instances of
     /// earlier incarnations, with all processes that have a step.
     Begin { id: QuestionId, incarnation: Incarnation, keeps: bool },
-    /// Starts a process unless its key is registered. [`ToNode::Start`] answers.
+    /// Starts a process unless its key is registered. [`ToNode::Start`] is the reply.
     Start { id: QuestionId, spec: StartSpec },
     /// Asks a process to stop: SIGTERM to its group now, SIGKILL after `grace`. A repeat never lengthens the
     /// grace. An unknown or ended key changes nothing.
@@ -48,13 +48,13 @@ pub enum ToGuardian {
     /// Acknowledges the end of a process. The guardian drops its output and keeps only the key. Has no effect
     /// while the process runs.
     Forget { key: ProcessKey },
-    /// Asks for the register. [`ToNode::Register`] answers.
+    /// Asks for the register. [`ToNode::Register`] is the reply.
     List { id: QuestionId },
     /// Allows jobs to run until this moment. Before the first one, jobs need no lease. An earlier moment than
     /// the known one has no effect.
     ValidUntil(BootTime),
     /// Starts a process of an instance, unless its number was used or its step has a process already.
-    /// [`ToNode::Start`] answers.
+    /// [`ToNode::Start`] is the reply.
     StartInInstance { id: QuestionId, spec: InstanceSpec },
     /// Signals a process of an instance. Has no effect if the process is unknown or has ended.
     SignalInInstance { process: InstanceProcess, signal: InstanceSignal },
@@ -62,25 +62,25 @@ pub enum ToGuardian {
     EndInstance { id: QuestionId, instance: InstanceId },
     /// Adds lines of the cell itself to an output.
     Say(OwnLines),
-    /// Asks for the limits of instances that this machine does not support. [`ToNode::Unlimited`] answers.
+    /// Asks for the limits of instances that this machine does not support. [`ToNode::Unlimited`] is the reply.
     Limits { id: QuestionId },
-    /// Asks for the output of a running process after a place. [`ToNode::Output`] answers.
+    /// Asks for the output of a running process after a place. [`ToNode::Output`] is the reply.
     ReadOutput { id: QuestionId, key: ProcessKey, after: OutputPlace },
-    /// Asks for the resources that instances use. [`ToNode::Usages`] answers.
+    /// Asks for the resources that instances use. [`ToNode::Usages`] is the reply.
     Measure { id: QuestionId, instances: Vec<InstanceId> },
     /// Registers an instance before its first process, or replaces its note.
     OpenInstance { instance: InstanceId, note: Vec<u8> },
-    /// Asks for the instances that do not end. [`ToNode::Kept`] answers.
+    /// Asks for the instances that do not end. [`ToNode::Kept`] is the reply.
     ListInstances { id: QuestionId },
-    /// Asks for the time since a node first asked this about the step. [`ToNode::Since`] answers.
+    /// Asks for the time since a node first asked this about the step. [`ToNode::Since`] is the reply.
     TimeStep { id: QuestionId, instance: InstanceId, step: StepId },
-    /// Kills everything, instances too. [`ToNode::AllEnded`] answers. Nothing starts afterwards, until
+    /// Kills everything, instances too. [`ToNode::AllEnded`] is the reply. Nothing starts afterwards, until
     /// another incarnation begins.
     EndAll { id: QuestionId },
     /// As [`ToGuardian::EndInstance`], but sends SIGTERM first, and waits up to `grace` for the ends.
     StopInstance { id: QuestionId, instance: InstanceId, grace: Duration },
     /// Runs all further processes of this node as another user, in the work directory. `None` is the default
-    /// directory. It comes before [`ToGuardian::Begin`], and [`ToNode::Isolated`] answers.
+    /// directory. It comes before [`ToGuardian::Begin`], and [`ToNode::Isolated`] is the reply.
     Isolate { id: QuestionId, user: String, directory: Option<PathBuf> },
     /// Removes the directory of an isolated try or instance, whose files the node may not remove.
     Remove { folder: PathBuf },

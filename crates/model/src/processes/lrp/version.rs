@@ -36,7 +36,7 @@ pub struct LrpVersion {
 /// A check that the cell itself makes. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Health {
-    /// A GET of this path answers with a status from 200 to 399.
+    /// A GET of this path responds with a status from 200 to 399.
     Http { port: u16, path: Arc<str> },
     /// The port accepts connections.
     Tcp { port: u16 },

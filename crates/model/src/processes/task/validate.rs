@@ -1,4 +1,4 @@
-//! Checks tasks, and answers in the words that Diego's clients know.
+//! Checks tasks, and reports errors in the words that Diego's clients know.
 
 use capstan_types::{Extras, TaskCreate};
 

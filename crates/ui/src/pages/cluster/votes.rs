@@ -1,4 +1,4 @@
-//! The voters that answer, and how many more may fail.
+//! The voters that respond, and how many more may fail.
 
 use capstan_types::{
     cluster::{ClusterStatus, NodeView, Role},
@@ -9,7 +9,7 @@ use crate::parts::Look;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Votes {
-    /// The voters that answer.
+    /// The voters that respond.
     up: Vec<u64>,
     /// The number of all voters.
     all: usize,
@@ -17,7 +17,7 @@ pub(super) struct Votes {
 }
 
 impl Votes {
-    /// `None` if only the leader knows which voters answer: before version 2, nodes do not ask each other.
+    /// `None` if only the leader knows which voters respond: before version 2, nodes do not ask each other.
     pub(super) fn of(best: &ClusterStatus, views: &[NodeView]) -> Option<Self> {
         let is_known = best.state == Role::Leader || !best.members.is_empty();
         let answered = |id: u64| views.iter().any(|view| view.id == id && view.status.is_some());

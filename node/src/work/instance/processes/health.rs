@@ -21,7 +21,7 @@ const REST_MAX: Duration = Duration::from_millis(100);
 /// The time for a relay to find out that no process listens inside.
 const RESET_MAX: Duration = Duration::from_millis(250);
 
-/// Succeeds if a GET of this path answers with a status from 200 to 399. Tries the addresses in their order.
+/// Succeeds if a GET of this path responds with a status from 200 to 399. Tries the addresses in their order.
 pub(super) async fn http(addresses: &[SocketAddr], path: &str) -> Result<(), DriverError> {
     match get(addresses, path).await {
         Ok(200..=399) => Ok(()),
@@ -72,7 +72,7 @@ async fn get(addresses: &[SocketAddr], path: &str) -> io::Result<u16> {
     Ok(status)
 }
 
-/// Reads up to the status of the final answer. Interim answers with a status below 200 may come before it.
+/// Reads up to the status of the final response. Interim responses with a status below 200 may come before it.
 async fn final_status(answer: &mut (impl AsyncBufRead + Unpin)) -> io::Result<u16> {
     loop {
         let line = read_line(answer).await?;

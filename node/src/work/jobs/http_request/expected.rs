@@ -23,7 +23,7 @@ impl Expected {
         self.ranges.iter().any(|range| range.contains(&code))
     }
 
-    /// Whether a redirection is itself an expected answer, so that the call must not follow it.
+    /// Whether a redirection is itself an expected response, so that the call must not follow it.
     pub(super) fn contains_redirection(&self) -> bool {
         REDIRECTIONS.filter(|code| *code != NOT_MODIFIED).any(|code| self.contains(code))
     }

@@ -157,7 +157,7 @@ impl Situation<'_> {
         if seen.sound { Ok(()) } else { Err("its clock or its disk is not in order") }
     }
 
-    /// Refuses a set of voters of which no majority answers.
+    /// Refuses a set of voters of which no majority responds.
     fn check_majority(&self, voters: &Nodes) -> Result<(), Blocked> {
         let answers = |node: &NodeId| self.seen.get(node).is_some_and(|seen| seen.silence <= ANSWERS_WITHIN);
         let up = voters.iter().filter(|node| **node == self.me || answers(node)).count();

@@ -1,4 +1,4 @@
-//! Checks desired LRPs, and answers in the words that Diego's clients know.
+//! Checks desired LRPs, and reports errors in the words that Diego's clients know.
 //!
 //! An error lists all faults. Clients may rely on their order: first those that Diego finds at once, then
 //! those that it finds only when it stores an LRP.

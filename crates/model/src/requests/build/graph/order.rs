@@ -1,5 +1,5 @@
 //! The order of the specs. The builder adds jobs in a different order: it builds a node after those on which
-//! the node depends, and some job types answer late.
+//! the node depends, and some job types respond late.
 
 use std::{collections::BTreeMap, iter};
 
