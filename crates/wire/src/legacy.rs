@@ -2,6 +2,7 @@
 //!
 //! The strings here are frozen. Apply calls [`placement_error`], so another result would make replicas differ.
 
+pub mod copied;
 pub mod output;
 
 use crate::cluster::{PlacementError, PlacementErrorKind, UpdateFailure};
@@ -36,6 +37,13 @@ pub(crate) fn index(reason: &str, guid: &str) -> Option<u32> {
 /// The node that lacks the key of a secret, according to a `crash_reason`.
 pub fn node_without_key(reason: &str) -> Option<u64> {
     reason.strip_prefix("cannot be placed on node ")?.split_once(':')?.0.parse().ok()
+}
+
+/// The words of an audit record's description, each with whether it is the id of a request.
+pub fn audit_words(what: &str) -> impl Iterator<Item = (&str, bool)> {
+    let is_id = |word: &str| word.len() == 20 && word.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'v'));
+    let previous = std::iter::once("").chain(what.split(' '));
+    what.split(' ').zip(previous).map(move |(word, previous)| (word, previous == "request" && is_id(word)))
 }
 
 /// Whether a response refuses plain HTTP. It is plain text, because the node has not read the request.

@@ -1,7 +1,7 @@
 //! Moments, durations, sizes and values in words; [`events`] has the sentences about events, and
 //! [`differences`] compares manifests.
 
-pub mod copied;
+pub use crate::legacy::copied;
 pub mod differences;
 pub mod events;
 pub mod version;

@@ -14,8 +14,6 @@ use crate::{
     parts::{at, command, empty, failure},
 };
 
-/// The digits of the id of a request.
-const REQUEST_ID_LEN: usize = 20;
 /// The kinds of changes, by the permission that they need.
 const CHANGES: [(&str, &str); 8] = [
     ("requests:start", "Started, retried and approved requests"),
@@ -131,16 +129,10 @@ fn row(record: &AuditRecord) -> Row {
 
 /// The description of a change, with links to the requests that it names.
 fn linked(what: &str) -> Markup {
-    let words: Vec<&str> = what.split(' ').collect();
-    let is_digit = |b: u8| matches!(b, b'0'..=b'9' | b'a'..=b'v');
-    let is_request = |at: usize| {
-        let word = words[at];
-        at > 0 && words[at - 1] == "request" && word.len() == REQUEST_ID_LEN && word.bytes().all(is_digit)
-    };
     html! {
-        @for (at, word) in words.iter().enumerate() {
+        @for (at, (word, is_request)) in capstan_types::legacy::audit_words(what).enumerate() {
             @if at > 0 { " " }
-            @if is_request(at) { a href={ "/ui/requests/" (word) } { (word) } } @else { (word) }
+            @if is_request { a href={ "/ui/requests/" (word) } { (word) } } @else { (word) }
         }
     }
 }
