@@ -1,5 +1,6 @@
 //! Errors as a code and a message. [`crate::http::error`] has their statuses.
 
+use capstan_model::cluster::labels::MachineNames;
 use capstan_types::cluster::ErrorBody;
 
 use crate::http::{
@@ -9,8 +10,8 @@ use crate::http::{
 };
 
 /// `surface` is [`Surface::Cluster`], or [`Surface::Live`] for the script of the web UI.
-pub(crate) fn response(error: &ApiError, surface: Surface) -> Response {
-    error.render(surface, |status, code, message| {
+pub(crate) fn response(error: &ApiError, surface: Surface, names: &MachineNames) -> Response {
+    error.render(surface, names, |status, code, message| {
         response::json(status, &ErrorBody { code: code.to_owned(), message })
     })
 }

@@ -89,7 +89,7 @@ pub(crate) async fn call(
             Ok(response::json(StatusCode::OK, &HookAccepted { id: None }))
         }
         Err(error) => {
-            let (status, reason) = error.shown();
+            let (status, reason) = error.shown(&state.names());
             // Without a leader, nothing can be recorded.
             if !matches!(error, ApiError::Create(_)) {
                 note(api, &name, status, &reason).await;

@@ -32,13 +32,16 @@ pub(crate) mod usage;
 pub(crate) mod variables;
 pub(crate) mod volumes;
 
-use crate::http::{
-    error::ApiError,
-    request::Surface,
-    response::{Response, at_index},
+use crate::{
+    context::Context,
+    http::{
+        error::ApiError,
+        request::Surface,
+        response::{Response, at_index},
+    },
 };
 
 /// A refusal with the index of the state that refused. The node may have applied more since.
-fn refused(error: impl Into<ApiError>, index: u64) -> Response {
-    at_index(error::response(&error.into(), Surface::Cluster), index)
+fn refused(api: &Context, error: impl Into<ApiError>, index: u64) -> Response {
+    at_index(error::response(&error.into(), Surface::Cluster, &api.names()), index)
 }

@@ -13,7 +13,6 @@ use crate::{
         response::{self, Response, at_index},
     },
     ops::{
-        machines::node_name,
         nodes::{resolve, views},
         volumes::{left_by_drain, pinned_to},
     },
@@ -47,7 +46,7 @@ pub(crate) async fn drain(
 pub(crate) async fn lead(api: &Context, id: &str) -> Result<Response, ApiError> {
     let (cluster, node) = (&api.parts.cluster, resolve(api, id).await?);
     let view = cluster.read(Consistency::Linearizable).await?;
-    let name = node_name(view.state(), node);
+    let name = view.state().names().node(node);
     if view.state().is_worker(node) {
         return Err(Refusal::NotFit { node: name, reason: "it is a worker".to_owned() }.into());
     }

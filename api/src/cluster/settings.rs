@@ -41,7 +41,7 @@ pub(crate) async fn put(
     let Committed { reply, index } = api.parts.cluster.propose(Command::SetSetting(setting), options).await?;
     Ok(match reply {
         Ok(_) => at_index(response::json(StatusCode::OK, &entry(&setting)), index),
-        Err(rejection) => refused(rejection, index),
+        Err(rejection) => refused(api, rejection, index),
     })
 }
 

@@ -58,7 +58,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result
     let store = &view.state().specs;
     let record = match find(store, version) {
         Ok(record) => record,
-        Err(error) => return Ok(refused(error, view.index())),
+        Err(error) => return Ok(refused(api, error, view.index())),
     };
     let text =
         |(path, text): (&Arc<str>, &Arc<str>)| SpecText { path: path.to_string(), text: text.to_string() };
@@ -96,7 +96,7 @@ pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Res
     let view = read::view(&api.parts.cluster, head).await?;
     let to = match find(&view.state().specs, version) {
         Ok(record) => record.id,
-        Err(error) => return Ok(refused(error, view.index())),
+        Err(error) => return Ok(refused(api, error, view.index())),
     };
     // The secrets of an older version may have been deleted. Specs that cannot be loaded need none.
     let specs = SpecsInUse::default().version(view.state(), Some(to)).await.unwrap_or_default();
@@ -114,7 +114,7 @@ async fn propose(
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     let reply = match reply {
         Ok(reply) => reply,
-        Err(rejection) => return Ok(refused(rejection, index)),
+        Err(rejection) => return Ok(refused(api, rejection, index)),
     };
     let CommandOutput::SpecsPushed { version, changed } = reply else {
         unreachable!("a push is answered as one")

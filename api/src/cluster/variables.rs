@@ -37,7 +37,7 @@ pub(crate) async fn put(
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     let reply = match reply {
         Ok(reply) => reply,
-        Err(rejection) => return Ok(refused(rejection, index)),
+        Err(rejection) => return Ok(refused(api, rejection, index)),
     };
     let CommandOutput::VariablePut { revision, created } = reply else {
         unreachable!("a put is answered as one")
@@ -53,7 +53,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Re
     let view = read::view(&api.parts.cluster, head).await?;
     let Some(variable) = view.state().variables.get(&name) else {
         let missing = InputError::NoSuchVariable { name: name.as_str().to_owned() };
-        return Ok(refused(missing, view.index()));
+        return Ok(refused(api, missing, view.index()));
     };
     let mut response = response::with_body(StatusCode::OK, response::OCTETS, variable.value.clone());
     response.headers_mut().insert(ETAG, headers::etag(variable.revision));
@@ -67,7 +67,7 @@ pub(crate) async fn delete(api: &Context, head: &Head<'_>, name: &str) -> Result
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     Ok(match reply {
         Ok(_) => at_index(response::empty(StatusCode::NO_CONTENT), index),
-        Err(rejection) => refused(rejection, index),
+        Err(rejection) => refused(api, rejection, index),
     })
 }
 

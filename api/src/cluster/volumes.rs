@@ -38,7 +38,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
 
 pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
     let name = volume_name(name)?;
-    Ok(entry(&read::view(&api.parts.cluster, head).await?, name))
+    Ok(entry(api, &read::view(&api.parts.cluster, head).await?, name))
 }
 
 pub(crate) async fn create(
@@ -77,19 +77,19 @@ async fn propose(
     let Committed { reply, index } =
         cluster.propose(Command::Volume(command), auth::options(head, body)?).await?;
     Ok(match reply {
-        Err(rejection) => refused(rejection, index),
+        Err(rejection) => refused(api, rejection, index),
         Ok(_) if is_removal => at_index(response::empty(StatusCode::ACCEPTED), index),
-        Ok(_) => entry(&cluster.read(Consistency::AtLeast(index)).await?, name),
+        Ok(_) => entry(api, &cluster.read(Consistency::AtLeast(index)).await?, name),
     })
 }
 
-fn entry(view: &View, name: VolumeName) -> Response {
+fn entry(api: &Context, view: &View, name: VolumeName) -> Response {
     let state = view.state();
     match state.volumes.get(name.as_str()) {
         Some(volume) => {
             at_index(response::json(StatusCode::OK, &to_wire(state, &name, volume)), view.index())
         }
-        None => refused(Rejection::NoSuchVolume { name }, view.index()),
+        None => refused(api, Rejection::NoSuchVolume { name }, view.index()),
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) mod streams;
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::machine::state::State;
+use capstan_model::{cluster::labels::MachineNames, machine::state::State};
 use capstan_raft_store::{
     handle::ClusterHandle,
     ports::{Clock, Entropy},
@@ -92,6 +92,11 @@ impl Context {
             specs: SpecsInUse::default(),
             parts,
         }
+    }
+
+    /// The names of the machines, as far as this node has applied the log.
+    pub(crate) fn names(&self) -> MachineNames {
+        self.parts.cluster.view().state().names()
     }
 
     /// The specs that new requests are built from.

@@ -37,6 +37,6 @@ pub(crate) fn to_wire(record: Record) -> AuditRecord {
         caller: record.caller.to_string(),
         token: record.token.map(|id| id.to_string()),
         operation: record.operation.name().to_owned(),
-        what: record.what.to_string(),
+        what: record.with_names.unwrap_or(record.what).to_string(),
     }
 }

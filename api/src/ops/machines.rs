@@ -6,13 +6,9 @@ use capstan_model::{
     cluster::labels::Selector,
     ids::{Incarnation, NodeId},
     machine::{state::State, versions::V4},
-    processes::lrp::cell::cell_id,
     requests::request::LiveRequest,
 };
-use capstan_types::{
-    cluster::{Machine, MachineKind, MachineList, MachineState},
-    words,
-};
+use capstan_types::cluster::{Machine, MachineKind, MachineList, MachineState};
 
 use crate::{
     context::Context,
@@ -153,7 +149,7 @@ pub(crate) fn why_not_called(api: &Context, state: &State, node: NodeId) -> Opti
         down @ (MachineState::Joining
         | MachineState::Restarting
         | MachineState::Unreachable
-        | MachineState::Lost) => Some(format!("node {} is {}", node_name(state, node), down.name())),
+        | MachineState::Lost) => Some(format!("node {} is {}", state.names().node(node), down.name())),
         _ if !state.allows(V4) => Some(format!(
             "until the upgrade to cluster version {V4} is final, only node {node} itself can show it"
         )),
@@ -164,16 +160,6 @@ pub(crate) fn why_not_called(api: &Context, state: &State, node: NodeId) -> Opti
 /// `None` before the node has a name, and after its removal.
 pub(crate) fn name(state: &State, node: NodeId) -> Option<String> {
     state.labels.get(node).map(|row| row.name.to_string())
-}
-
-/// The name of a machine for a message, or else its node id.
-pub(crate) fn node_name(state: &State, node: NodeId) -> String {
-    words::machine(node, name(state, node).as_deref())
-}
-
-/// The name of a machine for a message, or else its cell id.
-pub(crate) fn cell_name(state: &State, node: NodeId) -> String {
-    words::machine(cell_id(node), name(state, node).as_deref())
 }
 
 pub(crate) fn kind(state: &State, node: NodeId) -> MachineKind {

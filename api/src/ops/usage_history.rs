@@ -34,7 +34,7 @@ async fn fetch(api: &Context, state: &State, node: NodeId, instance: Option<u128
         return unavailable(reason);
     }
     let history = api.parts.instance_usage.history(node, instance).await;
-    let name = machines::node_name(state, node);
+    let name = state.names().node(node);
     history.unwrap_or_else(|reason| unavailable(format!("node {name} does not respond: {reason}")))
 }
 

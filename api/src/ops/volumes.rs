@@ -74,5 +74,5 @@ pub(crate) fn why_stranded(state: &State, actual: &Actual) -> Option<String> {
         Some(cell) if cell.evacuating => "is drained",
         Some(_) => return None,
     };
-    Some(format!("{} {why}", machines::cell_name(state, node)))
+    Some(format!("{} {why}", state.names().cell(node)))
 }

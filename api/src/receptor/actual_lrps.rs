@@ -56,7 +56,7 @@ pub(crate) async fn get(
         Some(actual) => response::json(StatusCode::OK, &actual),
         None => {
             let nothing = Refusal::NothingAtIndex { guid: path.guid, index: path.index };
-            error::response(&nothing.into())
+            error::response(&nothing.into(), &api.names())
         }
     };
     Ok(at_index(response, view.index()))

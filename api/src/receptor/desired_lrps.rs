@@ -63,7 +63,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Re
             response.headers_mut().insert(ETAG, tag::etag(desired.tag));
             response
         }
-        None => error::response(&no_such_lrp(&guid).into()),
+        None => error::response(&no_such_lrp(&guid).into(), &api.names()),
     };
     Ok(at_index(response, view.index()))
 }

@@ -1,6 +1,6 @@
 //! Errors in Diego's words. [`crate::http::error`] has their status codes.
 
-use capstan_model::machine::rejection::Rejection;
+use capstan_model::{cluster::labels::MachineNames, machine::rejection::Rejection};
 use http::StatusCode;
 
 use super::go_json::InvalidJson;
@@ -13,8 +13,8 @@ use crate::{
     receptor::response,
 };
 
-pub(crate) fn response(error: &ApiError) -> Response {
-    error.render(Surface::Receptor, |status, _, message| write(error, status, message))
+pub(crate) fn response(error: &ApiError, names: &MachineNames) -> Response {
+    error.render(Surface::Receptor, names, |status, _, message| write(error, status, message))
 }
 
 /// `message` is used for errors that Diego does not have.

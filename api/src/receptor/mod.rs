@@ -44,7 +44,7 @@ async fn propose(
     Ok(at_index(
         match committed.reply {
             Ok(_) => done,
-            Err(rejection) => error::response(&rejection.into()),
+            Err(rejection) => error::response(&rejection.into(), &api.names()),
         },
         committed.index,
     ))

@@ -61,7 +61,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Re
     let view = read::view(&api.parts.cluster, head).await?;
     let response = match view.state().tasks.get(&guid) {
         Some(task) => response::json(StatusCode::OK, &shapes::task(task)),
-        None => error::response(&no_such_task(&guid).into()),
+        None => error::response(&no_such_task(&guid).into(), &api.names()),
     };
     Ok(at_index(response, view.index()))
 }

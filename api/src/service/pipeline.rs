@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
-use capstan_model::{auth::Credential, buggify, sometimes};
+use capstan_model::{auth::Credential, buggify, cluster::labels::MachineNames, sometimes};
 use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
 use futures::Stream;
 use http::{
@@ -85,7 +85,8 @@ impl Pipeline {
                 Err(refusal.into())
             }
         };
-        let mut response = outcome.unwrap_or_else(|e| error_response(&e, surface));
+        let mut response =
+            outcome.unwrap_or_else(|e| error_response(&e, surface, &self.handlers.context.names()));
         if surface == Surface::Receptor {
             self.access.share(head, &mut response);
         }
@@ -222,12 +223,12 @@ impl Pipeline {
 }
 
 /// Renders an error in the shapes of its API.
-fn error_response(error: &ApiError, surface: Surface) -> Response {
+fn error_response(error: &ApiError, surface: Surface, names: &MachineNames) -> Response {
     match surface {
-        Surface::Cluster | Surface::Live => cluster::error::response(error, surface),
-        Surface::SpinCycle => spin_cycle::error::response(error),
-        Surface::Receptor => receptor::error::response(error),
-        Surface::Ui => ui::error::response(error),
+        Surface::Cluster | Surface::Live => cluster::error::response(error, surface, names),
+        Surface::SpinCycle => spin_cycle::error::response(error, names),
+        Surface::Receptor => receptor::error::response(error, names),
+        Surface::Ui => ui::error::response(error, names),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Errors in Spin Cycle's two shapes. [`crate::http::error`] has their status codes.
 
-use capstan_model::machine::rejection::Rejection;
+use capstan_model::{cluster::labels::MachineNames, machine::rejection::Rejection};
 use capstan_types::spin_cycle::{FrameworkError, HandlerError};
 use http::StatusCode;
 
@@ -11,8 +11,8 @@ use crate::http::{
     response::Response,
 };
 
-pub(crate) fn response(error: &ApiError) -> Response {
-    error.render(Surface::SpinCycle, |status, _, message| write(error, status, message))
+pub(crate) fn response(error: &ApiError, names: &MachineNames) -> Response {
+    error.render(Surface::SpinCycle, names, |status, _, message| write(error, status, message))
 }
 
 /// Spin Cycle has one shape for errors of its framework, and another for errors of its handlers.

@@ -56,5 +56,5 @@ async fn look(api: &Context, head: &Head<'_>, id: &str) -> Result<(View, Option<
 
 /// A refusal with the index of the view. The node may have applied more since.
 fn missing(view: &View, id: &str) -> Response {
-    at_index(error::response(&no_such_request(id).into()), view.index())
+    at_index(error::response(&no_such_request(id).into(), &view.state().names()), view.index())
 }

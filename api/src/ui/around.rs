@@ -16,11 +16,7 @@ use capstan_ui::{document::Around, pages::cluster::behind};
 use tokio::time::Instant;
 
 use super::{Reading, Ui};
-use crate::{
-    context::Context,
-    http::times::utc,
-    ops::{machines::node_name, nodes},
-};
+use crate::{context::Context, http::times::utc, ops::nodes};
 
 /// The time between two looks at all nodes, while a browser has a page open.
 const FINDINGS_EVERY: Duration = Duration::from_secs(10);
@@ -106,10 +102,10 @@ pub(super) fn around(reading: &Reading, condition: Condition, version: String) -
     Around {
         version,
         user: (!caller.is_empty()).then(|| caller.to_string()),
-        node: node_name(state, reading.api.parts.cluster.node_id()),
+        node: state.names().node(reading.api.parts.cluster.node_id()),
         others: others(reading, state)
             .into_iter()
-            .map(|(id, url)| (node_name(state, NodeId(id)), url))
+            .map(|(id, url)| (state.names().node(NodeId(id)), url))
             .collect(),
         leaderless_since,
         state_at: utc(state.log_time()),

@@ -118,7 +118,7 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
 type PlannedCell = Result<String, String>;
 
 fn named(state: &State, cell: Incarnation) -> String {
-    machines::cell_name(state, cell.node)
+    state.names().cell(cell.node)
 }
 
 fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {

@@ -1,6 +1,6 @@
 //! Errors as pages. [`crate::http::error`] has their status codes.
 
-use capstan_model::auth::NotAuthenticated;
+use capstan_model::{auth::NotAuthenticated, cluster::labels::MachineNames};
 use capstan_ui::{document, page::Page, pages::problem};
 use http::StatusCode;
 
@@ -11,8 +11,8 @@ use crate::http::{
     response::Response,
 };
 
-pub(crate) fn response(error: &ApiError) -> Response {
-    error.render(Surface::Ui, |status, _, message| write(error, status, &message))
+pub(crate) fn response(error: &ApiError, names: &MachineNames) -> Response {
+    error.render(Surface::Ui, names, |status, _, message| write(error, status, &message))
 }
 
 /// The response to an HTTP request that was refused before its page was read. It has no data of the cluster.
@@ -27,7 +27,7 @@ fn write(error: &ApiError, status: StatusCode, message: &str) -> Response {
 }
 
 /// The page in place of one that cannot be shown.
-pub(super) fn page(error: &ApiError) -> Page {
-    let (status, message) = error.shown();
+pub(super) fn page(error: &ApiError, names: &MachineNames) -> Page {
+    let (status, message) = error.shown(names);
     problem::page(status.as_u16(), &message)
 }

@@ -155,7 +155,7 @@ pub(crate) async fn show(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Response, ApiE
     };
     let response = match pages::read(&reading, &screen).await {
         Ok(page) => html(StatusCode::OK, shown(&page)),
-        Err(error) => error.render(Surface::Ui, |status, _, message| {
+        Err(error) => error.render(Surface::Ui, &ui.api.names(), |status, _, message| {
             let page = problem::page(status.as_u16(), &message);
             html(status, shown(&Page { section: screen.section(), ..page }))
         }),

@@ -185,7 +185,7 @@ impl OpenPage {
             Ok(_) => self.screen.refreshes_after(&state),
             Err(_) => Some(RETRY_AFTER),
         };
-        let page = read.unwrap_or_else(|error| error::page(&error));
+        let page = read.unwrap_or_else(|error| error::page(&error, &state.names()));
         let version = Version::after((*newest).as_ref().map(|newest| &newest.version), page);
         let condition = ui.watch.condition(&ui.api);
         let known = newest.insert(Newest {

@@ -246,7 +246,7 @@ impl Outputs<'_> {
         let Ok(job) = job.parse::<JobId>() else { return Ok(Vec::new()) };
         let Reading { api, view, .. } = self.reading;
         let lines = last_lines(api, view, self.request, job, try_no.map(TryNo), lines_max).await;
-        lines.map_err(|error| error.to_string())
+        lines.map_err(|error| error.message(&api.names()))
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) async fn one(reading: &Reading, guid: &str) -> Result<Page, ApiError>
     let output = match task.map(|task| (task, task.cell())) {
         Some((_, None)) => Ok(Vec::new()),
         Some((task, Some(cell))) => {
-            newest(&reading.api, task, cell.node, key).await.map_err(|error| error.to_string())
+            newest(&reading.api, task, cell.node, key).await.map_err(|error| error.message(&state.names()))
         }
         None => {
             let lines =

@@ -211,7 +211,7 @@ async fn an_explanation_names_and_calls_a_hundred_cells_at_most() {
     let explained = cluster.json("/cluster/v1/lrps/web/explain?index=117").await;
     assert_eq!((explained["records"].as_array().unwrap().len(), asked()), (1, vec![119]));
     let html = cluster.text("/ui/processes/web?index=117").await;
-    assert!(html.contains("cell-119 (web-119)") && html.contains("70 more cells"), "{html}");
+    assert!(html.contains(">web-119</a>") && html.contains("70 more cells"), "{html}");
     assert_eq!(asked(), Vec::from_iter(102..=119));
 }
 
@@ -286,4 +286,42 @@ async fn a_machine_is_accepted_by_its_name_its_node_id_and_its_cell_id() {
     cluster.call("PATCH", "/cluster/v1/nodes/8/labels", r#"{"name":"cell-9"}"#, 200).await;
     assert_eq!(cluster.json("/cluster/v1/machines/cell-9").await["id"], 8);
     assert_eq!(cluster.json("/cluster/v1/cells/cell-9").await["node"], 9);
+}
+
+#[tokio::test]
+async fn errors_name_machines_and_stored_messages_do_so_from_version_5_on() {
+    let cluster = Cluster::start().await;
+    let shows = async |method: &str, path: &str, body: &str, status: u16, expected: &str| {
+        let response = cluster.call(method, path, body, status).await;
+        assert!(String::from_utf8_lossy(response.body()).contains(expected), "{path}: {response:?}");
+    };
+    let volume = "/cluster/v1/volumes/data";
+    cluster.call("PATCH", "/cluster/v1/nodes/1/labels", r#"{"name":"s1"}"#, 200).await;
+    cluster.call("PUT", volume, r#"{"cell":"9"}"#, 200).await;
+    shows("PUT", volume, r#"{"cell":"8"}"#, 409, "volume data exists already on web-9").await;
+    shows("DELETE", "/cluster/v1/nodes/9", "", 409, "node web-9 has volumes (data)").await;
+    shows("PUT", "/cluster/v1/version", r#"{"finalize":true,"without":[1]}"#, 409, "node s1 is active").await;
+
+    // The output of node 3 is unreachable.
+    let lrp = r#"{"process_guid":"web","domain":"d","rootfs":"preloaded:cflinuxfs2","instances":1,
+        "cell":"3","action":{"run":{"path":"p","user":"u"}}}"#;
+    cluster.call("POST", "/v1/desired_lrps", lrp, 201).await;
+    let key = key("web/0").unwrap();
+    let tag = cluster.node.cluster.view().state().lrps.group(&key).unwrap().instance.as_ref().unwrap().tag;
+    let instance = InstanceKey { instance_guid: 1, cell: incarnation(3) };
+    let results = AuctionResults { placements: vec![Placement { key, tag, instance }], failures: vec![] };
+    cluster.propose(Command::Lrp(LrpCommand::Place(Box::new(results)))).await;
+    for (path, status) in [("/v1/actual_lrps/web/index/0/logs", 503), ("/cluster/v1/lrps/web/output", 200)] {
+        shows("GET", path, "", status, "the output is on node web-3, which does not respond").await;
+    }
+
+    cluster.call("POST", "/cluster/v1/nodes/3/drain", "", 202).await;
+    let stored_messages_show = async |server: &str, cell: &str| {
+        let (refusal, pinned) = (format!("node {server} is a server"), format!("pinned to {cell}, which"));
+        shows("PATCH", "/cluster/v1/nodes/1/labels", r#"{"reserved":true}"#, 400, &refusal).await;
+        shows("GET", "/cluster/v1/lrps/web/explain", "", 200, &pinned).await;
+    };
+    stored_messages_show("1", "cell-3").await;
+    cluster.node.raise_to(versions::V5).await;
+    stored_messages_show("s1", "web-3").await;
 }

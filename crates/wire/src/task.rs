@@ -68,7 +68,7 @@ pub struct TaskCreate {
     /// Files that the cell writes before each start.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub files: Vec<File>,
-    /// The only cell that may run it, such as `cell-2`.
+    /// The only machine that may run it: its name or id. Responses have its cell id.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cell: String,
     /// The labels that a cell must have, such as `{role: db}`. A list means any of its values.

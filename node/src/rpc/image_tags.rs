@@ -88,6 +88,7 @@ impl TagResolver {
                 Ok(Err(down @ ResolveError::Unreachable(_))) if query == ImageQuery::Defaults => error = down,
                 Ok(resolved) => return resolved,
                 Err(reason) => {
+                    let node = self.cluster.view().state().names().node(node);
                     error = ResolveError::Unreachable(format!("node {node} does not respond: {reason}"));
                 }
             }

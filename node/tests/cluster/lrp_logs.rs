@@ -74,7 +74,7 @@ async fn all_instances_are_followed_across_an_update_a_move_and_the_loss_of_the_
     fs::write(&mark, "").unwrap();
     seen.read_until(|seen| seen.has_seen_mark).await;
     let partial = user.run(&["lrp", "logs", GUID, "--all", "--tail", "1"]).await;
-    assert!(partial.err.contains("the output is on node 1, which does not respond"), "{partial:?}");
+    assert!(partial.err.contains("the output is on node n1, which does not respond"), "{partial:?}");
     assert!(partial.code == 4 && partial.out.starts_with(GUID), "{partial:?}");
     cluster.end().await;
 }

@@ -78,7 +78,7 @@ async fn lose(loss: Loss) {
     let failed = beats.complete(&mut cluster).await;
     let log = beats.log(&mut cluster, &id).await;
     assert_eq!((first_no, second_no, failed), (1, 2, 1), "{log:?}");
-    assert_eq!(log[0].error, format!("node {owner} was lost while the job ran"));
+    assert_eq!(log[0].error, format!("node n{owner} was lost while the job ran"));
     println!(
         "{loss:?}: the next try began {} ms after the loss, {} ms after the last line of the one before",
         taken_over.as_millis(),

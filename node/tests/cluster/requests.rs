@@ -89,7 +89,7 @@ async fn processes_die_with_a_killed_owner_and_its_request_needs_a_retry_to_cont
         let entries = log(&mut cluster, other, &held.id).await;
         let of_job: Vec<_> = entries.iter().filter(|entry| entry.name == "hold").collect();
         assert_eq!((request.state, of_job.len()), (expected, tries), "{entries:?}");
-        let lost = format!("node {} was lost while the job ran", held.owner);
+        let lost = format!("node n{} was lost while the job ran", held.owner);
         assert_eq!((of_job[0].state, &*of_job[0].error), (State::Fail, &*lost));
         println!("{kind}: owner killed and started, {}, tries: {tries}, the first: {lost:?}", request.state);
         cluster.all_ready().await;

@@ -59,7 +59,7 @@ async fn a_volume_outlives_updates_and_stops_and_is_never_replaced_by_an_empty_o
     cluster.node(2).ready().await;
     until("a refusal", async || {
         let reason = actual(&mut cluster).await.pop()?.crash_reason;
-        reason.contains("the directory of volume data is missing on cell-2").then_some(())
+        reason.contains("the directory of volume data is missing on n2").then_some(())
     })
     .await;
     assert!(!volume.exists());

@@ -99,7 +99,7 @@ impl ClusterHandle {
             return self.shared.lead(node).await;
         }
         if !self.shared.peers.understands_members(self.view().state(), leader) {
-            return Err(LeadError::OldLeader(leader));
+            return Err(LeadError::OldLeader);
         }
         let transport = self.shared.transport.upgrade().ok_or(LeadError::ShuttingDown)?;
         let request = PeerRequest::Lead(node);

@@ -24,10 +24,10 @@ pub enum LeadError {
     NoLeader,
     #[error("the leader has changed meanwhile: try again")]
     LeaderChanged,
-    #[error("node {0} leads, and its binary is too old for this call")]
-    OldLeader(NodeId),
-    #[error("node {node} is not fit to lead: {flaw}")]
-    Unfit { node: NodeId, flaw: &'static str },
+    #[error("the binary of the leader is too old for this call")]
+    OldLeader,
+    #[error("{flaw}")]
+    Unfit { flaw: &'static str },
     #[error("the node is shutting down")]
     ShuttingDown,
     #[error(transparent)]
@@ -150,7 +150,7 @@ impl Shared {
             Some(seen) => flaw_of(&seen),
         };
         if let Some(flaw) = flaw {
-            return Err(LeadError::Unfit { node, flaw });
+            return Err(LeadError::Unfit { flaw });
         }
         self.hand_to(node, "it was chosen to lead").await;
         Ok(())

@@ -69,8 +69,12 @@ impl Shared {
 
 /// `matched` is 0 until the peer has acknowledged an entry to this leader, whatever its log has.
 fn cause(matched: u64, end: u64, error: Option<PeerError>) -> String {
+    let error = error.map(|error| match error {
+        PeerError::Unreachable { reason, .. } => format!("it cannot be reached: {reason}"),
+        PeerError::NoAnswer { reason, .. } => format!("the call to it got no response: {reason}"),
+    });
     match (matched, error) {
-        (0, Some(error)) => error.to_string(),
+        (0, Some(error)) => error,
         (0, None) => "it has acknowledged no entry to this leader".to_owned(),
         (_, Some(error)) => format!("its log ends at entry {matched} of {end}, and {error}"),
         (_, None) => format!("its log ends at entry {matched} of {end}"),
@@ -84,11 +88,8 @@ mod tests {
     #[test]
     fn an_unknown_end_of_a_log_is_left_out() {
         let error = || Some(PeerError::Unreachable { node: NodeId(3), reason: "no route".to_owned() });
-        assert_eq!(cause(0, 244, error()), "node 3 cannot be reached: no route");
+        assert_eq!(cause(0, 244, error()), "it cannot be reached: no route");
         assert_eq!(cause(0, 244, None), "it has acknowledged no entry to this leader");
-        assert_eq!(
-            cause(7, 9, error()),
-            "its log ends at entry 7 of 9, and node 3 cannot be reached: no route"
-        );
+        assert_eq!(cause(7, 9, error()), "its log ends at entry 7 of 9, and it cannot be reached: no route");
     }
 }

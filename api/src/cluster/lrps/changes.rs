@@ -129,7 +129,7 @@ async fn propose(
 ) -> Result<Response, ApiError> {
     let options = auth::options(head, body)?;
     let Committed { reply, index } = api.parts.cluster.propose(Command::Lrp(command), options).await?;
-    Ok(respond(guid, reply, index))
+    Ok(respond(api, guid, reply, index))
 }
 
 /// The response to an earlier call with the same idempotency key. A repeat gets it even if the registry has
@@ -142,13 +142,13 @@ async fn first_response(
 ) -> Result<Option<Response>, ApiError> {
     let Some(call) = headers::idempotency(head, body)? else { return Ok(None) };
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    Ok(view.state().idempotency.earlier_reply(&call).map(|reply| respond(guid, reply, view.index())))
+    Ok(view.state().idempotency.earlier_reply(&call).map(|reply| respond(api, guid, reply, view.index())))
 }
 
-fn respond(guid: &ProcessGuid, reply: Reply, index: u64) -> Response {
+fn respond(api: &Context, guid: &ProcessGuid, reply: Reply, index: u64) -> Response {
     let reply = match reply {
         Ok(reply) => reply,
-        Err(rejection) => return refused(rejection, index),
+        Err(rejection) => return refused(api, rejection, index),
     };
     let (version, created) = match reply {
         CommandOutput::LrpVersion { version, created } => (version, created),

@@ -36,7 +36,7 @@ pub(super) async fn plan(
     let planned = busy::elsewhere(move || planned(view.state(), &apply, image)).await;
     Ok(match planned.map_err(ArchiveError::from)? {
         Ok(plan) => at_index(response::json(StatusCode::OK, &plan), index),
-        Err(rejection) => refused(rejection, index),
+        Err(rejection) => refused(api, rejection, index),
     })
 }
 

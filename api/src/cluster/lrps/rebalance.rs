@@ -52,7 +52,7 @@ pub(crate) async fn rebalance(api: &Context, head: &Head<'_>, body: &[u8]) -> Re
     let command = LrpCommand::Rebalance { moves: planned.iter().map(placement).collect(), draw: random() };
     let Committed { reply, index } = api.parts.cluster.propose(Command::Lrp(command), options).await?;
     if let Err(rejection) = reply {
-        return Ok(refused(rejection, index));
+        return Ok(refused(api, rejection, index));
     }
     // Apply leaves out the moves that are no longer possible.
     let view = api.parts.cluster.view();

@@ -28,7 +28,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>, guid: &str) -> Result<R
             Some(_) => InputError::NoLrpVersions { guid },
             None => Refusal::NoSuchLrp { guid }.into(),
         };
-        return Ok(refused(error, index));
+        return Ok(refused(api, error, index));
     };
     let mut response = response::json(StatusCode::OK, &found);
     response.headers_mut().insert(ETAG, headers::etag(found.update.version.into()));

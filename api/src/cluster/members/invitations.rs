@@ -83,9 +83,9 @@ pub(crate) async fn withdraw(api: &Context, head: &Head<'_>, id: &str) -> Result
     Ok(match reply {
         Ok(_) => at_index(response::empty(StatusCode::NO_CONTENT), index),
         Err(Rejection::NoSuchToken { .. }) => {
-            refused(Refusal::NoSuchInvitation { id: id.to_string() }, index)
+            refused(api, Refusal::NoSuchInvitation { id: id.to_string() }, index)
         }
-        Err(rejection) => refused(rejection, index),
+        Err(rejection) => refused(api, rejection, index),
     })
 }
 

@@ -26,7 +26,7 @@ use crate::{
         request::Head,
         response::{self, Response, at_index},
     },
-    ops::{machines::node_name, nodes::resolve},
+    ops::nodes::resolve,
 };
 
 pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
@@ -39,14 +39,14 @@ pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<R
     check_version(state)?;
     if state.is_worker(node) || state.is_forgotten(node) {
         if lost && !now && state.record(node).is_some_and(|record| !record.lost) {
-            return Err(Refusal::NodeActive { node: node_name(state, node) }.into());
+            return Err(Refusal::NodeActive { node: state.names().node(node) }.into());
         }
         let command = Command::Workers(WorkersCommand::Remove { node, revoke: now || lost, lose_volumes });
         return propose(api, head, command, NodeRemoval { id: node.0, removed: state.is_gone(node) }).await;
     }
     let member = state.members.get(node).ok_or_else(|| InputError::NoSuchNode { id: node.to_string() })?;
     if now {
-        return Err(Refusal::NotAWorker { node: node_name(state, node) }.into());
+        return Err(Refusal::NotAWorker { node: state.names().node(node) }.into());
     }
     // Apply responds to a repeated call, and one from a caller who has not seen the newest members.
     let is_repeated = match member {
@@ -79,9 +79,9 @@ async fn propose(
         Ok(_) => at_index(response::json(StatusCode::ACCEPTED, &removal), index),
         // The node has returned since the check.
         Err(Rejection::NodeActive { node }) => {
-            refused(Refusal::NodeActive { node: node_name(api.parts.cluster.view().state(), node) }, index)
+            refused(api, Refusal::NodeActive { node: api.names().node(node) }, index)
         }
-        Err(rejection) => refused(rejection, index),
+        Err(rejection) => refused(api, rejection, index),
     })
 }
 
@@ -89,7 +89,7 @@ async fn propose(
 fn check(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> Result<(), Refusal> {
     let is_lost = |node: &NodeId| state.nodes.get(node).is_none_or(|record| record.lost);
     if lost && !is_lost(&node) {
-        return Err(Refusal::NodeActive { node: node_name(state, node) });
+        return Err(Refusal::NodeActive { node: state.names().node(node) });
     }
     if !voters.contains(&node) {
         return Ok(());
@@ -99,12 +99,12 @@ fn check(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> Result<(
         *other != node && matches!(member, Some(Member::Present(present)) if present.role != Role::Leaving)
     };
     let remaining: Vec<NodeId> = voters.iter().copied().filter(stays).collect();
-    let silent = remaining.iter().copied().filter(is_lost).map(|node| node_name(state, node)).collect();
+    let silent = remaining.iter().copied().filter(is_lost).map(|node| state.names().node(node)).collect();
     let has_successor = state.members.present().any(|(other, member)| {
         let is_available = state.nodes.get(&other).is_some_and(|record| record.is_available());
         member.role == Role::Any && is_available && !voters.contains(&other)
     });
-    check_votes(node_name(state, node), remaining.len(), silent, has_successor)
+    check_votes(state.names().node(node), remaining.len(), silent, has_successor)
 }
 
 /// Refuses a removal after which no majority of the voters would respond. A successor gets the node's vote.

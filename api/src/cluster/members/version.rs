@@ -1,6 +1,7 @@
 //! `PUT /cluster/v1/version`: finalizes or holds the next version of the cluster.
 
 use capstan_model::{
+    cluster::labels::MachineNames,
     ids::NodeId,
     machine::{
         state::State,
@@ -38,7 +39,7 @@ pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiEr
     if version < versions::NEWEST {
         check_lost(view.state(), &without)?;
     }
-    let to = next(version, cluster.upgrade().as_ref(), wish, &without)?;
+    let to = next(version, cluster.upgrade().as_ref(), wish, &without, &api.names())?;
     if to > version {
         cluster.leave_out(without);
         let stored = runtime::spawn_blocking(move || cluster.set_wish(wish)).await.flatten();
@@ -54,7 +55,7 @@ fn check_lost(state: &State, without: &[NodeId]) -> Result<(), ApiError> {
     for node in without {
         let record = state.nodes.get(node).ok_or_else(|| InputError::NoSuchNode { id: node.to_string() })?;
         if !record.lost {
-            active.push(*node);
+            active.push(state.names().node(*node));
         }
     }
     if active.is_empty() { Ok(()) } else { Err(Refusal::NotLost { nodes: active }.into()) }
@@ -67,14 +68,15 @@ fn next(
     upgrade: Option<&Upgrade>,
     wish: UpgradeChoice,
     without: &[NodeId],
+    names: &MachineNames,
 ) -> Result<u32, Refusal> {
     if version >= versions::NEWEST {
         return Ok(version);
     }
     match upgrade {
         Some(Upgrade { to, missing, .. }) if wish == UpgradeChoice::Now => {
-            let missing: Vec<NodeId> =
-                missing.iter().copied().filter(|node| !without.contains(node)).collect();
+            let missing: Vec<String> =
+                missing.iter().filter(|node| !without.contains(node)).map(|node| names.node(*node)).collect();
             if missing.is_empty() { Ok(*to) } else { Err(Refusal::VersionUnsupported { to: *to, missing }) }
         }
         Some(upgrade) => Ok(upgrade.to),
@@ -89,6 +91,9 @@ mod tests {
 
     #[test]
     fn only_a_version_that_all_nodes_support_is_finalized() {
+        let next = |version, upgrade: Option<&Upgrade>, wish, without: &[NodeId]| {
+            next(version, upgrade, wish, without, &MachineNames::default())
+        };
         let upgrade = |missing: &[u64]| Upgrade {
             to: 2,
             at: None,
@@ -99,7 +104,7 @@ mod tests {
         assert_eq!(next(1, Some(&upgrade(&[])), UpgradeChoice::Now, &[]).unwrap(), 2);
         let refused = next(1, Some(&upgrade(&[3, 4])), UpgradeChoice::Now, &[NodeId(4)]);
         assert!(
-            matches!(&refused, Err(Refusal::VersionUnsupported { to: 2, missing }) if *missing == [NodeId(3)]),
+            matches!(&refused, Err(Refusal::VersionUnsupported { to: 2, missing }) if *missing == ["3"]),
             "{refused:?}"
         );
         assert_eq!(next(1, Some(&upgrade(&[3])), UpgradeChoice::Now, &[NodeId(3)]).unwrap(), 2);

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use capstan_model::ids::NodeId;
-
 /// The usual time until the cluster admits a new incarnation.
 const ADMITTED_AFTER: Duration = Duration::from_secs(1);
 
@@ -14,7 +12,7 @@ const STOPPED_AFTER: Duration = Duration::from_secs(35);
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// This node takes no new requests, but other nodes do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Closed {
     #[error("this node is stopping and takes no new requests: send the request to another node")]
     Stopping,
@@ -22,7 +20,7 @@ pub(crate) enum Closed {
         "node {0} is drained and takes no new requests: send the request to another node, or run \
          capstan node undrain {0}"
     )]
-    Drained(NodeId),
+    Drained(String),
     /// The cluster was restored from a backup. All nodes are drained until its release.
     #[error(
         "this cluster was restored from a backup and takes no new requests yet: run capstan cluster release"
@@ -38,7 +36,7 @@ pub(crate) enum Closed {
 
 impl Closed {
     /// The time after which the caller may try this node again.
-    pub(crate) fn retry_after(self) -> Duration {
+    pub(crate) fn retry_after(&self) -> Duration {
         match self {
             Self::Stopping => STOPPED_AFTER,
             Self::Drained(_) | Self::Held => LOOK_AGAIN_AFTER,

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use capstan_model::{cluster::members::InvitationId, ids::NodeId};
+use capstan_model::cluster::members::InvitationId;
 
 use crate::http::error::{ApiError, InputError};
 
@@ -45,9 +45,9 @@ pub(crate) enum Refusal {
         "{} not reported support for version {to} yet: run the new binary there first",
         named(.missing, "has", "have")
     )]
-    VersionUnsupported { to: u32, missing: Vec<NodeId> },
+    VersionUnsupported { to: u32, missing: Vec<String> },
     #[error("{} active: only lost nodes can be left out", named(.nodes, "is", "are"))]
-    NotLost { nodes: Vec<NodeId> },
+    NotLost { nodes: Vec<String> },
     /// The node started a moment ago, or the leader runs an older program.
     #[error(
         "the leader has not confirmed that it supports version {to}: install the new binary on all nodes"
@@ -73,9 +73,8 @@ fn too_few(remaining: usize, silent: &[String]) -> String {
 }
 
 /// Nodes with a verb, as in `node 2 does` and `nodes 2, 3 and 4 do`.
-fn named(nodes: &[impl ToString], singular: &str, plural: &str) -> String {
-    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    match ids.split_last() {
+fn named(nodes: &[String], singular: &str, plural: &str) -> String {
+    match nodes.split_last() {
         None => format!("no node {singular}"),
         Some((only, [])) => format!("node {only} {singular}"),
         Some((last, others)) => format!("nodes {} and {last} {plural}", others.join(", ")),
@@ -89,7 +88,7 @@ mod tests {
     #[test]
     fn refusals_name_the_nodes_in_the_way() {
         let unsupported = |missing: &[u64]| {
-            let missing = missing.iter().copied().map(NodeId).collect();
+            let missing = missing.iter().map(u64::to_string).collect();
             Refusal::VersionUnsupported { to: 2, missing }.to_string()
         };
         let rest = "not reported support for version 2 yet: run the new binary there first";

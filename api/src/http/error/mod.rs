@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use capstan_model::{
     auth::NotAuthenticated,
+    cluster::labels::MachineNames,
     ids::NodeId,
     machine::{rejection::Rejection, rows::LoadError},
+    requests::spec_store::SpecsId,
     secrets::SecretName,
 };
 use capstan_raft_store::{
@@ -59,7 +61,7 @@ pub(crate) enum ApiError {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ArchiveError {
+pub enum ArchiveError {
     #[error("the archive holds a row that cannot be read")]
     Row(#[from] LoadError),
     /// The task that reads ended early.
@@ -85,6 +87,15 @@ impl CreateError {
 }
 
 impl ApiError {
+    pub(crate) fn message(&self, names: &MachineNames) -> String {
+        match self {
+            Self::Refused(rejection) => rejection.message(names),
+            Self::Output(error) => error.message(names),
+            Self::Exec(error) => error.message(names),
+            other => other.to_string(),
+        }
+    }
+
     /// Whether the newest state may allow an HTTP request that this node denied.
     pub(crate) fn may_be_out_of_date(&self) -> bool {
         matches!(
@@ -97,6 +108,7 @@ impl ApiError {
     pub(crate) fn render(
         &self,
         surface: Surface,
+        names: &MachineNames,
         write: impl FnOnce(StatusCode, &'static str, String) -> Response,
     ) -> Response {
         let mut verdict = self.verdict();
@@ -106,7 +118,7 @@ impl ApiError {
         if hides_403 {
             verdict.status = StatusCode::UNAUTHORIZED;
         }
-        let message = self.public_message(verdict.status);
+        let message = self.public_message(verdict.status, names);
         let mut response = write(verdict.status, verdict.code, message);
         let status = response.status();
         let headers = response.headers_mut();
@@ -137,9 +149,9 @@ impl ApiError {
     }
 
     /// The status and the message for the caller.
-    pub(crate) fn shown(&self) -> (StatusCode, String) {
+    pub(crate) fn shown(&self, names: &MachineNames) -> (StatusCode, String) {
         let status = self.verdict().status;
-        (status, self.public_message(status))
+        (status, self.public_message(status, names))
     }
 
     /// The time after which the same call may succeed at this node.
@@ -151,9 +163,9 @@ impl ApiError {
     }
 
     /// The message for the caller. A 5xx also goes to the log, and the details of a bug only there.
-    fn public_message(&self, status: StatusCode) -> String {
+    fn public_message(&self, status: StatusCode, names: &MachineNames) -> String {
         if !status.is_server_error() {
-            return self.to_string();
+            return self.message(names);
         }
         let id = HttpRequestId::current();
         let message = if status == StatusCode::INTERNAL_SERVER_ERROR {
@@ -165,13 +177,25 @@ impl ApiError {
             if id.is_some() {
                 tracing::info!(parent: &request_id::span(), status = status.as_u16(), error = %self, "failed");
             }
-            self.to_string()
+            self.message(names)
         };
         match id {
             Some(id) => format!("{message} (X-Request-Id: {})", id.as_str()),
             None => message,
         }
     }
+}
+
+/// Why the specs of the cluster cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SpecsError {
+    #[error("the cluster has no request specs: push some with capstan spec push")]
+    Missing,
+    /// This release finds errors in specs that another release accepted.
+    #[error("this node cannot use version {} of the request specs: {reason}", .version.short())]
+    Unusable { version: SpecsId, reason: String },
+    #[error(transparent)]
+    Unread(#[from] ArchiveError),
 }
 
 /// Why a secret cannot be used. Workers receive it, so new variants go at the end.
@@ -195,22 +219,45 @@ pub enum ExecError {
     TooMany { count_max: u32 },
     #[error("the session is at offset {expected}, not at {given}")]
     Offset { given: u64, expected: u64 },
-    #[error("the instance is on node {node}, which does not respond: {reason}")]
+    #[error("{}", self.message(&MachineNames::default()))]
     Unreachable { node: NodeId, reason: String },
     #[error("no instance of {0} runs now")]
     NotRunning(String),
+}
+
+impl ExecError {
+    fn message(&self, names: &MachineNames) -> String {
+        let Self::Unreachable { node, reason } = self else { return self.to_string() };
+        format!("the instance is on node {}, which does not respond: {reason}", names.node(*node))
+    }
 }
 
 /// Why output could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum OutputError {
     /// The node with the output does not respond.
-    #[error("the output is on node {node}, which does not respond: {reason}")]
+    #[error("{}", self.message(&MachineNames::default()))]
     Unreachable { node: NodeId, reason: String },
     /// The node cannot read the output.
-    #[error("the output on node {node} cannot be read: {reason}")]
+    #[error("{}", self.message(&MachineNames::default()))]
     Unreadable { node: NodeId, reason: String },
     /// The node runs a release without `grep`, or the search took too long.
-    #[error("the output on node {node} cannot be searched: {reason}")]
+    #[error("{}", self.message(&MachineNames::default()))]
     Unsearchable { node: NodeId, reason: String },
+}
+
+impl OutputError {
+    pub(crate) fn message(&self, names: &MachineNames) -> String {
+        match self {
+            Self::Unreachable { node, reason } => {
+                format!("the output is on node {}, which does not respond: {reason}", names.node(*node))
+            }
+            Self::Unreadable { node, reason } => {
+                format!("the output on node {} cannot be read: {reason}", names.node(*node))
+            }
+            Self::Unsearchable { node, reason } => {
+                format!("the output on node {} cannot be searched: {reason}", names.node(*node))
+            }
+        }
+    }
 }

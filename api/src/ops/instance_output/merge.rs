@@ -18,6 +18,7 @@ use std::{
 };
 
 use capstan_model::{
+    cluster::labels::MachineNames,
     ids::NodeId,
     processes::lrp::{actual::ActualKey, guid::ProcessGuid},
     time::Timestamp,
@@ -71,6 +72,8 @@ pub(crate) struct Merge {
     sources: BTreeMap<SourceId, Source>,
     /// Nodes that the cluster knows to be unreachable. A call to one would hold up all other sources.
     unreachable: BTreeSet<NodeId>,
+    /// As of the last poll.
+    names: MachineNames,
     /// The number of the next event of the cluster, which may name a new source.
     next_event: u64,
     /// The time of the last poll.
@@ -104,8 +107,8 @@ impl Merge {
     }
 
     fn new(output: Arc<dyn InstanceOutput>, query: MergeQuery, now: Timestamp) -> Self {
-        let (sources, unreachable) = (BTreeMap::new(), BTreeSet::new());
-        Self { output, query, sources, unreachable, next_event: 0, now, notices: Vec::new() }
+        let (sources, unreachable, names) = Default::default();
+        Self { output, query, sources, unreachable, names, next_event: 0, now, notices: Vec::new() }
     }
 
     fn resume(&mut self, cursor: MergeCursor, until: Timestamp) {
@@ -152,6 +155,7 @@ impl Merge {
 
     async fn find(&mut self, view: &View) -> Result<BTreeMap<SourceId, Placement>, ArchiveError> {
         let (state, indices) = (view.state(), self.query.indices.clone());
+        self.names = state.names();
         let all = state.lrps.groups_of(&self.query.guid).map(|(key, _)| key.index);
         let left_out = all.filter(|index| indices.contains(index)).nth(INSTANCES_MAX);
         if let Some(next_index) = left_out {
@@ -177,7 +181,8 @@ impl Merge {
                 if self.sources.remove(id).is_some_and(|source| !source.is_caught_up()) {
                     let (index, node) = *id;
                     let message = format!(
-                        "its lines on node {node} are left out, because the instances have moved too often"
+                        "its lines on node {} are left out, because the instances have moved too often",
+                        self.names.node(node)
                     );
                     self.notices.push(LrpOutputRecord::Unreadable { index, node: node.0, message });
                 }
@@ -232,7 +237,7 @@ impl Merge {
         let mut records = std::mem::take(&mut self.notices);
         for (id, read) in ids.into_iter().zip(in_parallel(reads).await) {
             let Some(source) = self.sources.get_mut(&id) else { continue };
-            records.extend(source.take(id, read, self.now));
+            records.extend(source.take(id, read, self.now, &self.names));
         }
         let horizon = self.sources.values().map(Source::horizon).min().flatten();
         let mut lines = Vec::new();

@@ -13,8 +13,6 @@ use capstan_model::{
 };
 use capstan_types::cluster::LrpSummary;
 
-use crate::ops::machines::cell_name;
-
 /// The LRPs after a guid, or only those with problems. See [`Summary::problem`]. `wall` is the clock of this
 /// node: log time does not advance while nobody writes.
 pub(crate) fn summaries(
@@ -58,10 +56,10 @@ pub(crate) fn problem(state: &State, key: &ActualKey, actual: &Actual) -> String
         }
         Phase::Unclaimed { .. } => format!("index {index} waits for a cell"),
         Phase::Claimed { instance, stopping: Some(_) } => {
-            format!("index {index} is stopping on {}", cell_name(state, instance.cell.node))
+            format!("index {index} is stopping on {}", state.names().cell(instance.cell.node))
         }
         Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => {
-            format!("index {index} is not healthy yet on {}", cell_name(state, instance.cell.node))
+            format!("index {index} is not healthy yet on {}", state.names().cell(instance.cell.node))
         }
         Phase::Crashed => format!("index {index} waits for its restart"),
     };

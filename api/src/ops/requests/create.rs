@@ -53,7 +53,7 @@ pub(crate) fn check_open(api: &Context) -> Result<(), Closed> {
     let view = cluster.view();
     match view.state().nodes.get(&cluster.node_id()) {
         Some(record) if record.draining && view.state().is_held() => Err(Closed::Held),
-        Some(record) if record.draining => Err(Closed::Drained(cluster.node_id())),
+        Some(record) if record.draining => Err(Closed::Drained(api.names().node(cluster.node_id()))),
         Some(record) if record.leaving && record.incarnation == cluster.incarnation() => {
             Err(Closed::Stopping)
         }

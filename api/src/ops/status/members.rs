@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
     cluster::{
+        labels::MachineNames,
         members::{
             Present, Role,
             plan::{self, Blocked, MemberReport, MembershipChange, RaftMembers},
@@ -78,7 +79,11 @@ fn to_wire(
             Role::Leaving => MemberRole::Leaving,
         },
         votes,
-        no_vote_reason: if votes { None } else { no_vote_reason(node, member.role, record, planned) },
+        no_vote_reason: if votes {
+            None
+        } else {
+            no_vote_reason(node, member.role, record, planned, &state.names())
+        },
         is_blocked: false,
         replication_error: None,
     }
@@ -92,6 +97,7 @@ fn no_vote_reason(
     role: Role,
     record: Option<&NodeRecord>,
     planned: Option<&Planned>,
+    names: &MachineNames,
 ) -> Option<String> {
     let reason = match (role, record) {
         (Role::Learner, _) => "it joined as a learner",
@@ -103,7 +109,7 @@ fn no_vote_reason(
             Ok(Some(_)) => "the leader is changing the members",
             Ok(None) => "the cluster has enough voters",
             Err(Blocked::NotFit { node: unfit, reason }) if *unfit == node => *reason,
-            Err(blocked) => return Some(blocked.to_string()),
+            Err(blocked) => return Some(blocked.message(names)),
         },
     };
     Some(reason.to_owned())
@@ -144,7 +150,7 @@ mod tests {
         let unfit = |node| Err(Blocked::NotFit { node: NodeId(node), reason: "it has not caught up" });
         let (lost, drained) =
             (NodeRecord { lost: true, ..record() }, NodeRecord { draining: true, ..record() });
-        let up = record();
+        let (up, names) = (record(), MachineNames::default());
         let cases = [
             (Role::Learner, Some(&up), None, Some("it joined as a learner")),
             (Role::Leaving, Some(&up), None, Some("it is leaving the cluster")),
@@ -163,10 +169,10 @@ mod tests {
             (Role::Any, Some(&up), Some(unfit(4)), Some("it has not caught up")),
         ];
         for (role, record, planned, expected) in cases {
-            let reason = no_vote_reason(NodeId(4), role, record, planned.as_ref());
+            let reason = no_vote_reason(NodeId(4), role, record, planned.as_ref(), &names);
             assert_eq!(reason.as_deref(), expected, "{role:?}, {planned:?}");
         }
-        let other = no_vote_reason(NodeId(4), Role::Any, Some(&up), Some(&unfit(5)));
+        let other = no_vote_reason(NodeId(4), Role::Any, Some(&up), Some(&unfit(5)), &names);
         assert!(other.is_some_and(|reason| reason.contains("node 5")));
     }
 

@@ -14,6 +14,10 @@ use crate::http::{
     error::{CreateError, closed::Closed},
 };
 
+fn error_response(error: &ApiError, surface: Surface) -> Response {
+    super::error_response(error, surface, &MachineNames::default())
+}
+
 fn name() -> VariableName {
     "a".parse().unwrap()
 }
@@ -74,7 +78,7 @@ fn a_closed_node_gives_the_reason_and_retry_after() {
     let cases = [
         (Closed::Starting, "1", "just started"),
         (Closed::Stopping, "35", "is stopping"),
-        (Closed::Drained(NodeId(2)), "60", "capstan node undrain 2"),
+        (Closed::Drained("s2".to_owned()), "60", "capstan node undrain s2"),
         (Closed::Held, "60", "capstan cluster release"),
     ];
     for (closed, retry_after, expected) in cases {

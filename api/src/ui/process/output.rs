@@ -71,7 +71,7 @@ pub(super) async fn selected(reading: &Reading, key: &ActualKey) -> Result<Outpu
         }
         (Ok(grep), Some(_)) => {
             let read = last_matches(&reading.api, &reading.view, key, version, LINES_MAX, grep).await;
-            read.map_err(|error| error.to_string()).map(|(node, lines)| {
+            read.map_err(|error| error.message(&reading.api.names())).map(|(node, lines)| {
                 let lines =
                     lines.into_iter().map(|line| InstanceLine { index: key.index, node: node.0, line });
                 (lines.collect(), Vec::new())

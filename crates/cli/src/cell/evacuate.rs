@@ -49,7 +49,7 @@ pub(super) async fn run(
     let is_empty = evacuate.wait && pinned.is_empty();
     match options.output {
         Output::Json => {
-            console.json(&json!({ "cell_id": cell.cell_id, "node": node.id, "empty": is_empty }))?
+            console.json(&json!({ "cell_id": cell.cell_id, "node": node.id, "empty": is_empty }))?;
         }
         Output::Table if is_empty => console.line(format!("{name} is empty"))?,
         Output::Table if evacuate.wait => console.line(format!("{name} has only pinned instances left"))?,

@@ -59,7 +59,7 @@ pub(super) async fn run(
             console.note("next: repeat the command when these instances run")?;
         }
         (Output::Table, count) => {
-            console.line(format!("moved {}", words::count(count as u64, "instance")))?
+            console.line(format!("moved {}", words::count(count as u64, "instance")))?;
         }
     }
     Ok(())

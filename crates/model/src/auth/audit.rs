@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Auth, Author, Credential, Operation, subject, token::TokenId};
 use crate::{
+    cluster::labels::MachineNames,
     machine::{
         command::Command,
+        encoding::added,
         rows::{self, Key, KeyReader, LoadError, RowReader, RowSink, Table, first_number},
     },
     time::Timestamp,
@@ -46,8 +48,10 @@ pub struct Record {
     pub token: Option<TokenId>,
     /// The permission that the change took.
     pub operation: Operation,
-    /// The change, in words.
+    /// The change, in words. It has the ids of machines, so an event finds its record after a rename.
     pub what: Arc<str>,
+    /// The same with the names that the machines had before the change, if that differs.
+    pub with_names: Option<Arc<str>>,
 }
 
 /// The row of a record. Its number and log index are stored beside it.
@@ -58,6 +62,8 @@ struct RecordRow {
     token: Option<TokenId>,
     operation: Operation,
     what: Arc<str>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    with_names: Option<Arc<str>>,
 }
 
 /// Selects records.
@@ -97,14 +103,24 @@ impl Trail {
 
 impl Auth {
     /// Records a command, if its caller has a name.
-    pub(crate) fn record(&mut self, now: Timestamp, author: &Author, command: &Command, sink: &mut RowSink) {
+    pub(crate) fn record(
+        &mut self,
+        now: Timestamp,
+        author: &Author,
+        command: &Command,
+        names: &MachineNames,
+        sink: &mut RowSink,
+    ) {
         let (Some(operation), false) = (Operation::of(command), author.name.is_empty()) else { return };
         let token = match author.credential {
             Credential::Token(id) => Some(id),
             Credential::None | Credential::Receptor => None,
         };
-        let what = cut(subject(command)).into();
-        let row = RecordRow { at: now, caller: author.name.clone().into(), token, operation, what };
+        let [what, shown] =
+            [&MachineNames::default(), names].map(|names| Arc::<str>::from(cut(subject(command, names))));
+        let with_names = (shown != what).then_some(shown);
+        let row =
+            RecordRow { at: now, caller: author.name.clone().into(), token, operation, what, with_names };
         let before = self.trail;
         sink.archive(&record_key(before.next), &row);
         self.trail.next += 1;
@@ -159,7 +175,7 @@ impl<'a> Callers<'a> {
         if self.entry.as_ref().is_none_or(|(known, _)| *known != index) {
             self.entry = Some((index, of_entry(self.trail, self.rows, index)?));
         }
-        let what = cut(subject(command));
+        let what = cut(subject(command, &MachineNames::default()));
         let records = self.entry.iter().flat_map(|(_, records)| records);
         let mut callers = records.filter(|record| *record.what == *what).map(|record| &record.caller);
         let first = callers.next().cloned();
@@ -202,8 +218,9 @@ impl AuditFilter {
 
 fn read(key: &[u8], value: &[u8]) -> Result<Record, LoadError> {
     let number = number_of(key)?;
-    let (index, RecordRow { at, caller, token, operation, what }) = rows::decode_archive(key, value)?;
-    Ok(Record { number, index, at, caller, token, operation, what })
+    let (index, RecordRow { at, caller, token, operation, what, with_names }) =
+        rows::decode_archive(key, value)?;
+    Ok(Record { number, index, at, caller, token, operation, what, with_names })
 }
 
 fn number_of(key: &[u8]) -> Result<u64, LoadError> {

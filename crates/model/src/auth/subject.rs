@@ -4,21 +4,18 @@ use super::AuthCommand;
 use crate::{
     auth::PolicyChange,
     cluster::{
+        labels::MachineNames,
         members::{MembersCommand, Role},
         workers::WorkersCommand,
     },
     machine::command::Command,
-    processes::{
-        lrp::{cell::cell_id, command::LrpCommand},
-        task::command::TaskCommand,
-        volumes::VolumeCommand,
-    },
+    processes::{lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand},
     requests::{command::CreateWithTerms, spec_store::SpecsId, triggers::TriggerCommand},
     secrets::SecretsCommand,
 };
 
 /// Empty if only the cluster itself proposes the command. The audit stores the text.
-pub(crate) fn subject(command: &Command) -> String {
+pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
     match command {
         Command::PutVariable { name, .. } => format!("set variable {name}"),
         Command::DeleteVariable { name, .. } => format!("removed variable {name}"),
@@ -36,8 +33,8 @@ pub(crate) fn subject(command: &Command) -> String {
         Command::PauseRequest(pause) => format!("paused request {}", pause.request),
         Command::ResumeRequest(resume) => format!("resumed request {}", resume.request),
         Command::StopRequest(stop) => format!("stopped request {}", stop.request),
-        Command::DrainNode { node } => format!("drained node {node}"),
-        Command::UndrainNode { node } => format!("undrained node {node}"),
+        Command::DrainNode { node } => format!("drained node {}", names.node(*node)),
+        Command::UndrainNode { node } => format!("undrained node {}", names.node(*node)),
         Command::PushSpecs(push) => {
             let files = push.files.iter().map(|file| (&*file.path, &*file.text));
             format!("pushed specs {}", SpecsId::of(files).short())
@@ -46,8 +43,8 @@ pub(crate) fn subject(command: &Command) -> String {
         Command::Lrp(command) => of_lrps(command),
         Command::Task(command) => of_tasks(command),
         Command::Auth(command) => of_auth(command),
-        Command::Members(command) => of_members(command),
-        Command::Workers(command) => of_workers(command),
+        Command::Members(command) => of_members(command, names),
+        Command::Workers(command) => of_workers(command, names),
         Command::Release => "released the cluster".to_owned(),
         Command::Secrets(SecretsCommand::Put { name, .. }) => format!("set secret {name}"),
         Command::Secrets(SecretsCommand::Delete { name }) => format!("removed secret {name}"),
@@ -61,10 +58,10 @@ pub(crate) fn subject(command: &Command) -> String {
         Command::Trigger(TriggerCommand::Pause { trigger, .. }) => format!("paused trigger {trigger}"),
         Command::Trigger(TriggerCommand::Resume { trigger, .. }) => format!("resumed trigger {trigger}"),
         Command::Volume(VolumeCommand::Create { name, node }) => {
-            format!("created volume {name} on {}", cell_id(*node))
+            format!("created volume {name} on {}", names.cell(*node))
         }
         Command::Volume(VolumeCommand::Move { name, to }) => {
-            format!("moved volume {name} to {}", cell_id(*to))
+            format!("moved volume {name} to {}", names.cell(*to))
         }
         Command::Volume(VolumeCommand::Remove { name }) => format!("removed volume {name}"),
         Command::FoundCluster { .. }
@@ -157,19 +154,19 @@ fn of_auth(command: &AuthCommand) -> String {
     }
 }
 
-fn of_members(command: &MembersCommand) -> String {
+fn of_members(command: &MembersCommand, names: &MachineNames) -> String {
     match command {
         MembersCommand::Invite(invite) => {
-            let replaced = invite.replaces.map(|node| format!(" to replace node {node}"));
+            let replaced = invite.replaces.map(|node| format!(" to replace node {}", names.node(node)));
             format!("made join token {}{}", invite.id, replaced.unwrap_or_default())
         }
         MembersCommand::Withdraw { id } => format!("withdrew join token {id}"),
         MembersCommand::SetRole { node, role, .. } => match role {
-            Role::Any => format!("let node {node} vote"),
-            Role::Learner => format!("made node {node} a learner"),
-            Role::Leaving => format!("asked node {node} to leave"),
+            Role::Any => format!("let node {} vote", names.node(*node)),
+            Role::Learner => format!("made node {} a learner", names.node(*node)),
+            Role::Leaving => format!("asked node {} to leave", names.node(*node)),
         },
-        MembersCommand::Remove { node, .. } => format!("removed node {node}"),
+        MembersCommand::Remove { node, .. } => format!("removed node {}", names.node(*node)),
         MembersCommand::ReplaceAuthority(authority) => {
             format!("replaced the certificate authority by {}", authority.hash)
         }
@@ -177,7 +174,7 @@ fn of_members(command: &MembersCommand) -> String {
     }
 }
 
-fn of_workers(command: &WorkersCommand) -> String {
+fn of_workers(command: &WorkersCommand, names: &MachineNames) -> String {
     let reserved = |is_reserved| if is_reserved { " reserved" } else { " unreserved" };
     match command {
         WorkersCommand::Invite(invite) => {
@@ -185,8 +182,12 @@ fn of_workers(command: &WorkersCommand) -> String {
                 invite.terms.labels.iter().map(|(key, value)| format!(" {key}={value}")).collect();
             format!("made join token {} for{} workers{labels}", invite.id, reserved(invite.terms.is_reserved))
         }
-        WorkersCommand::Remove { node, revoke: false, .. } => format!("asked node {node} to leave"),
-        WorkersCommand::Remove { node, revoke: true, .. } => format!("revoked the key of node {node}"),
+        WorkersCommand::Remove { node, revoke: false, .. } => {
+            format!("asked node {} to leave", names.node(*node))
+        }
+        WorkersCommand::Remove { node, revoke: true, .. } => {
+            format!("revoked the key of node {}", names.node(*node))
+        }
         WorkersCommand::SetLabels(set) => {
             let name = set.name.iter().map(|name| format!(" name={name}"));
             let labels = set.values.iter().map(|(key, value)| match value {
@@ -194,7 +195,11 @@ fn of_workers(command: &WorkersCommand) -> String {
                 None => format!(" {key}-"),
             });
             let changes: String = name.chain(labels).collect();
-            format!("labelled node {}:{}{changes}", set.node, set.is_reserved.map_or("", reserved))
+            format!(
+                "labelled node {}:{}{changes}",
+                names.node(set.node),
+                set.is_reserved.map_or("", reserved)
+            )
         }
         WorkersCommand::Admit(_)
         | WorkersCommand::Joined { .. }

@@ -5,12 +5,12 @@
 //! that add to State. All others still work, so that users can make room.
 //! `docs/design/adr/0036-one-budget-for-the-state.md` has the reasons.
 
-use std::{fmt, ops::Add};
+use std::ops::Add;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::workers::WorkersCommand,
+    cluster::{labels::MachineNames, workers::WorkersCommand},
     ids::{NodeId, RequestId},
     machine::{command::Command, event::Event, rejection::Rejection, rows::Table, state::State, versions},
     processes::{
@@ -174,23 +174,21 @@ pub struct Overrun {
     pub largest: Vec<(Part, u64)>,
 }
 
-impl fmt::Display for Overrun {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Overrun {
+    pub(super) fn message(&self, names: &MachineNames) -> String {
         let Self { budget: Budget { bytes, node }, largest } = self;
         let sizes: Vec<_> = largest
             .iter()
             .map(|(part, bytes)| format!("{} {} MiB", part.name(), bytes.div_ceil(MIB)))
             .collect();
-        write!(
-            f,
-            "the cluster state has reached its budget of {} MiB ({}): ",
+        let remedy = largest.iter().find_map(|(part, _)| part.remedy());
+        format!(
+            "the cluster state has reached its budget of {} MiB ({}): {}give node {} more memory",
             bytes / MIB,
-            sizes.join(", ")
-        )?;
-        if let Some(remedy) = largest.iter().find_map(|(part, _)| part.remedy()) {
-            write!(f, "{remedy}, or ")?;
-        }
-        write!(f, "give node {node} more memory")
+            sizes.join(", "),
+            remedy.map(|remedy| format!("{remedy}, or ")).unwrap_or_default(),
+            names.node(*node)
+        )
     }
 }
 

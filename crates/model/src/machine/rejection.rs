@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::{Denied, NotAuthenticated, token::TokenId},
+    cluster::labels::MachineNames,
     ids::{DiskId, Epoch, Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
     machine::budget::Overrun,
     processes::{
         lrp::{
-            cell::cell_id,
             guid::{Guid, ProcessGuid},
             tag::ModificationTag,
         },
@@ -267,7 +267,7 @@ pub enum Rejection {
     #[error("LRP {guid} has no update that waits for a promotion")]
     NothingToPromote { guid: ProcessGuid },
     /// The command would add to a State that has reached its budget.
-    #[error("{0}")]
+    #[error("{}", self.message(&MachineNames::default()))]
     StateFull(Overrun),
     /// The caller's own recent keys fill the table of idempotency keys.
     #[error("you sent more idempotency keys in the last minute than the cluster can remember")]
@@ -291,7 +291,7 @@ pub enum Rejection {
     WebhookTooFast { name: Arc<str> },
     #[error("there is no volume {name}: create it with capstan volume create {name} --cell CELL")]
     NoSuchVolume { name: VolumeName },
-    #[error("volume {name} exists already on {}", cell_id(*node))]
+    #[error("{}", self.message(&MachineNames::default()))]
     VolumeExists { name: VolumeName, node: NodeId },
     #[error("volume {name} is being removed: wait until its cell has deleted it")]
     VolumeRemoving { name: VolumeName },
@@ -302,26 +302,16 @@ pub enum Rejection {
     #[error("volume {name} is mounted by {user}: stop that first, and wait until it has ended")]
     VolumeMounted { name: VolumeName, user: String },
     /// It cannot move.
-    #[error(
-        "volume {name} may be in use on {}, which is unreachable: wait until it returns, or remove node {node}",
-        cell_id(*node)
-    )]
+    #[error("{}", self.message(&MachineNames::default()))]
     VolumeUnreachable { name: VolumeName, node: NodeId },
     /// The field `cell` or another volume pins the same work to another cell.
-    #[error(
-        "volume {name} is on {}, but the field cell or another volume requires {}: all must be on one cell",
-        cell_id(*node),
-        cell_id(*pinned_to)
-    )]
+    #[error("{}", self.message(&MachineNames::default()))]
     VolumeElsewhere { name: VolumeName, node: NodeId, pinned_to: NodeId },
-    #[error("{} does not exist, is down or is being removed: capstan cell ls lists the cells", cell_id(*node))]
+    #[error("{}", self.message(&MachineNames::default()))]
     NoSuchCell { node: NodeId },
     #[error("LRP {guid} mounts a volume, so it can have only one instance")]
     OneInstanceOnly { guid: ProcessGuid },
-    #[error(
-        "node {node} has volumes ({}): move or remove them, or give them up with --lose-volumes",
-        first_of(volumes, *count)
-    )]
+    #[error("{}", self.message(&MachineNames::default()))]
     NodeHasVolumes {
         node: NodeId,
         /// The first few.
@@ -339,7 +329,7 @@ pub enum Rejection {
     )]
     OtherKind,
     /// A worker that is leaving cannot be undrained.
-    #[error("node {node} is being removed: once it is gone, empty its data directory and join again")]
+    #[error("{}", self.message(&MachineNames::default()))]
     BeingRemoved { node: NodeId },
     #[error("{reason}")]
     InvalidLabels { reason: String },
@@ -351,6 +341,42 @@ pub enum Rejection {
     SystemLrpScaled { guid: ProcessGuid },
     #[error("an update cannot add or remove everywhere: remove LRP {guid} first, or choose another name")]
     LrpKindChanged { guid: ProcessGuid },
+}
+
+impl Rejection {
+    /// The message for a user.
+    pub fn message(&self, names: &MachineNames) -> String {
+        match self {
+            Self::StateFull(overrun) => overrun.message(names),
+            Self::VolumeExists { name, node } => {
+                format!("volume {name} exists already on {}", names.cell(*node))
+            }
+            Self::VolumeUnreachable { name, node } => format!(
+                "volume {name} may be in use on {}, which is unreachable: wait until it returns, or remove node {}",
+                names.cell(*node),
+                names.node(*node)
+            ),
+            Self::VolumeElsewhere { name, node, pinned_to } => format!(
+                "volume {name} is on {}, but the field cell or another volume requires {}: all must be on one cell",
+                names.cell(*node),
+                names.cell(*pinned_to)
+            ),
+            Self::NoSuchCell { node } => format!(
+                "{} does not exist, is down or is being removed: capstan cell ls lists the cells",
+                names.cell(*node)
+            ),
+            Self::NodeHasVolumes { node, volumes, count } => format!(
+                "node {} has volumes ({}): move or remove them, or give them up with --lose-volumes",
+                names.node(*node),
+                first_of(volumes, *count)
+            ),
+            Self::BeingRemoved { node } => format!(
+                "node {} is being removed: once it is gone, empty its data directory and join again",
+                names.node(*node)
+            ),
+            other => other.to_string(),
+        }
+    }
 }
 
 /// Refuses a text that is too long.

@@ -92,6 +92,11 @@ pub struct TryReport {
 }
 
 impl TryReport {
+    /// The error of [`TryEnd::CutOff`].
+    pub fn cut_off_error(node: impl std::fmt::Display) -> String {
+        format!("node {node} was cut off while the job ran")
+    }
+
     /// Why the try has failed.
     pub(crate) fn reason(&self) -> Arc<str> {
         if self.error.is_empty() { format!("exit status {}", self.exit).into() } else { self.error.clone() }

@@ -128,5 +128,13 @@ fn only_administrators_change_members_and_the_audit_names_them() {
         "revoked the key of node 4",
     ];
     assert_eq!(records, expected);
+    assert!(page.records.iter().all(|record| record.with_names.is_none()));
+
+    world.raise(raise(versions::V5));
+    let node = world.add_worker("db-7", "", false);
+    world.propose(1, Some(&admin), Command::DrainNode { node: NodeId(node) });
+    let page = audit::page(&MemoryRows(&world.replica.rows), &AuditFilter::default(), 1).unwrap();
+    assert_eq!(&*page.records[0].what, "drained node 5");
+    assert_eq!(page.records[0].with_names.as_deref(), Some("drained node db-7"));
     assert_eq!(world.replica.state.members.authority().map(|it| &**it), Some(&self::authority(2)));
 }

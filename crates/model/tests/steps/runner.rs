@@ -69,7 +69,7 @@ enum Command {
     Lose(u64),
     Drain(u64),
     Undrain(u64),
-    /// Sets labels of a node. An empty value removes one.
+    /// Sets labels of a node, or its `name`. An empty value removes one.
     Label {
         node: u64,
         #[arg(optional)]
@@ -221,8 +221,10 @@ impl Runner {
             Command::Undrain(node) => ModelCommand::UndrainNode { node: NodeId(*node) },
             Command::Label { node, labels } => {
                 let value = |value: &str| (!value.is_empty()).then(|| Arc::from(value));
-                let values = labels.iter().map(|(key, of_key)| (Arc::from(&**key), value(of_key))).collect();
-                let set = SetLabels { node: NodeId(*node), name: None, is_reserved: None, values };
+                let mut values: BTreeMap<Arc<str>, _> =
+                    labels.iter().map(|(key, of_key)| (Arc::from(&**key), value(of_key))).collect();
+                let name = values.remove("name").flatten();
+                let set = SetLabels { node: NodeId(*node), name, is_reserved: None, values };
                 ModelCommand::Workers(WorkersCommand::SetLabels(Box::new(set)))
             }
             Command::Unmatched(secs) => {

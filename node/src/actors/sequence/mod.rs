@@ -28,6 +28,7 @@ use capstan_model::{
     sometimes,
     time::Timestamp,
 };
+use capstan_types::words;
 use tokio::time::Instant;
 use tracing::{Instrument, Span, error_span};
 
@@ -170,7 +171,8 @@ impl Sequence {
         tracing::debug!(parent: &span, name = &*job.name, "starting");
         let hold = |stage| Held { span, stream_bytes_max, trace_parent: job.trace_parent, stage };
         let Some(job_type) = tools.host.jobs.get(&job.job_type) else {
-            let reason = format!("no job type {} on node {}", job.job_type, id.incarnation.node);
+            let node = words::machine(id.incarnation.node, Some(&tools.host.link.assignment().name));
+            let reason = format!("no job type {} on node {node}", job.job_type);
             self.held.insert(key, hold(Stage::Reporting));
             return self.ended(key, Outcome::unmade(&reason), ctx);
         };

@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use capstan_client::cluster::CrashCause;
+use capstan_client::{cluster::CrashCause, words};
 use capstan_model::{
     failpoint, mutant,
     placement::assignment::{Address, Report},
@@ -10,6 +10,7 @@ use capstan_model::{
         lrp::{
             actual::{ActualKey, InstanceKey, NetInfo},
             addresses::Attach,
+            crash,
             guid::Guid,
         },
         task::Outcome,
@@ -145,10 +146,12 @@ impl Subject {
                 Report::Crashed { key, instance_guid, reason: reason.into(), cause: None }
             }
             Observation::NoKey { reason } => {
+                let assignment = link.assignment();
                 // Only a cluster at version 5 asks for tags. An older server could not decode the cause.
-                let knows_v5 =
-                    link.assignment().instances.get(&instance_guid).is_some_and(|it| it.tags_output);
+                let knows_v5 = assignment.instances.get(&instance_guid).is_some_and(|it| it.tags_output);
                 let cause = knows_v5.then_some(CrashCause::NoKey);
+                let node = words::machine(link.incarnation().node, knows_v5.then_some(&*assignment.name));
+                let reason = crash::reason_without_key(node, &reason);
                 Report::Crashed { key, instance_guid, reason: reason.into(), cause }
             }
             Observation::Stopped => Report::Stopped { key, instance_guid },

@@ -14,6 +14,7 @@ use capstan_model::{
     },
     sometimes,
 };
+use capstan_types::words;
 use tokio::time::sleep;
 
 use super::{Drivers, plan::Unit, report::Reporter};
@@ -42,11 +43,12 @@ pub(crate) async fn provide(
     drivers: &dyn Drivers,
     reporter: &Reporter,
 ) -> Result<(), DriverError> {
-    let node = reporter.link.incarnation().node;
+    let cell =
+        || words::machine(cell_id(reporter.link.incarnation().node), Some(&reporter.link.assignment().name));
     let record = || {
         let volume =
             reporter.link.assignment().volumes.get(name).copied().filter(|volume| !volume.is_removing);
-        volume.ok_or_else(|| DriverError::VolumeElsewhere(name.clone(), cell_id(node)))
+        volume.ok_or_else(|| DriverError::VolumeElsewhere(name.clone(), cell()))
     };
     let failed = |error| DriverError::Volume(name.clone(), Box::new(error));
     let Volume { was_used, revision, .. } = record()?;
@@ -59,7 +61,7 @@ pub(crate) async fn provide(
         return Ok(());
     }
     sometimes!("the directory of a used volume is missing");
-    Err(DriverError::VolumeMissing(name.clone(), cell_id(node)))
+    Err(DriverError::VolumeMissing(name.clone(), cell()))
 }
 
 /// The volumes whose directories this cell has to delete.

@@ -168,9 +168,7 @@ impl Outcome {
             Some(Cut::LeaseOver) if capstan_model::mutant!("lease-end-taken-for-stop") => {
                 (TryEnd::Stopped, None)
             }
-            Some(Cut::LeaseOver) => {
-                (TryEnd::CutOff, Some(format!("node {} was cut off while the job ran", context.node)))
-            }
+            Some(Cut::LeaseOver) => (TryEnd::CutOff, Some(TryReport::cut_off_error(context.node))),
         };
         self.end = end;
         if let Some(error) = error {

@@ -6,10 +6,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use capstan_api::ports::SecretError;
-use capstan_model::{
-    processes::lrp::crash,
-    secrets::{SecretName, SecretRefs},
-};
+use capstan_model::secrets::{SecretName, SecretRefs};
 use tokio::time::{Instant, sleep};
 
 use super::driver::OpenError;
@@ -94,8 +91,7 @@ async fn reveal(name: &SecretName, link: &dyn Link) -> Result<Vec<u8>, OpenError
             Ok(value) => return Ok(value),
             Err(SecretError::NoKey(_)) if began.elapsed() < KEY_WAIT_MAX => sleep(TRY_AGAIN).await,
             Err(error @ SecretError::NoKey(_)) => {
-                let cause = format!("secret {name}: {error}");
-                return Err(OpenError::NoKey(crash::reason_without_key(link.incarnation().node, &cause)));
+                return Err(OpenError::NoKey(format!("secret {name}: {error}")));
             }
             Err(error) => return Err(OpenError::Failed(error.to_string())),
         }

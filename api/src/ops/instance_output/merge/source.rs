@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::{ids::NodeId, time::Timestamp};
+use capstan_model::{cluster::labels::MachineNames, ids::NodeId, time::Timestamp};
 use capstan_types::cluster::LrpOutputRecord;
 
 use super::SourceId;
@@ -92,6 +92,7 @@ impl Source {
         (index, node): SourceId,
         read: Result<(OutputPage, End), OutputError>,
         now: Timestamp,
+        names: &MachineNames,
     ) -> Option<LrpOutputRecord> {
         let (mut page, mut end) = match read {
             Ok(read) => read,
@@ -102,7 +103,8 @@ impl Source {
                     self.next = OutputFrom::Lines { since: since.max(Some(now)), tail: None };
                 }
                 self.status = SourceStatus::Failed;
-                let notice = LrpOutputRecord::Unreadable { index, node: node.0, message: error.to_string() };
+                let notice =
+                    LrpOutputRecord::Unreadable { index, node: node.0, message: error.message(names) };
                 return self.failed_at.replace(now).is_none().then_some(notice);
             }
         };
@@ -116,7 +118,8 @@ impl Source {
         self.next = OutputFrom::Place(page.next);
         self.failed_at.take()?;
         Some(if std::mem::take(&mut self.has_lost_tail) {
-            let message = format!("node {node} responds again, but its earlier lines are left out");
+            let message =
+                format!("node {} responds again, but its earlier lines are left out", names.node(node));
             LrpOutputRecord::Unreadable { index, node: node.0, message }
         } else {
             LrpOutputRecord::Readable { index, node: node.0 }

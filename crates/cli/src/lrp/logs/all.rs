@@ -70,9 +70,7 @@ pub(crate) fn show_notice(
         LrpOutputRecord::Unreadable { index, message, .. } => {
             (format!("{guid}/{index}: {message}"), missing(Exit::Unavailable, "capstan cluster doctor"))
         }
-        LrpOutputRecord::Readable { index, node } => {
-            (format!("{guid}/{index}: node {node} responds again"), None)
-        }
+        LrpOutputRecord::Readable { index, .. } => (format!("{guid}/{index}: its node responds again"), None),
         LrpOutputRecord::Truncated { next_index } => {
             let next = format!("capstan lrp logs {} --all --index {next_index}", quoted(guid));
             let note = format!(

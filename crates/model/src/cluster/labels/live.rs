@@ -17,7 +17,7 @@ type Entry = (Arc<str>, Arc<str>, NodeId);
 /// The labels of all machines. A server has no row until it has proposed its name.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LabelTable {
-    by_node: OrdMap<NodeId, Arc<Labels>>,
+    pub(super) by_node: OrdMap<NodeId, Arc<Labels>>,
     /// All labels, and the names under the key [`NAME`].
     index: OrdSet<Entry>,
 }

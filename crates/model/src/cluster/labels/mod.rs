@@ -7,6 +7,7 @@
 mod handle;
 mod live;
 mod matching;
+mod names;
 mod selector;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -14,7 +15,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::handle::{check_labels, free_name, name_server, remove, set};
-pub use self::{handle::SetLabels, live::LabelTable, selector::Selector};
+pub use self::{handle::SetLabels, live::LabelTable, names::MachineNames, selector::Selector};
 
 /// The built-in label with the value [`SERVER`] or [`WORKER`].
 pub const KIND: &str = "kind";

@@ -102,9 +102,11 @@ where
         let at = self.state.log_time;
         let (answer, events) = (self.decide)(self.state, at, command)?;
         budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
+        // A removal frees the name of its machine.
+        let names = self.state.names_to_store();
         self.take(events);
         if let Some(author) = author {
-            self.state.auth.record(at, author, command, &mut self.sink);
+            self.state.auth.record(at, author, command, &names, &mut self.sink);
         } else if let Command::Trigger(TriggerCommand::Fire(fire)) = command
             && answer != CommandOutput::Done
         {
@@ -113,7 +115,7 @@ where
                 credential: Credential::None,
                 acl: None,
             };
-            self.state.auth.record(at, &author, command, &mut self.sink);
+            self.state.auth.record(at, &author, command, &names, &mut self.sink);
         }
         Ok(answer)
     }

@@ -51,7 +51,7 @@ impl Constraints {
         let Some(bindings) = bindings else { return Self::default() };
         let pin = match volumes::pin(&state.volumes, bindings) {
             Ok(node) => node.map_or(Pin::Anywhere, Pin::To),
-            Err(rejection) => Pin::Nowhere(rejection.to_string().into()),
+            Err(rejection) => Pin::Nowhere(rejection.message(&state.names_to_store()).into()),
         };
         Self { pin, ports: bindings.ports.clone(), ..Self::default() }
     }

@@ -20,7 +20,6 @@ use crate::{
     cluster::labels::Selector,
     ids::{Incarnation, NodeId},
     machine::versions,
-    processes::lrp::cell::cell_id,
 };
 
 /// The longest reason why work has no cell, in bytes. Only lists of labels come near it.
@@ -96,7 +95,8 @@ impl Auction {
             Pin::Nowhere(reason) => return Err(self.no_cell(Other, &[], reason)),
             Pin::To(node) => {
                 let pinned = |obstacle| {
-                    Err(self.no_cell(Other, &[], &format!("pinned to {}, which {obstacle}", cell_id(*node))))
+                    let cell = self.state.names_to_store().cell(*node);
+                    Err(self.no_cell(Other, &[], &format!("pinned to {cell}, which {obstacle}")))
                 };
                 return self.obstacle_on(*node, work).map_or(Ok(*node), pinned);
             }

@@ -1,11 +1,11 @@
 //! The waits before a crashed instance restarts. The numbers are Diego's, unless [`Restarts`] differ.
 
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 use super::actual::{Actual, Phase};
-use crate::{ids::NodeId, time::Timestamp};
+use crate::time::Timestamp;
 
 /// From this crash in a row on, the restart waits. Earlier ones lead to a restart at once.
 pub const WAITS_FROM: u32 = 3;
@@ -69,9 +69,9 @@ pub fn count_after(crashed: &Actual, at: Timestamp) -> u32 {
 }
 
 /// The reason of an instance that did not start because its node lacks a key of the secrets. Servers of 0.3.0
-/// parse it.
-pub fn reason_without_key(node: NodeId, cause: &str) -> String {
-    format!("cannot be placed on node {}: {cause}", node.0)
+/// parse it, and need the id of the node.
+pub fn reason_without_key(node: impl Display, cause: &str) -> String {
+    format!("cannot be placed on node {node}: {cause}")
 }
 
 fn phase_after(count: u32) -> Phase {

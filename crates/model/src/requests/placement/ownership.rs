@@ -240,6 +240,7 @@ impl Draft<'_> {
         } else {
             (TryEnd::Failed, cause, "while the job ran")
         };
+        let lost = self.machines.names_to_store().node(lost);
         let report =
             TryReport::without_output(end, format!("node {lost} was lost {when}").into(), since, self.at);
         self.end_try(request, job, try_no, EndOfTry { report, cause });

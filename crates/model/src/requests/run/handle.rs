@@ -97,6 +97,11 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> De
     let mut draft = Draft::of_report(state, at, id.incarnation);
     let stopped = live.progress.stopped_at.is_some();
     let mut report = report.clone();
+    let (names, node) = (state.names_to_store(), id.incarnation.node);
+    // An executor knows only the id of its machine.
+    if report.end == TryEnd::CutOff && names.get(node).is_some() {
+        report.error = TryReport::cut_off_error(names.node(node)).into();
+    }
     let is_cut_short = matches!(report.end, TryEnd::Stopped | TryEnd::KilledStopping) && !stopped;
     let cause = match report.end {
         _ if was_overdue(phase) => Cause::Overdue,
@@ -105,7 +110,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> De
         _ if live.is_unrepeatable(place) && !(is_cut_short && report.started_at == report.finished_at) => {
             if is_cut_short {
                 sometimes!("a node shuts down under a step");
-                let error = format!("node {} shut down while the step ran", id.incarnation.node);
+                let error = format!("node {} shut down while the step ran", names.node(node));
                 (report.end, report.error) = (TryEnd::Failed, error.into());
             }
             Cause::Reported

@@ -102,9 +102,7 @@ fn reason(desired: &ExplainedDesire, verdict: &CellVerdict, cell: Option<&CellSt
         Verdict::Rootfs => format!("does not have {}", desired.rootfs),
         Verdict::Silent => "sends no heartbeats".to_owned(),
         Verdict::Evacuating => "its node is drained".to_owned(),
-        Verdict::Pinned => {
-            format!("the process is pinned to {}", desired.pinned_to.as_deref().unwrap_or("another cell"))
-        }
+        Verdict::Pinned => "the process is pinned to another cell".to_owned(),
         Verdict::Port => format!("an instance has {}", verdict.lacks.join(", ")),
         Verdict::Labels if cell.is_some_and(|cell| cell.reserved) => "is reserved for other work".to_owned(),
         Verdict::Labels => format!("does not match {}", desired.selector),

@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{Member, Present, Removed, Role};
-use crate::{ids::NodeId, machine::state::State};
+use crate::{cluster::labels::MachineNames, ids::NodeId, machine::state::State};
 
 /// A node whose last report is older may be down.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
@@ -66,7 +66,7 @@ pub enum MembershipChange {
 /// A reason why the membership is not as wanted; for operators.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Blocked {
-    #[error("node {node} does not vote yet: {reason}")]
+    #[error("{}", self.message(&MachineNames::default()))]
     NotFit { node: NodeId, reason: &'static str },
     #[error("too few nodes vote ({voters}): add a machine with capstan node invite")]
     TooFew { voters: usize },
@@ -78,6 +78,13 @@ pub enum Blocked {
     NoMajority { up: usize, voters: usize },
     #[error("the leader keeps its vote until another voter can lead")]
     NoSuccessor,
+}
+
+impl Blocked {
+    pub fn message(&self, names: &MachineNames) -> String {
+        let Self::NotFit { node, reason } = self else { return self.to_string() };
+        format!("node {} does not vote yet: {reason}", names.node(*node))
+    }
 }
 
 /// Everything that the plan depends on, while no change of voters is under way.
