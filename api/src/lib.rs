@@ -40,6 +40,7 @@ pub use self::{
     },
     http::{
         browsers::HostNames,
+        error::SpecsError,
         request_id::HttpRequestId,
         response_body::{ResponseBody, ResponseBroken},
     },

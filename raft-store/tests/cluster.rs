@@ -89,7 +89,7 @@ async fn a_wiped_voter_is_refused_and_founds_nothing() {
     cluster.wipe(1);
     cluster.up(1).await;
     let wiped = cluster.node(1).clone();
-    let refusal = cluster.service(2).admit(&cluster.introduction(1)).unwrap_err();
+    let refusal = cluster.service(2).admit(&cluster.introduction(1)).unwrap_err().to_string();
     assert!(refusal.contains("needs a new node id"), "{refusal}");
     assert_eq!(revision(cluster.node(2), "a").await, Some(written), "the others continue");
     put(cluster.node(3), "b", 10).await.unwrap();

@@ -119,7 +119,7 @@ async fn a_member_joins_votes_and_leads_and_another_leaves() {
     step(&joined, MembershipChange::Drop(nodes([leaves]))).await;
     let greet = || cluster.service(stays).admit(&cluster.introduction(leaves));
     until("the others know of it too", || greet().is_err()).await;
-    let refusal = greet().unwrap_err();
+    let refusal = greet().unwrap_err().to_string();
     assert!(refusal.starts_with(&format!("node {leaves} was removed from cluster ")), "{refusal}");
     assert!(refusal.ends_with(" by ann: empty its data directory and join again"), "{refusal}");
     assert!(joined.raft_members().learners.is_empty());
@@ -154,13 +154,13 @@ async fn only_members_with_their_keys_are_admitted() {
     let (service, peer) = (cluster.service(leader), cluster.introduction(other));
     assert_eq!(service.admit(&peer), Ok(()));
     let another_key = Introduction { key: Some(KeyHash([77; 32])), ..peer.clone() };
-    assert!(service.admit(&another_key).unwrap_err().contains("has the key sha256:4d4d"));
+    assert!(service.admit(&another_key).unwrap_err().to_string().contains("has the key sha256:4d4d"));
     let old_program = Introduction { newest: FIRST, ..peer.clone() };
-    assert!(service.admit(&old_program).unwrap_err().contains("supports versions up to 1"));
+    assert!(service.admit(&old_program).unwrap_err().to_string().contains("supports versions up to 1"));
     let mut stranger = peer.clone();
     stranger.identity.node = NodeId(9);
     stranger.identity.incarnation.node = NodeId(9);
-    assert!(service.admit(&stranger).unwrap_err().starts_with("node 9 is no member"));
+    assert!(service.admit(&stranger).unwrap_err().to_string().starts_with("node 9 is no member"));
     let plain = Introduction { key: None, newest: FIRST, address: None, ..peer };
     assert!(service.allows_plain());
     assert_eq!(service.admit(&plain), Ok(()), "for a minute after the raise");
@@ -241,7 +241,7 @@ async fn a_node_that_is_lost_for_good_does_not_become_a_member() {
     let next = Raise { to: NEWEST, keys, authority: None, plain_http: PlainHttp::Anywhere };
     leading.raise(term, next).await.expect("it leads in this term");
     let service = cluster.service(leader);
-    let refusal = service.admit(&hello).unwrap_err();
+    let refusal = service.admit(&hello).unwrap_err().to_string();
     assert!(refusal.contains("empty its data directory, and join with a token"), "{refusal}");
     assert!(service.has_removed(NodeId(lost)) && !service.has_removed(NodeId(stays)));
 

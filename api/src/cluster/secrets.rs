@@ -125,7 +125,7 @@ pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, A
     let state = view.state();
     let behind = |current: KeyId| state.secrets.iter().filter(move |(_, secret)| secret.key != current);
     let key = match state.secrets.current_key().filter(|current| behind(*current).next().is_some()) {
-        Some(current) => api.parts.secret_keys.get(current).await.map_err(SecretError::NoKey)?,
+        Some(current) => api.parts.secret_keys.get(current).await.map_err(SecretError::from)?,
         None => use_new_key(api, head, state).await?,
     };
     let (all, mut resealed) = (behind(key.id()).collect::<Vec<_>>(), 0);
@@ -157,7 +157,7 @@ async fn use_new_key(api: &Context, head: &Head<'_>, state: &State) -> Result<Ke
     if !state.allows(V4) {
         return Err(InputError::from(Refusal::NeedsVersion { what: "a secret".to_owned() }).into());
     }
-    let key = api.parts.secret_keys.create().await.map_err(SecretError::NoKey)?;
+    let key = api.parts.secret_keys.create().await.map_err(SecretError::from)?;
     commit(api, head, SecretsCommand::UseKey { key: key.id(), replaces: state.secrets.current_key() }, None)
         .await?;
     Ok(key)

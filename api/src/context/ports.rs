@@ -18,7 +18,9 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use capstan_types::cluster::{ClusterStatus, Diagnosis, ImagePull, UsageHistory};
+use capstan_raft_store::peer::PeerError;
+pub use capstan_types::cluster::ClusterStatus;
+use capstan_types::cluster::{Diagnosis, ImagePull, UsageHistory};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +29,7 @@ pub use self::{
     images::{ImageTags, ResolveError},
     job_output::{JobOutputPiece, JobOutputPlace, JobOutputRead, ReadJobOutput},
     output::{OutputFrom, OutputLine, OutputPage, OutputPattern, OutputPlace, OutputStream, ReadOutput},
-    secret_keys::SecretKeys,
+    secret_keys::{KeyError, SecretKeys},
 };
 pub use crate::http::error::{ExecError, OutputError, SecretError};
 
@@ -92,12 +94,11 @@ pub trait InstanceUsage: Send + Sync + 'static {
     fn measure(&self, node: NodeId, instances: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>>;
 
     /// The last hour of the instance with this guid on `node`, or of that machine. Takes about a second at most.
-    /// The error is the reason that the node gave no reply.
     fn history(
         &self,
         _node: NodeId,
         _instance: Option<u128>,
-    ) -> BoxFuture<'static, Result<UsageHistory, String>> {
+    ) -> BoxFuture<'static, Result<UsageHistory, RpcError>> {
         Box::pin(std::future::ready(Ok(UsageHistory::default())))
     }
 }
@@ -114,7 +115,7 @@ pub struct MeasuredInstance {
 /// Reads the status of other nodes.
 pub trait OtherNodes: Send + Sync + 'static {
     /// The status of another node, as it sees the cluster. The response takes about a second at most.
-    fn status(&self, node: NodeId) -> BoxFuture<'static, StatusOrReason>;
+    fn status(&self, node: NodeId) -> BoxFuture<'static, Result<ClusterStatus, RpcError>>;
 
     /// The images that a worker is pulling; empty if it does not respond for about a second. Workers have no
     /// status.
@@ -128,8 +129,29 @@ pub trait OtherNodes: Send + Sync + 'static {
     }
 }
 
-/// The status of a node, or the reason why there is none.
-pub type StatusOrReason = Result<ClusterStatus, String>;
+/// Why a call to another node has no reply.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RpcError {
+    /// The message of the caller names the node.
+    #[error("{}", .0.reason())]
+    Transport(#[from] PeerError),
+    /// The other node does not know the call, or cannot serve it.
+    #[error("{0}")]
+    Failed(String),
+    #[error("its reply cannot be decoded")]
+    Undecodable,
+    #[error("its status cannot be read: {0}")]
+    UnreadableStatus(String),
+}
+
+impl RpcError {
+    pub fn for_output(self, node: NodeId) -> OutputError {
+        match self {
+            Self::Transport(error) => OutputError::Unreachable { node, reason: error.reason().to_owned() },
+            error => OutputError::Unreadable { node, reason: error.to_string() },
+        }
+    }
+}
 
 /// Reports the health of the node.
 pub trait NodeHealth: Send + Sync + 'static {

@@ -15,7 +15,7 @@ use capstan_raft_store::runtime;
 
 use crate::{
     context::ports::Workflows,
-    http::error::{ApiError, ArchiveError, InputError},
+    http::error::{ApiError, ArchiveError, InputError, SpecsError},
 };
 
 /// The version that was built last.
@@ -38,20 +38,23 @@ impl SpecsInUse {
         let Some(current) = state.specs.current() else {
             return Ok(Versioned { specs: own.specs(), version: None });
         };
-        Ok(Versioned { specs: self.load(state, current).await?, version: Some(current.id) })
+        match self.load(state, current).await {
+            Ok(specs) => Ok(Versioned { specs, version: Some(current.id) }),
+            Err(SpecsError::Unread(error)) => Err(error.into()),
+            Err(error) => Err(InputError::SpecsUnusable(error).into()),
+        }
     }
 
     /// A version of the cluster's specs; without `version`, the current one.
     ///
     /// # Errors
-    /// A message: there is none, or this release cannot use it.
-    pub async fn version(&self, state: &State, version: Option<SpecsId>) -> Result<Arc<Specs>, String> {
+    /// There is none, or this release cannot use it.
+    pub async fn version(&self, state: &State, version: Option<SpecsId>) -> Result<Arc<Specs>, SpecsError> {
         let record = version.map_or(state.specs.current(), |id| state.specs.version(id));
-        let record = record.ok_or("the cluster has no request specs: push some with capstan spec push")?;
-        self.load(state, record).await.map_err(|error| error.to_string())
+        self.load(state, record.ok_or(SpecsError::Missing)?).await
     }
 
-    async fn load(&self, state: &State, version: &VersionRecord) -> Result<Arc<Specs>, ApiError> {
+    async fn load(&self, state: &State, version: &VersionRecord) -> Result<Arc<Specs>, SpecsError> {
         if let Some((id, specs)) = &*self.lock()
             && is_current(*id, version.id)
         {
@@ -65,7 +68,7 @@ impl SpecsInUse {
         let specs = Arc::new(built.map_err(|findings| {
             let first = findings.iter().find(|finding| finding.is_error());
             let reason = first.map(ToString::to_string).unwrap_or_default();
-            InputError::SpecsUnusable { version: version.id.short(), reason }
+            SpecsError::Unusable { version: version.id, reason }
         })?);
         *self.lock() = Some((version.id, Arc::clone(&specs)));
         Ok(specs)

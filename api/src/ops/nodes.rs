@@ -33,7 +33,7 @@ pub(crate) async fn views(api: &Context) -> Vec<NodeView> {
         let response = if node == me {
             Ok(status::seen(api))
         } else if version >= versions::MEMBERS {
-            api.parts.other_nodes.status(node).await
+            api.parts.other_nodes.status(node).await.map_err(|error| error.to_string())
         } else {
             let since = versions::MEMBERS;
             Err(format!("the cluster has version {version}: nodes ask each other from version {since} on"))

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use capstan_api::{
     Api, Parts,
-    ports::{ImageTags, OtherNodes, ResolveError, StatusOrReason},
+    ports::{ImageTags, OtherNodes, ResolveError, RpcError},
 };
 use capstan_model::{
     ids::{DiskId, Incarnation, NodeId},
@@ -19,6 +19,7 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::handle::ProposeOptions;
+use capstan_types::cluster::ClusterStatus;
 use futures::future::{self, BoxFuture};
 use http::{Request, header::ACCEPT};
 use serde_json::{Value, json};
@@ -45,7 +46,7 @@ impl ImageTags for Registry {
 struct Pulling;
 
 impl OtherNodes for Pulling {
-    fn status(&self, node: NodeId) -> BoxFuture<'static, StatusOrReason> {
+    fn status(&self, node: NodeId) -> BoxFuture<'static, Result<ClusterStatus, RpcError>> {
         let pull = |image: String, progress| json!({ "image": image, "since": "2026-11-20T14:00:00Z", "progress": progress, "error": null });
         let pulls =
             [pull("redis".to_owned(), ""), pull(format!("postgres:16@{}", digest("a")), "3 of 9 layers")];

@@ -10,7 +10,9 @@ use std::{
 
 use capstan_api::{
     Access, Api, HEARTBEAT_AFTER, HostNames, Parts,
-    ports::{InstanceUsage, JobTypes, LiveStatus, MeasuredInstance, MetricsPage, NodeHealth, TryStatus},
+    ports::{
+        InstanceUsage, JobTypes, LiveStatus, MeasuredInstance, MetricsPage, NodeHealth, RpcError, TryStatus,
+    },
 };
 use capstan_model::{
     auth::token::SecretHash,
@@ -207,7 +209,7 @@ impl InstanceUsage for SameUsage {
         Box::pin(future::ready(measured.collect()))
     }
 
-    fn history(&self, _: NodeId, _: Option<u128>) -> BoxFuture<'static, Result<UsageHistory, String>> {
+    fn history(&self, _: NodeId, _: Option<u128>) -> BoxFuture<'static, Result<UsageHistory, RpcError>> {
         let samples = vec![None, Some(UsageSample { cpu_millicores: 75, memory_bytes: 41 << 20 })];
         Box::pin(future::ready(Ok(UsageHistory { interval_seconds: 20, samples, ..UsageHistory::default() })))
     }

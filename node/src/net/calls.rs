@@ -1,19 +1,19 @@
 //! The calls between nodes that the store passes on without reading them. Each has its numbers and types.
 //! Nodes of different releases must understand each other, so a released number keeps its types.
 
-use std::{marker::PhantomData, time::Duration};
+use std::{fmt::Display, marker::PhantomData, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::{
-    ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart, JobOutputRead, MeasuredInstance, OutputError,
-    OutputPage, ReadJobOutput, ReadOutput, ResolveError, SessionKey, TryStatus,
+    ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart, JobOutputRead, MeasuredInstance, OutputPage,
+    ReadJobOutput, ReadOutput, ResolveError, RpcError, SessionKey, TryStatus,
 };
 use capstan_model::{
     auth::Author,
     ids::{NodeId, RequestId},
     secrets::{Key, KeyId},
 };
-use capstan_raft_store::peer::{Channel, Opaque, PeerError, PeerReply, PeerRequest, Transport};
+use capstan_raft_store::peer::{Channel, Opaque, PeerReply, PeerRequest, Transport};
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -70,27 +70,6 @@ pub const SEARCH_OUTPUT: PeerCall<(ReadOutput, String), Result<OutputPage, Strin
 
 /// Reads the `ImageDefaults` of an image, as JSON. Nodes know this call from [`capstan_model::machine::versions::V5`] on.
 pub const INSPECT_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCall::new(29, 27);
-
-/// Why a call has no reply.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RpcError {
-    #[error(transparent)]
-    Transport(#[from] PeerError),
-    /// The other node does not know the call, or cannot serve it.
-    #[error("{0}")]
-    Failed(String),
-    #[error("its reply cannot be decoded")]
-    Undecodable,
-}
-
-impl RpcError {
-    pub(crate) fn for_output(self, node: NodeId) -> OutputError {
-        match self {
-            Self::Transport(error) => OutputError::Unreachable { node, reason: error.to_string() },
-            error => OutputError::Unreadable { node, reason: error.to_string() },
-        }
-    }
-}
 
 /// As [`READ_OUTPUT`], with the query's `grep` and `version`. The reply adds the version and the event of each
 /// line, as JSON. Nodes know this call from [`capstan_model::machine::versions::V5`] on.
@@ -155,6 +134,13 @@ where
             _ => None,
         }
         .ok_or(RpcError::Undecodable)
+    }
+}
+
+impl<Q: Serialize + DeserializeOwned, T: Serialize + DeserializeOwned> PeerCall<Q, Result<T, String>> {
+    /// The reply of a call whose error travels as its message.
+    pub fn reply_result(&self, result: Result<T, impl Display>) -> PeerReply {
+        self.reply(&result.map_err(|error| error.to_string()))
     }
 }
 

@@ -10,7 +10,8 @@ use capstan_model::{
     ids::NodeId,
 };
 use capstan_raft_store::peer::{
-    Introduction, JoinRefusal, JoinRequest, Joined, Opaque, PeerIdentity, PeerReply, PeerRequest, PeerService,
+    Introduction, JoinRefusal, JoinRequest, Joined, Opaque, PeerIdentity, PeerRefusal, PeerReply,
+    PeerRequest, PeerService,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 use tracing::Instrument;
@@ -78,7 +79,7 @@ impl PeerService for ServerService {
         self.store.identity()
     }
 
-    fn admit(&self, peer: &Introduction) -> Result<(), String> {
+    fn admit(&self, peer: &Introduction) -> Result<(), PeerRefusal> {
         self.store.admit(peer)
     }
 
@@ -123,7 +124,7 @@ impl ServerHandlers {
         }
         if let Some(key) = STORE_KEY.read_request(message) {
             let keyring = self.keyring.clone();
-            return Some(async move { STORE_KEY.reply(&keyring.store(key).await) }.boxed());
+            return Some(async move { STORE_KEY.reply_result(keyring.store(key).await) }.boxed());
         }
         if NODE_STATUS.read_request(message).is_some() {
             return Some(ready(node_status::of_this_node(self.api.get())).boxed());
@@ -154,12 +155,10 @@ impl Dispatcher {
             return ready(node_status::own_pulls(self.images.as_deref())).boxed();
         }
         if let Some(query) = READ_OUTPUT.read_request(message) {
-            let reply = |page: Result<_, String>| {
-                READ_OUTPUT.reply(
-                    &page.inspect_err(|error| tracing::warn!(error, "cannot read the output of an instance")),
-                )
-            };
-            return instance_output::of_this_node(&self.folders, query).map(reply).boxed();
+            let warn =
+                |error: &std::io::Error| tracing::warn!(%error, "cannot read the output of an instance");
+            let page = instance_output::of_this_node(&self.folders, query);
+            return page.map(move |page| READ_OUTPUT.reply_result(page.inspect_err(warn))).boxed();
         }
         if let Some(query) = READ_TAGGED_OUTPUT.read_request(message) {
             return instance_output::serve_tagged(&self.folders, query);
@@ -167,7 +166,7 @@ impl Dispatcher {
         if let Some((mut query, pattern)) = SEARCH_OUTPUT.read_request(message) {
             query.grep = Some(pattern);
             let page = instance_output::of_this_node(&self.folders, query);
-            return page.map(|page| SEARCH_OUTPUT.reply(&page)).boxed();
+            return page.map(|page| SEARCH_OUTPUT.reply_result(page)).boxed();
         }
         if let Some(instances) = MEASURE_INSTANCES.read_request(message) {
             let measured = measure(self.guardian.clone(), instances);

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_api::ports::{ExecError, ExecResult, ExecSessions, SessionKey};
+use capstan_api::ports::{ExecError, ExecResult, ExecSessions, RpcError, SessionKey};
 use capstan_model::{auth::Author, ids::NodeId};
 use capstan_raft_store::peer::Transport;
 use capstan_types::cluster::{EXEC_WAIT_MAX, ExecAccepted, ExecInput, ExecOutput, ExecStart};
@@ -10,7 +10,7 @@ use futures::future::{FutureExt, ready};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    net::calls::{CREATE_EXEC, PeerCall, READ_EXEC, RpcError, WRITE_EXEC},
+    net::calls::{CREATE_EXEC, PeerCall, READ_EXEC, WRITE_EXEC},
     work::exec::Sessions,
 };
 

@@ -46,7 +46,7 @@ pub struct Outputs {
 pub(crate) fn of_this_node(
     folders: &Folders,
     query: ReadOutput,
-) -> BoxFuture<'static, Result<OutputPage, String>> {
+) -> BoxFuture<'static, io::Result<OutputPage>> {
     let folder = match query.task() {
         Some(guid) => folders.outputs.join(task_output_name(guid.as_str())),
         None => folders.output_of(query.key.guid.as_str(), query.key.index),
@@ -58,7 +58,7 @@ pub(crate) fn of_this_node(
             let _permit = permit;
             read(&folder, &query, deadline)
         });
-        read.await.map_err(io::Error::other).flatten().map_err(|error| error.to_string())
+        read.await.map_err(io::Error::other).flatten()
     }
     .boxed()
 }
@@ -73,7 +73,7 @@ pub(crate) fn serve_tagged(
         (page, tags)
     };
     let page = of_this_node(folders, ReadOutput { grep, version, ..query });
-    page.map(move |page| READ_TAGGED_OUTPUT.reply(&page.map(split))).boxed()
+    page.map(move |page| READ_TAGGED_OUTPUT.reply_result(page.map(split))).boxed()
 }
 
 fn with_tags((mut page, tags): (OutputPage, Vec<u8>)) -> OutputPage {
@@ -95,7 +95,8 @@ impl InstanceOutput for Outputs {
             }
         };
         if node == self.me {
-            return of_this_node(&self.folders, query).map(move |read| read.map_err(failed)).boxed();
+            let read = of_this_node(&self.folders, query);
+            return read.map(move |read| read.map_err(|error| failed(error.to_string()))).boxed();
         }
         let (has_tags, version) = ((self.has_tags)(node), query.version);
         let request = match query.grep.clone() {
@@ -106,8 +107,9 @@ impl InstanceOutput for Outputs {
         let time_max = if is_search { CALL_MAX + SEARCH_TIME_MAX } else { CALL_MAX };
         let call = self.transport.call(node, Channel::Forward, request, time_max);
         async move {
-            let reply =
-                call.await.map_err(|error| OutputError::Unreachable { node, reason: error.to_string() })?;
+            let reply = call
+                .await
+                .map_err(|error| OutputError::Unreachable { node, reason: error.reason().to_owned() })?;
             let (page, hint) = if has_tags {
                 (READ_TAGGED_OUTPUT.read_reply(reply).map(|page| page.map(with_tags)), "")
             } else if is_search {
@@ -174,7 +176,7 @@ fn line(record: Record) -> OutputLine {
 mod tests {
     use capstan_guardian::output::{Bounds, Writer};
     use capstan_model::{processes::lrp::actual::ActualKey, time::Timestamp};
-    use capstan_raft_store::peer::{KnownPeer, PeerError, PeerRequest};
+    use capstan_raft_store::peer::{KnownPeer, PeerError, PeerRequest, SeedError};
     use capstan_types::receptor::OutputEvent;
 
     use super::*;
@@ -198,7 +200,9 @@ mod tests {
                     let Some(query) = READ_OUTPUT.read_request(&message) else {
                         return futures::future::ready(Ok(PeerReply::Failed("unknown".to_owned()))).boxed();
                     };
-                    of_this_node(&self.0.folders, query).map(|page| Ok(READ_OUTPUT.reply(&page))).boxed()
+                    of_this_node(&self.0.folders, query)
+                        .map(|page| Ok(READ_OUTPUT.reply_result(page)))
+                        .boxed()
                 }
                 (node, _) => {
                     let reason = "no connection".to_owned();
@@ -207,7 +211,7 @@ mod tests {
             }
         }
 
-        fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+        fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
             panic!("a reader of output asks {address} for members")
         }
     }
@@ -251,7 +255,7 @@ mod tests {
                 panic!("a node that has the output calls node {node}")
             }
 
-            fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+            fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
                 panic!("a reader of output asks {address} for members")
             }
         }

@@ -3,15 +3,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_api::ports::{InstanceUsage, MeasuredInstance};
+use capstan_api::ports::{InstanceUsage, MeasuredInstance, RpcError};
 use capstan_guardian::client::InstanceClient;
 use capstan_model::ids::NodeId;
 use capstan_raft_store::peer::{PeerReply, Transport};
 use capstan_types::cluster::UsageHistory;
-use futures::future::{BoxFuture, FutureExt, TryFutureExt, ready};
+use futures::future::{BoxFuture, FutureExt, ready};
 
 use crate::{
-    net::calls::{MEASURE_INSTANCES, RpcError, USAGE_HISTORY},
+    net::calls::{MEASURE_INSTANCES, USAGE_HISTORY},
     work::usage_history::{UsageSampler, measure},
 };
 
@@ -43,12 +43,12 @@ impl InstanceUsage for Usages {
         &self,
         node: NodeId,
         instance: Option<u128>,
-    ) -> BoxFuture<'static, Result<UsageHistory, String>> {
+    ) -> BoxFuture<'static, Result<UsageHistory, RpcError>> {
         if node == self.me {
             return ready(Ok(self.sampler.history(instance))).boxed();
         }
         let call = USAGE_HISTORY.call(&*self.transport, node, &instance, CALL_MAX);
-        call.map(|reply| parse_history(&reply?)).map_err(|error| error.to_string()).boxed()
+        call.map(|reply| parse_history(&reply?)).boxed()
     }
 }
 

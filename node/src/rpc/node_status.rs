@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_api::{
     Api,
-    ports::{OtherNodes, StatusOrReason},
+    ports::{OtherNodes, RpcError},
 };
 use capstan_model::ids::NodeId;
 use capstan_raft_store::peer::{PeerReply, Transport};
-use capstan_types::cluster::ImagePull;
+use capstan_types::cluster::{ClusterStatus, ImagePull};
 use futures::future::{BoxFuture, FutureExt, ready};
 use nix::unistd::gethostname;
 
@@ -28,13 +28,10 @@ pub struct AskedNodes {
 }
 
 impl OtherNodes for AskedNodes {
-    fn status(&self, node: NodeId) -> BoxFuture<'static, StatusOrReason> {
+    fn status(&self, node: NodeId) -> BoxFuture<'static, Result<ClusterStatus, RpcError>> {
         let call = NODE_STATUS.call(&*self.transport, node, &(), CALL_MAX);
-        async move {
-            let status = call.await.map_err(|error| error.to_string())?;
-            serde_json::from_slice(&status).map_err(|error| format!("its status cannot be read: {error}"))
-        }
-        .boxed()
+        let unreadable = |error: serde_json::Error| RpcError::UnreadableStatus(error.to_string());
+        call.map(move |status| serde_json::from_slice(&status?).map_err(unreadable)).boxed()
     }
 
     fn pulls_of_worker(&self, node: NodeId) -> BoxFuture<'static, Vec<ImagePull>> {
@@ -74,7 +71,7 @@ pub(crate) fn of_this_node(api: Option<&Api>) -> PeerReply {
 
 #[cfg(test)]
 mod tests {
-    use capstan_raft_store::peer::{Channel, KnownPeer, PeerError, PeerRequest};
+    use capstan_raft_store::peer::{Channel, KnownPeer, PeerError, PeerRequest, SeedError};
 
     use super::*;
 
@@ -104,7 +101,7 @@ mod tests {
             ready(reply).boxed()
         }
 
-        fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+        fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
             panic!("a reader of statuses asks {address} for members")
         }
     }
@@ -114,7 +111,7 @@ mod tests {
         let nodes = AskedNodes { me: NodeId(9), transport: Arc::new(Three) };
         assert_eq!(nodes.status(NodeId(1)).await.unwrap().applied, 8);
         for (node, expected) in [(2, "still starting"), (3, "cannot be read"), (4, "connection refused")] {
-            let reason = nodes.status(NodeId(node)).await.unwrap_err();
+            let reason = nodes.status(NodeId(node)).await.unwrap_err().to_string();
             assert!(reason.contains(expected), "{reason}");
         }
     }

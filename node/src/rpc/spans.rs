@@ -6,7 +6,7 @@ use capstan_api::HttpRequestId;
 use capstan_model::{ids::NodeId, machine::versions};
 use capstan_raft_store::{
     handle::ClusterHandle,
-    peer::{Channel, KnownPeer, Opaque, PeerError, PeerReply, PeerRequest, Transport},
+    peer::{Channel, KnownPeer, Opaque, PeerError, PeerReply, PeerRequest, SeedError, Transport},
 };
 use futures::future::BoxFuture;
 use tracing::{Span, error_span};
@@ -37,7 +37,7 @@ impl Transport for WithRequestIds {
         self.transport.call(to, channel, request, deadline)
     }
 
-    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
         self.transport.members_at(address)
     }
 }

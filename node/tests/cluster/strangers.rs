@@ -18,8 +18,8 @@ use capstan_raft_store::{
     engine::RocksDisk,
     identity::identity_of,
     peer::{
-        Channel, Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerReply, PeerRequest,
-        PeerService, Transport,
+        Channel, Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerRefusal, PeerReply,
+        PeerRequest, PeerService, Transport,
     },
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -40,7 +40,7 @@ impl PeerService for Stranger {
         self.identity.clone()
     }
 
-    fn admit(&self, _peer: &Introduction) -> Result<(), String> {
+    fn admit(&self, _peer: &Introduction) -> Result<(), PeerRefusal> {
         Ok(())
     }
 

@@ -22,8 +22,8 @@ use capstan_node::net::{
     tls::NodeKey,
 };
 use capstan_raft_store::peer::{
-    Channel, Introduction, JoinRefusal, JoinRequest, Joined, KnownPeer, PeerError, PeerIdentity, PeerReply,
-    PeerRequest, PeerService, Transport,
+    Channel, Introduction, JoinRefusal, JoinRequest, Joined, KnownPeer, PeerError, PeerIdentity, PeerRefusal,
+    PeerReply, PeerRequest, PeerService, Transport,
 };
 use futures::{FutureExt, future::BoxFuture};
 use tokio::{
@@ -86,10 +86,10 @@ impl PeerService for Echo {
         identity(self.node)
     }
 
-    fn admit(&self, peer: &Introduction) -> Result<(), String> {
+    fn admit(&self, peer: &Introduction) -> Result<(), PeerRefusal> {
         let node = peer.identity.node;
         if self.enemies.lock().unwrap().contains(&node) {
-            return Err(format!("node {node} is no friend"));
+            return Err(PeerRefusal::NoMember { node, me: self.identity().node });
         }
         self.met.lock().unwrap().push(peer.clone());
         Ok(())

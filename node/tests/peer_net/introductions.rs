@@ -14,7 +14,7 @@ async fn a_refused_dialler_gets_the_reason() {
     let (a, mut b) = pair().await;
     b.service.enemies.lock().unwrap().push(A);
     let answer = a.append(B, "x").await;
-    assert!(is_unreachable(&answer, "node 1 is no friend"), "{answer:?}");
+    assert!(is_unreachable(&answer, "node 1 is no member"), "{answer:?}");
     b.service.enemies.lock().unwrap().clear();
     assert_eq!(a.append_until_answered(B, b"y").await, PeerReply::Raft("y".into()));
     assert_eq!(b.seen.recv().await, Some((A, PeerRequest::Append("y".into()))), "x never arrived");
@@ -25,7 +25,7 @@ async fn a_dialler_may_refuse_its_peer() {
     let (a, mut b) = pair().await;
     a.service.enemies.lock().unwrap().push(B);
     let answer = a.append(B, "x").await;
-    assert!(is_unreachable(&answer, "node 2 is no friend"), "{answer:?}");
+    assert!(is_unreachable(&answer, "node 2 is no member"), "{answer:?}");
     assert!(b.seen.try_recv().is_err());
 }
 
@@ -86,7 +86,7 @@ async fn a_removed_peer_is_disconnected_and_gets_the_reason() {
             Err(error) => break error.to_string(),
         }
     };
-    assert!(refused.contains("node 1 is no friend"), "{refused}");
+    assert!(refused.contains("node 1 is no member"), "{refused}");
     while b.seen.try_recv().is_ok() {}
     assert!(a.append(B, "z").await.is_err());
     assert!(b.seen.try_recv().is_err(), "no later call arrives");
@@ -104,10 +104,10 @@ async fn a_removed_node_learns_who_says_that_it_was_removed() {
     while a.service.removals.lock().unwrap().is_empty() {
         assert!(start.elapsed() < PATIENCE, "it does not learn of its removal");
         let answer = a.append(B, "x").await;
-        assert!(is_unreachable(&answer, "node 1 is no friend"), "{answer:?}");
+        assert!(is_unreachable(&answer, "node 1 is no member"), "{answer:?}");
         tokio::task::yield_now().await;
     }
-    let expected = (b.key, "node 1 is no friend".to_owned());
+    let expected = (b.key, "node 1 is no member of the cluster, as far as node 2 knows".to_owned());
     assert_eq!(a.service.removals.lock().unwrap().first(), Some(&expected));
 }
 

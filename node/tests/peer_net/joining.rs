@@ -20,9 +20,9 @@ async fn any_member_names_all_members() {
     let (a, b) = pair().await;
     assert_eq!(a.net.members_at(&b.address.to_string()).await, Ok(members()));
     b.service.enemies.lock().unwrap().push(A);
-    let refused = a.net.members_at(&b.address.to_string()).await.unwrap_err();
-    assert!(refused.contains("node 1 is no friend"), "{refused}");
-    let itself = a.net.members_at(&a.address.to_string()).await.unwrap_err();
+    let refused = a.net.members_at(&b.address.to_string()).await.unwrap_err().to_string();
+    assert!(refused.contains("node 1 is no member"), "{refused}");
+    let itself = a.net.members_at(&a.address.to_string()).await.unwrap_err().to_string();
     assert!(itself.contains("same id"), "{itself}");
 }
 
@@ -33,7 +33,7 @@ async fn a_node_that_knows_no_member_believes_those_that_know_its_token() {
     let unknown = JoinToken { id: InvitationId([9; 8]), ..good.clone() };
     let mistyped = JoinToken { secret: [3; 16], ..good.clone() };
     let cases = [
-        (None, Err("node 2 is no friend")),
+        (None, Err("node 2 is no member")),
         (Some(unknown), Err("the join token is unknown")),
         (Some(mistyped), Err("copy the whole token")),
         (Some(good), Ok(members())),
@@ -41,7 +41,7 @@ async fn a_node_that_knows_no_member_believes_those_that_know_its_token() {
     for (invitation, expected) in cases {
         let a = End::start_as(A, "127.0.0.1:0", &[], None, invitation).await;
         a.service.enemies.lock().unwrap().push(B);
-        match (a.net.members_at(&b.address.to_string()).await, expected) {
+        match (a.net.members_at(&b.address.to_string()).await.map_err(|error| error.to_string()), expected) {
             (Err(error), Err(part)) => assert!(error.contains(part), "{error}"),
             (found, expected) => assert_eq!(found, expected.map_err(str::to_owned)),
         }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
     buggify,
-    cluster::members::{self, Admit, InvitationId, KeyHash, Member, MembersCommand, Removed, Role},
+    cluster::members::{self, Admit, InvitationId, KeyHash, Member, MembersCommand, Role},
     ids::{DiskId, Incarnation, NodeId},
     machine::{command::Command, reply::CommandOutput, state::State, versions},
     sometimes,
@@ -18,7 +18,7 @@ use crate::{
     handle::{ClusterHandle, ProposeError, ProposeOptions},
     peer::{
         Channel, Heartbeat, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, Joined, KnownPeer,
-        PeerIdentity, PeerRequest,
+        PeerIdentity, PeerRefusal, PeerRequest,
     },
     utc::rfc3339,
 };
@@ -55,38 +55,32 @@ impl Shared {
     }
 
     /// Refuses a node that belongs to another cluster, runs an unsuitable program, or is not a member.
-    pub(crate) fn check_peer(&self, peer: &Introduction) -> Result<(), String> {
+    pub(crate) fn check_peer(&self, peer: &Introduction) -> Result<(), PeerRefusal> {
         let own = self.peer_identity();
         let identity = &peer.identity;
         let node = identity.node;
         if node == own.node {
-            return Err(format!(
-                "node {node} is this node: two nodes have the same id, or a configured address leads back here"
-            ));
+            return Err(PeerRefusal::SameId(node));
         }
         if let (Some(mine), Some(theirs)) = (own.cluster.or_else(|| self.peers.cluster()), identity.cluster)
             && mine != theirs
         {
             sometimes!("node of another cluster refused");
-            return Err(format!("node {node} belongs to cluster {theirs}, not to {mine}"));
+            return Err(PeerRefusal::OtherCluster { node, theirs, mine });
         }
         let (mine, theirs) = (own.cluster_version, identity.cluster_version);
         if self.newest < theirs || (self.newest == versions::FIRST && mine != theirs) {
-            return Err(format!("node {node} has cluster version {theirs}, not {mine}"));
+            return Err(PeerRefusal::OtherVersion { node, theirs, mine });
         }
         // On a connection without encryption, a newer program cannot show which versions it supports.
         if peer.newest < mine && !(peer.key.is_none() && self.allows_plain()) {
-            return Err(format!(
-                "the cluster runs at version {mine}, and the binary of node {node} supports versions up to \
-                 {}: install a newer one there",
-                peer.newest
-            ));
+            return Err(PeerRefusal::OldBinary { node, newest: peer.newest, version: mine });
         }
         self.check_member(peer, self.publisher.view().state())?;
         self.check_incarnation(identity.incarnation, identity.disk)
     }
 
-    fn check_member(&self, peer: &Introduction, state: &State) -> Result<(), String> {
+    fn check_member(&self, peer: &Introduction, state: &State) -> Result<(), PeerRefusal> {
         let node = peer.identity.node;
         self.check_not_gone(node, state)?;
         if let Some(Member::Present(member)) = state.members.get(node) {
@@ -97,10 +91,7 @@ impl Shared {
             return self.check_key(peer, key);
         }
         if state.members.are_known() || self.peers.have_keys() {
-            return Err(format!(
-                "node {node} is no member of the cluster, as far as node {} knows",
-                self.node()
-            ));
+            return Err(PeerRefusal::NoMember { node, me: self.node() });
         }
         let members: Vec<NodeId> = {
             let metrics = self.raft.metrics();
@@ -111,52 +102,37 @@ impl Shared {
         if members.contains(&node) {
             return Ok(());
         }
-        Err(format!(
-            "node {node} is not configured here; the voters are {}",
-            members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-        ))
+        Err(PeerRefusal::NotConfigured { node, voters: members.clone() })
     }
 
-    fn check_key(&self, peer: &Introduction, expected: KeyHash) -> Result<(), String> {
+    fn check_key(&self, peer: &Introduction, known: KeyHash) -> Result<(), PeerRefusal> {
         let node = peer.identity.node;
         match peer.key {
-            Some(key) if key == expected => Ok(()),
+            Some(key) if key == known => Ok(()),
             Some(key) => {
                 sometimes!("wiped directory refused under its node id");
-                Err(format!(
-                    "node {node} has the key {key}, but joined with {expected}: a wiped data directory needs a \
-                     new node id"
-                ))
+                Err(PeerRefusal::OtherKey { node, key, known })
             }
             None if self.allows_plain() => Ok(()),
-            None => {
-                Err(format!("node {node} has connected without encryption: install a newer binary there"))
-            }
+            None => Err(PeerRefusal::NoKey(node)),
         }
     }
 
     /// Refuses a node that can never return. The error says how its machine can join again.
-    pub(crate) fn check_not_gone(&self, node: NodeId, state: &State) -> Result<(), String> {
+    pub(crate) fn check_not_gone(&self, node: NodeId, state: &State) -> Result<(), PeerRefusal> {
         match state.members.get(node) {
-            Some(Member::Removed(removed)) => Err(self.refuse_removed(node, removed)),
-            None if state.is_gone(node) => Err(format!(
-                "node {node} was left out when the cluster got version {}: empty its data directory, and join \
-                 with a token of capstan node invite",
-                versions::MEMBERS
-            )),
+            Some(Member::Removed(removed)) => {
+                let date = rfc3339(removed.at).split('T').take(1).collect();
+                Err(PeerRefusal::Removed {
+                    node,
+                    cluster: self.cluster_id(),
+                    date,
+                    by: removed.by.to_string(),
+                })
+            }
+            None if state.is_gone(node) => Err(PeerRefusal::LeftOut { node }),
             _ => Ok(()),
         }
-    }
-
-    fn refuse_removed(&self, node: NodeId, removed: &Removed) -> String {
-        let cluster = self.cluster_id().map(|id| format!("cluster {}", id.short()));
-        let cluster = cluster.as_deref().unwrap_or("the cluster");
-        let time = rfc3339(removed.at);
-        let date = time.split_once('T').map_or(&*time, |(date, _)| date);
-        let by = if removed.by.is_empty() { String::new() } else { format!(" by {}", removed.by) };
-        format!(
-            "node {node} was removed from {cluster} on {date}{by}: empty its data directory and join again"
-        )
     }
 
     /// The response to a machine whose invitation this node does not know.
@@ -190,22 +166,20 @@ impl Shared {
     /// Refuses a known node id with another disk: a wiped voter that returned under its id could vote
     /// committed data away. The same goes for an older copy of the directory, which shows by its boot count
     /// until that has been raised often enough.
-    pub(crate) fn check_incarnation(&self, incarnation: Incarnation, disk: DiskId) -> Result<(), String> {
+    pub(crate) fn check_incarnation(
+        &self,
+        incarnation: Incarnation,
+        disk: DiskId,
+    ) -> Result<(), PeerRefusal> {
         let view = self.publisher.view();
         let Some(known) = view.state().nodes.get(&incarnation.node) else { return Ok(()) };
         if known.disk != disk {
             capstan_model::sometimes!("wiped directory refused under its node id");
-            return Err(format!(
-                "node {} is recorded with disk {}, not {disk}: a wiped or swapped data directory needs a new node id",
-                incarnation.node, known.disk
-            ));
+            return Err(PeerRefusal::OtherDisk { node: incarnation.node, disk, known: known.disk });
         }
         if incarnation != known.incarnation && incarnation.boot <= known.incarnation.boot {
             capstan_model::sometimes!("restored directory refused by its boot count");
-            return Err(format!(
-                "node {} is recorded as incarnation {}, not {incarnation}: a restored or copied data directory needs a new node id",
-                incarnation.node, known.incarnation
-            ));
+            return Err(PeerRefusal::OldIncarnation { incarnation, known: known.incarnation });
         }
         Ok(())
     }
@@ -216,8 +190,8 @@ impl Shared {
             let leader = self.raft.metrics().borrow_watched().current_leader.map(NodeId);
             return HeartbeatReply::NotLeader { leader };
         }
-        if let Err(reason) = self.check_incarnation(heartbeat.incarnation, heartbeat.disk) {
-            return HeartbeatReply::Refused { reason };
+        if let Err(refusal) = self.check_incarnation(heartbeat.incarnation, heartbeat.disk) {
+            return HeartbeatReply::Refused { reason: refusal.to_string() };
         }
         if self.is_lost(heartbeat.incarnation) {
             sometimes!("an incarnation reports after it was declared lost");

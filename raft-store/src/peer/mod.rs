@@ -7,6 +7,7 @@ pub(crate) mod incoming_snapshot;
 pub(crate) mod network;
 pub(crate) mod outgoing_snapshot;
 pub(crate) mod raft_wire;
+mod refusal;
 pub(crate) mod service;
 mod wire;
 
@@ -25,6 +26,8 @@ use capstan_model::{
 };
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+
+pub use self::refusal::PeerRefusal;
 
 /// One of the four connections between two nodes. They are separate so that slow traffic on one does not
 /// delay the others.
@@ -272,14 +275,8 @@ pub struct PeerIdentity {
 
 impl PeerIdentity {
     /// Fails if this is not the node that was dialled.
-    pub fn check_dialled(&self, dialled: NodeId) -> Result<(), String> {
-        if self.node == dialled {
-            return Ok(());
-        }
-        let answers = self.node;
-        Err(format!(
-            "node {answers} responded where node {dialled} was dialled: check the configured addresses"
-        ))
+    pub fn check_dialled(&self, dialled: NodeId) -> Result<(), PeerRefusal> {
+        if self.node == dialled { Ok(()) } else { Err(PeerRefusal::NotDialled { node: self.node, dialled }) }
     }
 }
 
@@ -351,6 +348,25 @@ pub enum PeerError {
     NoAnswer { node: NodeId, reason: String },
 }
 
+/// Why the node at an address did not list the members. The transport supplies the reasons.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SeedError {
+    /// There was no connection.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The handshake or the call failed.
+    #[error("{address}: {reason}")]
+    Failed { address: String, reason: String },
+}
+
+impl PeerError {
+    /// For a message that names the node itself.
+    pub fn reason(&self) -> &str {
+        let (Self::Unreachable { reason, .. } | Self::NoAnswer { reason, .. }) = self;
+        reason
+    }
+}
+
 /// Carries calls to other nodes.
 pub trait Transport: Send + Sync + 'static {
     /// Sends a call and waits for its response, at most until `deadline` has passed. The future does nothing
@@ -365,7 +381,7 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>>;
 
     /// Asks the member at `address`, which may be any, for the members of the cluster.
-    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>>;
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>>;
 
     /// Makes calls possible before this node serves its peers: `this` introduces it to them. The connections
     /// end when the result is dropped. `None` if the transport cannot do that.
@@ -379,9 +395,8 @@ pub trait PeerService: Send + Sync + 'static {
     /// This node, for hellos.
     fn identity(&self) -> PeerIdentity;
 
-    /// Whether a peer may connect to this node. The peer receives the error: it belongs to another cluster,
-    /// is not a member, or has another key or disk than the member of its id.
-    fn admit(&self, peer: &Introduction) -> Result<(), String>;
+    /// Whether a peer may connect to this node. The peer receives the message of the error.
+    fn admit(&self, peer: &Introduction) -> Result<(), PeerRefusal>;
 
     /// Whether this node knows that the cluster has removed a node, or left it out when it got members with
     /// keys.

@@ -2,23 +2,43 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use capstan_model::{failpoint, ids::NodeId, sometimes};
+use openraft::errors::Fatal;
 use tokio::time::Instant;
 
 use crate::{
     cluster::Shared,
     peer::{FetchStep, SnapshotStep},
     storage::snapshot::SnapshotHandle,
+    type_config::TypeConfig,
 };
 
 /// The size of a chunk.
 const CHUNK_BYTES: usize = 1024 * 1024;
 /// A transfer ends when its node has been silent for this long. Until then its snapshot takes disk space.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// Why this node sends no part of a snapshot. The fetching node logs the message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OfferError {
+    #[error("it has given up the transfer")]
+    NoTransfer,
+    #[error("cannot read it: {0}")]
+    Read(io::Error),
+    #[error("it has applied entry {applied}, and not yet {index}")]
+    Behind { applied: u64, index: u64 },
+    #[error("cannot flush its state before a snapshot: {0}")]
+    Flush(io::Error),
+    #[error(transparent)]
+    Raft(#[from] Box<Fatal<TypeConfig>>),
+    #[error("it has to take a new snapshot first")]
+    NotTaken,
+}
 
 /// At most one transfer to each node.
 #[derive(Default)]
@@ -53,22 +73,24 @@ impl OutgoingSnapshots {
 }
 
 impl Shared {
-    /// Responds to one step of a node that fetches a snapshot. The error is for its log.
-    pub(crate) async fn send_snapshot(&self, to: NodeId, step: FetchStep) -> Result<SnapshotStep, String> {
+    /// Responds to one step of a node that fetches a snapshot.
+    pub(crate) async fn send_snapshot(
+        &self,
+        to: NodeId,
+        step: FetchStep,
+    ) -> Result<SnapshotStep, OfferError> {
         match step {
             FetchStep::Begin { index } => self.offer_snapshot(to, index).await,
             FetchStep::Chunk { transfer, file, offset } => {
-                let snapshot = self.outgoing.get(to, transfer).ok_or("it has given up the transfer")?;
+                let snapshot = self.outgoing.get(to, transfer).ok_or(OfferError::NoTransfer)?;
                 failpoint!("snapshot: being fetched");
-                let bytes = snapshot
-                    .read(file, offset, CHUNK_BYTES)
-                    .map_err(|error| format!("cannot read it: {error}"))?;
+                let bytes = snapshot.read(file, offset, CHUNK_BYTES).map_err(OfferError::Read)?;
                 Ok(SnapshotStep::Chunk { transfer, file, offset, bytes })
             }
         }
     }
 
-    async fn offer_snapshot(&self, to: NodeId, index: u64) -> Result<SnapshotStep, String> {
+    async fn offer_snapshot(&self, to: NodeId, index: u64) -> Result<SnapshotStep, OfferError> {
         let newest = self.store.newest_snapshot();
         if let Some(snapshot) = newest.filter(|newest| newest.manifest().last_log_id.index() >= index) {
             let (transfer, manifest) = (snapshot.transfer_id(), snapshot.manifest_bytes());
@@ -77,12 +99,11 @@ impl Shared {
         }
         let applied = self.publisher.view().index();
         if applied < index {
-            return Err(format!("it has applied entry {applied}, and not yet {index}"));
+            return Err(OfferError::Behind { applied, index });
         }
         sometimes!("a snapshot is taken for a node with a damaged state");
-        let flushed = self.store.prepare_snapshot().await;
-        flushed.map_err(|error| format!("cannot flush its state before a snapshot: {error}"))?;
-        self.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
-        Err("it has to take a new snapshot first".to_owned())
+        self.store.prepare_snapshot().await.map_err(OfferError::Flush)?;
+        self.raft.trigger().snapshot().await.map_err(Box::new)?;
+        Err(OfferError::NotTaken)
     }
 }

@@ -23,7 +23,7 @@ use crate::{
     membership::{admission, ballots::Voter},
     peer::{
         ForwardError, GivenVote, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, Joined,
-        PeerIdentity, PeerReply, PeerRequest, PeerService, SnapshotStep,
+        PeerIdentity, PeerRefusal, PeerReply, PeerRequest, PeerService, SnapshotStep,
         raft_wire::{self, Appended, Message},
     },
     read::read_round,
@@ -41,7 +41,7 @@ impl PeerService for Service {
         self.shared.peer_identity()
     }
 
-    fn admit(&self, peer: &Introduction) -> Result<(), String> {
+    fn admit(&self, peer: &Introduction) -> Result<(), PeerRefusal> {
         self.shared.check_peer(peer)?;
         self.shared.peers.remember(peer);
         Ok(())
@@ -164,9 +164,9 @@ impl PeerService for Service {
                 PeerRequest::Lead(node) => {
                     PeerReply::Lead(shared.lead(node).await.map_err(|e| e.to_string()))
                 }
-                PeerRequest::FetchSnapshot(step) => {
-                    PeerReply::FetchedSnapshot(shared.send_snapshot(from, step).await)
-                }
+                PeerRequest::FetchSnapshot(step) => PeerReply::FetchedSnapshot(
+                    shared.send_snapshot(from, step).await.map_err(|e| e.to_string()),
+                ),
                 PeerRequest::Application(_) => {
                     PeerReply::Failed("the store cannot read this call".to_owned())
                 }
@@ -201,7 +201,7 @@ impl Shared {
         if let Err(reason) = self.check_not_gone(from, self.publisher.view().state()) {
             let is_candidate = matches!(request, PeerRequest::Vote(_) | PeerRequest::PreVote(_));
             sometimes!("a removed node asks for votes", is_candidate);
-            return Err(reason);
+            return Err(reason.to_string());
         }
         let since = match request {
             PeerRequest::Ready(_)

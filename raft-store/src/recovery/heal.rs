@@ -28,7 +28,7 @@ use crate::{
     membership::known_peers::KnownPeers,
     peer::{
         Channel, FetchStep, Introduction, JoinRefusal, JoinRequest, Joined, PeerError, PeerIdentity,
-        PeerReply, PeerRequest, PeerService, SnapshotStep, Transport, network::unexpected,
+        PeerRefusal, PeerReply, PeerRequest, PeerService, SnapshotStep, Transport, network::unexpected,
     },
     runtime,
     storage::{
@@ -237,20 +237,20 @@ impl PeerService for Guest {
     }
 
     /// Admits members with their known keys. Before the cluster has keys, it admits all known nodes.
-    fn admit(&self, peer: &Introduction) -> Result<(), String> {
+    fn admit(&self, peer: &Introduction) -> Result<(), PeerRefusal> {
         let PeerIdentity { node, cluster, .. } = peer.identity;
         if peer.newest < versions::MEMBERS {
-            return Err(format!("the binary of node {node} is too old to send a snapshot on request"));
+            return Err(PeerRefusal::OldDonor(node));
         }
         if cluster != self.identity.cluster {
-            return Err(format!("node {node} belongs to another cluster"));
+            return Err(PeerRefusal::ForeignDonor(node));
         }
         let is_known = match self.peers.key_of(node) {
             Some(key) => peer.key == Some(key),
             None => !self.peers.have_keys() && self.peers.nodes().contains(&node),
         };
         if !is_known {
-            return Err(format!("node {node} is no member of the cluster, or has another key"));
+            return Err(PeerRefusal::UnknownDonor(node));
         }
         self.peers.remember(peer);
         Ok(())

@@ -1,4 +1,7 @@
 //! Carries batches from this node's outbox to the leader.
+//!
+//! It sends a batch when fewer than four are in flight, after it has let commands [gather](super::gather). A
+//! batch that no leader took goes out again under the same ids.
 
 use std::{sync::Arc, time::Duration};
 
@@ -153,7 +156,10 @@ mod tests {
     use futures::future::BoxFuture;
 
     use super::*;
-    use crate::{handle::ProposeOptions, peer::KnownPeer};
+    use crate::{
+        handle::ProposeOptions,
+        peer::{KnownPeer, SeedError},
+    };
 
     const ME: Incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 9 };
     const DONE: Reply = Ok(CommandOutput::Done);
@@ -214,7 +220,7 @@ mod tests {
             })
         }
 
-        fn members_at(&self, _: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+        fn members_at(&self, _: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
             unreachable!("only batches are sent")
         }
     }

@@ -1,4 +1,5 @@
-//! The proposer's side of a write: commands that wait for their replies, in two lanes.
+//! The proposer's side of a write: commands that wait for their replies, in two lanes. The lanes let
+//! commands that the cluster needs for progress overtake those of clients.
 //!
 //! A command waits here from [`Outbox::propose`] until the local apply responds to it or its deadline passes.
 //! Commands that are lost on the way to the leader are sent again under the same id. The session in the

@@ -1,4 +1,8 @@
 //! The leader's side of a write: batches from all nodes become log entries, stamped with log time.
+//!
+//! It merges the waiting batches into one entry. Under load, up to four entries are in flight. With few
+//! clients only one is, and the sequencer [waits a moment](super::gather) for commands that are likely to
+//! follow, unless none came the last time.
 
 use std::{
     collections::VecDeque,

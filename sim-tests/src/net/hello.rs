@@ -63,7 +63,7 @@ impl Party {
         if is_plain && knows_encryption && !self.services.peers.allows_plain() {
             return Err(format!("node {} does not encrypt its connections", other.place));
         }
-        self.services.peers.admit(&other.introduction(is_plain))
+        self.services.peers.admit(&other.introduction(is_plain)).map_err(|error| error.to_string())
     }
 
     /// Checks an admission against the members that this node knows.
@@ -170,10 +170,10 @@ impl Net {
         let Endpoint { address, key, newest } = endpoint;
         let introduction =
             Introduction { identity: this.identity(), key: Some(key), newest, address: Some(address) };
-        other.services.peers.admit(&introduction)?;
+        other.services.peers.admit(&introduction).map_err(|error| error.to_string())?;
         let answer = other.introduction(false);
-        answer.identity.check_dialled(NodeId(to))?;
-        this.admit(&answer)
+        answer.identity.check_dialled(NodeId(to)).map_err(|error| error.to_string())?;
+        this.admit(&answer).map_err(|error| error.to_string())
     }
 }
 

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::ids::{ClusterId, DiskId, Incarnation, NodeId};
 use capstan_raft_store::peer::{
-    Channel, Introduction, KnownPeer, PeerError, PeerIdentity, PeerReply, PeerRequest, PeerService, Transport,
+    Channel, Introduction, KnownPeer, PeerError, PeerIdentity, PeerReply, PeerRequest, PeerService,
+    SeedError, Transport,
 };
 use futures::future::{self, BoxFuture};
 use rand::RngExt;
@@ -68,19 +69,22 @@ impl Transport for NodeTransport {
         self.exchange(to, Found::ById, channel, request, deadline)
     }
 
-    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
         let listener = self.net.lock().listener(address).filter(|listener| *listener != self.node);
         let Some(listener) = listener else {
-            return Box::pin(future::ready(Err(format!("no other node answers at {address}"))));
+            let reason = format!("no other node answers at {address}");
+            return Box::pin(future::ready(Err(SeedError::Unreachable(reason))));
         };
-        let to = NodeId(listener);
+        let (to, address) = (NodeId(listener), address.to_owned());
         let asked =
             self.exchange(to, Found::ByAddress, Channel::Heartbeat, PeerRequest::Members, MEMBERS_WITHIN);
         Box::pin(async move {
             match asked.await {
                 Ok(PeerReply::Members(members)) => Ok(members),
-                Ok(other) => Err(format!("node {to} answered {other:?}")),
-                Err(error) => Err(error.to_string()),
+                Ok(other) => {
+                    Err(SeedError::Failed { address, reason: format!("node {to} answered {other:?}") })
+                }
+                Err(error) => Err(SeedError::Unreachable(error.to_string())),
             }
         })
     }
@@ -115,7 +119,7 @@ impl Transport for BeforeServing {
         })
     }
 
-    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
         self.transport.members_at(address)
     }
 }
@@ -278,14 +282,14 @@ impl Inner {
                 (foreigner(NodeId(dialled), cluster, &mine, self.endpoint(dialled)), Ok(()))
             }
         };
-        let refusal = admission.and_then(|()| theirs.identity.check_dialled(NodeId(dialled)));
-        match refusal.and_then(|()| caller.services.peers.admit(&theirs)) {
-            Err(_) => {
-                capstan_model::sometimes!("another node answers at an address, and is refused");
-                Ok(())
-            }
-            Ok(()) => Err(format!("node {from} dialled node {dialled} and admitted {theirs:?}")),
+        if admission.is_ok()
+            && theirs.identity.check_dialled(NodeId(dialled)).is_ok()
+            && caller.services.peers.admit(&theirs).is_ok()
+        {
+            return Err(format!("node {from} dialled node {dialled} and admitted {theirs:?}"));
         }
+        capstan_model::sometimes!("another node answers at an address, and is refused");
+        Ok(())
     }
 }
 

@@ -13,7 +13,8 @@ use capstan_node::net::{
     keyring::Keyring,
 };
 use capstan_raft_store::peer::{
-    Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerReply, PeerRequest, PeerService,
+    Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerRefusal, PeerReply, PeerRequest,
+    PeerService,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 
@@ -35,7 +36,7 @@ impl PeerService for PeerServices {
             }
             if let Some(key) = STORE_KEY.read_request(message) {
                 let keyring = self.keyring.clone();
-                return async move { STORE_KEY.reply(&keyring.store(key).await) }.boxed();
+                return async move { STORE_KEY.reply_result(keyring.store(key).await) }.boxed();
             }
         }
         self.store.handle(from, request)
@@ -45,7 +46,7 @@ impl PeerService for PeerServices {
         self.store.identity()
     }
 
-    fn admit(&self, peer: &Introduction) -> Result<(), String> {
+    fn admit(&self, peer: &Introduction) -> Result<(), PeerRefusal> {
         self.store.admit(peer)
     }
 

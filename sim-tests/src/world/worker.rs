@@ -13,7 +13,7 @@ use capstan_node::{
     actors::{self, Alarm, host::HostTools},
     config::worker_identity::WorkerIdentity,
     net::{
-        link::{Link, ReportError, Reported},
+        link::{Link, LinkError, Reported},
         worker::connection::{CallHandler, Connection, Ended, WorkerLink, WorkerParts},
     },
     work::executor::{Executor, lease},
@@ -182,7 +182,7 @@ impl Link for WatchedLink {
         self.link.changes()
     }
 
-    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, ReportError>> {
+    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, LinkError>> {
         self.link.report(report)
     }
 

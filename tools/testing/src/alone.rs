@@ -21,7 +21,7 @@ use capstan_raft_store::{
     cluster::{self, Options, Parts, Started},
     engine::Disk,
     handle::{ClusterHandle, ProposeOptions},
-    peer::{Channel, KnownPeer, NodeFacts, PeerError, PeerReply, PeerRequest, Transport},
+    peer::{Channel, KnownPeer, NodeFacts, PeerError, PeerReply, PeerRequest, SeedError, Transport},
     ports::{Clock, Entropy, FatalSink},
     timing::Timing,
 };
@@ -127,8 +127,8 @@ impl Transport for NoPeers {
         Box::pin(future::ready(Err(PeerError::Unreachable { node, reason })))
     }
 
-    fn members_at(&self, _: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
-        Box::pin(future::ready(Err("there is no other node".to_owned())))
+    fn members_at(&self, _: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
+        Box::pin(future::ready(Err(SeedError::Unreachable("there is no other node".to_owned()))))
     }
 }
 

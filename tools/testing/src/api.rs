@@ -12,10 +12,10 @@ use bytes::Bytes;
 use capstan_api::{
     HEARTBEAT_AFTER, Parts,
     ports::{
-        Authorities, ExecAccepted, ExecError, ExecInput, ExecOutput, ExecResult, ExecSessions, ExecStart,
-        ImageTags, InstanceOutput, InstanceUsage, JobOutput, JobOutputRead, JobTypes, LiveStatus, LogLines,
-        MeasuredInstance, MetricsPage, NodeHealth, OtherNodes, OutputError, OutputPage, OutputPlace,
-        ReadJobOutput, ReadOutput, ResolveError, SecretKeys, SessionKey, StatusOrReason, TryStatus,
+        Authorities, ClusterStatus, ExecAccepted, ExecError, ExecInput, ExecOutput, ExecResult, ExecSessions,
+        ExecStart, ImageTags, InstanceOutput, InstanceUsage, JobOutput, JobOutputRead, JobTypes, KeyError,
+        LiveStatus, LogLines, MeasuredInstance, MetricsPage, NodeHealth, OtherNodes, OutputError, OutputPage,
+        OutputPlace, ReadJobOutput, ReadOutput, ResolveError, RpcError, SecretKeys, SessionKey, TryStatus,
         Workflows,
     },
 };
@@ -74,13 +74,13 @@ impl FixedKeys {
 }
 
 impl SecretKeys for FixedKeys {
-    fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, String>> {
+    fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, KeyError>> {
         Box::pin(std::future::ready(
-            (0..1_000).map(Self::key).find(|key| key.id() == id).ok_or(format!("there is no key {id}")),
+            (0..1_000).map(Self::key).find(|key| key.id() == id).ok_or(KeyError::Missing(id)),
         ))
     }
 
-    fn create(&self) -> BoxFuture<'static, Result<Key, String>> {
+    fn create(&self) -> BoxFuture<'static, Result<Key, KeyError>> {
         Box::pin(std::future::ready(Ok(Self::key(self.0.fetch_add(1, Ordering::Relaxed)))))
     }
 }
@@ -155,8 +155,8 @@ impl ImageTags for Idle {
 }
 
 impl OtherNodes for Idle {
-    fn status(&self, node: NodeId) -> BoxFuture<'static, StatusOrReason> {
-        Box::pin(future::ready(Err(format!("node {node} cannot be reached"))))
+    fn status(&self, node: NodeId) -> BoxFuture<'static, Result<ClusterStatus, RpcError>> {
+        Box::pin(future::ready(Err(RpcError::Failed(format!("node {node} cannot be reached")))))
     }
 }
 

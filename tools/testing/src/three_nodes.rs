@@ -30,8 +30,8 @@ use capstan_raft_store::{
     handle::{ClusterHandle, Consistency, ProposeError, ProposeOptions},
     identity,
     peer::{
-        Channel, Introduction, JoinRequest, KnownPeer, NodeFacts, PeerError, PeerReply, PeerRequest,
-        PeerService, Transport,
+        Channel, Introduction, JoinRequest, KnownPeer, NodeFacts, PeerError, PeerRefusal, PeerReply,
+        PeerRequest, PeerService, SeedError, Transport,
     },
     ports::{Clock, Entropy, FatalSink},
     timing::Timing,
@@ -136,7 +136,7 @@ impl Net {
     }
 
     /// Connects two nodes, unless they are connected.
-    fn connect(&self, from: &Station, to: &Station) -> Result<(), String> {
+    fn connect(&self, from: &Station, to: &Station) -> Result<(), PeerRefusal> {
         let (caller, called) = (from.introduction(), to.introduction());
         let pair = [caller.identity.incarnation, called.identity.incarnation];
         if self.connected.lock().expect("no holder panics").contains(&pair) {
@@ -201,7 +201,7 @@ impl Transport for Wire {
             };
             let dialled = there.service.identity().check_dialled(to);
             if let Err(reason) = dialled.and_then(|()| net.connect(&here, &there)) {
-                return unreachable(reason);
+                return unreachable(reason.to_string());
             }
             if request == PeerRequest::IsEmpty && *net.not_empty.lock().expect("no holder panics") == Some(to)
             {
@@ -217,20 +217,21 @@ impl Transport for Wire {
         })
     }
 
-    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
         let (net, from, address) = (Arc::clone(&self.net), self.from, address.to_owned());
         let wire = self.clone();
         Box::pin(async move {
             let (Some(here), Some(there)) = (wire.here(), net.at(&address)) else {
-                return Err("nobody listens there".to_owned());
+                return Err(SeedError::Unreachable("nobody listens there".to_owned()));
             };
             if net.is_cut(from, there.service.identity().node) {
-                return Err("the link is cut".to_owned());
+                return Err(SeedError::Unreachable("the link is cut".to_owned()));
             }
-            net.connect(&here, &there)?;
+            let failed = |reason| SeedError::Failed { address: address.clone(), reason };
+            net.connect(&here, &there).map_err(|refusal| failed(refusal.to_string()))?;
             match there.service.handle(from, PeerRequest::Members).await {
                 PeerReply::Members(peers) => Ok(peers),
-                other => Err(format!("not a list of members: {other:?}")),
+                other => Err(failed(format!("not a list of members: {other:?}"))),
             }
         })
     }

@@ -1,6 +1,7 @@
 //! The keys of secrets, which each member keeps beside its data.
 
 use capstan_model::{
+    ids::NodeId,
     machine::state::State,
     secrets::{Key, KeyId, SecretName},
 };
@@ -9,12 +10,28 @@ use futures::future::{BoxFuture, join_all};
 
 use crate::http::error::SecretError;
 
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    #[error("no member that responds has key {0}")]
+    Missing(KeyId),
+    #[error("node {node} cannot store its keys: {error}")]
+    NotStored { node: NodeId, error: std::io::Error },
+    #[error("only {count} of {voters} voters could store a new key")]
+    NoMajority { count: usize, voters: usize },
+}
+
+impl From<KeyError> for SecretError {
+    fn from(error: KeyError) -> Self {
+        Self::NoKey(error.to_string())
+    }
+}
+
 pub trait SecretKeys: Send + Sync + 'static {
-    /// A key of this node, or else of another member. The error says why there is none.
-    fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, String>>;
+    /// A key of this node, or else of another member.
+    fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, KeyError>>;
 
     /// Generates a key. It returns once a majority of the voters has stored it.
-    fn create(&self) -> BoxFuture<'static, Result<Key, String>>;
+    fn create(&self) -> BoxFuture<'static, Result<Key, KeyError>>;
 }
 
 impl dyn SecretKeys {
@@ -25,7 +42,7 @@ impl dyn SecretKeys {
             let view = cluster.view();
             gets.extend(view.state().secrets.needed_keys(view.state().log_time()).map(|id| self.get(id)));
         }
-        let warn = |reason: &String| tracing::warn!(reason, "a backup lacks a key of the secrets");
+        let warn = |reason: &KeyError| tracing::warn!(%reason, "a backup lacks a key of the secrets");
         join_all(gets).await.into_iter().filter_map(|key| key.inspect_err(warn).ok()).collect()
     }
 
@@ -35,7 +52,7 @@ impl dyn SecretKeys {
     /// See [`SecretError`].
     pub async fn reveal(&self, state: &State, name: &SecretName) -> Result<Vec<u8>, SecretError> {
         let secret = state.secrets.get(name.as_str()).ok_or_else(|| SecretError::Missing(name.clone()))?;
-        let key = self.get(secret.key).await.map_err(SecretError::NoKey)?;
+        let key = self.get(secret.key).await?;
         key.open(name, secret).ok_or_else(|| SecretError::Damaged(name.clone()))
     }
 }

@@ -73,13 +73,8 @@ pub(crate) enum InputError {
         version: String,
         reason: String,
     },
-    /// This release finds errors in specs that another release accepted.
-    #[error("this node cannot use version {version} of the request specs: {reason}")]
-    SpecsUnusable {
-        /// The first digits.
-        version: String,
-        reason: String,
-    },
+    #[error(transparent)]
+    SpecsUnusable(super::SpecsError),
     #[error("there is no node {id}: GET /cluster/v1/machines lists the nodes")]
     NoSuchNode {
         /// As sent.

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, WrapFuture};
-use capstan_api::{build_request, generate_request_id};
+use capstan_api::{SpecsError, build_request, generate_request_id};
 use capstan_model::{
     failpoint,
     machine::{command::Command, rejection::Rejection, state::State, versions},
@@ -176,7 +176,7 @@ impl Rounds {
                 Err(error @ ProposeError::TooLarge { .. }) => Some(error.to_string()),
                 Ok(_) | Err(_) => return true,
             },
-            Err(reason) => Some(reason),
+            Err(error) => Some(error.to_string()),
         };
         refusal.inspect(|reason| tracing::error!(reason, "the triggers of the new specs are not in effect"));
         self.declared = Some(version.id);
@@ -186,7 +186,7 @@ impl Rounds {
     async fn attempt(
         &self,
         state: &State,
-        specs: &Result<Arc<Specs>, String>,
+        specs: &Result<Arc<Specs>, SpecsError>,
         key @ (name, number): &StartKey,
         pending: Option<&Pending>,
         now: Timestamp,
@@ -215,7 +215,9 @@ impl Rounds {
         let refusal = match self.propose(fire(request)).await {
             Ok(Ok(())) => return Attempt::Served,
             Ok(Err(Rejection::StateFull(_))) if may_wait => return Attempt::Failed,
-            Ok(Err(refusal @ Rejection::StateFull(_))) => refusal.to_string(),
+            Ok(Err(refusal @ Rejection::StateFull(_))) => {
+                refusal.message(&self.tools.cluster.view().state().names())
+            }
             Err(error @ ProposeError::TooLarge { .. }) => error.to_string(),
             Ok(Err(_)) | Err(_) => return Attempt::NotCommitted,
         };
@@ -230,11 +232,11 @@ impl Rounds {
     async fn build(
         &self,
         state: &State,
-        specs: &Result<Arc<Specs>, String>,
+        specs: &Result<Arc<Specs>, SpecsError>,
         name: &str,
         pending: Option<&Pending>,
     ) -> Result<CreateWithTerms, (String, bool)> {
-        let specs = specs.clone().map_err(|reason| (reason, true))?;
+        let specs = specs.as_ref().map_err(|error| (error.to_string(), true))?;
         let trigger =
             specs.trigger(name).ok_or_else(|| ("the specs no longer have the trigger".to_owned(), true))?;
         let scope = pending.map(|pending| scope_of(state, pending)).unwrap_or_default();

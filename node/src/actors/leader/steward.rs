@@ -17,10 +17,10 @@ use capstan_model::{
         workers::{self, WorkersCommand},
     },
     ids::NodeId,
-    machine::{command::Command, state::State, versions},
+    machine::{command::Command, rejection::Rejection, state::State, versions},
     time::Timestamp,
 };
-use capstan_raft_store::handle::ProposeOptions;
+use capstan_raft_store::handle::{ChangeError, LeadError, ProposeError, ProposeOptions};
 
 use crate::{actors::Tools, work::jobs::lrp};
 
@@ -57,6 +57,15 @@ enum Work {
     /// Revokes the token of a removed node.
     Revoke(TokenId),
     ForgetWorkers,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+enum StewardError {
+    Propose(#[from] ProposeError),
+    Rejected(#[from] Rejection),
+    Lead(#[from] LeadError),
+    Change(#[from] ChangeError),
 }
 
 impl Steward {
@@ -162,20 +171,18 @@ fn token_of_removed(state: &State) -> Option<TokenId> {
 
 impl Work {
     /// Fails with a reason for the log. The next look decides again.
-    async fn execute(self, term: u64, tools: &Tools) -> Result<(), String> {
+    async fn execute(self, term: u64, tools: &Tools) -> Result<(), StewardError> {
         let cluster = &tools.cluster;
         match self {
             Self::Raise(raise) => {
                 let version = raise.to;
-                cluster.raise(term, raise).await.map_err(|error| error.to_string())?;
+                cluster.raise(term, raise).await?;
                 tracing::info!(version, "raised the cluster version: older binaries can no longer join");
                 Ok(())
             }
             Self::Change(raft, step) => {
                 match &step {
-                    MembershipChange::HandLeadershipTo(node) => {
-                        cluster.lead(*node).await.map_err(|error| error.to_string())?;
-                    }
+                    MembershipChange::HandLeadershipTo(node) => cluster.lead(*node).await?,
                     MembershipChange::Dismiss(node) => {
                         let leave = MembersCommand::SetRole {
                             node: *node,
@@ -194,9 +201,7 @@ impl Work {
                     MembershipChange::Finish
                     | MembershipChange::AddLearners(_)
                     | MembershipChange::SetVoters(_)
-                    | MembershipChange::Drop(_) => {
-                        cluster.change_members(&raft, &step).await.map_err(|error| error.to_string())?;
-                    }
+                    | MembershipChange::Drop(_) => cluster.change_members(&raft, &step).await?,
                 }
                 tracing::info!("{}", done(&step));
                 Ok(())
@@ -207,10 +212,9 @@ impl Work {
     }
 }
 
-async fn propose(tools: &Tools, command: Command) -> Result<(), String> {
-    let committed = tools.cluster.propose(command, ProposeOptions::progress()).await;
-    let reply = committed.map_err(|error| error.to_string())?.reply;
-    reply.map(drop).map_err(|rejection| rejection.to_string())
+async fn propose(tools: &Tools, command: Command) -> Result<(), StewardError> {
+    tools.cluster.propose(command, ProposeOptions::progress()).await?.reply?;
+    Ok(())
 }
 
 /// A line for the log.

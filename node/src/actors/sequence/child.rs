@@ -106,7 +106,8 @@ impl Delegation<'_> {
 
     /// Builds a request from the specs of its parent.
     async fn build(&self, request_type: &str, args: &JsonMap) -> Result<Built, Obstacle> {
-        let specs = self.tools.specs.version(self.view.state(), self.running.live.created.specs).await?;
+        let specs = self.tools.specs.version(self.view.state(), self.running.live.created.specs).await;
+        let specs = specs.map_err(|error| Obstacle::Lasting(error.to_string()))?;
         let built = build_request(
             &self.tools.jobs,
             &self.tools.entropy,

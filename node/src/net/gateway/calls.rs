@@ -5,12 +5,14 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::ids::NodeId;
-use capstan_raft_store::peer::{Channel, KnownPeer, Opaque, PeerError, PeerReply, PeerRequest, Transport};
+use capstan_raft_store::peer::{
+    Channel, KnownPeer, Opaque, PeerError, PeerReply, PeerRequest, SeedError, Transport,
+};
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{Batch, Gateway, Shared, Verdicts, protocol::Numbered, sessions::Call};
+use super::{Batch, Gateway, RelayError, Shared, Verdicts, protocol::Numbered, sessions::Call};
 use crate::net::calls::PeerCall;
 
 /// Takes the heartbeats of workers from a gateway to the leader. Nodes know this call and the next two from
@@ -47,10 +49,10 @@ impl Gateway {
     /// Serves a call of the server `from`; `None` if it is not for the gateway.
     pub fn serve_call(&self, from: NodeId, message: &Opaque) -> Option<BoxFuture<'static, PeerReply>> {
         if let Some(batch) = WORKER_HEARTBEATS.read_request(message) {
-            return Some(ready(WORKER_HEARTBEATS.reply(&self.0.acknowledge(from, batch))).boxed());
+            return Some(ready(WORKER_HEARTBEATS.reply_result(self.0.acknowledge(from, batch))).boxed());
         }
         if let Some(worker) = FIND_WORKER.read_request(message) {
-            return Some(ready(FIND_WORKER.reply(&self.0.gateway_of(worker))).boxed());
+            return Some(ready(FIND_WORKER.reply_result(self.0.gateway_of(worker))).boxed());
         }
         let (worker, request, time_max) = CALL_WORKER.read_request(message)?;
         let shared = Arc::clone(&self.0);
@@ -84,7 +86,7 @@ impl Transport for WithWorkers {
         .boxed()
     }
 
-    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
         self.servers.members_at(address)
     }
 }
@@ -96,7 +98,7 @@ impl Shared {
         request: Numbered,
         time_max: Duration,
     ) -> Result<Numbered, CallError> {
-        let gateway = self.find(worker, time_max).await.map_err(CallError::Unreachable)?;
+        let gateway = self.find(worker, time_max).await?;
         if gateway == self.parts.cluster.node_id() {
             return self.call_own(worker, request, time_max).await;
         }
@@ -105,7 +107,7 @@ impl Shared {
     }
 
     /// The gateway of a worker.
-    async fn find(&self, worker: NodeId, time_max: Duration) -> Result<NodeId, String> {
+    async fn find(&self, worker: NodeId, time_max: Duration) -> Result<NodeId, RelayError> {
         let me = self.parts.cluster.node_id();
         if self.sessions.get(worker).is_some() {
             return Ok(me);
@@ -114,15 +116,15 @@ impl Shared {
             leader if leader == me => self.gateway_of(worker),
             leader => FIND_WORKER
                 .call(&*self.parts.transport, leader, &worker, time_max)
-                .await
-                .map_err(|error| error.to_string())?,
+                .await?
+                .map_err(RelayError::Refused),
         }
     }
 
     /// On the leader: the gateway that relayed the last heartbeat of a worker.
-    fn gateway_of(&self, worker: NodeId) -> Result<NodeId, String> {
-        let table = self.roster.of_leader(&self.parts.cluster).ok_or("the leader is changing")?;
-        table.heard(worker).map(|heard| heard.gateway).ok_or_else(not_connected)
+    fn gateway_of(&self, worker: NodeId) -> Result<NodeId, RelayError> {
+        let table = self.roster.of_leader(&self.parts.cluster).ok_or(RelayError::LeaderChanging)?;
+        table.heard(worker).map(|heard| heard.gateway).ok_or(RelayError::NotConnected)
     }
 
     /// Calls a worker of this gateway.
@@ -133,7 +135,7 @@ impl Shared {
         time_max: Duration,
     ) -> Result<Numbered, CallError> {
         let (reply, replied) = oneshot::channel();
-        let session = self.sessions.get(worker).ok_or_else(|| CallError::Unreachable(not_connected()))?;
+        let session = self.sessions.get(worker).ok_or(RelayError::NotConnected)?;
         session.post(|mail| mail.calls.push(Call { request, time_max, reply }));
         drop(session);
         match timeout(time_max, replied).await.map_err(|_| late(time_max))? {
@@ -143,8 +145,10 @@ impl Shared {
     }
 }
 
-fn not_connected() -> String {
-    "the worker is not connected".to_owned()
+impl From<RelayError> for CallError {
+    fn from(error: RelayError) -> Self {
+        Self::Unreachable(error.to_string())
+    }
 }
 
 fn late(time_max: Duration) -> CallError {

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use capstan_api::ports::RpcError;
 use capstan_model::{
     ids::{DiskId, Incarnation, NodeId},
     mutant, sometimes,
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::sleep};
 
 use super::{
-    Shared, WORKER_HEARTBEATS,
+    RelayError, Shared, WORKER_HEARTBEATS,
     protocol::{Acknowledgement, Closure, Heartbeat, Hello, RELEASE},
     sessions::{Mailbox, lock},
 };
@@ -121,21 +122,18 @@ pub(super) async fn run(shared: Arc<Shared>) {
         // If a batch fails, the workers in `gone` only get more patience.
         let (gone, waiting) = shared.queue.next().await;
         let pause = sleep(shared.roster.timing().heartbeat / BATCHES);
-        let current = shared.check_current();
-        let verdicts = match &current {
-            Ok(()) => shared.ask_leader(shared.batch(gone, &waiting)).await,
-            Err(closure) => Err(closure.to_string()),
+        let relayed = match shared.check_current() {
+            Ok(()) => Ok(shared.ask_leader(shared.batch(gone, &waiting)).await),
+            Err(closure) => Err(closure),
         };
-        match (verdicts, current) {
-            (Ok(verdicts), _) => shared.deliver(waiting, verdicts),
+        match relayed {
+            Ok(Ok(verdicts)) => shared.deliver(waiting, verdicts),
             _ if mutant!("gateway-acknowledges-alone") => {
                 let (verdicts, timing) = (vec![Ok(()); waiting.len()], shared.roster.timing());
                 shared.deliver(waiting, Verdicts { verdicts, timing, servers: 1 });
             }
-            (Err(reason), Ok(())) => {
-                tracing::debug!(reason, "the leader did not take the heartbeats of workers");
-            }
-            (Err(_), Err(closure)) => {
+            Ok(Err(reason)) => tracing::debug!(%reason, "the leader did not take the heartbeats of workers"),
+            Err(closure) => {
                 sometimes!("a gateway without a current state closes its connections");
                 let all = shared.sessions.all().into_iter().chain(waiting.into_iter().map(|it| it.session));
                 all.for_each(|session| session.close(closure.clone()));
@@ -164,7 +162,7 @@ impl Shared {
         Batch { gone, heartbeats: waiting.iter().map(relayed).collect() }
     }
 
-    async fn ask_leader(&self, batch: Batch) -> Result<Verdicts, String> {
+    async fn ask_leader(&self, batch: Batch) -> Result<Verdicts, RelayError> {
         let leader = self.leader()?;
         if leader == self.parts.cluster.node_id() {
             return self.acknowledge(leader, batch);
@@ -173,16 +171,14 @@ impl Shared {
         let time_max = self.roster.timing().response_max() / 3;
         let request = WORKER_HEARTBEATS.request(&batch);
         let reply = self.parts.transport.call(leader, Channel::Heartbeat, request, time_max).await;
-        WORKER_HEARTBEATS
-            .read_reply(reply.map_err(|error| error.to_string())?)
-            .map_err(|error| error.to_string())?
+        WORKER_HEARTBEATS.read_reply(reply.map_err(RpcError::from)?)?.map_err(RelayError::Refused)
     }
 
     /// Records a batch of the gateway `from`, if this server leads and a quorum has acknowledged it lately.
-    pub(super) fn acknowledge(&self, from: NodeId, batch: Batch) -> Result<Verdicts, String> {
+    pub(super) fn acknowledge(&self, from: NodeId, batch: Batch) -> Result<Verdicts, RelayError> {
         let (cluster, timing) = (&self.parts.cluster, self.roster.timing());
         let table = self.roster.of_leader(cluster).filter(|_| cluster.has_quorum());
-        let mut table = table.ok_or("it does not lead, or has no quorum")?;
+        let mut table = table.ok_or(RelayError::NoQuorum)?;
         // Both are read under the lock of the table, so they are at least as new as its content.
         let (view, now) = (cluster.view(), self.parts.clock.monotonic());
         let verdicts = table.receive(view.state(), from, batch, now);

@@ -23,7 +23,10 @@ pub mod wire;
 
 use std::sync::{Arc, OnceLock};
 
-use capstan_api::{Tables, ports::SecretKeys};
+use capstan_api::{
+    Tables,
+    ports::{RpcError, SecretKeys},
+};
 use capstan_model::{cluster::members::KeyHash, ids::NodeId};
 use capstan_raft_store::{
     handle::{ClusterHandle, Consistency},
@@ -51,6 +54,24 @@ use self::{
 
 /// The most reports of all workers that a gateway proposes at the same time. The others wait in turn.
 const REPORTS_MAX: usize = 1_024;
+
+/// Why a gateway cannot relay heartbeats to the leader, or a call to a worker.
+#[derive(Debug, thiserror::Error)]
+enum RelayError {
+    #[error("the cluster has no leader")]
+    NoLeader,
+    #[error("the leader is changing")]
+    LeaderChanging,
+    #[error("it does not lead, or has no quorum")]
+    NoQuorum,
+    #[error("the worker is not connected")]
+    NotConnected,
+    /// The message of a leader on another server.
+    #[error("{0}")]
+    Refused(String),
+    #[error(transparent)]
+    Rpc(#[from] RpcError),
+}
 
 pub struct GatewayParts {
     pub cluster: ClusterHandle,
@@ -152,7 +173,7 @@ impl Shared {
         }
     }
 
-    fn leader(&self) -> Result<NodeId, String> {
-        self.parts.cluster.status().leader_id.ok_or_else(|| "the cluster has no leader".to_owned())
+    fn leader(&self) -> Result<NodeId, RelayError> {
+        self.parts.cluster.status().leader_id.ok_or(RelayError::NoLeader)
     }
 }

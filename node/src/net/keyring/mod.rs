@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_api::ports::SecretKeys;
+use capstan_api::ports::{KeyError, SecretKeys};
 use capstan_model::{
     ids::NodeId,
     secrets::{Key, KeyId},
@@ -88,7 +88,7 @@ impl Keyring {
     ///
     /// # Errors
     /// The reason why it cannot be written.
-    pub async fn store(&self, key: Key) -> Result<(), String> {
+    pub async fn store(&self, key: Key) -> Result<(), KeyError> {
         self.change(move |keys| _ = keys.insert(key.id(), key)).await
     }
 
@@ -105,13 +105,13 @@ impl Keyring {
             };
             for id in &needed {
                 if let Err(reason) = self.get(*id).await {
-                    tracing::warn!(reason, "this node lacks a key of the secrets");
+                    tracing::warn!(%reason, "this node lacks a key of the secrets");
                 }
             }
             if !dropped.is_empty()
                 && let Err(reason) = self.change(move |keys| keys.retain(|id, _| !dropped.contains(id))).await
             {
-                tracing::warn!(reason, "cannot drop an old key of the secrets");
+                tracing::warn!(%reason, "cannot drop an old key of the secrets");
             }
             let wait = if needed.is_empty() { Duration::from_secs(3_600) } else { CHECK_EVERY };
             if let Ok(Err(_)) = timeout(wait, changes.changed()).await {
@@ -123,7 +123,7 @@ impl Keyring {
     async fn change(
         &self,
         change: impl FnOnce(&mut BTreeMap<KeyId, Key>) + Send + 'static,
-    ) -> Result<(), String> {
+    ) -> Result<(), KeyError> {
         let ring = self.clone();
         let save = move || {
             let _changing = ring.0.changing.lock().expect("no holder panics");
@@ -132,7 +132,7 @@ impl Keyring {
             ring.0.store.save(&keys.values().cloned().collect::<Vec<_>>()).map(|()| *ring.keys() = keys)
         };
         let saved = runtime::spawn_blocking(save).await.flatten();
-        saved.map_err(|error| format!("node {} cannot store its keys: {error}", self.0.cluster.node_id()))
+        saved.map_err(|error| KeyError::NotStored { node: self.0.cluster.node_id(), error })
     }
 
     fn keys(&self) -> MutexGuard<'_, BTreeMap<KeyId, Key>> {
@@ -160,7 +160,7 @@ impl Keyring {
 }
 
 impl SecretKeys for Keyring {
-    fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, String>> {
+    fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, KeyError>> {
         let ring = self.clone();
         async move {
             if let Some(key) = ring.own(id) {
@@ -169,13 +169,13 @@ impl SecretKeys for Keyring {
             let mut found = ring
                 .call_others(&GET_KEY, &id)
                 .filter_map(|(_, key)| ready(key.filter(|key| key.id() == id)));
-            let key = found.next().await.ok_or_else(|| format!("no member that responds has key {id}"))?;
+            let key = found.next().await.ok_or(KeyError::Missing(id))?;
             ring.store(key.clone()).await.map(|()| key)
         }
         .boxed()
     }
 
-    fn create(&self) -> BoxFuture<'static, Result<Key, String>> {
+    fn create(&self) -> BoxFuture<'static, Result<Key, KeyError>> {
         let ring = self.clone();
         async move {
             let halves = [(); 2].map(|()| ring.0.entropy.u128().to_be_bytes());
@@ -191,7 +191,7 @@ impl SecretKeys for Keyring {
             if 2 * count > voters.len() {
                 return Ok(key);
             }
-            Err(format!("only {count} of {} voters could store a new key", voters.len()))
+            Err(KeyError::NoMajority { count, voters: voters.len() })
         }
         .boxed()
     }

@@ -5,7 +5,7 @@
 
 mod server;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use capstan_api::ports::SecretError;
 use capstan_model::{
@@ -14,6 +14,7 @@ use capstan_model::{
     placement::assignment::{Assignment, ForeignReport, Networks, Report},
     secrets::SecretName,
 };
+use capstan_raft_store::handle::ProposeError;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -36,7 +37,7 @@ pub trait Link: Send + Sync {
 
     /// One attempt. It succeeds when the report is committed or refused, and [`Self::assignment`] has reached that
     /// log index. Otherwise a cell would forget an ended task, still find it assigned, and start it again.
-    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, ReportError>>;
+    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, LinkError>>;
 
     /// The value of a secret. A worker gets only those that its assignment names, and keeps none.
     fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>>;
@@ -52,10 +53,23 @@ pub enum Reported {
     Foreign(ForeignReport),
 }
 
-/// Why a report is not committed, or its outcome is unknown. Sending it again is safe.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{0}")]
-pub struct ReportError(pub String);
+/// Why a report or another request has no known result. Sending it again is safe.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LinkError {
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    #[error("no leader took the report within {} s", .0.as_secs())]
+    Timeout(Duration),
+    #[error("no server responds")]
+    NoServer,
+    #[error("the connection to the server has ended")]
+    Disconnected,
+    /// The message of the server.
+    #[error("{0}")]
+    Failed(String),
+    #[error("the response of the server does not fit the request")]
+    Unexpected,
+}
 
 impl Reported {
     /// The reason for a refusal.

@@ -20,7 +20,7 @@ use capstan_raft_store::{
 use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::watch;
 
-use super::{Link, ReportError, Reported};
+use super::{Link, LinkError, Reported};
 
 /// Computes the assignment when an actor asks for it. So it is always as new as the state, and log entries about
 /// variables or other requests cost nothing.
@@ -105,7 +105,7 @@ impl Link for ServerLink {
         network::all(&view.state().lrps).map(|(name, members)| (name, Arc::new(members))).collect()
     }
 
-    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, ReportError>> {
+    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, LinkError>> {
         let has_draw = matches!(report, Report::Crashed { .. } | Report::Stopped { .. });
         let (cluster, draw) = (self.cluster.clone(), if has_draw { self.entropy.u128() } else { 0 });
         async move { Ok(propose(&cluster, report, cluster.incarnation(), draw).await?.0) }.boxed()
@@ -127,13 +127,12 @@ pub async fn propose(
     report: Report,
     from: Incarnation,
     draw: u128,
-) -> Result<(Reported, u64), ReportError> {
+) -> Result<(Reported, u64), LinkError> {
     let command = report.into_command(cluster.view().state(), from, draw);
     let command = match command {
         Ok(command) => command,
         Err(foreign) => return Ok((Reported::Foreign(foreign), cluster.view().index())),
     };
-    let committed = cluster.propose(command, ProposeOptions::progress()).await;
-    let committed = committed.map_err(|error| ReportError(error.to_string()))?;
+    let committed = cluster.propose(command, ProposeOptions::progress()).await?;
     Ok((committed.reply.map_or_else(Reported::Rejected, |_| Reported::Accepted), committed.index))
 }

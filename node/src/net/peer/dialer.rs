@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 use bytes::BytesMut;
 use capstan_api::metrics::Metric;
 use capstan_model::cluster::members::JoinToken;
-use capstan_raft_store::peer::{Channel, KnownPeer, PeerReply, PeerRequest};
+use capstan_raft_store::peer::{Channel, KnownPeer, PeerReply, PeerRequest, SeedError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tracing::{info, warn};
 
@@ -146,14 +146,11 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Asks the member at `address` for all members, over a separate connection. A member that this node does not
 /// know must prove that it knows the join token.
-///
-/// # Errors
-/// The reason, with the address.
 pub(super) async fn members_at(
     address: &str,
     shared: &Shared,
     this: &ThisNode,
-) -> Result<Vec<KnownPeer>, String> {
+) -> Result<Vec<KnownPeer>, SeedError> {
     let mut members = ask_for_members(address, None, shared, this).await;
     let token =
         shared.invitation.as_ref().filter(|token| token.addresses.iter().any(|known| known == address));
@@ -161,8 +158,8 @@ pub(super) async fn members_at(
         members = ask_for_members(address, token, shared, this).await;
     }
     members.map_err(|error| match error {
-        EndOfLink::Connect(error) => error.to_string(),
-        error => format!("{address}: {error}"),
+        EndOfLink::Connect(error) => SeedError::Unreachable(error.to_string()),
+        error => SeedError::Failed { address: address.to_owned(), reason: error.to_string() },
     })
 }
 

@@ -8,7 +8,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use capstan_model::{ids::NodeId, machine::versions};
-use capstan_raft_store::peer::{Channel, Introduction, PeerService};
+use capstan_raft_store::peer::{Channel, Introduction, PeerRefusal, PeerService};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::timeout,
@@ -150,15 +150,14 @@ impl ThisNode {
     ///
     /// # Errors
     /// The reason to refuse it.
-    pub fn admit(&self, peer: &Introduction) -> Result<(), String> {
+    pub fn admit(&self, peer: &Introduction) -> Result<(), PeerRefusal> {
         if peer.key.is_none() && !self.allows_plain() {
-            let (me, peer) = (self.service.identity().node, peer.identity.node);
-            let remedy = if self.service.allows_plain() {
-                format!("leave out its peer.secret until every node has the binary of node {me}")
+            let me = self.service.identity().node;
+            return Err(if self.service.allows_plain() {
+                PeerRefusal::SecretNeedsEncryption { me }
             } else {
-                format!("install the binary of node {me} on node {peer}")
-            };
-            return Err(format!("node {me} accepts only encrypted connections: {remedy}"));
+                PeerRefusal::Unencrypted { node: peer.identity.node, me }
+            });
         }
         self.service.admit(peer)
     }
@@ -206,7 +205,7 @@ impl ThisNode {
             _ => return Err("a hello comes first".to_owned()),
         };
         if let Some(dialled) = dialled {
-            peer.identity.check_dialled(dialled)?;
+            peer.identity.check_dialled(dialled).map_err(|refusal| refusal.to_string())?;
         }
         let me = self.service.identity().node;
         if protocol != PROTOCOL {
@@ -222,7 +221,7 @@ impl ThisNode {
         if let Some(secured) = secured {
             self.check_secret(&peer, proof, secured, side)?;
         }
-        self.admit(&peer)?;
+        self.admit(&peer).map_err(|refusal| refusal.to_string())?;
         Ok((channel, peer))
     }
 

@@ -1,8 +1,10 @@
 //! The [`Transport`] over TCP, with TLS 1.3.
 //!
-//! A node dials its peers for its own calls only: one connection for each [`Channel`], at the first call. A
-//! connection carries many calls at the same time. After a failure, calls fail at once until a pause of up to
-//! half a second is over.
+//! A node dials its peers for its own calls only, at the first call. Each [`Channel`] has its own connection,
+//! so that a snapshot delays no heartbeat. A connection carries many calls at the same time. After a failure,
+//! calls fail at once until a pause of up to half a second is over.
+//!
+//! The store serves Raft's messages, commands and heartbeats. It passes those of [`crate::net::calls`] on unread.
 //!
 //! Both ends of a connection show their permanent keys, and the cluster knows the keys of its members. Nodes
 //! of the first release cannot encrypt. A node talks to them only as long as [`PeerService::allows_plain`]
@@ -43,7 +45,7 @@ use std::{
 
 use capstan_model::{cluster::members::JoinToken, ids::NodeId};
 use capstan_raft_store::peer::{
-    Channel, KnownPeer, PeerError, PeerReply, PeerRequest, PeerService, Transport,
+    Channel, KnownPeer, PeerError, PeerReply, PeerRequest, PeerService, SeedError, Transport,
 };
 use futures::{FutureExt, future::BoxFuture};
 use tokio::{net::TcpListener, runtime::Handle};
@@ -222,13 +224,15 @@ impl Transport for PeerNet {
         .boxed()
     }
 
-    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
         let (shared, address) = (Arc::clone(&self.0), address.to_owned());
         async move {
-            let this = shared.running()?;
+            let this = shared.running().map_err(SeedError::Unreachable)?;
             let runtime = shared.runtime.clone();
             let asking = runtime.spawn(async move { dialer::members_at(&address, &shared, &this).await });
-            AbortOnDropHandle::new(asking).await.map_err(|panicked| panicked.to_string())?
+            AbortOnDropHandle::new(asking)
+                .await
+                .map_err(|panicked| SeedError::Unreachable(panicked.to_string()))?
         }
         .boxed()
     }
@@ -262,7 +266,7 @@ impl Transport for BeforeServing {
         self.0.call(to, channel, request, deadline)
     }
 
-    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
         self.0.members_at(address)
     }
 }

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use capstan_raft_store::peer::{Introduction, PeerReply, PeerRequest};
+use capstan_raft_store::peer::{Introduction, PeerRefusal, PeerReply, PeerRequest};
 use futures::{FutureExt, StreamExt, poll, stream::FuturesUnordered};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
@@ -48,7 +48,7 @@ pub(super) enum EndOfService {
     #[error("the peer refused this node: {reason}")]
     RefusedByPeer { reason: String },
     #[error("this node no longer serves the peer: {reason}")]
-    Refused { reason: String },
+    Refused { reason: PeerRefusal },
     #[error("the peer sent a message that only the dialled node may send")]
     OutOfTurn,
 }
@@ -91,7 +91,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     if let EndOfService::Refused { reason } = &end {
         // Whole frames come before the reason.
         let _ = timeout(hello::PATIENCE, socket.write_all(&out)).await;
-        let _ = hello::refuse::<_, ()>(&mut socket, reason.clone()).await;
+        let _ = hello::refuse::<_, ()>(&mut socket, reason.to_string()).await;
     }
     end
 }
@@ -101,7 +101,7 @@ async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Serve
     frames: &mut Frames,
     out: &mut BytesMut,
     running: &mut FuturesUnordered<F>,
-    admit: impl Fn() -> Result<(), String>,
+    admit: impl Fn() -> Result<(), PeerRefusal>,
     handle: impl Fn(u64, u32, PeerRequest) -> F,
 ) -> Result<std::convert::Infallible, EndOfService> {
     let mut admitted = Instant::now();

@@ -10,7 +10,7 @@ use futures::TryFutureExt;
 use tokio::{sync::watch, time::timeout};
 use tracing::{info, warn};
 
-use crate::net::link::{self, Link, ReportError, Reported};
+use crate::net::link::{self, Link, LinkError, Reported};
 
 /// Time for an announcement that this node leaves or restarts. The last node to stop has no leader that could
 /// take it.
@@ -56,13 +56,13 @@ pub async fn as_worker(link: &dyn Link, restarts: bool, unacknowledged: impl Fut
 }
 
 /// Announces that this node leaves, and waits until its work is `handed_over`.
-async fn hand_over<F: Future<Output = Result<Reported, ReportError>>>(
+async fn hand_over<F: Future<Output = Result<Reported, LinkError>>>(
     restarts: bool,
     send: impl Fn(Report) -> F,
     handed_over: impl Future<Output = ()>,
     unacknowledged: impl Future<Output = ()>,
 ) {
-    let late = |_| ReportError(format!("no leader took the report within {} s", ANNOUNCEMENT.as_secs()));
+    let late = |_| LinkError::Timeout(ANNOUNCEMENT);
     // This announcement comes first, because the cluster moves the instances of a leaving node.
     if restarts {
         match timeout(ANNOUNCEMENT, send(Report::Away)).await.map_err(late).flatten() {

@@ -170,7 +170,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::net::link::{ReportError, Reported};
+    use crate::net::link::{LinkError, Reported};
 
     struct Fixed(Assignment);
 
@@ -187,7 +187,7 @@ mod tests {
             unreachable!()
         }
 
-        fn report(&self, _: Report) -> BoxFuture<'static, Result<Reported, ReportError>> {
+        fn report(&self, _: Report) -> BoxFuture<'static, Result<Reported, LinkError>> {
             unreachable!()
         }
 

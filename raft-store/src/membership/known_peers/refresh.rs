@@ -64,7 +64,7 @@ async fn ask(shared: &Shared, transport: &Arc<dyn Transport>, seeds: &[String], 
         answers.push(Box::pin(async move {
             let reason = match answer.await {
                 Ok(Ok(peers)) => return peers,
-                Ok(Err(reason)) => reason,
+                Ok(Err(error)) => error.to_string(),
                 Err(_elapsed) => format!("no response within {} s", ANSWER_TIMEOUT.as_secs()),
             };
             if is_logged {

@@ -12,7 +12,7 @@ use super::*;
 use crate::{
     membership::ballots::Ballots,
     peer::{
-        Channel, KnownPeer, PeerError, PeerReply, PeerRequest, Transport,
+        Channel, KnownPeer, PeerError, PeerReply, PeerRequest, SeedError, Transport,
         network::Network,
         raft_wire::{Appended, decode, encode},
     },
@@ -53,7 +53,7 @@ impl Transport for Peers {
         Box::pin(future::ready(Ok(PeerReply::Raft(response))))
     }
 
-    fn members_at(&self, _: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+    fn members_at(&self, _: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
         Box::pin(future::pending())
     }
 }

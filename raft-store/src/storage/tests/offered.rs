@@ -12,7 +12,9 @@ use super::{
 };
 use crate::{
     cluster::{self, Options, Parts, Started},
-    peer::{Channel, FetchStep, KnownPeer, NodeFacts, PeerError, PeerReply, PeerRequest, Transport},
+    peer::{
+        Channel, FetchStep, KnownPeer, NodeFacts, PeerError, PeerReply, PeerRequest, SeedError, Transport,
+    },
     ports::Clock,
     storage::engine::{testing::TestDisk, volatile::VolatileDisk},
     timing::Timing,
@@ -46,8 +48,8 @@ impl Transport for NoPeers {
         Box::pin(future::ready(Err(PeerError::Unreachable { node, reason })))
     }
 
-    fn members_at(&self, _: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
-        Box::pin(future::ready(Err("there is no other node".to_owned())))
+    fn members_at(&self, _: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
+        Box::pin(future::ready(Err(SeedError::Unreachable("there is no other node".to_owned()))))
     }
 }
 
@@ -77,7 +79,7 @@ async fn a_node_flushes_its_state_before_a_snapshot_for_another_node() {
     handle.watch().wait_for(|applied| *applied > 0).await.unwrap();
     let begin = FetchStep::Begin { index: handle.view().index() };
     let waits = handle.shared.send_snapshot(NodeId(2), begin).await;
-    assert_eq!(waits, Err("it has to take a new snapshot first".to_owned()));
+    assert_eq!(waits.unwrap_err().to_string(), "it has to take a new snapshot first");
     let built = handle.shared.raft.wait(Some(PATIENCE));
     built.metrics(|metrics| metrics.snapshot.is_some(), "a snapshot").await.unwrap();
     assert!(handle.shared.send_snapshot(NodeId(2), begin).await.is_ok());

@@ -18,8 +18,8 @@ use capstan_node::net::{
     },
 };
 use capstan_raft_store::peer::{
-    Channel, Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerReply, PeerRequest,
-    PeerService,
+    Channel, Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerRefusal, PeerReply,
+    PeerRequest, PeerService,
 };
 use futures::future::{self, BoxFuture};
 use tokio::io::{empty, join};
@@ -48,10 +48,10 @@ impl PeerService for First {
         }
     }
 
-    fn admit(&self, peer: &Introduction) -> Result<(), String> {
+    fn admit(&self, peer: &Introduction) -> Result<(), PeerRefusal> {
         assert!(peer.key.is_none_or(|key| key == KEY), "a key that the connection has not shown");
         let node = peer.identity.node;
-        if node.0 <= 7 { Ok(()) } else { Err(format!("node {node} is not configured here")) }
+        if node.0 <= 7 { Ok(()) } else { Err(PeerRefusal::NoMember { node, me: self.identity().node }) }
     }
 
     fn address_of(&self, _: NodeId) -> Option<String> {

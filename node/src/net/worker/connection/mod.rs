@@ -42,7 +42,7 @@ use crate::net::{
         Stream,
         protocol::{Request, Response},
     },
-    link::{Link, ReportError, Reported},
+    link::{Link, LinkError, Reported},
 };
 
 /// The time limit of a request, including the wait for a connection. A gateway proposes for 10 s.
@@ -159,8 +159,7 @@ impl WorkerLink {
         self.0.has_alarm.store(has_alarm, Ordering::Relaxed);
     }
 
-    /// The error says why there is no response. Another attempt may succeed.
-    async fn request(self, request: Request) -> Result<Response, String> {
+    async fn request(self, request: Request) -> Result<Response, LinkError> {
         let request = Box::new(request);
         let responded = async {
             let (responder, response) = oneshot::channel();
@@ -168,10 +167,10 @@ impl WorkerLink {
                 // The incarnation is over. Callers must not repeat their requests in a busy loop.
                 return std::future::pending().await;
             }
-            response.await.map_err(|_dropped| "the connection to the server has ended")
+            response.await.map_err(|_dropped| LinkError::Disconnected)
         };
-        match *timeout(REQUEST_MAX, responded).await.unwrap_or(Err("no server responds"))? {
-            Response::Failed(reason) => Err(reason),
+        match *timeout(REQUEST_MAX, responded).await.unwrap_or(Err(LinkError::NoServer))? {
+            Response::Failed(reason) => Err(LinkError::Failed(reason)),
             response => Ok(response),
         }
     }
@@ -190,24 +189,22 @@ impl Link for WorkerLink {
         self.0.changes.subscribe()
     }
 
-    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, ReportError>> {
+    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, LinkError>> {
         let link = self.clone();
         async move {
-            match link.clone().request(Request::Report(report)).await.map_err(ReportError)? {
+            match link.clone().request(Request::Report(report)).await? {
                 Response::Reported(reported, index) if link.assignment().index >= index => Ok(reported),
-                _ => Err(ReportError(UNEXPECTED.to_owned())),
+                _ => Err(LinkError::Unexpected),
             }
         }
         .boxed()
     }
 
     fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>> {
-        let read = |response: Result<_, _>| match response.map_err(SecretError::NoKey)? {
-            Response::Secret(value) => value,
-            _ => Err(SecretError::NoKey(UNEXPECTED.to_owned())),
+        let read = |response: Result<_, LinkError>| match response {
+            Ok(Response::Secret(value)) => value,
+            other => Err(SecretError::NoKey(other.err().unwrap_or(LinkError::Unexpected).to_string())),
         };
         self.clone().request(Request::Secret(name)).map(read).boxed()
     }
 }
-
-const UNEXPECTED: &str = "the response of the server does not fit the request";
