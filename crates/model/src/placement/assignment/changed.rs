@@ -25,7 +25,7 @@ pub fn changed(before: &State, after: &State) -> BTreeSet<NodeId> {
     nodes.extend(after.volumes.nodes_changed_since(&before.volumes));
     nodes.extend(after.requests.hosts_changed_since(&before.requests).into_iter().map(|host| host.node));
     if before.version() != after.version() {
-        nodes.extend(after.lrps.cells().map(|(node, _)| node));
+        nodes.extend(after.records().map(|record| record.incarnation.node));
     }
     // This takes the loss, the drain or the return of a server.
     if has_other_urls(before, after) {
