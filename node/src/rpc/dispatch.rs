@@ -155,10 +155,8 @@ impl Dispatcher {
             return ready(node_status::own_pulls(self.images.as_deref())).boxed();
         }
         if let Some(query) = READ_OUTPUT.read_request(message) {
-            let warn =
-                |error: &std::io::Error| tracing::warn!(%error, "cannot read the output of an instance");
             let page = instance_output::of_this_node(&self.folders, query);
-            return page.map(move |page| READ_OUTPUT.reply_result(page.inspect_err(warn))).boxed();
+            return page.map(|page| READ_OUTPUT.reply_result(page)).boxed();
         }
         if let Some(query) = READ_TAGGED_OUTPUT.read_request(message) {
             return instance_output::serve_tagged(&self.folders, query);

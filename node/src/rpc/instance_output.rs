@@ -58,7 +58,8 @@ pub(crate) fn of_this_node(
             let _permit = permit;
             read(&folder, &query, deadline)
         });
-        read.await.map_err(io::Error::other).flatten()
+        let page = read.await.map_err(io::Error::other).flatten();
+        page.inspect_err(|error| tracing::warn!(%error, "cannot read the output of an instance"))
     }
     .boxed()
 }
