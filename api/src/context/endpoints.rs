@@ -116,7 +116,7 @@ async fn follow(
     }
 }
 
-/// Waits until this node has all writes that were answered before the call. After a start its state may be
+/// Waits until this node has all writes that were acknowledged before the call. After a start its state may be
 /// old, and name instances that ended long ago. Returns false if the node stops meanwhile.
 async fn has_caught_up(cluster: &ClusterHandle) -> bool {
     loop {

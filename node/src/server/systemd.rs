@@ -27,7 +27,7 @@ use tracing::{error, warn};
 
 use super::actor_thread::ActorPulse;
 
-/// The file that is written in each round, because only a write shows that the disk answers.
+/// The file that is written in each round, because only a write shows that the disk responds.
 pub(super) const PULSE: &str = "pulse";
 /// Rounds within the time that systemd waits for a report.
 const ROUNDS: u32 = 3;
@@ -127,7 +127,7 @@ async fn answered(part: &str, patience: Duration, answer: impl Future<Output = (
 }
 
 async fn disk_answers(data: PathBuf) {
-    // A full disk answers too, with an error.
+    // A full disk responds too, with an error.
     let _ = spawn_blocking(move || write_pulse(&data)).await;
 }
 

@@ -160,7 +160,7 @@ async fn an_instance_that_cannot_run_shows_the_reason() {
         let [crashed, unplaced] = counts;
         json!([{
             "process_guid": GUID, "domain": "tests", "wanted": 1, "running": 0, "crashed": crashed,
-            "unplaced": unplaced, "problem": reason,
+            "unplaced": unplaced, "problem": reason, "problem_index": 0,
         }])
     };
     let expected = problem([0, 1], "index 0 has no cell: insufficient resources: memory");

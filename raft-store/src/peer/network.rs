@@ -205,7 +205,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         self.append(rpc).await
     }
 
-    /// Sends appends without waiting for the responses of earlier ones. Answers come back in order.
+    /// Sends appends without waiting for the responses of earlier ones. Responses come back in order.
     ///
     /// The stream ends at the first response that is not a full success. A transport error is its last item.
     /// Without that item, openraft would count the entries as under way for ever and never purge them. Then a

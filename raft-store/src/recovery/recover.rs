@@ -211,7 +211,7 @@ async fn survey(node: NodeId, closed: Closed, last_leader: Option<LastLeader>) -
     if state.is_gone(node) {
         return Err(RecoverError::Removed { node });
     }
-    // This node has everything that was committed when that leader answered.
+    // This node has everything that was committed when that leader replied.
     let complete = last_leader.filter(|leader| leader.committed.is_some_and(|index| index <= committed));
     let elsewhere = state.requests.iter().filter(|live| live.runners().any(|runner| runner != node));
     let instances = state.lrps.counts();

@@ -83,7 +83,7 @@ enum Delivery {
     /// It was never sent, or the response was that nothing was appended.
     NotSent,
     Sent,
-    /// A send had no definite answer. The command may be in the log, even if a later send is refused.
+    /// A send had no definite reply. The command may be in the log, even if a later send is refused.
     InDoubt,
 }
 

@@ -94,7 +94,7 @@ async fn newest(
         return Ok((known, stale_for));
     }
     let mut open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
-    // A node that stops answers at once, and the caller continues at another one.
+    // A node that stops responds at once, and the caller continues at another one.
     tokio::select! {
         () = version.next(&mut tables) => {}
         () = sleep(wanted.wait) => {}

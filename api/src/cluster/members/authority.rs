@@ -24,7 +24,7 @@ use crate::{
 /// Characters in a line of PEM.
 const LINE_LEN: usize = 64;
 
-/// Answers from memory, because new clients need the certificate even when there is no leader.
+/// Responds from memory, because new clients need the certificate even when there is no leader.
 pub(crate) fn get(api: &Context) -> Result<Response, ApiError> {
     show(&api.parts.cluster.view())
 }

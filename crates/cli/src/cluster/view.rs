@@ -53,7 +53,7 @@ pub(crate) async fn until(
     }
 }
 
-/// The status from one of the given nodes. If none answers, from one of the `others`, because a removed node
+/// The status from one of the given nodes. If none responds, from one of the `others`, because a removed node
 /// stops.
 async fn poll(
     client: &Client,

@@ -78,7 +78,7 @@ impl AddressBook {
         })
     }
 
-    /// Remembers that `node` answered. This is only a hint, because concurrent calls overwrite each other's
+    /// Remembers that `node` responded. This is only a hint, because concurrent calls overwrite each other's
     /// node.
     pub(super) fn prefer(&self, node: Node<'_>) {
         self.preferred.store(node.place, Ordering::Relaxed);

@@ -17,7 +17,7 @@ const BEGINS_WITHIN: Duration = Duration::from_secs(300);
 pub struct BackupStream(Opened);
 
 impl Client {
-    /// Takes a backup. It has every write that was answered before, unless it is `stale`: then the called
+    /// Takes a backup. It has every write that was acknowledged before, unless it is `stale`: then the called
     /// node uses its own state, and needs no majority. It has the keys of secrets, unless it is `without_keys`.
     pub async fn backup(&self, stale: bool, without_keys: bool) -> Result<BackupStream, CallError> {
         let mut call = HttpRequest::read("/cluster/v1/backup".to_owned(), ReadOptions::default());

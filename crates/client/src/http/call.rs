@@ -29,7 +29,7 @@ pub(super) struct HttpRequest {
     pub(super) body: Bytes,
     pub(super) repeat: Repeat,
     pub(super) target: Target,
-    /// The longest wait for the beginning of a streamed answer; `None` for that of the client's options.
+    /// The longest wait for the beginning of a streamed response; `None` for that of the client's options.
     pub(super) begins_within: Option<Duration>,
     /// The time that a node may spend waiting for others, such as a registry. It extends each attempt.
     pub(super) extra_time: Duration,
@@ -197,7 +197,7 @@ impl Client {
         }
     }
 
-    /// Sends the call to one node. `None` means that another node may still answer.
+    /// Sends the call to one node. `None` means that another node may still respond.
     async fn attempt(
         &self,
         call: &HttpRequest,

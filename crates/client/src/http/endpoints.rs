@@ -10,7 +10,7 @@ use crate::cluster::EndpointList;
 pub struct EndpointQuery {
     /// Waits for a newer version than this one: the `index` of an earlier response.
     pub after: Option<u64>,
-    /// The longest wait. The node then answers with the same version.
+    /// The longest wait. The node then responds with the same version.
     pub wait: Duration,
     /// Skips nodes that have not heard from a leader for longer.
     pub max_stale: Option<Duration>,

@@ -1,4 +1,4 @@
-//! Answers that are read line by line.
+//! Responses that are read line by line.
 
 use std::collections::VecDeque;
 

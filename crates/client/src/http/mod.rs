@@ -57,7 +57,7 @@ pub use variables::{Precondition, Variable, VariableQuery, Written};
 /// Calls the nodes of one cluster over HTTP.
 ///
 /// Any node serves any call. A call goes first to the node that responded last, and then to the others if that
-/// one cannot be reached or answers 503. Clones share connections and the choice of the first node.
+/// one cannot be reached or returns 503. Clones share connections and the choice of the first node.
 #[derive(Clone)]
 pub struct Client {
     nodes: Arc<AddressBook>,
@@ -107,7 +107,7 @@ pub enum Consistency {
     /// As in the setting `read_consistency`, which is linearizable by default.
     #[default]
     Default,
-    /// The response shows every write that was answered before the read.
+    /// The response shows every write that was acknowledged before the read.
     Linearizable,
     /// The called node responds from its own state, which may be old.
     Stale,

@@ -41,7 +41,7 @@ impl Client {
         filter: &RequestFilter,
         options: ReadOptions,
     ) -> Result<Vec<Request>, CallError> {
-        // Spin Cycle answers null when nothing matches.
+        // Spin Cycle returns null when nothing matches.
         let found: Option<Vec<Request>> =
             self.read_json("/api/v1/requests".to_owned(), filter.to_query(), options).await?;
         Ok(found.unwrap_or_default())

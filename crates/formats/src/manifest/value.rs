@@ -241,7 +241,7 @@ impl<'de> MapAccess<'de> for Members<'_> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Malformed> {
         let (name, tree) = self.value.expect("serde reads the name of a member before its value");
         let path = &Path::Member(self.parent.path, &name.value);
-        seed.deserialize(Node { tree, path, others: &[], ..self.parent })
+        seed.deserialize(Node { tree, path, others: &[] })
     }
 }
 
@@ -256,6 +256,6 @@ impl<'de> SeqAccess<'de> for Items<'_> {
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Malformed> {
         let Some((index, tree)) = self.rest.next() else { return Ok(None) };
         let path = &Path::Item(self.parent.path, index);
-        seed.deserialize(Node { tree, path, others: &[], ..self.parent }).map(Some)
+        seed.deserialize(Node { tree, path, others: &[] }).map(Some)
     }
 }

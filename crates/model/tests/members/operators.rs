@@ -136,5 +136,7 @@ fn only_administrators_change_members_and_the_audit_names_them() {
     let page = audit::page(&MemoryRows(&world.replica.rows), &AuditFilter::default(), 1).unwrap();
     assert_eq!(&*page.records[0].what, "drained node 5");
     assert_eq!(page.records[0].with_names.as_deref(), Some("drained node db-7"));
+    let (_, row) = world.replica.rows.iter().rfind(|(key, _)| key[0] == 0xa8).unwrap();
+    crate::golden_common::compare("audit_v5.txt", &format!("row = {}\n", crate::golden_common::hex(row)));
     assert_eq!(world.replica.state.members.authority().map(|it| &**it), Some(&self::authority(2)));
 }

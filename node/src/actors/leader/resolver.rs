@@ -78,7 +78,7 @@ async fn resolve(cluster: &ClusterHandle, callbacks: &dyn Callbacks, task: &Arc<
     }
 }
 
-/// Returns whether the receiver answered. If not, the state has the time of the next call.
+/// Returns whether the receiver responded. If not, the state has the time of the next call.
 async fn call_back(callbacks: &dyn Callbacks, task: &Arc<Task>) -> bool {
     let Some(body) = callbacks::body(task) else { return false };
     for _ in 0..ATTEMPTS_MAX {

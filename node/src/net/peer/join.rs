@@ -7,7 +7,7 @@
 //! | machine | `JoinRequest` | the secret of the invitation, and its own address |
 //! | member | `Joined` | the id of the new node, and the members |
 //!
-//! A member may also answer with `Refused`, or with `NotNow` while the cluster has no leader or is busy.
+//! A member may also respond with `Refused`, or with `NotNow` while the cluster has no leader or is busy.
 //!
 //! A member that was away for long may know none of the present members. It asks for the same proof, and then
 //! sends its hello as any other node does.

@@ -75,7 +75,7 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Diego answers null for an empty list.
+    /// Diego returns null for an empty list.
     pub(super) async fn list<T: serde::de::DeserializeOwned>(
         &self,
         path: String,

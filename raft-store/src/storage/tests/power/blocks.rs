@@ -67,7 +67,7 @@ enum Request {
 /// The writes that a device may lose if it was not flushed.
 #[derive(Debug)]
 pub(super) enum Cache {
-    /// It keeps every answered write.
+    /// It keeps every acknowledged write.
     None,
     /// It keeps a random choice of the blocks written since the last flush, in no order.
     Volatile(SmallRng),
