@@ -111,9 +111,13 @@ pub(super) async fn run(
 
 impl Writer {
     /// The mark of a line whose version did not succeed. The cluster remembers only the last failure, so a
-    /// version that another one replaced before it was complete is `abandoned`.
+    /// version that another one replaced before it was complete is `abandoned`. One that is younger than
+    /// the command is `new`, because its lines are printed before its outcome is known.
     fn outcome(&self, line: &OutputLine) -> Option<&'static str> {
         let LrpVersions { update, versions, .. } = self.versions.as_ref()?;
+        if line.version? > versions.first()?.version {
+            return Some("new");
+        }
         let version = versions.iter().find(|it| Some(it.version) == line.version)?;
         if line.at < versions.last()?.created_at {
             // It belongs to a removed LRP with the same guid.
