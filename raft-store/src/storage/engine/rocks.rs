@@ -370,19 +370,14 @@ impl Drop for RocksEngine {
 /// The changes in the order in which RocksDB inserts them fastest: it finds the place of a row from that of
 /// its neighbour. Of several changes of one row, only the last is left.
 fn in_key_order(changes: &[Change]) -> Vec<&Change> {
-    fn key(change: &Change) -> Option<&Bytes> {
-        match change {
-            Change::Put(key, _) | Change::Delete(key) => Some(key),
-            Change::DeleteRange(..) => None,
-        }
-    }
-    if changes.iter().any(|change| key(change).is_none()) {
-        return changes.iter().collect();
-    }
-    let mut ordered: Vec<&Change> = changes.iter().rev().collect();
-    ordered.sort_by(|left, right| key(left).cmp(&key(right)));
-    ordered.dedup_by(|earlier, later| key(earlier) == key(later));
-    ordered
+    let keyed = changes.iter().rev().map(|change| match change {
+        Change::Put(key, _) | Change::Delete(key) => Some((&key[..], change)),
+        Change::DeleteRange(..) => None,
+    });
+    let Some(mut keyed) = keyed.collect::<Option<Vec<_>>>() else { return changes.iter().collect() };
+    keyed.sort_by_key(|(key, _)| *key);
+    keyed.dedup_by_key(|(key, _)| *key);
+    keyed.into_iter().map(|(_, change)| change).collect()
 }
 
 fn get(db: &DB, key: &[u8]) -> io::Result<Option<Bytes>> {
