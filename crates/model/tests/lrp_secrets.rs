@@ -1,4 +1,4 @@
-//! The rules for the secrets of LRPs and tasks.
+//! The rules for the secrets and variables of LRPs and tasks.
 
 use std::sync::Arc;
 
@@ -19,10 +19,14 @@ use capstan_model::{
     },
     processes::{
         lrp::{
+            action::EnvVar,
             actual::{ActualKey, InstanceKey},
             cell::{Announcement, Capacity, RootfsProviders},
-            command::{Desire, LrpCommand},
-            crash, validate,
+            command::{Apply, Desire, LrpCommand},
+            crash,
+            definition::{Definition, Update},
+            rollout::Rules,
+            validate,
         },
         task::{
             self,
@@ -96,6 +100,35 @@ fn lrps_and_tasks_need_their_secrets() {
         assert_eq!(apply(&mut replica, command.clone()), Err(missing));
         put_secret(&mut replica);
         assert_eq!(apply(&mut replica, command), Ok(()));
+    }
+}
+
+#[test]
+fn the_order_of_different_variables_makes_no_version_from_version_5_on() {
+    for (version, expected) in [(versions::V4, [1, 2, 3]), (versions::V5, [1, 1, 2])] {
+        let mut replica = cluster(version);
+        let wanted = [["Z1", "A2", "A3"], ["A2", "A3", "Z1"], ["A3", "A2", "Z1"]].map(|env| {
+            let env = env.map(|set| EnvVar { name: set[..1].into(), value: set[1..].into() }).to_vec();
+            let manifest = Apply {
+                guid: "web".parse().unwrap(),
+                definition: Arc::new(Definition {
+                    env,
+                    domain: "d".into(),
+                    rootfs: "preloaded:host".into(),
+                    ..Definition::default()
+                }),
+                health: None,
+                changeable: Update::default(),
+                rules: Rules::default(),
+                if_version: None,
+                by: "".into(),
+                draw: replica.state.index().into(),
+                label: "".into(),
+            };
+            apply(&mut replica, Command::Lrp(LrpCommand::Apply(Arc::new(manifest)))).unwrap();
+            replica.state.lrps.rollout("web").unwrap().wanted
+        });
+        assert_eq!(wanted, expected);
     }
 }
 

@@ -64,3 +64,11 @@ pub struct Program {
     pub definition: Arc<Definition>,
     pub health: Option<Health>,
 }
+
+impl Program {
+    /// The sort is stable, because the last value of a repeated name counts.
+    pub(super) fn with_sorted_env(mut self) -> Self {
+        Arc::make_mut(&mut self.definition).env.sort_by(|a, b| a.name.cmp(&b.name));
+        self
+    }
+}

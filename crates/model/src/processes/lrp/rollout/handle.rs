@@ -40,7 +40,9 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     change.rollout.rules = *rules;
     let program = Program { definition: definition.clone(), health: health.clone() };
     let mut known = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
-    let equal = known.find(|version| change.program(*version).as_ref() == Some(&program));
+    let comparable = |it: Program| if state.allows(versions::V5) { it.with_sorted_env() } else { it };
+    let given = Some(comparable(program.clone()));
+    let equal = known.find(|version| change.program(*version).map(comparable) == given);
     let to = equal.unwrap_or_else(|| change.add_version(program, by, label.clone()));
     change.relabel(to, label);
     let is_halted = change.rollout.stage == Stage::Halted;
