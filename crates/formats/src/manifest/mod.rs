@@ -15,7 +15,7 @@ use capstan_types::{Extended, cluster::LrpManifest, receptor::DesiredLrpCreate};
 pub use self::set::{Assignment, SetError, set};
 use crate::{
     text_file::Malformed,
-    yaml::{self, Tree, Value},
+    yaml::{self, CustomTag, Tree, Value},
 };
 
 /// Reads the manifest of an LRP from a text. The `modification_tag` of an LRP from the API is ignored.
@@ -41,8 +41,13 @@ pub fn versioned_lrp_of_text(text: &str) -> Result<Extended<LrpManifest>, Malfor
 /// JSON is read as YAML, too, because that reader knows the places of values. It would take a comment for a
 /// part of the next key or value.
 pub fn tree_of(text: &str) -> Result<Tree, Malformed> {
-    match json::first_comment(text) {
-        None => Ok(yaml::read(text)?.tree),
-        at => Err(Malformed { at, reason: "JSON has no comments; remove this one".to_owned() }),
+    if let Some(at) = json::first_comment(text) {
+        return Err(Malformed::new(at, "JSON has no comments; remove this one"));
     }
+    let document = yaml::read(text)?;
+    document.tags.first().map(dropped_tag).map_or(Ok(document.tree), Err)
+}
+
+pub(crate) fn dropped_tag(tag: &CustomTag) -> Malformed {
+    Malformed::new(tag.name.at, "YAML drops this '!'; put the value in quotes")
 }

@@ -11,6 +11,7 @@ use super::{StepsReader, action::COMPOSE_RECIPE, files, visible::Visible};
 use crate::{
     manifest::{self, json, value::Path},
     spec::{Level, Rule, decode::Reader, did_you_mean, words::quote},
+    text_file::{Malformed, Position},
     yaml::{self, OUTSIDE, Tree, Value},
 };
 
@@ -24,34 +25,56 @@ impl StepsReader<'_> {
                 self.data(tree, "apply", visible);
                 if let Some(reason) = wrong_field(tree) {
                     self.reader.fail(Rule::P1, tree.at, format!("'apply': {reason}"));
+                } else if let Some(Malformed { at: Some(at), reason }) = wrong_value(tree.clone()) {
+                    self.reject_if_new(Rule::P1, at, format!("'apply': {reason}"));
                 }
                 Some(tree.clone())
             }
-            (_, None) => self.manifest(tree),
-            (_, Some(file)) => self.changed_manifest(tree, file, visible),
+            (_, None) => self.changed_manifest(tree, None, visible),
+            (_, Some(file)) => {
+                let fields = self.reader.fields(tree, "apply", &["file", "set"], &[]);
+                self.changed_manifest(file, fields.get("set"), visible)
+            }
         };
         let arg = manifest.map(|manifest| ("lrp".into(), to_data(&manifest, &Path::Whole)));
         Action::Job { job_type: "lrp/apply".into(), args: Data::Mapping(arg.into_iter().collect()) }
     }
 
-    fn changed_manifest(&mut self, apply: &Tree, file: &Tree, visible: &Visible) -> Option<Tree> {
-        let fields = self.reader.fields(apply, "apply", &["file", "set"], &[]);
-        let mut tree = self.manifest(file);
-        let changes = fields.get("set").map(|set| self.reader.entries(set, "set", "{instances: 3}"));
+    fn changed_manifest(&mut self, file: &Tree, set: Option<&Tree>, visible: &Visible) -> Option<Tree> {
+        // `in_file` has only the positions in the manifest's file, and `tree` only those in the spec.
+        let mut trees = self.manifest(file).map(|in_file| (outside(&in_file), in_file));
+        let changes = set.map(|set| self.reader.entries(set, "set", "{instances: 3}"));
         for (path, value) in changes.into_iter().flatten() {
             // This checks its keys and expressions.
             self.data(value, &path.value, visible);
-            let Some(tree) = &mut tree else { continue };
+            let Some((tree, in_file)) = &mut trees else { continue };
             let reason = if path.value.split('.').count() > PARTS_MAX {
                 format!("it has more than {PARTS_MAX} parts")
-            } else if let Err(error) = manifest::set(tree, &path.value, value.clone()) {
+            } else if let Err(error) = manifest::set(tree, &path.value, value.clone())
+                .and_then(|()| manifest::set(in_file, &path.value, outside(value)))
+            {
                 error.to_string()
             } else {
                 continue;
             };
             self.reader.fail(Rule::P7, path.at, format!("cannot set '{}': {reason}", quote(&path.value)));
         }
-        tree
+        let (tree, in_file) = trees?;
+        match (wrong_value(in_file), set) {
+            (Some(error), Some(set)) if error.at == Some(OUTSIDE) => {
+                self.reject_if_new(Rule::P7, set.at, format!("'set': {}", error.reason));
+            }
+            (Some(error), _) => {
+                self.reject_if_new(Rule::P7, file.at, format!("'{}': {error}", quote(file.literal()?)));
+            }
+            (None, _) => {}
+        }
+        Some(tree)
+    }
+
+    /// 0.3.0 accepted these mistakes. So a stored spec gets a warning, and keeps its request type.
+    fn reject_if_new(&mut self, rule: Rule, at: Position, message: String) {
+        self.reader.note_rule(self.reader.strict_level, rule, at, message);
     }
 
     fn manifest(&mut self, file: &Tree) -> Option<Tree> {
@@ -60,13 +83,15 @@ impl StepsReader<'_> {
         let reason = match text.map(yaml::read_leniently) {
             None => "there is no such file beside the spec".to_owned(),
             Some(Err(malformed)) => malformed.to_string(),
-            Some(Ok(yaml::Document { mut tree, .. })) => {
+            Some(Ok(yaml::Document { tree, tags, .. })) => {
                 let mut reader = Reader::new(Level::Error);
                 reader.data(&tree, "the manifest", None);
                 let problem =
                     reader.problems.pop().map(|last| format!("line {}: {}", last.at.line, last.message));
                 let Some(reason) = problem.or_else(|| wrong_field(&tree)) else {
-                    tree.mark_as_outside();
+                    if let Some(error) = tags.first().map(manifest::dropped_tag) {
+                        self.reject_if_new(Rule::P7, file.at, format!("'{}': {error}", quote(&name)));
+                    }
                     return Some(tree);
                 };
                 reason
@@ -77,7 +102,33 @@ impl StepsReader<'_> {
     }
 }
 
-/// Checks only the names of the top-level fields. The job checks the values, which expressions may still change.
+fn outside(tree: &Tree) -> Tree {
+    let mut copy = tree.clone();
+    copy.mark_as_outside();
+    copy
+}
+
+/// Reads a manifest as its job will, but without the fields that expressions set. The error for a missing field has
+/// no position, and does not count.
+fn wrong_value(mut tree: Tree) -> Option<Malformed> {
+    keep_constants(&mut tree);
+    manifest::forms::versioned_lrp(&tree).err().filter(|error| error.at.is_some())
+}
+
+/// Removes the fields with expressions. Returns whether the rest has none.
+fn keep_constants(tree: &mut Tree) -> bool {
+    match &mut tree.value {
+        Value::Text(text) => !text.contains("${{"),
+        Value::List(items) => items.iter_mut().all(keep_constants),
+        Value::Mapping(fields) => {
+            fields.retain_mut(|(_, value)| keep_constants(value));
+            true
+        }
+        _ => true,
+    }
+}
+
+/// Checks the names of the top-level fields.
 fn wrong_field(tree: &Tree) -> Option<String> {
     let known = manifest::forms::lrp_fields();
     let names: Vec<&str> = tree.fields().map(|(name, _)| name).collect();
@@ -96,7 +147,7 @@ fn to_data(tree: &Tree, path: &Path<'_>) -> Data {
     let string = |text: &str| Data::Literal(JsonText::string(text));
     let fields = tree.fields().map(|(key, value)| (key, to_data(value, &Path::Member(path, key))));
     match &tree.value {
-        // The args of a job have sorted keys, and variables in another order would be another version.
+        // The args of a job have sorted keys, but variables keep their order on all paths.
         Value::Mapping(_) if path.is_env() && !tree.fields().map(|(name, _)| name).is_sorted() => {
             let variable = |(name, value)| vec![("name".into(), string(name)), ("value".into(), value)];
             Data::List(fields.map(variable).map(Data::Mapping).collect())
@@ -108,5 +159,47 @@ fn to_data(tree: &Tree, path: &Path<'_>) -> Data {
         Value::Text(text) if tree.at == OUTSIDE => string(text),
         Value::Text(text) => Data::Text(Template::parse(text).unwrap_or_default()),
         _ => Data::Literal(JsonText::try_from(Arc::from(json::of_scalar(tree, path))).expect("it is JSON")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::spec::{self, JobTypes};
+
+    fn files(apply: &str, manifest: &str) -> [(&'static str, String); 2] {
+        let steps = format!("files: m.yaml\nargs: {{v: {{}}}}\nsteps: {{a: {{apply: {apply}}}}}");
+        [("r.yaml", steps.replace('@', "'${{ args.v }}'")), ("m.yaml", manifest.to_owned())]
+    }
+
+    #[test]
+    fn a_wrong_manifest_fails_a_push_but_not_a_stored_spec() {
+        let typo = "name: web\ninstances: many\nupdate: {helthy_for: 1s}";
+        let cases = [
+            ("m.yaml", typo, "'m.yaml': line 2, column 12: instances must be a whole number"),
+            ("{file: m.yaml, set: {instances: @}}", typo, "'m.yaml': line 3, column 10: update has no field"),
+            ("{file: m.yaml, set: {stop.aftr: 1s}}", "name: web", "'set': stop has no field aftr"),
+            (
+                "{run: [@], env: [{name: A, value: @}], stop: {aftr: 1s}}",
+                "",
+                "'apply': stop has no field aftr",
+            ),
+            ("m.yaml", "env: {B: !foo x}", "'m.yaml': line 1, column 10: YAML drops this '!'"),
+        ];
+        for (apply, manifest, expected) in cases {
+            let pushed =
+                spec::lint(files(apply, manifest).map(|(path, text)| (path, Ok(text))), &JobTypes::default());
+            let found = pushed.findings;
+            assert!(found.iter().any(|it| it.is_error() && it.message.contains(expected)), "{found:?}");
+            assert!(spec::load(files(apply, manifest)).unwrap().sequence("r").is_some(), "{apply}");
+        }
+    }
+
+    #[test]
+    fn a_spec_names_the_constant_secrets_of_its_manifests() {
+        let apply = "{file: m.yaml, set: {secrets.B: @, secret_files.c: shop/c}}";
+        let specs = spec::load(files(apply, "secrets: {A: shop/a, B: shop/b}")).unwrap();
+        assert_eq!(specs.warnings(), []);
+        let names: Vec<_> = specs.sequence("r").unwrap().secrets().iter().map(ToString::to_string).collect();
+        assert_eq!(names, ["shop/a", "shop/c"]);
     }
 }

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_client::receptor::DesiredLrpUpdate;
-use capstan_formats::{manifest, text_file::json_error};
+use capstan_formats::{
+    manifest,
+    text_file::{Malformed, json_error},
+};
 use capstan_model::{
     processes::lrp::{cell, guid::ProcessGuid, validate},
     requests::{json::JsonMap, spec::Wait},
@@ -39,9 +42,8 @@ pub(super) fn order(kind: Kind, args: &JsonMap) -> Result<Order, ArgError> {
 }
 
 fn desire(args: &JsonMap) -> Result<Order, ArgError> {
-    let text = json_text(args, "lrp").ok_or(ArgError::Missing("lrp"))?;
     // Stricter than the API, which ignores misspelt members: a shell would run without its script.
-    let mut lrp = manifest::lrp_of_text(&text).map_err(|error| ArgError::content("lrp", error))?;
+    let mut lrp = manifest_arg(args, manifest::lrp_of_text)?;
     if args.get("processGuid").is_some() {
         lrp.process_guid = guid(args)?;
     }
@@ -52,9 +54,7 @@ fn desire(args: &JsonMap) -> Result<Order, ArgError> {
 }
 
 fn apply(args: &JsonMap) -> Result<Order, ArgError> {
-    let text = json_text(args, "lrp").ok_or(ArgError::Missing("lrp"))?;
-    let mut manifest =
-        manifest::versioned_lrp_of_text(&text).map_err(|error| ArgError::content("lrp", error))?;
+    let mut manifest = manifest_arg(args, manifest::versioned_lrp_of_text)?;
     if args.get("processGuid").is_some() {
         manifest.lrp.process_guid = guid(args)?;
     }
@@ -67,6 +67,14 @@ fn apply(args: &JsonMap) -> Result<Order, ArgError> {
     validate::extended_manifest(&checked, &checked.extras)
         .map_err(|faults| ArgError::content("lrp", faults))?;
     Ok(Order::Apply { lrp: text_of(&manifest), timeout_ms: timeout_ms(args, UPDATE_TIMEOUT)? })
+}
+
+fn manifest_arg<T>(args: &JsonMap, read: fn(&str) -> Result<T, Malformed>) -> Result<T, ArgError> {
+    let text = json_text(args, "lrp").ok_or(ArgError::Missing("lrp"))?;
+    // Only a string still has the lines that its author wrote.
+    let is_string = args["lrp"].as_str().starts_with('"');
+    read(&text)
+        .map_err(|error| ArgError::content("lrp", Malformed { at: error.at.filter(|_| is_string), ..error }))
 }
 
 fn update(args: &JsonMap) -> Result<Order, ArgError> {
@@ -256,7 +264,8 @@ mod tests {
             (Kind::Desire, r#"{"lrp":{}}"#, "expected letters, digits"),
             (Kind::Desire, r#"{"lrp":{},"processGuid":"a b"}"#, "arg processGuid is \"a b\""),
             (Kind::Apply, "{}", "required arg lrp is not set"),
-            (Kind::Apply, r#"{"lrp":{"update":{"canary":1}}}"#, "update has no field canary"),
+            (Kind::Apply, r#"{"lrp":{"update":{"canary":1}}}"#, "arg lrp: update has no field canary"),
+            (Kind::Apply, r#"{"lrp":"run: ! grep x f"}"#, "arg lrp: line 1, column 6: YAML drops this '!'"),
             (Kind::Apply, r#"{"lrp":{"update":{"order":"rolling"}},"processGuid":"p"}"#, "update.order"),
             (Kind::Update, r#"{"processGuid":"p"}"#, "nothing would change"),
             (
