@@ -143,6 +143,12 @@ pub(super) const FOR_REQUEST: Parameter = query(
     "The request whose job makes this call, for the history",
 );
 
+pub(super) const FOR_JOB: Parameter = query(
+    "job",
+    Form::Matching("^[0-9A-Za-z]{4}$"),
+    "The job of that request. Until it uses a retry, all its calls get the response of the first",
+);
+
 pub(super) const PLAN: Parameter = query(
     "plan",
     Form::OneOf(&["", "true", "false"]),

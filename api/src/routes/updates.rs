@@ -8,7 +8,7 @@ use capstan_types::{
 
 use super::{
     Content, Route, get, json,
-    parameters::{ETAG, FOR_REQUEST, IF_VERSION, LIMIT, PLAN, Parameter},
+    parameters::{ETAG, FOR_JOB, FOR_REQUEST, IF_VERSION, LIMIT, PLAN, Parameter},
     post, put,
 };
 use crate::{
@@ -31,7 +31,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("write_lrp")
     .writes()
     .takes(json::<Extended<LrpManifest>>(), MANIFEST_BYTES_MAX)
-    .with(&[PLAN, FOR_REQUEST, IF_VERSION])
+    .with(&[PLAN, FOR_REQUEST, FOR_JOB, IF_VERSION])
     .with_headers(&[ETAG])
     .responses(&[(200, json::<LrpPlan>()), (202, json::<LrpApplied>())])
     .refuses(&[409, 412, 422])

@@ -1,6 +1,7 @@
 //! A request updates a long-running process to a new version. If that fails, the process returns to the old
 //! one.
 
+use capstan_client::ReadOptions;
 use capstan_model::machine::versions;
 use serde_json::{Value, json};
 
@@ -8,6 +9,7 @@ use crate::harness::{
     Cluster, Plan,
     cli::User,
     lrps::{GUID, desire, running, script, serving},
+    until,
 };
 
 const ROUTES: &str = r#"{"cf-router":[{"hostnames":["a.example.com"],"port":8080}]}"#;
@@ -80,7 +82,49 @@ async fn a_job_waits_for_the_token_of_its_node_and_names_its_user() {
         let (said, code) = deploy(&ann, &script("exec python3 -m http.server $CAPSTAN_PORT_8080")).await;
         assert_eq!(code, 0, "{tables}: {said}");
         let history = ann.done(&["lrp", "history", GUID]).await;
-        assert!(history.contains(" of ann via node "), "{history}");
+        let (_, node) = history.split_once(" of ann via node ").expect(&history);
+        assert!(node.split(' ').next().unwrap().parse::<u64>().is_err(), "a name, not an id: {history}");
         cluster.end().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_that_loses_its_node_keeps_its_version_and_only_a_retry_applies_again() {
+    let mut cluster = Cluster::start_newest(Plan::default()).await;
+    let user = User::of(&cluster.addresses(&[1, 2, 3]));
+    // Each node calls the API under its own name.
+    let token = user.json(&["token", "create", "--name", "ann", "--role", "admin"]).await;
+    let ann = user.with_token(token["token"].as_str().unwrap());
+    ann.done(&["auth", "require"]).await;
+    let write = |name: &str, text: &str| {
+        let file = cluster.directory.path().join(name);
+        std::fs::write(&file, text).unwrap();
+        file.to_str().unwrap().to_owned()
+    };
+    let hotfix = write("hotfix.yaml", "{name: web, run: sleep 3000, instances: 0}");
+    let steps = "steps:
+  a: {apply: {name: web, run: sleep 1000, instances: 0}}
+  b: {apply: {name: web, run: sleep 2000, instances: 1, update: {healthy_for: 5m}}, retry: 1}";
+    ann.done(&["run", "-d", &write("deploy.yaml", steps)]).await;
+    let author_of = async |version: u32| {
+        until("the version", async || {
+            let shown = ann.run(&["lrp", "history", "web", "-o", "json"]).await.out;
+            let newest = serde_json::from_str::<Value>(&shown).ok()?["versions"][0].clone();
+            newest["by"].as_str().filter(|_| newest["version"] == version).map(str::to_owned)
+        })
+        .await
+    };
+    let author = author_of(2).await;
+    let request = author.split(' ').nth(1).unwrap();
+    let client = cluster.node(1).client().with_token(token["token"].as_str().unwrap()).unwrap();
+    let owner = client.request_detail(request, ReadOptions::default()).await.unwrap().node.unwrap();
+    cluster.node(owner).kill();
+    ann.done(&["lrp", "apply", &hotfix, "--no-wait"]).await;
+    cluster.node(owner).start();
+    assert!(author_of(4).await.contains(request));
+    let log = ann.run(&["request", "log", request]).await;
+    assert!(log.out.contains("version 3 has replaced version 2"), "{}{}", log.out, log.err);
+    ann.done(&["request", "stop", request]).await;
+    cluster.all_ready().await;
+    cluster.end().await;
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     machine::{
-        command::Command,
+        command::{Command, Idempotency},
         reply::{CommandOutput, Reply},
     },
     processes::lrp::{
@@ -66,9 +66,10 @@ pub(crate) async fn apply(
         return plan::plan(api, head, apply, resolved?).await;
     }
     let (guid, definition) = (apply.guid.clone(), apply.definition.clone());
+    let key = apply::key_of_job(api, head).await?.or(headers::idempotency(head, body)?);
     let response = match resolved {
-        Ok(_) => propose(api, head, &guid, body, LrpCommand::Apply(Arc::new(apply))).await?,
-        Err(error) => first_response(api, head, &guid, body).await?.ok_or(error)?,
+        Ok(_) => propose(api, head, &guid, key, LrpCommand::Apply(Arc::new(apply))).await?,
+        Err(error) => first_response(api, &guid, key).await?.ok_or(error)?,
     };
     if !response.status().is_success() {
         return Ok(response);
@@ -83,7 +84,7 @@ pub(crate) async fn apply(
 /// Continues an update after its canaries.
 pub(crate) async fn promote(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
     let of = of_version(api, head, guid)?;
-    propose(api, head, &of.guid.clone(), b"", LrpCommand::Promote(of)).await
+    propose(api, head, &of.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::Promote(of)).await
 }
 
 /// Returns to an earlier version.
@@ -95,13 +96,14 @@ pub(crate) async fn revert(
 ) -> Result<Response, ApiError> {
     let LrpRevert { to } = json_body::read_or_default(body)?;
     let of = of_version(api, head, guid)?;
-    propose(api, head, &of.guid.clone(), body, LrpCommand::Revert { of, to }).await
+    propose(api, head, &of.guid.clone(), headers::idempotency(head, body)?, LrpCommand::Revert { of, to })
+        .await
 }
 
 /// Replaces all instances by a new version that is equal to the present one.
 pub(crate) async fn restart(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
     let of = of_version(api, head, guid)?;
-    propose(api, head, &of.guid.clone(), b"", LrpCommand::RestartAll(of)).await
+    propose(api, head, &of.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::RestartAll(of)).await
 }
 
 /// Reads the guid in a path. A malformed one gets the same error as an unknown one.
@@ -124,10 +126,10 @@ async fn propose(
     api: &Context,
     head: &Head<'_>,
     guid: &ProcessGuid,
-    body: &[u8],
+    key: Option<Idempotency>,
     command: LrpCommand,
 ) -> Result<Response, ApiError> {
-    let options = auth::options(head, body)?;
+    let options = auth::options_for(head, key, None);
     let Committed { reply, index } = api.parts.cluster.propose(Command::Lrp(command), options).await?;
     Ok(respond(api, guid, reply, index))
 }
@@ -136,11 +138,10 @@ async fn propose(
 /// failed since.
 async fn first_response(
     api: &Context,
-    head: &Head<'_>,
     guid: &ProcessGuid,
-    body: &[u8],
+    key: Option<Idempotency>,
 ) -> Result<Option<Response>, ApiError> {
-    let Some(call) = headers::idempotency(head, body)? else { return Ok(None) };
+    let Some(call) = key else { return Ok(None) };
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     Ok(view.state().idempotency.earlier_reply(&call).map(|reply| respond(api, guid, reply, view.index())))
 }

@@ -3,18 +3,24 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    ids::RequestId,
+    auth::token::caller_of,
+    ids::{JobId, RequestId},
+    machine::{
+        command::{Idempotency, IdempotencyScope},
+        versions,
+    },
     processes::lrp::{
         command::Apply,
         validate::{self, ValidManifest},
     },
 };
+use capstan_raft_store::handle::Consistency;
 use capstan_types::{Extended, LrpManifest};
 
 use crate::{
     context::Context,
     http::{
-        error::{InputError, lrps::Refusal},
+        error::{ApiError, InputError, lrps::Refusal},
         query,
         request::Head,
     },
@@ -49,11 +55,35 @@ pub(crate) fn command(
 /// name any request.
 fn author(api: &Context, head: &Head<'_>) -> Result<Arc<str>, InputError> {
     let caller = head.caller().name;
-    let Some(id) = query::first(head.query, "request") else { return Ok(caller) };
-    let request: RequestId = id.parse().map_err(|_| query::refused("request", &id, "is not a request id"))?;
+    let Some(request) = request_of(head)? else { return Ok(caller) };
     let view = api.parts.cluster.view();
     let user = view.state().requests.get(&request).map(|live| live.summary().user);
+    let node = view.state().nodes.keys().find(|node| caller_of(**node) == caller);
+    let caller = node.map_or(caller, |node| format!("node {}", view.state().names().node(*node)).into());
     let named = |word, name: &str| if name.is_empty() { String::new() } else { format!(" {word} {name}") };
     let (of, via) = (named("of", user.as_deref().unwrap_or("")), named("via", &caller));
     Ok(format!("request {request}{of}{via}").into())
+}
+
+/// The idempotency key of the job that makes this call. A try that continues a lost one has the same key, so it
+/// cannot overwrite a later change of the LRP.
+pub(crate) async fn key_of_job(api: &Context, head: &Head<'_>) -> Result<Option<Idempotency>, ApiError> {
+    let Some((request, id)) = request_of(head)?.zip(query::first(head.query, "job")) else { return Ok(None) };
+    let job: JobId = id.parse().map_err(|_| query::refused("job", &id, "is not a job id"))?;
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    let live = view.state().requests.get(&request).filter(|_| view.state().allows(versions::V5));
+    let Some(retries) = live.and_then(|live| Some(live.retries_used(live.chain().place(job)?))) else {
+        return Ok(None);
+    };
+    // The key of a header has no spaces, so it never equals this one.
+    let key = retries.fold(format!("{request} {job}"), |key, used| format!("{key} {used}"));
+    // Another node has another token, and may render `request.url` differently. So caller and body do not count.
+    let (method, path) = (head.method.as_str().into(), head.path.into());
+    let scope = IdempotencyScope { caller: "lrp/apply".into(), method, path, key: key.into() };
+    Ok(Some(Idempotency { scope, body_hash: 0 }))
+}
+
+fn request_of(head: &Head<'_>) -> Result<Option<RequestId>, InputError> {
+    let Some(id) = query::first(head.query, "request") else { return Ok(None) };
+    id.parse().map(Some).map_err(|_| query::refused("request", &id, "is not a request id"))
 }

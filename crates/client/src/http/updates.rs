@@ -27,18 +27,22 @@ impl Client {
         manifest: &LrpManifest,
         request: &str,
     ) -> Result<(LrpApplied, Vec<String>), CallError> {
-        self.apply_extended_lrp(&manifest.clone().into(), None, Some(request)).await
+        self.apply_extended_lrp(&manifest.clone().into(), None, Some((request, None))).await
     }
 
-    /// As [`Self::apply_lrp`] and [`Self::apply_lrp_for`], with further fields.
+    /// As [`Self::apply_lrp`] and [`Self::apply_lrp_for`], with further fields. `origin` has the ids of the request
+    /// and its job. With the latter, a try that continues a lost one gets the response to that one.
     pub async fn apply_extended_lrp(
         &self,
         manifest: &Extended<LrpManifest>,
         if_version: Option<u32>,
-        request: Option<&str>,
+        origin: Option<(&str, Option<&str>)>,
     ) -> Result<(LrpApplied, Vec<String>), CallError> {
         let mut call = self.put_manifest(manifest)?;
-        call.query.extend(request.map(|request| ("request", request.to_owned())));
+        if let Some((request, job)) = origin {
+            call.query.push(("request", request.to_owned()));
+            call.query.extend(job.map(|job| ("job", job.to_owned())));
+        }
         let answer = self.call(&call.only_if(if_version)).await?;
         Ok((answer.json()?, not_enforced(&answer)))
     }

@@ -35,6 +35,13 @@ impl LiveRequest {
         self.sequences.get(&sequence).copied().unwrap_or_default()
     }
 
+    /// The retries that a job and each sequence around it have used. Two tries have the same counts only if the
+    /// second continues the first, after the loss or the drain of a node.
+    pub fn retries_used(&self, job: JobPlace) -> impl Iterator<Item = u32> {
+        let of_sequences = self.chain().enclosing(job).map(|it| self.sequence_progress(it).tries_failed);
+        of_sequences.chain([self.job_at(job).tries_failed])
+    }
+
     /// Whether a sequence around a job will be reset.
     pub(crate) fn is_failing(&self, job: JobPlace) -> bool {
         self.outermost_failing(job).is_some()

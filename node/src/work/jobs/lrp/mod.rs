@@ -24,7 +24,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::watch;
 
 pub use self::surface::Surface;
-pub(crate) use self::surface::{caller_of, node_of};
+pub(crate) use self::surface::node_of;
 use self::{order::Order, surface::Input};
 use super::{Description, JobType, Run, RunInput};
 use crate::work::{
@@ -125,7 +125,12 @@ impl JobType for LrpJob {
             return Run::Done(Box::new(Outcome::unmade("there is no node whose API could be called")));
         }
         let deadline = order.wait_max().saturating_add(PROCESS_SLACK);
-        let stdin = Input { surface, order, request: input.key.request.to_string() };
+        let stdin = Input {
+            surface,
+            order,
+            request: input.key.request.to_string(),
+            job: Some(input.key.job.to_string()),
+        };
         Run::Process(StartSpec {
             args: Subcommand::LrpJob.args(),
             stdin: helper::encode(&stdin),

@@ -24,7 +24,7 @@ fn run(input: &Input) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
     runtime
-        .block_on(steps::follow(&client, &input.order, &input.request, &mut ToFiles))
+        .block_on(steps::follow(&client, &input.order, (&input.request, input.job.as_deref()), &mut ToFiles))
         .map_err(|error| error.to_string())
 }
 

@@ -48,6 +48,8 @@ pub(super) struct Input {
     pub(super) order: Order,
     /// The id of the job's request.
     pub(super) request: String,
+    /// The id of the job. A node of 0.3.0 sends none.
+    pub(super) job: Option<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -127,11 +129,6 @@ impl fmt::Debug for Surface {
     }
 }
 
-/// The name of a node in the token that it makes for its own `lrp/…` jobs.
-pub(crate) fn caller_of(node: NodeId) -> Arc<str> {
-    format!("node {node}").into()
-}
-
 /// The node that made this token for its own jobs; `None` if a caller made it.
 pub(crate) fn node_of(token: &Token) -> Option<NodeId> {
     let node = token.caller.strip_prefix("node ")?.parse().map(NodeId).ok()?;
@@ -151,7 +148,7 @@ fn reachable(listened: SocketAddr) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use capstan_model::{
-        auth::token::{SecretHash, TokenId},
+        auth::token::{SecretHash, TokenId, caller_of},
         cluster::nodes::NodeRecord,
         ids::{DiskId, Incarnation},
         time::Timestamp,

@@ -12,16 +12,16 @@ use tokio::time::Instant;
 
 use super::{LrpJobError, Report, Watch, show_output};
 
-/// A repetition finds the version that an earlier try has created, and waits for the same update.
+/// After a lost try, the API changes nothing and responds with the version of that try.
 pub(super) async fn apply(
     client: &Client,
     manifest: &Extended<LrpManifest>,
-    request: &str,
+    origin: (&str, Option<&str>),
     wait_max: Duration,
     report: &mut impl Report,
 ) -> Result<(), LrpJobError> {
     let guid = &manifest.lrp.process_guid;
-    let (applied, not_enforced) = client.apply_extended_lrp(manifest, None, Some(request)).await?;
+    let (applied, not_enforced) = client.apply_extended_lrp(manifest, None, Some(origin)).await?;
     let version = applied.version;
     report.done(&format!("the current version of {guid} is {version}"));
     if !not_enforced.is_empty() {

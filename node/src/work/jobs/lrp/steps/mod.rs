@@ -37,11 +37,11 @@ pub(super) trait Report {
     fn status(&mut self, progress: &str);
 }
 
-/// `request` is the id of the job's request.
+/// `origin` has the ids of the request and the job.
 pub(super) async fn follow(
     client: &Client,
     order: &Order,
-    request: &str,
+    origin: (&str, Option<&str>),
     report: &mut impl Report,
 ) -> Result<(), LrpJobError> {
     match order {
@@ -65,9 +65,7 @@ pub(super) async fn follow(
             }
         }
         Order::Delete { process_guid, .. } => delete(client, process_guid, order.wait_max(), report).await,
-        Order::Apply { lrp, .. } => {
-            apply::apply(client, &read(lrp)?, request, order.wait_max(), report).await
-        }
+        Order::Apply { lrp, .. } => apply::apply(client, &read(lrp)?, origin, order.wait_max(), report).await,
     }
 }
 

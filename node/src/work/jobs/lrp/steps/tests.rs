@@ -85,7 +85,7 @@ impl Report for Notes {
 
 async fn followed(node: &Node, order: &Order) -> (Result<(), String>, Vec<String>) {
     let mut notes = Notes::default();
-    let result = follow(&node.client, order, "r1", &mut notes).await;
+    let result = follow(&node.client, order, ("r1", Some("job1")), &mut notes).await;
     (result.map_err(|error| error.to_string()), notes.0)
 }
 
@@ -301,7 +301,7 @@ async fn an_update_ends_with_its_version_or_its_failure() {
     let order = |timeout_ms| Order::Apply { lrp: manifest.clone(), timeout_ms };
     let applied = || {
         let body = json!({"process_guid": "p", "version": 8, "created": true});
-        ("PUT /cluster/v1/lrps/p?request=r1 ", 202, body.to_string())
+        ("PUT /cluster/v1/lrps/p?request=r1&job=job1 ", 202, body.to_string())
     };
     let node = Node::start(vec![
         applied(),
