@@ -71,6 +71,7 @@ pub(crate) fn why_stranded(state: &State, actual: &Actual) -> Option<String> {
         None => "is down",
         Some(cell) if state.lrps.is_away(cell.incarnation) => return None,
         Some(cell) if cell.silent => "is unreachable",
+        Some(_) if state.record(node)?.leaving => "was stopped",
         Some(cell) if cell.evacuating => "is drained",
         Some(_) => return None,
     };

@@ -71,7 +71,7 @@ pub(crate) async fn kill(
     body: &[u8],
 ) -> Result<Response, ApiError> {
     let InstancePath { guid, index, key } = InstancePath::of(guid, index)?;
-    let key = key.ok_or(Refusal::NoSuchIndex { guid, index })?;
+    let key = key.ok_or(Refusal::NothingToKill { guid, index })?;
     let command = Command::Lrp(LrpCommand::Kill { key, draw: generate(&*api.parts.entropy) });
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await
 }

@@ -34,7 +34,14 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
         | ApiError::Refused(Rejection::NotAuthenticated(_) | Rejection::Denied(_)) => {
             response::error(status, "Unauthorized", message)
         }
-        ApiError::Input(InputError::Receptor(refusal)) => response::error(status, name(refusal), message),
+        ApiError::Input(InputError::Receptor(refusal)) => {
+            let message = match refusal {
+                Refusal::NoSuchLrp { guid } => format!("Desired LRP with guid '{guid}' not found"),
+                Refusal::NoSuchTask { guid } => format!("task with guid '{guid}' not found"),
+                _ => message,
+            };
+            response::error(status, name(refusal), message)
+        }
         ApiError::Input(_) if status == StatusCode::BAD_REQUEST => {
             response::error(status, "InvalidRequest", message)
         }
@@ -61,9 +68,10 @@ fn name(refusal: &Refusal) -> &'static str {
         Refusal::Task(_) => "InvalidTask",
         Refusal::Request(_) => "InvalidRequest",
         Refusal::NoSuchLrp { .. } => "DesiredLRPNotFound",
-        Refusal::NothingAtIndex { .. } | Refusal::NoSuchIndex { .. } | Refusal::NothingOfVersion { .. } => {
-            "ActualLRPIndexNotFound"
-        }
+        Refusal::NothingAtIndex { .. }
+        | Refusal::NothingToKill { .. }
+        | Refusal::NoSuchIndex { .. }
+        | Refusal::NothingOfVersion { .. } => "ActualLRPIndexNotFound",
         Refusal::NoSuchTask { .. } => "TaskNotFound",
         Refusal::Unauthorized => "Unauthorized",
     }

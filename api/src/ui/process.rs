@@ -39,7 +39,7 @@ use crate::{
     ops::{
         cells,
         lrps::{explain, shapes, versions},
-        usage_history,
+        machines, usage_history,
     },
 };
 
@@ -70,13 +70,15 @@ pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError
         Some((desired, update)) => failed_version::last_lines(reading, desired, update).await,
         None => String::new(),
     };
-    let cells = cells::statuses(state, named_nodes(&explanation, &indices, &past));
+    let nodes = named_nodes(&explanation, &indices, &past);
+    let names = nodes.iter().filter_map(|node| Some((node.0, machines::name(state, *node)?))).collect();
     Ok(ui::page(&Process {
         explanation,
         desired: state.lrps.desired(guid.as_str()).map(|desired| shapes::desired(desired)),
         index,
         reachable: reachable(state, &guid, &indices),
-        cells,
+        cells: cells::statuses(state, nodes),
+        names,
         usage,
         past,
         crashing: crashes,

@@ -159,6 +159,14 @@ pub(crate) fn conclude(result: Result<(), Failure>, console: &mut Console) -> Ex
     message.exit
 }
 
+/// Replaces the message of a 404 of Diego's API, which must keep Diego's terms.
+pub(crate) fn reworded(mut error: CallError, text: String) -> CallError {
+    if let CallError::Refused { status: 404, message, .. } = &mut error {
+        *message = text;
+    }
+    error
+}
+
 /// The next step after a refusal that any call may get.
 fn after_refusal(code: Option<&str>) -> Option<&'static str> {
     match code? {

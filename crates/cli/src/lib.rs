@@ -115,7 +115,7 @@ pub enum Command {
     /// List past events of the cluster
     #[command(after_help = EXIT_CODES)]
     Event(Called<event::EventCommand>),
-    /// Desire, change and show long-running processes
+    /// Create, update and show long-running processes
     #[command(visible_alias = "process", after_help = EXIT_CODES)]
     Lrp(Called<lrp::LrpCommand>),
     /// Run the services of a compose file
@@ -136,7 +136,7 @@ pub enum Command {
     /// Show and evacuate cells, which host instances and tasks
     #[command(after_help = EXIT_CODES)]
     Cell(Called<cell::CellCommand>),
-    /// List fresh domains, and mark domains as fresh
+    /// List and mark domains for clients of Diego's API
     #[command(after_help = EXIT_CODES)]
     Domain(Called<domain::DomainCommand>),
     /// Show and change the settings of the cluster

@@ -13,7 +13,10 @@ use std::{
 
 use capstan_api::GeneratedToken;
 use capstan_model::{
-    auth::{CreateToken, token::Token},
+    auth::{
+        CreateToken,
+        token::{Token, caller_of},
+    },
     machine::state::State,
     time::Timestamp,
 };
@@ -24,7 +27,7 @@ use tokio::{
 };
 
 use super::own_token;
-use crate::work::jobs::lrp::{Surface, caller_of};
+use crate::work::jobs::lrp::Surface;
 
 /// The file with the token.
 const TOKEN: &str = "jobs-token";

@@ -1,4 +1,4 @@
-//! Errors about LRPs and tasks, in Diego's words.
+//! Errors about LRPs and tasks. `receptor` replaces the messages that differ in Diego.
 
 use capstan_model::processes::lrp::validate::Faults;
 
@@ -16,20 +16,21 @@ pub(crate) enum Refusal {
     /// A malformed part of the path, or a malformed header.
     #[error("{0}")]
     Request(String),
-    #[error("Desired LRP with guid '{guid}' not found")]
+    #[error("there is no LRP {guid}")]
     NoSuchLrp { guid: String },
     /// For a read: the Go client expects the body `null`.
     #[error("process-guid '{guid}' does not exist or has no instance at index {index}")]
     NothingAtIndex { guid: String, index: i64 },
     /// For a kill.
     #[error("process-guid '{guid}' does not exist or has no instance at index {index}")]
+    NothingToKill { guid: String, index: i64 },
+    /// For output and usage, which Diego's API does not have.
+    #[error("LRP {guid} does not exist or has no instance at index {index}")]
     NoSuchIndex { guid: String, index: i64 },
     /// For output. Diego has no versions.
-    #[error(
-        "process-guid '{guid}' has not run version {version} at index {index}, or its events were deleted"
-    )]
+    #[error("LRP {guid} has not run version {version} at index {index}, or its events were deleted")]
     NothingOfVersion { guid: String, index: i64, version: u32 },
-    #[error("task with guid '{guid}' not found")]
+    #[error("there is no task {guid}")]
     NoSuchTask { guid: String },
     #[error("Unauthorized")]
     Unauthorized,

@@ -159,7 +159,9 @@ impl ApiError {
                     Refusal::NoSuchTask { .. } => NO_SUCH_TASK,
                     Refusal::Request(_) => INVALID_REQUEST,
                     Refusal::NoSuchLrp { .. } => NO_SUCH_LRP,
-                    Refusal::NothingAtIndex { .. } | Refusal::NoSuchIndex { .. } => NO_SUCH_INDEX,
+                    Refusal::NothingAtIndex { .. }
+                    | Refusal::NothingToKill { .. }
+                    | Refusal::NoSuchIndex { .. } => NO_SUCH_INDEX,
                     Refusal::NothingOfVersion { .. } => NO_SUCH_LRP_VERSION,
                     Refusal::Unauthorized => (S::UNAUTHORIZED, "unauthorized"),
                 },

@@ -35,7 +35,9 @@ impl Kind {
             (_, Some("context"), _) | (["context", _], None, _) => Self::Context,
             (["request", "start"], None, "NAME") | (["request", _], Some("type"), _) => Self::RequestType,
             (["request", _], None, "ID") | (["event", _], Some("request"), _) => Self::RequestId,
-            (["lrp" | "event", _], _, "GUID") | (["exec"], None, "NAME") => Self::Process,
+            (["lrp" | "event", _], None | Some("guid" | "process"), "NAME") | (["exec"], None, "NAME") => {
+                Self::Process
+            }
             (_, _, "NODE") => Self::MachineName,
             _ => return None,
         })

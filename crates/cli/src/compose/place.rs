@@ -6,12 +6,12 @@
 use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
 use capstan_client::{
-    cluster::{CellState, CellStatus, ExplainedRecord, VolumeEntry, VolumeState},
+    cluster::{CellState, CellStatus, ExplainedRecord, Machine, MachineState, VolumeEntry, VolumeState},
     words,
 };
 use capstan_model::{
     ids::NodeId,
-    processes::lrp::cell::{cell_id, resolve},
+    processes::lrp::cell::{cell_id, parse_cell_id, resolve},
 };
 
 use super::{
@@ -26,6 +26,8 @@ const ENABLE_IMAGES: &str = "capstan cell ls; docs/guides/containers.md shows ho
 /// What the cluster has.
 pub(super) struct Survey {
     pub(super) cells: Vec<CellStatus>,
+    /// Also those that are down, which have no cell.
+    pub(super) machines: Vec<Machine>,
     pub(super) volumes: Vec<VolumeEntry>,
     pub(super) lrps: Vec<DeployedLrp>,
     /// The instances of these LRPs, by guid.
@@ -47,12 +49,16 @@ impl Survey {
 
     /// The name of a cell's machine, for a message.
     pub(super) fn name_of(&self, id: &str) -> String {
-        let cell = self.cells.iter().find(|cell| cell.cell_id == id);
-        escape::line(&words::machine(id, cell.and_then(|cell| cell.name.as_deref())))
+        escape::line(&words::machine(id, self.machine(id).map(|machine| &*machine.name)))
+    }
+
+    fn machine(&self, id: &str) -> Option<&Machine> {
+        let node = parse_cell_id(id)?;
+        self.machines.iter().find(|machine| machine.id == node.0)
     }
 
     fn named(&self, name: &str) -> Option<NodeId> {
-        self.cells.iter().find(|cell| cell.name.as_deref() == Some(name)).map(|cell| NodeId(cell.node))
+        self.machines.iter().find(|machine| machine.name == name).map(|machine| NodeId(machine.id))
     }
 
     fn runs_images(&self, id: &str) -> bool {
@@ -157,8 +163,24 @@ pub(super) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
     let named = pins.map(|service| (&service.manifest.lrp.cell, &service.at));
     for (cell, at) in named.chain(project.home.as_ref().map(|(cell, at)| (cell, at))) {
         if !cell.is_empty() && !survey.runs_images(cell) {
-            let cell = survey.name_of(cell);
-            findings.add(at.error(format!("{cell} is not a cell that runs images"), ENABLE_IMAGES));
+            let name = survey.name_of(cell);
+            let has_cell = survey.cells.iter().any(|status| status.cell_id == *cell);
+            findings.add(match survey.machine(cell).map(|machine| machine.state) {
+                None => at.error(format!("there is no machine {name}"), "capstan node ls lists the names"),
+                Some(MachineState::Lost | MachineState::Draining) if !has_cell => {
+                    let is_in_use = placement.volumes.values().any(|home| home == cell)
+                        || survey.lrps.iter().any(|deployed| deployed.lrp.cell == *cell);
+                    if is_in_use && placement.new_volumes.values().all(|home| home != cell) {
+                        at.note(format!("the cell of {name} is not running; its services wait for it"))
+                    } else {
+                        at.error(
+                            format!("the cell of {name} is not running, so it takes nothing new"),
+                            "start it, or choose another machine",
+                        )
+                    }
+                }
+                Some(_) => at.error(format!("{name} is not a cell that runs images"), ENABLE_IMAGES),
+            });
         }
     }
     placement

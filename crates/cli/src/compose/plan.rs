@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
-    Client, ReadOptions,
+    Client, MachineQuery, ReadOptions,
     cluster::{LrpPlan, SecretEntry, VolumeState},
 };
 use capstan_model::machine::versions;
@@ -304,7 +304,8 @@ async fn survey(client: &Client, project: &str) -> Result<Survey, Failure> {
     for DeployedLrp { lrp, .. } in &lrps {
         records.insert(lrp.process_guid.clone(), client.explain_lrp(&lrp.process_guid).await?.records);
     }
-    Ok(Survey { cells, volumes, lrps, records })
+    let machines = client.machines(&MachineQuery::default(), ReadOptions::default()).await?.machines;
+    Ok(Survey { cells, machines, volumes, lrps, records })
 }
 
 /// Completes the manifests, and returns their effects and the facts for [`due::decide`].

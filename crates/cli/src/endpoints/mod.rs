@@ -26,7 +26,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Endpoints {
-    /// Name of the LRPs in routes.names, or the guid of an LRP without names
+    /// Name of the LRPs in routes.names, or of an LRP that has none there
     name: String,
     /// Print one endpoint alone, chosen at random, as host:port
     #[arg(long, conflicts_with_all = ["template", "write"])]

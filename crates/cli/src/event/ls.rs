@@ -35,7 +35,7 @@ pub struct Ls {
     #[arg(long, value_name = "ID")]
     request: Option<String>,
     /// Only events of this LRP, and of its instances
-    #[arg(long, value_name = "GUID")]
+    #[arg(long, value_name = "NAME")]
     process: Option<String>,
     /// Only events of this node, and of work that it gets, runs or loses
     #[arg(long, value_name = "NODE")]

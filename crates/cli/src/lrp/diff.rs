@@ -1,4 +1,4 @@
-//! `capstan lrp diff GUID FROM [TO]`: the members in which two versions of an LRP differ.
+//! `capstan lrp diff NAME FROM [TO]`: the members in which two versions of an LRP differ.
 
 use capstan_client::{
     cluster::{LrpVersion, LrpVersions},
@@ -18,7 +18,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Diff {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
     /// Older version
     from: u32,

@@ -19,7 +19,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct Events {
     /// Only events of this LRP
-    #[arg(long, value_name = "GUID")]
+    #[arg(long, value_name = "NAME")]
     guid: Option<String>,
     /// Start after the event with this id; the default is now
     #[arg(long, value_name = "ID")]

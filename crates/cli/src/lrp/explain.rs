@@ -1,4 +1,4 @@
-//! `capstan lrp explain GUID`: the reasons why instances are on their cells, or have none.
+//! `capstan lrp explain NAME`: the reasons why instances are on their cells, or have none.
 
 use capstan_client::cluster::{CellVerdict, LrpExplanation, OneMore};
 
@@ -16,7 +16,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Explain {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
     /// Only the instance with this index, from 0
     #[arg(short, long)]

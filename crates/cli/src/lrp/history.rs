@@ -1,4 +1,4 @@
-//! `capstan lrp history GUID`: the versions of an LRP.
+//! `capstan lrp history NAME`: the versions of an LRP.
 
 use capstan_client::{
     cluster::{LrpUpdate, LrpVersion, LrpVersions},
@@ -19,7 +19,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct History {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
 }
 

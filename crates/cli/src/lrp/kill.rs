@@ -1,4 +1,4 @@
-//! `capstan lrp kill GUID INDEX`.
+//! `capstan lrp kill NAME INDEX`.
 
 use capstan_client::input::search::quoted;
 use serde_json::json;
@@ -6,13 +6,14 @@ use serde_json::json;
 use super::about_lrp;
 use crate::{
     console::Console,
-    failure::Failure,
+    failure::{Failure, reworded},
     options::{CallOptions, Output},
 };
 
 #[derive(Debug, clap::Args)]
 pub struct Kill {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
     /// Index of the instance, from 0
     index: u32,
@@ -22,7 +23,8 @@ pub(super) async fn run(kill: &Kill, options: &CallOptions, console: &mut Consol
     let (guid, index) = (&kill.guid, kill.index);
     options.client()?.kill_instance(guid, index).await.map_err(|error| {
         let missing = error.is_not_found();
-        let failure = about_lrp(error);
+        let text = format!("LRP {guid} does not exist or has no instance at index {index}");
+        let failure = about_lrp(reworded(error, text));
         if missing {
             failure.suggesting(format!("capstan lrp show {} lists its instances", quoted(guid)))
         } else {

@@ -1,11 +1,11 @@
-//! `capstan lrp logs GUID`: the output of an instance, or of all.
+//! `capstan lrp logs NAME`: the output of an instance, or of all.
 
 pub(crate) mod all;
 
 use std::collections::BTreeSet;
 
 use capstan_client::{
-    CallError, LogQuery, LrpOutputQuery, Stream, input::search::quoted, receptor::OutputLine,
+    CallError, Client, LogQuery, LrpOutputQuery, Stream, input::search::quoted, receptor::OutputLine,
     spin_cycle::UtcTime,
 };
 use serde_json::json;
@@ -23,7 +23,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Logs {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
     /// Merge all instances by time, each line with its instance
     #[arg(short, long, conflicts_with = "version")]
@@ -49,7 +50,8 @@ pub struct Logs {
     /// Maximum number of lines of each instance, counted from the end
     #[arg(long, value_name = "LINES")]
     tail: Option<u64>,
-    /// Only lines of the last instance that ran this version of the LRP; it may have ended
+    /// Only lines of the last instance that ran this version of the LRP; it may have ended. For the version that
+    /// failed last, --index defaults to the instance that made it fail
     #[arg(long, value_name = "VERSION")]
     version: Option<u32>,
 }
@@ -87,17 +89,15 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         Err(error) => return Err(error.into()),
     };
     // The indexes of a system LRP are node ids.
-    let index = logs.index.or(indexes.first().copied()).unwrap_or(0);
+    let index = logs.index.or(failed_index(&client, logs).await).or(indexes.first().copied()).unwrap_or(0);
     let opened = match &logs.grep {
         Some(pattern) => client.search_instance_logs(guid, index, query, pattern).await,
         None => client.instance_logs(guid, index, query).await,
     };
-    let mut lines = opened.map_err(|error| about_instance(error, logs))?;
+    let mut lines = opened.map_err(|error| about_instance(error, logs, indexes.len()))?;
     if indexes.len() > 1 {
-        console.note(&format!(
-            "showing {guid}/{index}, one of {} instances; --all merges them",
-            indexes.len()
-        ))?;
+        let others = if logs.version.is_some() { "--index selects another" } else { "--all merges them" };
+        console.note(&format!("showing {guid}/{index}, one of {} instances; {others}", indexes.len()))?;
     }
     let mut last = None;
     while let Some(line) = lines.next().await.map_err(|error| broken(error, logs, index, last))? {
@@ -111,6 +111,13 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         console.note(&format!("{guid}/{index} is gone, or runs on another cell now\nnext: {next}"))?;
     }
     Ok(())
+}
+
+/// The instance that made the selected version fail. The others may never have run it.
+async fn failed_index(client: &Client, logs: &Logs) -> Option<u32> {
+    let version = logs.version.filter(|_| logs.index.is_none())?;
+    let failed = client.lrp_versions(&logs.guid, Some(1)).await.ok()?.update.failed?;
+    failed.index(&logs.guid).filter(|_| failed.version == version)
 }
 
 /// Prints a line of an instance or a task, and returns its time.
@@ -152,12 +159,17 @@ fn resume(logs: &Logs, index: u32, last: UtcTime) -> String {
     format!("capstan lrp logs {guid} --index {index}{version}{grep} --follow --since {last}")
 }
 
-fn about_instance(error: CallError, logs: &Logs) -> Failure {
+fn about_instance(error: CallError, logs: &Logs, instances: usize) -> Failure {
     if error.status() == Some(409) {
         return Failure::from(error).suggesting("leave out --grep, and pipe the lines through grep");
     }
     let missing = error.is_not_found();
     let failure = about_lrp(error);
-    let next = format!("capstan lrp show {} lists its instances", quoted(&logs.guid));
+    let guid = quoted(&logs.guid);
+    let next = if logs.version.is_some() && instances > 1 {
+        format!("try another --index; capstan lrp logs {guid} --all shows all instances and versions")
+    } else {
+        format!("capstan lrp show {guid} lists its instances")
+    };
     if missing { failure.suggesting(next) } else { failure }
 }

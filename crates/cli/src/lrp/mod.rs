@@ -26,13 +26,14 @@ pub(crate) mod words;
 
 use capstan_client::CallError;
 
-use crate::{console::Console, failure::Failure, options::CallOptions};
+use crate::{
+    console::Console,
+    failure::{Failure, reworded},
+    options::CallOptions,
+};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum LrpCommand {
-    /// Create an LRP, and wait until all its instances run
-    #[command(after_help = crate::EXIT_CODES)]
-    Desire(desire::DesireArgs),
     /// Create LRPs, or update them to new versions, and wait until all their instances have them
     #[command(after_help = crate::EXIT_CODES)]
     Apply(apply::Apply),
@@ -68,6 +69,9 @@ pub enum LrpCommand {
     Explain(explain::Explain),
     /// Spread instances over the cells again without downtime, and wait until they have moved
     Rebalance(rebalance::Rebalance),
+    /// Create an LRP through Diego's API, without versions; prefer `apply`
+    #[command(after_help = crate::EXIT_CODES)]
+    Desire(desire::DesireArgs),
 }
 
 pub(crate) async fn run(
@@ -95,6 +99,11 @@ pub(crate) async fn run(
         LrpCommand::Rebalance(args) => rebalance::run(&args, options, console).await,
         LrpCommand::Explain(explain) => explain::run(&explain, options, console).await,
     }
+}
+
+/// As [`about_lrp`], for a call of Diego's API.
+fn about_desired(guid: &str) -> impl FnOnce(CallError) -> Failure {
+    move |error| about_lrp(reworded(error, format!("there is no LRP {guid}")))
 }
 
 fn about_lrp(error: CallError) -> Failure {

@@ -1,4 +1,4 @@
-//! `capstan lrp rebalance [GUID]`: spreads instances over the cells again, in rounds.
+//! `capstan lrp rebalance [NAME]`: spreads instances over the cells again, in rounds.
 
 use capstan_client::{
     Client,
@@ -21,7 +21,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Rebalance {
-    /// Guid of the LRP [default: all LRPs]
+    /// Name of the LRP [default: all LRPs]
+    #[arg(value_name = "NAME")]
     guid: Option<String>,
     #[command(flatten)]
     wait: Wait,

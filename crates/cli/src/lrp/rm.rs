@@ -1,9 +1,9 @@
-//! `capstan lrp rm GUID`.
+//! `capstan lrp rm NAME`.
 
 use serde_json::json;
 
 use super::{
-    about_lrp,
+    about_desired,
     wait::{self, Goal, Wait},
 };
 use crate::{
@@ -14,7 +14,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Rm {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
     #[command(flatten)]
     wait: Wait,
@@ -22,7 +23,7 @@ pub struct Rm {
 
 pub(super) async fn run(rm: &Rm, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let (client, guid) = (options.client()?, &rm.guid);
-    client.remove_lrp(guid).await.map_err(about_lrp)?;
+    client.remove_lrp(guid).await.map_err(about_desired(guid))?;
     if !rm.wait.no_wait {
         wait::until(Goal::Gone, &client, guid, rm.wait, console).await?;
     }

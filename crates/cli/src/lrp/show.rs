@@ -1,4 +1,4 @@
-//! `capstan lrp show GUID`.
+//! `capstan lrp show NAME`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use clap::{
 };
 use serde_json::{Value, json};
 
-use super::{about_lrp, instances, words};
+use super::{about_desired, instances, words};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -28,7 +28,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Show {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
     #[command(flatten)]
     format: Format,
@@ -75,7 +76,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         let yaml = yaml::of_extended_lrp(&target_manifest(&client, &show.guid).await?);
         return Ok(console.line(yaml.trim_end_matches('\n'))?);
     }
-    let desired = client.desired_lrp(&show.guid).await.map_err(about_lrp)?;
+    let desired = client.desired_lrp(&show.guid).await.map_err(about_desired(&show.guid))?;
     let actual = client.instances_of(&show.guid).await?;
     // A name and a password are enough for the calls above, but not for this one.
     let explained = client.explain_lrp(&show.guid).await.ok();
@@ -142,7 +143,7 @@ async fn target_manifest(client: &Client, guid: &str) -> Result<Extended<LrpMani
         }
         Err(error) if error.is_not_found() => {
             let DesiredLrp { manifest: lrp, extras, .. } =
-                client.desired_lrp(guid).await.map_err(about_lrp)?;
+                client.desired_lrp(guid).await.map_err(about_desired(guid))?;
             let own = OwnMembers { instances: Some(lrp.instances), ..OwnMembers::default() };
             Ok(Extended::new(LrpManifest { lrp, own }, extras))
         }

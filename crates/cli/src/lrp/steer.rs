@@ -29,7 +29,8 @@ pub struct Restart {
 
 #[derive(Debug, clap::Args)]
 struct Of {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
     /// Change nothing unless this is the target version of the LRP
     #[arg(long, value_name = "VERSION")]

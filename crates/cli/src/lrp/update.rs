@@ -1,4 +1,4 @@
-//! `capstan lrp scale GUID N` and `capstan lrp update GUID`.
+//! `capstan lrp scale NAME N` and `capstan lrp update NAME`.
 
 use std::{
     io,
@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    about_lrp,
+    about_desired,
     desire::{note_misspelt_routes, wait_and_show},
     wait::Wait,
 };
@@ -27,7 +27,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Scale {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
     /// Number of instances
     instances: u32,
@@ -38,7 +39,8 @@ pub struct Scale {
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("change").required(true).multiple(true)))]
 pub struct UpdateArgs {
-    /// Guid of the LRP
+    /// Name of the LRP
+    #[arg(value_name = "NAME")]
     guid: String,
     /// File with the new instances, routes and annotation, or with the whole LRP; `-` reads standard input
     #[arg(group = "change", conflicts_with_all = ["instances", "routes", "no_routes", "annotation"])]
@@ -65,7 +67,7 @@ pub(super) async fn scale(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let update = DesiredLrpUpdate { instances: Some(scale.instances.into()), ..DesiredLrpUpdate::default() };
-    options.client()?.update_lrp(&scale.guid, &update).await.map_err(about_lrp)?;
+    options.client()?.update_lrp(&scale.guid, &update).await.map_err(about_desired(&scale.guid))?;
     wait_and_show(&scale.guid, "scaled", scale.wait, options, console).await
 }
 
@@ -87,7 +89,7 @@ pub(super) async fn update(
     if let Some(routes) = &update.routes {
         note_misspelt_routes(&args.guid, routes, console)?;
     }
-    client.update_lrp(&args.guid, &update).await.map_err(about_lrp)?;
+    client.update_lrp(&args.guid, &update).await.map_err(about_desired(&args.guid))?;
     // Routes and annotation do not concern the instances, so there is nothing to wait for.
     let no_wait = args.wait.no_wait || update.instances.is_none();
     wait_and_show(&args.guid, "updated", Wait { no_wait, ..args.wait }, options, console).await
@@ -105,7 +107,7 @@ async fn read(
     let can_change = |member: &str| DesiredLrpUpdate::MEMBERS.contains(&member);
     if !manifest.members().all(can_change) {
         let wanted = to_json(&manifest.read_lrp()?)?;
-        let desired = to_json(&client.desired_lrp(guid).await.map_err(about_lrp)?)?;
+        let desired = to_json(&client.desired_lrp(guid).await.map_err(about_desired(guid))?)?;
         let differs = |member: &&str| {
             let long: &[&str] = match *member {
                 "name" => &["process_guid"],

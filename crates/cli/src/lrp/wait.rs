@@ -8,7 +8,7 @@ use capstan_client::{
 };
 
 use super::{
-    about_lrp, last_lines,
+    about_desired, last_lines,
     progress::{Done, Progress},
 };
 use crate::{
@@ -92,7 +92,7 @@ async fn follow(
 
 async fn poll(goal: Goal, client: &Client, guid: &str) -> Result<(Rollout, Vec<ActualLrp>), Failure> {
     let lrp = match goal {
-        Goal::Running => client.desired_lrp(guid).await.map_err(about_lrp)?.manifest,
+        Goal::Running => client.desired_lrp(guid).await.map_err(about_desired(guid))?.manifest,
         Goal::Gone => DesiredLrpCreate::default(),
     };
     let instances = client.instances_of(guid).await?;

@@ -44,6 +44,12 @@ pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Cons
     if options.output == Output::Json {
         return Ok(console.json(&machine)?);
     }
+    if label.name.is_some() {
+        console.line(format!("renamed node {node} to {}", escape::line(&machine.name)))?;
+        if change.labels.is_empty() && change.reserved.is_none() {
+            return Ok(());
+        }
+    }
     let labels: Vec<String> = machine.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let labels = if labels.is_empty() { "no labels".to_owned() } else { labels.join(" ") };
     let reserved = if machine.reserved { ", and is reserved" } else { "" };

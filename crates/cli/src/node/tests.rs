@@ -370,3 +370,12 @@ async fn a_node_is_shown_by_its_name_however_it_was_given() {
         assert_eq!(ran.out, "node db-7 is being drained\n", "{ran:?}");
     }
 }
+
+#[tokio::test]
+async fn a_rename_shows_both_names() {
+    let renamed = worker("PATCH /cluster/v1/nodes/2/labels ", 0);
+    let renamed = Reply { body: renamed.body.replace("db-7", "edge"), ..renamed };
+    let node = node(vec![worker(BY_NAME, 0), renamed]).await;
+    let ran = run(&node, &["node", "label", "db-7", "--name", "edge"]).await;
+    assert_eq!(ran.out, "renamed node db-7 to edge\n", "{ran:?}");
+}

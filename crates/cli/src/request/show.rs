@@ -58,7 +58,7 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
         Some(outline) => outline.progress(),
         None => (capstan.finished_jobs, capstan.total_jobs),
     };
-    console.line(facts(&request, progress, now, console))?;
+    console.line(facts(&request, &capstan, progress, now, console))?;
     let kept = if capstan.retry_of.is_some() { outline::kept(&client, &capstan).await?.0 } else { 0 };
     for line in detail::lines(&capstan, kept, now) {
         console.line(line)?;
@@ -83,10 +83,17 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
 }
 
 /// `complete` and `total` count the jobs.
-fn facts(request: &Request, (complete, total): (u32, u32), now: UtcTime, console: &Console) -> String {
+fn facts(
+    request: &Request,
+    detail: &RequestDetail,
+    (complete, total): (u32, u32),
+    now: UtcTime,
+    console: &Console,
+) -> String {
     let moment = |moment: Option<UtcTime>| moment.map_or_else(|| "-".to_owned(), |moment| when(moment, now));
     let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { escape::line(text) };
     let took = request.started_at.and_then(|start| between(start, request.finished_at.unwrap_or(now)));
+    let name = detail.node_name.as_ref().filter(|_| !request.jr_url.is_empty());
     let facts = [
         ("id", escape::line(&request.id)),
         ("request", escape::line(&request.kind)),
@@ -97,7 +104,7 @@ fn facts(request: &Request, (complete, total): (u32, u32), now: UtcTime, console
         ("finished", moment(request.finished_at)),
         ("took", took.map_or_else(|| "-".to_owned(), duration)),
         ("jobs", format!("{complete} of {total} complete")),
-        ("node", or_dash(&request.jr_url)),
+        ("node", or_dash(name.unwrap_or(&request.jr_url))),
     ];
     facts.map(|(name, value)| format!("{name:<10}{value}")).join("\n")
 }

@@ -78,7 +78,7 @@ pub(super) async fn run(
 pub(crate) async fn until_ended(client: &Client, guid: &str) -> Result<Task, Failure> {
     let mut pause = LOOK_AGAIN_MIN;
     loop {
-        match client.task(guid).await.map_err(about_task) {
+        match client.task(guid).await.map_err(|error| about_task(error, guid)) {
             Ok(task) if matches!(task.state, TaskState::Completed | TaskState::Resolving) => return Ok(task),
             Ok(_) => {}
             Err(failure) if failure.is_unavailable() => {}

@@ -1,4 +1,4 @@
-//! `capstan task cancel GUID` and `capstan task rm GUID`.
+//! `capstan task cancel NAME` and `capstan task rm NAME`.
 
 use serde_json::json;
 
@@ -11,13 +11,15 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Cancel {
-    /// Guid of the task
+    /// Name of the task
+    #[arg(value_name = "NAME")]
     guid: String,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Rm {
-    /// Guid of the task
+    /// Name of the task
+    #[arg(value_name = "NAME")]
     guid: String,
 }
 
@@ -29,7 +31,7 @@ pub(super) async fn cancel(
     let guid = &cancel.guid;
     options.client()?.cancel_task(guid).await.map_err(|error| {
         let has_ended = error.status() == Some(409);
-        let failure = about_task(error);
+        let failure = about_task(error, guid);
         if has_ended {
             failure.suggesting(format!("capstan task show {guid} shows how it ended"))
         } else {
@@ -47,7 +49,7 @@ pub(super) async fn rm(rm: &Rm, options: &CallOptions, console: &mut Console) ->
     let guid = &rm.guid;
     options.client()?.delete_task(guid).await.map_err(|error| {
         let is_running = error.status() == Some(409);
-        let failure = about_task(error);
+        let failure = about_task(error, guid);
         if is_running {
             failure.suggesting(format!("capstan task cancel {guid}, or wait until it ends"))
         } else {

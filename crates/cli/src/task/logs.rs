@@ -1,4 +1,4 @@
-//! `capstan task logs GUID`: the output of a task.
+//! `capstan task logs NAME`: the output of a task.
 
 use capstan_client::LogQuery;
 
@@ -7,7 +7,8 @@ use crate::{console::Console, failure::Failure, lrp::logs::show_line, options::C
 
 #[derive(Debug, clap::Args)]
 pub struct Logs {
-    /// Guid of the task
+    /// Name of the task
+    #[arg(value_name = "NAME")]
     guid: String,
     /// Follow the output until ctrl-C, or until the task ends
     #[arg(short, long)]
@@ -19,7 +20,11 @@ pub struct Logs {
 
 pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let query = LogQuery { follow: logs.follow, tail: logs.tail, ..LogQuery::default() };
-    let mut lines = options.client()?.task_logs(&logs.guid, query).await.map_err(about_task)?;
+    let mut lines = options
+        .client()?
+        .task_logs(&logs.guid, query)
+        .await
+        .map_err(|error| about_task(error, &logs.guid))?;
     while let Some(line) = lines.next().await? {
         show_line(line, options.output, console)?;
         if logs.follow {

@@ -16,7 +16,7 @@ use capstan_client::{
 
 use crate::{
     console::{Console, Shade},
-    failure::Failure,
+    failure::{Failure, reworded},
     options::CallOptions,
 };
 
@@ -52,9 +52,9 @@ pub(crate) async fn run(
     }
 }
 
-fn about_task(error: CallError) -> Failure {
+fn about_task(error: CallError, guid: &str) -> Failure {
     let missing = error.is_not_found();
-    let failure = Failure::from(error);
+    let failure = Failure::from(reworded(error, format!("there is no task {guid}")));
     if missing { failure.suggesting("capstan task ls lists the tasks") } else { failure }
 }
 

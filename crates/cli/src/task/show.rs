@@ -1,6 +1,6 @@
-//! `capstan task show GUID`.
+//! `capstan task show NAME`.
 
-use capstan_client::spin_cycle::UtcTime;
+use capstan_client::{Client, EventQuery, ReadOptions, spin_cycle::UtcTime};
 
 use super::{about_task, state_of, suggest_logs};
 use crate::{
@@ -18,17 +18,21 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Show {
-    /// Guid of the task
+    /// Name of the task
+    #[arg(value_name = "NAME")]
     guid: String,
 }
 
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
-    let task = client.task(&show.guid).await.map_err(about_task)?;
+    let mut task = client.task(&show.guid).await.map_err(|error| about_task(error, &show.guid))?;
     if options.output == Output::Json {
         return Ok(console.json(&task)?);
     }
     let created = u64::try_from(task.created_at).ok().map(UtcTime::from_unix_nanos);
+    if task.cell_id.is_empty() {
+        task.cell_id = former_cell(&client, &show.guid, created).await.unwrap_or_default();
+    }
     let (state, shade) = state_of(&task);
     let names = CellNames::read(&client, [task.cell_id.as_str()]).await;
     let manifest = &task.manifest;
@@ -47,4 +51,12 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         ("annotation", or_dash(&manifest.annotation)),
     ]))?;
     suggest_logs(&task, console)
+}
+
+/// The cell of a task that has ended, which Diego's API omits. Reads one page of events, if the caller may.
+async fn former_cell(client: &Client, guid: &str, created: Option<UtcTime>) -> Option<String> {
+    let query = EventQuery { kinds: vec!["task".to_owned()], since: created, ..EventQuery::default() };
+    let events = client.past_events(&query, ReadOptions::default()).await.ok()?.events;
+    let newest = events.iter().find(|event| event.data["task_guid"] == guid)?;
+    newest.data["cell_id"].as_str().map(str::to_owned)
 }

@@ -106,3 +106,13 @@ async fn a_task_is_cancelled_and_removed() {
     assert_eq!(ran.exit, Exit::NotFound);
     assert!(ran.err.ends_with("next: capstan task ls lists the tasks\n"), "{}", ran.err);
 }
+
+#[tokio::test]
+async fn show_has_the_cell_of_a_task_that_has_ended() {
+    let event = |guid: &str, cell: &str| json!({"id": "7-0", "event": "task_changed", "data": {"task_guid": guid, "cell_id": cell}});
+    let events = json!({"events": [event("t2", "cell-2"), event("t1", "cell-3")], "next": null});
+    let ended = ok("GET /v1/tasks/t1 ", task("COMPLETED", false, "", "").replace("cell-1", ""));
+    let node = node(vec![ended, ok("GET /cluster/v1/events?", events.to_string())]).await;
+    let ran = run(&node, &["task", "show", "t1"]).await;
+    assert!(ran.out.contains("cell        cell-3\n"), "{ran:?}");
+}

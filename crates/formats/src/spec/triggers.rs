@@ -137,7 +137,7 @@ fn after(reader: &mut Reader, tree: &Tree, state: Option<&Tree>, args: &Data) ->
         reader.unexpected(
             tree,
             "after",
-            "request/NAME, lrp/NAME, node/ID or trigger/REQUEST/NAME; NAME may be *",
+            "request/NAME, lrp/NAME, node/NAME or trigger/REQUEST/NAME; NAME may be *",
         );
         return None;
     };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Caller;
 use crate::{
-    ids::{InvalidId, from_lower_hex, invalid},
+    ids::{InvalidId, NodeId, from_lower_hex, invalid},
     time::Timestamp,
 };
 
@@ -16,6 +16,11 @@ pub const LIFETIME_SECS_MAX: u64 = 3_650 * 24 * 3_600;
 
 /// Expired tokens that one command removes at most.
 pub const DROPPED_MAX: usize = 256;
+
+/// The name of a node in the token that it makes for its own `lrp/…` jobs.
+pub fn caller_of(node: NodeId) -> Arc<str> {
+    format!("node {node}").into()
+}
 
 /// Identifies a token, and serves as the name in basic authentication: 16 hexadecimal digits. It is not a
 /// secret.

@@ -158,3 +158,16 @@ fn bad_labels_and_names_are_refused() {
     }
     assert_eq!(world.work(label(9, "a=b")), Err(Rejection::NoSuchNode { node: NodeId(9) }));
 }
+
+#[test]
+fn no_machine_gets_the_id_of_another_cell_as_its_name_from_version_5_on() {
+    let mut world = World::for_workers();
+    world.work(change(1, Some("cell-9"), None)).unwrap();
+    world.raise(raise(versions::V5));
+    world.work(change(1, Some("cell-9"), None)).unwrap();
+    world.work(change(2, Some("cell-2"), None)).unwrap();
+    let refused = world.work(change(2, Some("cell-3"), None));
+    assert!(matches!(refused, Err(Rejection::InvalidLabels { .. })), "{refused:?}");
+    world.work(name_server(3, "cell-1")).unwrap();
+    assert_eq!(world.name(3), "cell-1-3");
+}

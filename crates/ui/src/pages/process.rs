@@ -59,6 +59,8 @@ pub struct Process {
     pub reachable: Vec<ActualLrp>,
     /// The cells that the page names.
     pub cells: Vec<CellStatus>,
+    /// The names of their machines by node id, also of those that are down and have no cell.
+    pub names: BTreeMap<u64, String>,
     /// Of the instance at `index`; `None` if there is no such index.
     pub usage: Option<UsageHistory>,
     pub past: Past,
@@ -81,11 +83,13 @@ pub struct Process {
 }
 
 impl Process {
-    /// The id of a cell, as a link with the name of its machine if the cell exists.
+    /// The id of a cell, as a link with the name of its machine if that exists.
     fn cell_link(&self, cell_id: &str) -> Markup {
-        match self.cells.iter().find(|cell| cell.cell_id == cell_id) {
-            Some(cell) => html! {
-                a href={ "/ui/nodes/" (cell.node) } { (words::machine(cell_id, cell.name.as_deref())) }
+        let exists =
+            |node: &u64| self.names.contains_key(node) || self.cells.iter().any(|cell| cell.node == *node);
+        match words::cell_node(cell_id).filter(exists) {
+            Some(node) => html! {
+                a href={ "/ui/nodes/" (node) } { (words::machine(cell_id, self.names.get(&node).map(String::as_str))) }
             },
             None => html! { (cell_id) },
         }

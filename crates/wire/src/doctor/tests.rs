@@ -509,6 +509,16 @@ fn an_alarm_is_named_if_nothing_else_shows_its_problem() {
     assert_eq!(named, ["anybody may call", "the checksum differs"]);
 }
 
+#[test]
+fn a_lost_node_may_be_the_one_that_makes_backups() {
+    let mut all = [status(1, 3), status(2, 3)];
+    for status in &mut all {
+        facts(status).backups = None;
+        status.nodes[2].lost = true;
+    }
+    assert!(found(&all).iter().all(|finding| finding.code != Problem::NoBackups));
+}
+
 /// Each alert has the label `problem` with the code of the finding that explains it.
 #[test]
 fn the_alerts_follow_the_findings() {

@@ -23,7 +23,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 fn backups(seen: &Observations<'_>) -> Vec<Finding> {
     let makes_some = seen.diagnoses().any(|(_, facts)| facts.backups.is_some());
     // A node that did not respond may make them.
-    let all_answered = seen.best.nodes.iter().all(|node| node.lost || seen.answered(node.id));
+    let all_answered = seen.best.nodes.iter().all(|node| seen.answered(node.id));
     let is_known = seen.diagnoses().next().is_some() && all_answered;
     if is_known && !makes_some && !seen.is_local() {
         return vec![Finding::new(

@@ -20,7 +20,7 @@ const FILE: &str = "services:
 volumes: {data: , one: , two: }
 ";
 
-/// `cell-2` is the emptiest of those that can take a container.
+/// `cell-2` is the emptiest of those that can take a container. Machine 5 is down.
 fn cluster() -> Survey {
     let cell = |node: u64, state: &str, scheme: &str, memory_mb: u64| -> CellStatus {
         let capacity = |memory_mb: u64| json!({ "memory_mb": memory_mb, "disk_mb": 0, "containers": 0 });
@@ -36,7 +36,15 @@ fn cluster() -> Survey {
         cell(3, "evacuating", "docker", 9),
         cell(4, "open", "preloaded", 9),
     ];
-    Survey { cells, volumes: vec![], lrps: vec![], records: BTreeMap::new() }
+    let machines = (1..=5).map(|id| {
+        let state = if id == 5 { "lost" } else { "up" };
+        let machine = json!({
+            "id": id, "name": format!("s{id}"), "kind": "server", "state": state, "reserved": false, "labels": {},
+            "requests": 0, "jobs": 0, "instances": 0, "tasks": 0,
+        });
+        serde_json::from_value(machine).unwrap()
+    });
+    Survey { cells, machines: machines.collect(), volumes: vec![], lrps: vec![], records: BTreeMap::new() }
 }
 
 fn with_volume(cell: &str, state: VolumeState) -> Survey {
@@ -106,11 +114,12 @@ fn impossible_cells_are_errors() {
         (
             "services: {db: {x-capstan: {cell: cell-1}}}",
             with_volume("cell-2", VolumeState::Used),
-            "must run on cell-1, but its volume shop-data is on cell-2",
+            "must run on s1, but its volume shop-data is on s2",
         ),
         ("", with_volume("cell-7", VolumeState::Lost), "the volume shop-data was lost with cell-7"),
         ("volumes: {data: {external: true}}", cluster(), "the volume data is external, but does not exist"),
-        ("x-capstan: {cell: cell-4}", cluster(), "x-capstan.cell: cell-4 is not a cell that runs images"),
+        ("x-capstan: {cell: cell-4}", cluster(), "x-capstan.cell: s4 is not a cell that runs images"),
+        ("x-capstan: {cell: s5}", cluster(), "s5 is not running, so it takes nothing new"),
         ("", Survey { cells: vec![], ..cluster() }, "no open cell runs images"),
     ];
     for (later, survey, expected) in cases {
@@ -121,13 +130,20 @@ fn impossible_cells_are_errors() {
 
 #[test]
 fn a_cell_is_chosen_by_its_name_or_either_id() {
-    let mut survey = cluster();
-    survey.cells[0].name = Some("s1".to_owned());
+    let survey = cluster();
     for form in ["s1", "1", "cell-1"] {
         let pin = format!("x-capstan: {{cell: {form}}}");
         assert_eq!(cells(&pin, &survey), json!({ "db": "cell-1", "edge": "cell-1" }));
         assert_eq!(cells(&format!("services: {{db: {{{pin}}}}}"), &survey)["db"], "cell-1");
     }
     let unknown = cells("services: {db: {x-capstan: {cell: s9}}}", &survey).to_string();
-    assert!(unknown.contains("s9 is not a cell that runs images"), "{unknown}");
+    assert!(unknown.contains("there is no machine s9"), "{unknown}");
+}
+
+#[test]
+fn a_home_that_is_down_stays_the_home() {
+    let survey = with_volume("cell-5", VolumeState::Used);
+    for later in ["", "x-capstan: {cell: s5}", "x-capstan: {cell: cell-5}"] {
+        assert_eq!(cells(later, &survey), json!({ "db": "cell-5", "edge": "cell-5" }));
+    }
 }

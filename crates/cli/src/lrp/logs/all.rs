@@ -1,4 +1,4 @@
-//! `capstan lrp logs GUID --all`: the output of all instances, as a server merges it.
+//! `capstan lrp logs NAME --all`: the output of all instances, as a server merges it.
 
 use capstan_client::{Client, LrpOutputQuery, cluster::LrpOutputRecord, input::search::quoted};
 

@@ -70,3 +70,16 @@ async fn logs_are_those_of_the_lowest_index() {
     let ran = run(&node(replies).await, &["lrp", "logs", "web"]).await;
     assert!(ran.out.ends_with("hello\n"), "{}{}", ran.out, ran.err);
 }
+
+#[tokio::test]
+async fn what_is_missing_is_not_reported_in_diegos_terms() {
+    for (line, name, expected) in [
+        (&["lrp", "show", "x"][..], "DesiredLRPNotFound", "there is no LRP x"),
+        (&["lrp", "kill", "x", "7"], "ActualLRPIndexNotFound", "LRP x does not exist or has no instance"),
+        (&["task", "show", "x"], "TaskNotFound", "there is no task x"),
+    ] {
+        let body = json!({"name": name, "message": "guid"}).to_string();
+        let ran = run(&node(vec![Reply { call: " /v1/", status: "404 Not Found", body }]).await, line).await;
+        assert!(ran.exit == Exit::NotFound && ran.err.contains(expected), "{ran:?}");
+    }
+}

@@ -10,7 +10,8 @@ use super::{
 };
 use crate::{
     ids::NodeId,
-    machine::{event::Event, rejection::Rejection, state::State},
+    machine::{event::Event, rejection::Rejection, state::State, versions},
+    processes::lrp::cell::parse_cell_id,
 };
 
 /// Changes the name and the labels of a server or a worker. What it leaves out stays.
@@ -30,6 +31,9 @@ pub(crate) fn set(state: &State, set: &SetLabels) -> Result<Vec<Event>, Rejectio
         check_name(name).map_err(invalid)?;
         if let Some(other) = state.named(name).filter(|other| *other != node) {
             return Err(Rejection::NameTaken { name: name.clone(), node: other });
+        }
+        if *name != labels.name && is_other_cell(state, node, name) {
+            return Err(invalid(format!("the name {name} is reserved as the id of another cell")));
         }
         labels.name = name.clone();
     }
@@ -80,7 +84,7 @@ pub(crate) fn free_name(state: &State, node: NodeId, wanted: &str) -> Arc<str> {
     let base = if check_name(base).is_ok() { base.into() } else { default_name(node) };
     let (mut name, mut suffix) = (base.clone(), format!("-{node}"));
     for attempt in 2_u64.. {
-        if state.labels.with(NAME, &name).all(|other| other == node) {
+        if state.labels.with(NAME, &name).all(|other| other == node) && !is_other_cell(state, node, &name) {
             break;
         }
         sometimes!("a machine wants a name that is taken");
@@ -88,6 +92,11 @@ pub(crate) fn free_name(state: &State, node: NodeId, wanted: &str) -> Arc<str> {
         suffix = format!("-{node}-{attempt}");
     }
     name
+}
+
+/// Whether a name would mean two machines, now or after a later join. Replicas before [`versions::V5`] accept it.
+fn is_other_cell(state: &State, node: NodeId, name: &str) -> bool {
+    state.allows(versions::V5) && parse_cell_id(name).is_some_and(|other| other != node)
 }
 
 pub(crate) fn check_labels(values: &LabelValues) -> Result<(), Rejection> {

@@ -228,6 +228,9 @@ impl Auction {
         Some(match (self.reason(cell, work), work.constraints.taken_port(&cell.ports)) {
             (Reason::Fits { .. } | Reason::Pinned, _) => return None,
             (Reason::Silent, _) => "is unreachable".to_owned(),
+            (Reason::Evacuating, _) if self.state.record(node).is_some_and(|record| record.leaving) => {
+                "was stopped".to_owned()
+            }
             (Reason::Evacuating, _) => "is drained".to_owned(),
             (Reason::Labels, _) => "lacks a label of where, or is reserved".to_owned(),
             (Reason::Rootfs, _) if work.constraints.is_too_new_for(&self.state, node) => TOO_OLD.to_owned(),

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use super::{Missed, PENDING_MAX, Pending, Trigger, TriggerEvent, When, cascade, overlap};
 use crate::{
+    ids::NodeId,
     machine::{event::Event, state::State, versions},
     processes::lrp::{
         actual::{Actual, ActualKey},
+        cell::{cell_id, parse_cell_id},
         crash::FORGOTTEN_AFTER,
         event::LrpEvent,
         rollout::UpdateStep,
@@ -25,6 +27,8 @@ struct End<'a> {
     state: &'static str,
     reason: &'a str,
     request: Option<&'a LiveRequest>,
+    /// A lost node and its name, from [`versions::V5`] on.
+    machine: Option<(NodeId, Arc<str>)>,
     /// The triggers that led to it.
     earlier: Vec<Arc<str>>,
     cascade: Option<u64>,
@@ -37,7 +41,7 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
     }
     let mut events = Vec::from_iter(overlap::follow(state, event));
     let Some(end) = End::of(state, event).filter(|_| !mutant!("pending-trigger-lost")) else { return events };
-    let subjects = [format!("{}/{}", end.kind, end.name), format!("{}/*", end.kind)].map(Arc::<str>::from);
+    let subjects = end.subjects();
     let waiting = subjects.iter().flat_map(|subject| {
         let from = (subject.clone(), Arc::default());
         state.triggers.by_subject.range(from..).take_while(move |(of, _)| of == subject).map(|(_, name)| name)
@@ -87,6 +91,7 @@ impl<'a> End<'a> {
             state,
             reason,
             request: None,
+            machine: None,
             earlier: Vec::new(),
             cascade: None,
         };
@@ -127,7 +132,9 @@ impl<'a> End<'a> {
                 end("lrp", &key.guid, "CRASHED", reason)
             }
             Event::NodeLost { incarnation } if !state.record(incarnation.node)?.leaving => {
-                end("node", &incarnation.node, "LOST", "")
+                let node = incarnation.node;
+                let machine = state.allows(versions::V5).then(|| (node, state.name(node)));
+                Self { machine, ..end("node", &node, "LOST", "") }
             }
             Event::Trigger(TriggerEvent::Missed { name, missed, earlier, cascade }) => Self {
                 cascade: *cascade,
@@ -136,6 +143,16 @@ impl<'a> End<'a> {
             },
             _ => return None,
         })
+    }
+
+    /// The values of `after` that match, each once.
+    fn subjects(&self) -> Vec<Arc<str>> {
+        let mut names = vec![self.name.clone(), "*".to_owned()];
+        if let Some((node, name)) = &self.machine {
+            names.push(cell_id(*node));
+            names.extend(parse_cell_id(name).is_none().then(|| name.to_string()));
+        }
+        names.iter().map(|name| format!("{}/{name}", self.kind).into()).collect()
     }
 
     fn pending_for(&self, name: &Arc<str>, trigger: &Trigger) -> Option<Pending> {
@@ -153,12 +170,13 @@ impl<'a> End<'a> {
             ("reason", self.reason),
             ("id", &id),
         ];
+        let fields = fields.into_iter().chain(self.machine.as_ref().map(|(_, name)| ("machine", &**name)));
         let all = self.request.iter().flat_map(|live| &live.created.args);
         let read =
             all.filter(|arg| args.contains(&arg.name) && arg.value.as_str().len() <= ARG_EXPORTED_BYTES_MAX);
         Some(Pending {
             trigger: name.clone(),
-            event: fields.into_iter().map(|(field, text)| (field.into(), JsonText::string(text))).collect(),
+            event: fields.map(|(field, text)| (field.into(), JsonText::string(text))).collect(),
             args: read.map(|arg| (arg.name.clone(), arg.value.clone())).collect::<JsonMap>(),
             earlier: self.earlier.clone(),
             cascade: self.cascade,

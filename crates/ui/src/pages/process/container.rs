@@ -163,6 +163,7 @@ mod tests {
             }
             let html = problems(&shown).into_string();
             assert!(html.contains(expected) && html.is_empty() == expected.is_empty(), "{state:?}: {html}");
+            assert!(html.is_empty() || html.contains(">host-1</a>"), "{state:?}: {html}");
         }
     }
 }

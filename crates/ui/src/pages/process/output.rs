@@ -118,8 +118,7 @@ fn lines(shown: &Process) -> Vec<Line> {
         let (text, look) = match &news.step {
             InstanceStep::Wanted | InstanceStep::Healthy => continue,
             InstanceStep::Placed { node } => {
-                let name =
-                    shown.cells.iter().find(|cell| cell.node == *node).and_then(|cell| cell.name.as_deref());
+                let name = shown.names.get(node).map(String::as_str);
                 (format!("── started on node {}", capstan_types::words::machine(node, name)), Look::Idle)
             }
             InstanceStep::Crashed { reason } if reason.is_empty() => ("── ended".to_owned(), Look::Bad),

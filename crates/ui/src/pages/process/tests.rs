@@ -118,6 +118,7 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
         reachable: vec![],
         usage: None,
         cells: vec![cell(1, "a", 200), cell(2, "b", 984)],
+        names: [1, 2].map(|node| (node, format!("host-{node}"))).into(),
         past: Past { news: vec![], known_since: at(0) },
         crashing: vec![],
         crashing_count: 0,
