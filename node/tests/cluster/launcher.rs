@@ -59,6 +59,9 @@ impl World {
             let request = self.run(&name, &words).await;
             let step = self.user.run(&["request", "wait", &request]).await;
             assert!(step.code == 1 && format!("{step:?}").contains(of_step), "{command}: {step:?}");
+            let path = format!("/api/v1/requests/{request}/log");
+            let log = call(&mut self.cluster, "GET", &path, &Value::Null, 200).await;
+            assert_eq!(log.to_string().matches(of_step).count(), 1, "{command}: {log}");
             let task = completed(&mut self.cluster, &name).await.failure_reason;
             let path = format!("/v1/actual_lrps/{name}");
             let crash = until("a crash", async || {

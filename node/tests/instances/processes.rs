@@ -33,6 +33,14 @@ async fn an_instance_runs_writes_and_exits() {
 }
 
 #[tokio::test]
+async fn an_unterminated_line_precedes_the_exit_although_its_pipe_stays_open() {
+    let mut machine = Machine::new(unwatched(script("sleep 600 & printf partial; exit 42"))).await;
+    machine.running().await;
+    machine.crashed().await;
+    assert_eq!(machine.output().await[2..], ["APP partial", "APP Exit status 42"]);
+}
+
+#[tokio::test]
 async fn its_environment_is_that_of_the_reference() {
     let text = "echo $INSTANCE_INDEX $CF_INSTANCE_INDEX $INSTANCE_GUID $A $B $CF_INSTANCE_IP; \
                 echo $CF_INSTANCE_PORTS $CF_INSTANCE_ADDR; \

@@ -391,9 +391,10 @@ impl Instance {
     }
 
     fn end_of(&mut self, main: &Main, end: End, buffer: &mut [u8]) -> InstanceEnd {
-        // By now the pipes have all its output.
+        // By now the pipes have all its output. A launcher or a daemon may keep them open.
         for slot in &main.slots {
             self.read(*slot, buffer);
+            self.streams.end_line(*slot);
         }
         self.streams.take_tail(main.report);
         let held = main.slots.first().map(|slot| self.streams.take_tail(*slot).finish()).unwrap_or_default();

@@ -87,6 +87,13 @@ impl Streams {
         !goes_to_files
     }
 
+    /// Ends the last line of a pipe to files. Empty lines are dropped, so it may have its end already.
+    pub(super) fn end_line(&mut self, slot: Slot) {
+        if let Some(Kept::Files(feed)) = self.all.get_mut(&slot).map(Drain::sink_mut) {
+            feed.push(b"\n");
+        }
+    }
+
     /// The report of a keeper so far.
     pub(super) fn report(&self, slot: Slot) -> Report {
         match self.all.get(&slot).map(Drain::sink) {

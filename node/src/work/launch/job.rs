@@ -127,9 +127,6 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let _files = files.map_err(|error| error.to_string())?;
     let (end, stdout) = execute(command, launch, masks, &status_file)
         .map_err(|error| format!("cannot run {program}: {error}"))?;
-    if let End::NotStarted(failure) = end {
-        return Err(start_failure::text(failure, program, &directory.to_string_lossy()));
-    }
     let written = read(&result_file, "the result file")?;
     let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();
     let mut result = JsonText::normalised(&written).ok().and_then(|json| json.fields()).unwrap_or_default();
@@ -145,6 +142,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
         return Err(format!("the job data '{name}' contains a secret; give later jobs the secret itself"));
     }
     let error = match end {
+        End::NotStarted(failure) => Some(start_failure::text(failure, program, &directory.to_string_lossy())),
         End::Signalled(signal) if own.error.is_none() && !is_complete => {
             Some(format!("signal: {}", signal_text(signal)))
         }
@@ -152,7 +150,8 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     };
     result.extend(error.map(|error| ("error".into(), JsonText::string(&masks.text(&error)))));
     write_result(result, &data).map_err(|error| format!("cannot write the result: {error}"))?;
-    Ok(exit_code(end).into())
+    // Without the launcher, a try that cannot start has the exit code 1.
+    Ok(if matches!(end, End::NotStarted(_)) { ExitCode::FAILURE } else { exit_code(end).into() })
 }
 
 /// Writes the files, and returns their directory and the working directory.

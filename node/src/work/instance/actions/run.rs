@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::{Ended, Failure, Scope};
-use crate::work::instance::driver::{Driver, Process, ProcessEnd, ProcessNo, Running, Signal};
+use crate::work::instance::driver::{Driver, Process, ProcessEnd, ProcessNo, Running, Signal, Stream};
 
 /// The time from SIGTERM to SIGKILL, unless the LRP has another one.
 pub const GRACE: Duration = Duration::from_secs(10);
@@ -33,7 +33,10 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> End
         },
     };
     match end {
-        ProcessEnd::Failed(reason) => Err(Failure::plain(reason)),
+        ProcessEnd::Failed(reason) => {
+            scope.say(driver, Stream::Stderr, &format!("{reason}\n"), "failed");
+            Err(Failure::plain(reason))
+        }
         ProcessEnd::Exited { status, out_of_memory, held } => {
             scope.hold(&held);
             let suffix = if out_of_memory && status != 0 { " (out of memory)" } else { "" };

@@ -87,7 +87,7 @@ async fn a_run_succeeds_with_status_zero_alone() {
             vec!["out APP Exit status 137 (out of memory)"],
         ),
         ("unscathed", Ok(()), vec!["out APP Exit status 0"]),
-        ("missing", failed("no such file"), vec![]),
+        ("missing", failed("no such file"), vec!["err APP no such file"]),
         ("unknown", failed("no such program"), vec![]),
     ];
     for (path, ended, output) in cases {
@@ -217,7 +217,10 @@ async fn progress_is_written_before_and_after() {
                 "err PROGRESS failed: Exited with status 17",
             ],
         ),
-        (progress(runs("missing"), "failed"), vec!["out PROGRESS begins", "err PROGRESS failed"]),
+        (
+            progress(runs("missing"), "failed"),
+            vec!["out PROGRESS begins", "err APP no such file", "err PROGRESS failed"],
+        ),
         (progress(runs("bad"), ""), vec!["out PROGRESS begins", "out APP Exit status 17"]),
     ];
     for (action, output) in cases {
