@@ -10,7 +10,7 @@ use crate::{
 const LINES_MAX: usize = 24;
 /// The counts, and the empty line after them.
 const HEAD_LINES: usize = 4;
-/// The longest sentence, in characters. Commands stay whole, so that they can be pasted.
+/// The longest sentence on a terminal, in characters. Commands stay whole, so that they can be pasted.
 const SENTENCE_CHARS_MAX: usize = 118;
 /// The most types of running requests that are named.
 const TYPES_MAX: usize = 3;
@@ -49,7 +49,7 @@ impl List<'_> {
 }
 
 pub(super) fn render(report: &Report, console: &Console) -> String {
-    let mut lines = vec![counts(report), String::new()];
+    let mut lines = vec![counts(report, console), String::new()];
     let unchecked = unchecked(&report.unchecked, console);
     let lists = fitted(report, LINES_MAX - HEAD_LINES - unchecked.len());
     for ((part, one, many, command), list) in LISTS.into_iter().zip(&lists) {
@@ -93,7 +93,7 @@ fn fitted(report: &Report, lines_max: usize) -> [List<'_>; 6] {
     lists
 }
 
-fn counts(report: &Report) -> String {
+fn counts(report: &Report, console: &Console) -> String {
     let cluster = report.cluster.as_ref().map(|machines| {
         let workers = match machines.workers {
             0 => String::new(),
@@ -116,7 +116,7 @@ fn counts(report: &Report) -> String {
         let mut types: Vec<&str> = requests.types.iter().take(TYPES_MAX).map(String::as_str).collect();
         types.extend((requests.types.len() > TYPES_MAX).then_some("…"));
         let types = if types.is_empty() { String::new() } else { format!(" ({})", types.join(", ")) };
-        sentence(&format!("{at_least}{} running{types}{waiting}", requests.running))
+        sentence(&format!("{at_least}{} running{types}{waiting}", requests.running), console)
     });
     let counts = [("cluster", cluster), ("processes", processes), ("requests", requests)];
     facts(counts.map(|(name, count)| (name, count.unwrap_or_else(|| "not checked".to_owned()))))
@@ -155,13 +155,13 @@ fn name(part: Part) -> &'static str {
 
 fn entry(mark: &str, problem: &str, next: &str, console: &Console) -> [String; 2] {
     let label = console.painted(Shade::Strong, "next:");
-    [format!("{mark} {}", sentence(problem)), format!("  {label} {}", escape::line(next))]
+    [format!("{mark} {}", sentence(problem, console)), format!("  {label} {}", escape::line(next))]
 }
 
-/// A string of users or nodes, escaped and shortened to one line.
-fn sentence(text: &str) -> String {
+/// A string of users or nodes, escaped. A terminal gets only what fits on one line.
+fn sentence(text: &str, console: &Console) -> String {
     let line = escape::line(text);
-    if line.chars().count() <= SENTENCE_CHARS_MAX {
+    if !console.terminal.out || line.chars().count() <= SENTENCE_CHARS_MAX {
         return line;
     }
     line.chars().take(SENTENCE_CHARS_MAX - 1).chain(['…']).collect()

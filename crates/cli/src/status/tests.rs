@@ -4,8 +4,9 @@ use capstan_client::spin_cycle::State;
 use serde_json::{Value, json};
 
 use crate::{
+    console::Terminal,
     failure::Exit,
-    testing::{Ran, Reply, node, ok, run},
+    testing::{Ran, Reply, node, ok, run, run_with_input},
 };
 
 const STATUS: &str = "GET /cluster/v1/status";
@@ -82,6 +83,10 @@ fn trigger(name: &str, field: &str, value: Value) -> Value {
 
 /// Runs the command against a healthy cluster, in which `changed` replaces the responses to its calls.
 async fn status(changed: Vec<Reply>, options: &[&str]) -> Ran {
+    status_on(Terminal::default(), changed, options).await
+}
+
+async fn status_on(terminal: Terminal, changed: Vec<Reply>, options: &[&str]) -> Ran {
     let mut replies = vec![
         cluster(0),
         reply(LRPS, &json!([lrp("web", 2, "")])),
@@ -96,7 +101,7 @@ async fn status(changed: Vec<Reply>, options: &[&str]) -> Ran {
     ];
     replies.retain(|healthy| changed.iter().all(|other| other.call != healthy.call));
     replies.extend(changed);
-    run(&node(replies).await, &[&["status"][..], options].concat()).await
+    run_with_input("", terminal, &node(replies).await, &[&["status"][..], options].concat()).await
 }
 
 #[tokio::test]
@@ -165,7 +170,9 @@ async fn thousands_of_problems_fit_on_one_screen_and_json_has_all() {
         reply(APPROVALS, &json!({ "approvals": vec![approval(""); 40], "next": "more" })),
         reply(TRIGGERS, &json!({ "triggers": [paused] })),
     ];
-    let ran = status(replies.clone(), &[]).await;
+    let piped = status(replies.clone(), &[]).await.out;
+    assert!(piped.contains(&"long ".repeat(99)), "{piped}");
+    let ran = status_on(Terminal { out: true, ..Terminal::default() }, replies.clone(), &[]).await;
     let lines: Vec<&str> = ran.out.lines().collect();
     assert_eq!(lines.len(), 24, "{}", ran.out);
     assert!(lines.iter().all(|line| line.chars().count() <= 120), "{}", ran.out);

@@ -133,6 +133,7 @@ pub fn page(shown: &Now) -> Page {
             "stopping",
             html! { @for finding in stopping { (attention::finding(finding, Look::Bad)) } },
         ),
+        Block::new("findings", html! { @for finding in other { (attention::minor_finding(finding)) } }),
         Block::new(
             "approvals",
             html! {
@@ -148,13 +149,6 @@ pub fn page(shown: &Now) -> Page {
             },
         ),
         Block::new(
-            "failed",
-            html! {
-                @for listed in &cards.failed { (attention::failure(listed, *now)) }
-                (failed.rest(&all_failed, "failed requests"))
-            },
-        ),
-        Block::new(
             "lrps",
             html! {
                 @for card in &cards.lrps { (attention::lrp(card)) }
@@ -162,11 +156,17 @@ pub fn page(shown: &Now) -> Page {
             },
         ),
         Block::new(
-            "other",
+            "failed",
+            html! {
+                @for listed in &cards.failed { (attention::failure(listed, *now)) }
+                (failed.rest(&all_failed, "failed requests"))
+            },
+        ),
+        Block::new(
+            "triggers",
             html! {
                 @for entry in &triggers.first { (attention::trigger(entry, *now)) }
                 (triggers.rest("/ui/triggers", "triggers"))
-                @for finding in other { (attention::minor_finding(finding)) }
             },
         ),
         running(shown),
