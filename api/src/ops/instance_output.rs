@@ -31,7 +31,8 @@ use crate::{
 const SEARCHES_MAX: u32 = 20;
 
 /// The node with the output, and the first page. The state has no cell for an index that waits, nor for a
-/// removed task. Workers are too many to ask them all, so the events must name the last one.
+/// removed task. Workers are too many to ask them all, and a server that is down cannot say whether it has output.
+/// So for these the events must name the last cell.
 pub(crate) async fn first_page(
     api: &Context,
     view: &View,
@@ -39,10 +40,13 @@ pub(crate) async fn first_page(
 ) -> Result<(NodeId, OutputPage), ApiError> {
     let state = view.state();
     let mut node = holder(state, &selection.key);
-    if node.is_none() && !state.workers.is_empty() {
+    let is_down = |node: NodeId| {
+        !state.is_gone(node) && state.record(node).is_some_and(|record| record.lost || record.leaving)
+    };
+    if node.is_none() && (!state.workers.is_empty() || state.nodes.keys().copied().any(is_down)) {
         let selection = selection.clone();
         let last = archive::read(view.clone(), move |view| last_cell(view, &selection)).await?;
-        node = last.filter(|node| state.is_worker(*node));
+        node = last.filter(|node| state.is_worker(*node) || is_down(*node));
     }
     match node {
         Some(node) => Ok((node, api.parts.output.read(node, selection.clone()).await?)),

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use capstan_api::{
     Api, Parts,
-    ports::{ImageTags, OtherNodes, ResolveError, RpcError},
+    ports::{ImageTags, OtherNodes, OutputStream, ResolveError, RpcError},
 };
 use capstan_model::{
     ids::{DiskId, Incarnation, NodeId},
@@ -245,6 +245,23 @@ async fn a_starting_instance_shows_its_pull_and_no_reader_sees_its_ticket() {
             assert!(!shown.contains(form), "{path}: {shown}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_stopped_server_is_not_drained_and_is_still_asked_for_its_output() {
+    let cluster = Cluster::with_database().await;
+    cluster.node.output.write(2, key("db/0").unwrap(), OutputStream::Stdout, "bye");
+    cluster.propose(Command::NodeLeaving { incarnation: SECOND }).await;
+    assert_eq!(cluster.diagnosis().await["stranded_lrps"], one("db", "cell-2 was stopped"));
+    let explained = cluster.get("/cluster/v1/lrps/db/explain").await.to_string();
+    assert!(explained.contains("pinned to cell-2, which was stopped"), "{explained}");
+
+    let term = cluster.node.cluster.view().state().term();
+    cluster.propose(Command::NodeLost { incarnation: SECOND, term }).await;
+    step(&cluster.node.cluster, "converge", None, "").await.unwrap();
+    let logs = Request::get("/v1/actual_lrps/db/index/0/logs").body(Bytes::new()).unwrap();
+    let logs = cluster.node.api.call(logs).await;
+    assert!(String::from_utf8_lossy(logs.body()).contains("bye"), "{logs:?}");
 }
 
 #[tokio::test]
