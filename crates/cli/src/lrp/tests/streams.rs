@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{actual, desired, unplaced};
+use super::{actual, desired, instances, unplaced, update};
 use crate::{
     console::Terminal,
     failure::Exit,
@@ -26,6 +26,27 @@ async fn logs_prints_lines_unchanged_and_escapes_them_on_a_terminal() {
     assert_eq!(ran.out, "one\ntwo \\u{1b}[2J\n", "a terminal gets no control characters");
     let ran = run(&node, &[&line[..], &["-o", "json"]].concat()).await;
     assert_eq!(ran.out.lines().next(), Some(&*lines[0]));
+}
+
+#[tokio::test]
+async fn logs_of_a_failed_version_are_those_of_the_instance_that_failed() {
+    let mut update = update(7, "complete", 2);
+    update["failed"] =
+        json!({"version": 9, "reason": "web/1 crashed three times", "at": "2026-11-20T14:16:00Z"});
+    let versions = json!({"process_guid": "web", "update": update, "versions": []});
+    let missing = json!({"name": "ActualLRPIndexNotFound", "message": "it has not run"}).to_string();
+    let node = node(vec![
+        instances(&[actual(0, "RUNNING"), actual(1, "RUNNING")]),
+        ok("/web/versions", versions.to_string()),
+        ok("/index/1/logs", "no config\n".to_owned()),
+        Reply { call: "/index/0/logs", status: "404 Not Found", body: missing },
+    ])
+    .await;
+    let ran = run(&node, &["lrp", "logs", "web", "--version", "9"]).await;
+    let note = "showing web/1, one of 2 instances; --index selects another\n";
+    assert_eq!((&*ran.out, &*ran.err), ("no config\n", note));
+    let ran = run(&node, &["lrp", "logs", "web", "--version", "8"]).await;
+    assert!(ran.err.contains("next: try another --index"), "{}", ran.err);
 }
 
 #[tokio::test]
