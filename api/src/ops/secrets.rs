@@ -52,7 +52,7 @@ pub(crate) fn users(state: &State, specs: &Specs) -> BTreeMap<SecretName, Vec<St
     }
     for sequence in specs.sequences() {
         for name in sequence.secrets() {
-            add(&name, user_of(sequence));
+            add(name, user_of(sequence));
         }
     }
     users

@@ -193,13 +193,4 @@ mod tests {
             assert!(spec::load(files(apply, manifest)).unwrap().sequence("r").is_some(), "{apply}");
         }
     }
-
-    #[test]
-    fn a_spec_names_the_constant_secrets_of_its_manifests() {
-        let apply = "{file: m.yaml, set: {secrets.B: @, secret_files.c: shop/c}}";
-        let specs = spec::load(files(apply, "secrets: {A: shop/a, B: shop/b}")).unwrap();
-        assert_eq!(specs.warnings(), []);
-        let names: Vec<_> = specs.sequence("r").unwrap().secrets().iter().map(ToString::to_string).collect();
-        assert_eq!(names, ["shop/a", "shop/c"]);
-    }
 }

@@ -13,7 +13,7 @@ use super::{Backoff, Wait};
 use crate::{
     requests::{
         placement::locks::LockRule,
-        steps::{Action, ArgRules, Data, Frame, Scope, Step},
+        steps::{ArgRules, Data, Frame},
         triggers::{TriggerSpec, When},
     },
     secrets::{JobSecrets, SecretName, SecretRefs},
@@ -62,7 +62,7 @@ impl Sequence {
     }
 
     /// The secrets that it names itself, without those of the sequences that it calls.
-    pub fn secrets(&self) -> BTreeSet<SecretName> {
+    pub fn secrets(&self) -> BTreeSet<&SecretName> {
         let of_nodes = self.nodes.iter().filter_map(|node| Some(&node.secrets.as_ref()?.refs));
         let of_steps = self.frame.iter().flat_map(|frame| {
             frame.all_steps().map(|step| &step.environment.secrets).chain([&frame.environment.secrets])
@@ -71,14 +71,7 @@ impl Sequence {
             When::Webhook { secret } => Some(secret),
             When::Cron { .. } | When::After { .. } => None,
         });
-        let of_manifests = self.frame.iter().flat_map(|frame| frame.all_steps()).flat_map(manifest_secrets);
-        of_nodes
-            .chain(of_steps)
-            .flat_map(SecretRefs::names)
-            .chain(of_hooks)
-            .cloned()
-            .chain(of_manifests)
-            .collect()
+        of_nodes.chain(of_steps).flat_map(SecretRefs::names).chain(of_hooks).collect()
     }
 
     /// Whether it uses anything that clusters before [`crate::machine::versions::V4`] would ignore.
@@ -96,21 +89,6 @@ impl Sequence {
         let mut left: BTreeSet<usize> = node.deps.iter().copied().collect();
         iter::from_fn(move || left.pop_last().inspect(|place| left.extend(&self.nodes[*place].deps)))
     }
-}
-
-/// The secrets in the manifest that a step deploys, except those that an expression names.
-fn manifest_secrets(step: &Step) -> impl Iterator<Item = SecretName> {
-    let args = match &step.action {
-        Action::Job { job_type, args } if job_type.starts_with("lrp/") => args.fields(),
-        _ => &[],
-    };
-    args.iter()
-        .filter(|(arg, _)| &**arg == "lrp")
-        .flat_map(|(_, manifest)| manifest.fields())
-        .filter(|(field, _)| matches!(&**field, "secrets" | "secret_files"))
-        .flat_map(|(_, names)| names.fields())
-        .filter(|(_, name)| name.expressions().is_empty())
-        .filter_map(|(_, name)| name.render(&Scope::default()).ok()?.to_plain().parse().ok())
 }
 
 /// The options of a request type.
