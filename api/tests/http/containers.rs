@@ -251,9 +251,11 @@ async fn a_starting_instance_shows_its_pull_and_no_reader_sees_its_ticket() {
 async fn a_stopped_server_is_not_drained_and_is_still_asked_for_its_output() {
     let cluster = Cluster::with_database().await;
     cluster.node.output.write(2, key("db/0").unwrap(), OutputStream::Stdout, "bye");
+    let pinned = json!({ "image": "postgres:16", "cell": "cell-2", "instances": 0 });
+    cluster.call("PUT", "/cluster/v1/lrps/pinned", pinned, 202).await;
     cluster.propose(Command::NodeLeaving { incarnation: SECOND }).await;
     assert_eq!(cluster.diagnosis().await["stranded_lrps"], one("db", "cell-2 was stopped"));
-    let explained = cluster.get("/cluster/v1/lrps/db/explain").await.to_string();
+    let explained = cluster.get("/cluster/v1/lrps/pinned/explain").await.to_string();
     assert!(explained.contains("pinned to cell-2, which was stopped"), "{explained}");
 
     let term = cluster.node.cluster.view().state().term();
