@@ -23,7 +23,7 @@ const BATCH: usize = 512;
 /// After a plan, the placer rests this many times as long as the plan took. While the cluster is full, each
 /// report would otherwise cost a search of all machines.
 const REST_FACTOR: u32 = 4;
-/// The time between two searches for unmatched parts.
+/// The time between two searches for unmatched parts, and the longest between two plans.
 const SEARCH_EVERY: Duration = Duration::from_secs(5);
 /// The wait before a plan that changed nothing is proposed again, and between plans while a machine is late.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
@@ -64,7 +64,8 @@ async fn place(tools: &Tools) {
         let is_open = tokio::select! {
             changed = requests.next() => changed.is_some(),
             changed = nodes.changed() => changed.is_ok(),
-            () = sleep(TRY_AGAIN), if awaits_heartbeat => true,
+            // An announcement of changed requests may be lost.
+            () = sleep(if awaits_heartbeat { TRY_AGAIN } else { SEARCH_EVERY }) => true,
         };
         if !is_open {
             return;
