@@ -154,6 +154,7 @@ const OF_VOLUMES: &[&str] = &[
     "a volume moves",
     "an instance waits for the end of one with its volume or its port",
     "the directory of a used volume is missing",
+    "the usual address of an index is taken",
 ];
 
 const HAS_WORKERS: &str = "a run has workers";

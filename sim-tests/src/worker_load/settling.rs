@@ -5,7 +5,7 @@ use std::time::Duration;
 use capstan_model::{
     cluster::workers::WorkersCommand,
     ids::NodeId,
-    machine::{command::Command, state::State},
+    machine::{command::Command, state::State, versions},
     sometimes,
 };
 use capstan_node::net::link::Link;
@@ -28,7 +28,10 @@ pub(crate) async fn settle(world: &World, joining: JoinHandle<()>) {
     let (machines, start) = (&world.machines, Instant::now());
     loop {
         let state = machines.oracle.committed_state();
-        let mut found = (!joining.is_finished()).then(|| "a machine has not joined".to_owned());
+        // A server that has lost its data before the upgrade holds the cluster at a version without workers.
+        let may_join =
+            state.allows(versions::V4) || !machines.net.nodes().any(|node| machines.is_retired(node));
+        let mut found = (may_join && !joining.is_finished()).then(|| "a machine has not joined".to_owned());
         for worker in machines.workers() {
             if !is_back(world, &state, worker) {
                 found = Some(format!("node {worker} is not back: {:?}", state.workers.get(NodeId(worker))));
