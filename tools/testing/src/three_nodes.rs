@@ -316,6 +316,7 @@ impl Cluster {
         for node in [1, 2, 3] {
             let handle = cluster.node(node).clone();
             until("every node is ready", || handle.readiness().is_ready()).await;
+            until("the cluster has its id", || handle.cluster_id().is_some()).await;
         }
         cluster
     }
