@@ -155,6 +155,9 @@ async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
             InputError::from(Refusal::NeedsVersion { what: format!("the spec of {}", new.name) }).into()
         );
     }
+    for sequence in specs.sequences() {
+        sequence.check_version(api.parts.cluster.view().state()).map_err(InputError::from)?;
+    }
     if trigger_count(specs) > TRIGGERS_MAX {
         return Err(Rejection::TooMany { what: "triggers".to_owned(), count_max: TRIGGERS_MAX as u64 }.into());
     }

@@ -84,6 +84,7 @@ impl ApiError {
                 InputError::Browser(browsers::Refusal::OtherOrigin { .. }) => (S::FORBIDDEN, "other_origin"),
                 InputError::Browser(browsers::Refusal::UnknownHost { .. }) => (S::FORBIDDEN, "unknown_host"),
                 InputError::Body { .. } => INVALID_BODY,
+                InputError::Build(BuildError::NeedsVersion { .. }) => (S::CONFLICT, "version_held"),
                 InputError::Build(BuildError::NotCreated {
                     error: graph::CreateError::Unavailable(_),
                     ..

@@ -165,6 +165,7 @@ pub async fn build(
     (kind, args): (&str, &JsonMap),
     state: &State,
 ) -> Result<Built, BuildError> {
+    specs.sequence(kind).map_or(Ok(()), |spec| spec.check_version(state))?;
     // Each step of their builder evaluates expressions. The other builder takes many small steps.
     let has_steps = specs.sequence(kind).is_some_and(|spec| spec.frame.is_some());
     let (entropy, kind, args) = (Arc::clone(entropy), kind.to_owned(), args.clone());

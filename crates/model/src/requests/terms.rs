@@ -160,7 +160,9 @@ impl RequestPolicy {
     /// Whether it has a field of cluster version 5.
     pub(crate) fn needs_v5(&self) -> bool {
         self.data_stays
-            || self.frame.as_ref().is_some_and(|frame| !frame.private.is_empty())
+            || self.frame.as_ref().is_some_and(|frame| {
+                !frame.private.is_empty() || frame.workspace_demand.is_some() || frame.v5_key().is_some()
+            })
             || self.retry_of.as_ref().is_some_and(|retry_of| !retry_of.ends.is_empty())
     }
 

@@ -14,7 +14,7 @@ use crate::{
         nodes::NodeRecord,
     },
     ids::{NodeId, RequestId},
-    machine::state::State,
+    machine::{encoding::added, state::State, versions},
     requests::{
         build::chain::{JobPlace, JobTypes, ValidChain},
         job::is_noop,
@@ -56,7 +56,14 @@ pub struct Needs {
     pub selector: Selector,
     /// Sorted.
     pub job_types: Vec<Arc<str>>,
+    /// Set for steps with a key of cluster version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub demand: Option<Arc<Demand>>,
 }
+
+/// What a host must have beside version 5.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Demand {}
 
 /// The parts of a request that is being built. Equal ones are stored once, unless their jobs share a host.
 #[derive(Default)]
@@ -90,6 +97,7 @@ enum Obstacle<'a> {
     Drained,
     NoSlots,
     NoJobType(&'a str),
+    TooOld,
 }
 
 impl fmt::Display for Obstacle<'_> {
@@ -99,6 +107,7 @@ impl fmt::Display for Obstacle<'_> {
             Self::Drained => f.write_str("is drained or stopping"),
             Self::NoSlots => f.write_str("has no job slots"),
             Self::NoJobType(job_type) => write!(f, "lacks the job type {job_type}"),
+            Self::TooOld => f.write_str("runs a version of Capstan that lacks a key of the step"),
         }
     }
 }
@@ -107,13 +116,21 @@ impl Needs {
     pub(crate) fn new(selector: Selector, job_types: Vec<Arc<str>>) -> Self {
         let names = selector.terms().find(|(key, names)| ***key == *NAME && names.len() == 1);
         let name = names.map(|(_, names)| names[0].clone());
-        Self { name, selector, job_types }
+        Self { name, selector, job_types, demand: None }
     }
 
-    /// Whether a machine has the labels and the job types.
+    /// Whether a machine meets them, whatever runs there now.
     pub(crate) fn fit(&self, state: &State, record: &NodeRecord) -> bool {
         (state.matches(record.incarnation.node, &self.selector) || mutant!("part-labels-not-rechecked"))
-            && self.job_types.iter().all(|job_type| ownership::offers(record, job_type))
+            && self.unmet(state, record).is_none()
+    }
+
+    fn unmet(&self, state: &State, record: &NodeRecord) -> Option<Obstacle<'_>> {
+        if let Some(missing) = self.job_types.iter().find(|job_type| !ownership::offers(record, job_type)) {
+            return Some(Obstacle::NoJobType(missing));
+        }
+        self.demand.as_ref()?;
+        (!state.allows_on(record.incarnation.node, versions::V5)).then_some(Obstacle::TooOld)
     }
 }
 
@@ -184,14 +201,13 @@ impl LiveRequest {
 impl State {
     /// The machines that can host a new part with these needs, with or without a free slot.
     pub(crate) fn hosts_for<'a>(&'a self, needs: &'a Needs) -> impl Iterator<Item = &'a NodeRecord> {
-        let able =
-            self.matching(&needs.selector).filter(|node| self.obstacle(*node, &needs.job_types).is_none());
+        let able = self.matching(&needs.selector).filter(|node| self.obstacle(*node, Some(needs)).is_none());
         able.filter_map(|node| self.record(node))
     }
 
     /// Whether a machine takes new parts at all.
     pub(super) fn takes_parts(&self, node: NodeId) -> bool {
-        self.obstacle(node, &[]).is_none()
+        self.obstacle(node, None).is_none()
     }
 
     /// Why no machine can host a part; `None` if one can, as soon as it has a free slot.
@@ -199,7 +215,7 @@ impl State {
         if self.hosts_for(needs).next().is_some() {
             return None;
         }
-        let Some(obstacles) = self.obstacles(&needs.selector, &needs.job_types) else {
+        let Some(obstacles) = self.obstacles(&needs.selector, Some(needs)) else {
             return Some(self.why_unmatched(&needs.selector));
         };
         Some(match needs.selector.is_empty() {
@@ -216,7 +232,7 @@ impl State {
         let target = |node| Target { name: self.name(node), is_down: !self.takes_parts(node) };
         let mut targets: Vec<Target> = self.matching(selector).map(target).collect();
         targets.sort_by(|a, b| a.name.cmp(&b.name));
-        match self.obstacles(selector, &[]) {
+        match self.obstacles(selector, None) {
             None if targets.is_empty() => Err(TargetsError::NoneMatches(self.why_unmatched(selector))),
             Some(down) if targets.iter().all(|target| target.is_down) => Err(TargetsError::AllDown(down)),
             Some(down) if !skip_down => Err(TargetsError::SomeDown(down)),
@@ -224,10 +240,9 @@ impl State {
         }
     }
 
-    /// Lists the matching machines that cannot run jobs of these types; `None` if there are none.
-    fn obstacles(&self, selector: &Selector, job_types: &[Arc<str>]) -> Option<String> {
-        let mut all =
-            self.matching(selector).filter_map(|node| Some((node, self.obstacle(node, job_types)?)));
+    /// Lists the matching machines that cannot run jobs with these needs; `None` if there are none.
+    fn obstacles(&self, selector: &Selector, needs: Option<&Needs>) -> Option<String> {
+        let mut all = self.matching(selector).filter_map(|node| Some((node, self.obstacle(node, needs)?)));
         let mut named: Vec<String> = all
             .by_ref()
             .take(NAMED)
@@ -237,7 +252,7 @@ impl State {
         (!named.is_empty()).then(|| named.join(", "))
     }
 
-    fn obstacle<'a>(&self, node: NodeId, job_types: &'a [Arc<str>]) -> Option<Obstacle<'a>> {
+    fn obstacle<'a>(&self, node: NodeId, needs: Option<&'a Needs>) -> Option<Obstacle<'a>> {
         let Some(record) = self.record(node).filter(|record| !record.lost && !self.is_unreachable(node))
         else {
             return Some(Obstacle::Unreachable);
@@ -248,8 +263,7 @@ impl State {
         if record.slots == 0 {
             return Some(Obstacle::NoSlots);
         }
-        let missing = job_types.iter().find(|job_type| !ownership::offers(record, job_type));
-        missing.map(|job_type| Obstacle::NoJobType(job_type))
+        needs?.unmet(self, record)
     }
 
     /// Whether the leader has marked the cell of a node as unreachable. That happens before the node is lost.

@@ -47,6 +47,7 @@ impl Frame {
     ) -> Result<(ValidChain, RequestPolicy), StepError> {
         if self.workspace == Workspace::Own {
             self.workspace_types = self.find_workspace_types();
+            self.workspace_demand = self.v5_key().map(|_| Arc::default());
         }
         let count = match &self.shape {
             Shape::Each { items, .. } => items.len(),

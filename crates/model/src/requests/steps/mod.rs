@@ -7,7 +7,7 @@
 //!
 //! * `expression`, `template`, `body`: `${{ … }}` and the values that contain it. Apply never evaluates them.
 //! * `args`: the types of args. `chain`: the jobs of a frame. `build`: a new request.
-//! * `placement`: the machines on which steps run.
+//! * `placement`: the machines on which steps run. `version`: the keys that older nodes lack.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
 
 mod args;
@@ -19,6 +19,7 @@ mod expression;
 mod placement;
 mod run;
 mod template;
+mod version;
 mod work;
 
 use std::{
@@ -45,7 +46,7 @@ use crate::{
     requests::{
         build::chain::JobPlace,
         json::{JsonMap, JsonText},
-        placement::locks::LockRule,
+        placement::{locks::LockRule, parts::Demand},
         spec::{Backoff, Wait},
     },
     secrets::SecretRefs,
@@ -80,6 +81,9 @@ pub struct Frame {
     /// The job types that the host of its workspace must offer, sorted.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub workspace_types: Vec<Arc<str>>,
+    /// What else that host must have.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub workspace_demand: Option<Arc<Demand>>,
     /// The outputs that only its own steps read, as `STEP.OUTPUT`. Its parent does not get them.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub private: BTreeSet<Arc<str>>,

@@ -81,7 +81,13 @@ impl Frame {
             Workspace::IfAlive(_) => (vec![job_type.clone()], Sharing::Workspace),
             Workspace::Own | Workspace::Of(_) => (self.workspace_types.clone(), Sharing::Workspace),
         };
-        Ok((Needs::new(selector, job_types), sharing))
+        let demand = match self.workspace {
+            Workspace::None | Workspace::IfAlive(_) => {
+                step.v5_key().or(self.environment.v5_key()).map(|_| Arc::default())
+            }
+            Workspace::Own | Workspace::Of(_) => self.workspace_demand.clone(),
+        };
+        Ok((Needs { demand, ..Needs::new(selector, job_types) }, sharing))
     }
 
     /// The types of all jobs that may run in the workspace of this frame, sorted.

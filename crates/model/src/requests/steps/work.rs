@@ -192,6 +192,7 @@ impl<'a> StepTry<'a> {
             item: self.frame.item(self.job).cloned(),
             is_ad_hoc: self.frame.is_ad_hoc,
             workspace_types: self.frame.workspace_types.clone(),
+            workspace_demand: self.frame.workspace_demand.clone(),
             ..Frame::default()
         };
         if self.state.allows(versions::V5) {

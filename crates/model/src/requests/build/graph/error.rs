@@ -87,6 +87,10 @@ pub enum BuildError {
     /// Wrong args of a request in the steps format, a value that follows from args, or the machines of `everywhere`.
     #[error("{0}")]
     Invalid(String),
+    #[error(
+        "'{key}' in the spec of {request_type} needs cluster version 5, because older nodes would ignore it: upgrade all nodes, and run capstan cluster finalize"
+    )]
+    NeedsVersion { request_type: Arc<str>, key: &'static str },
 }
 
 /// The fault of lists to expand over.
