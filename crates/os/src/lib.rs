@@ -1,5 +1,6 @@
 //! File operations that the node, the guardian, containers and the CLI share.
 
+pub mod archive;
 mod draft;
 pub mod socket_files;
 

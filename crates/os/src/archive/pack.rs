@@ -1,0 +1,113 @@
+//! Writes the selected part of a directory as an archive.
+
+use std::{
+    ffi::{OsStr, OsString},
+    fs::{File, Metadata},
+    io::{self, Read, Write},
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    path::Path,
+};
+
+use flate2::{Compression, write::GzEncoder};
+use rustix::{
+    fs::{Dir, Mode, OFlags, readlinkat},
+    io::Errno,
+};
+use tar::{Builder, EntryType, Header};
+
+use super::{ArchiveError, EntryError, MODE_MASK, PATH_DEPTH_MAX, Totals, check_link, open};
+
+pub struct Packer<'a> {
+    tar: Builder<GzEncoder<&'a mut dyn Write>>,
+    select: &'a mut dyn FnMut(&Path) -> Option<bool>,
+    totals: Totals,
+}
+
+impl<'a> Packer<'a> {
+    /// Returns the number of entries. `select` says whether a relative path belongs into the archive; `None` if
+    /// nothing below it does either.
+    ///
+    /// # Errors
+    /// The bytes so far are then worthless.
+    pub fn pack(
+        top: &Path,
+        select: &'a mut dyn FnMut(&Path) -> Option<bool>,
+        to: &'a mut dyn Write,
+    ) -> Result<u32, ArchiveError> {
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let top = rustix::fs::open(top, flags, Mode::empty()).map_err(io::Error::from)?;
+        let tar = Builder::new(GzEncoder::new(to, Compression::fast()));
+        let mut packer = Self { tar, select, totals: Totals::default() };
+        packer.visit_all(&top.into(), Path::new(""))?;
+        packer.tar.into_inner()?.finish()?.flush()?;
+        Ok(packer.totals.entries)
+    }
+
+    fn visit_all(&mut self, directory: &File, path: &Path) -> Result<(), ArchiveError> {
+        names(directory)?.iter().try_for_each(|name| self.visit(directory, name, &path.join(name)))
+    }
+
+    fn visit(&mut self, parent: &File, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
+        let Some(is_taken) = (self.select)(path) else { return Ok(()) };
+        let at = |error: EntryError| ArchiveError::Entry(path.to_owned(), error);
+        if path.iter().count() > PATH_DEPTH_MAX {
+            return Err(at(EntryError::TooDeep));
+        }
+        if is_taken {
+            let entry = open(parent, name, OFlags::PATH).map_err(|errno| at(errno.into()))?;
+            let metadata = entry.metadata()?;
+            self.totals.add(metadata.len(), parent)?;
+            self.append(parent, name, path, &metadata).map_err(at)?;
+        }
+        match open(parent, name, OFlags::DIRECTORY) {
+            Ok(directory) => self.visit_all(&directory, path),
+            // Other steps of a workspace may remove their files at any time.
+            Err(Errno::NOTDIR | Errno::LOOP | Errno::NOENT) => Ok(()),
+            Err(errno) => Err(at(errno.into())),
+        }
+    }
+
+    fn append(
+        &mut self,
+        parent: &File,
+        name: &OsStr,
+        path: &Path,
+        metadata: &Metadata,
+    ) -> Result<(), EntryError> {
+        let mut header = Header::new_gnu();
+        header.set_mode(metadata.mode() & MODE_MASK);
+        header.set_mtime(metadata.mtime().try_into().unwrap_or(0));
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_size(if metadata.is_file() { metadata.len() } else { 0 });
+        if metadata.is_dir() {
+            header.set_entry_type(EntryType::Directory);
+            Ok(self.tar.append_data(&mut header, path, io::empty())?)
+        } else if metadata.is_symlink() {
+            let target = readlinkat(parent, name, Vec::new())?;
+            let target = Path::new(OsStr::from_bytes(target.to_bytes()));
+            check_link(path, target)?;
+            header.set_entry_type(EntryType::Symlink);
+            Ok(self.tar.append_link(&mut header, path, target)?)
+        } else if metadata.is_file() {
+            // A log may still grow.
+            let mut content = open(parent, name, OFlags::RDONLY)?.take(metadata.len());
+            header.set_entry_type(EntryType::Regular);
+            self.tar.append_data(&mut header, path, &mut content)?;
+            if content.limit() == 0 { Ok(()) } else { Err(EntryError::Truncated) }
+        } else {
+            Err(EntryError::Special)
+        }
+    }
+}
+
+/// Sorted, so that equal files give equal archives.
+fn names(directory: &File) -> io::Result<Vec<OsString>> {
+    let mut names = Vec::new();
+    for entry in Dir::read_from(directory)? {
+        names.push(OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned());
+    }
+    names.retain(|name| name != "." && name != "..");
+    names.sort();
+    Ok(names)
+}
