@@ -111,6 +111,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::StartChild(_)
         | Command::PlaceParts(_)
         | Command::FailUnmatched(_)
+        | Command::Blobs(_)
         | Command::AcceptTry(_)
         | Command::SetImpaired { .. }
         | Command::Secrets(_)
@@ -357,7 +358,9 @@ fn setting_after(setting: &Setting) -> Option<Setting> {
         Setting::Voters(_) => Some(Setting::VoterSilentMinutes(300)),
         Setting::VoterSilentMinutes(_) => Some(Setting::ForgetAfterHours(300)),
         Setting::ForgetAfterHours(_) => Some(Setting::PlainHttp(PlainHttp::Loopback)),
-        Setting::PlainHttp(_) => None,
+        Setting::PlainHttp(_) => Some(Setting::ArtifactDays(300)),
+        Setting::ArtifactDays(_) => Some(Setting::BlobQuotaMb(300)),
+        Setting::BlobQuotaMb(_) => None,
     }
 }
 

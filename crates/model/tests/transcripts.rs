@@ -321,6 +321,7 @@ fn describe_event(event: &Event) -> String {
         Event::VersionRaised { to } => format!("cluster raised to version {to}"),
         Event::Secrets(event) => format!("{event:?}"),
         Event::WorkerChanged { .. } | Event::LabelsChanged { .. } => format!("{event:?}"),
+        Event::Blob(event) => format!("{event:?}"),
         Event::Volume(event) => format!("{event:?}"),
         Event::Trigger(event) => format!("{event:?}"),
         Event::Members(event) => format!("{event:?}"),

@@ -47,7 +47,7 @@ pub(crate) struct Effects {
     pub(crate) requests: BTreeSet<RequestId>,
     /// Set if a node was drained, is leaving or was lost. Then the tries of its requests must stop.
     pub(crate) owner_changed: bool,
-    /// Set if anything but variables and requests changed.
+    /// Set if anything but variables, blobs and requests changed.
     pub(crate) nodes_changed: bool,
 }
 
@@ -57,7 +57,7 @@ impl Effects {
             Event::Workflow(event) => {
                 self.requests.insert(event.request());
             }
-            Event::VariablePut { .. } | Event::VariableDeleted { .. } => {}
+            Event::VariablePut { .. } | Event::VariableDeleted { .. } | Event::Blob(_) => {}
             Event::NodeDrained { .. } | Event::NodeLeaving { .. } | Event::NodeLost { .. } => {
                 (self.owner_changed, self.nodes_changed) = (true, true);
             }

@@ -203,6 +203,7 @@ impl EventLog {
             Event::Secrets(_)
             | Event::Trigger(_)
             | Event::Volume(_)
+            | Event::Blob(_)
             | Event::ClusterFounded(_)
             | Event::SessionEnded { .. }
             | Event::SettingChanged(_)

@@ -49,6 +49,7 @@ const LATER_TABLES: &[(Table, u32)] = &[
     (Table::HighestWorker, V4),
     (Table::Labels, V4),
     (Table::Host, V4),
+    (Table::Blob, V5),
 ];
 
 /// A cluster begins at the first version. Its version changes only in an entry without commands, and no
@@ -148,6 +149,7 @@ fn since(command: &Command) -> u32 {
         Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => V4,
         Command::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => V5,
         Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => V4,
+        Command::Blobs(_) => V5,
         Command::Lrp(LrpCommand::Rebalance { .. }) => V4,
         Command::Lrp(LrpCommand::Attach { .. }) | Command::AcceptTry(_) | Command::SetImpaired { .. } => V5,
         _ => FIRST,

@@ -151,6 +151,7 @@ impl Operation {
             | Command::EndSuspended { .. }
             | Command::PlaceParts(_)
             | Command::FailUnmatched(_)
+            | Command::Blobs(_)
             | Command::AcceptTry(_)
             | Command::SetImpaired { .. }
             | Command::Expire(_)

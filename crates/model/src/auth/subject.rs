@@ -79,6 +79,7 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         | Command::EndSuspended { .. }
         | Command::PlaceParts(_)
         | Command::FailUnmatched(_)
+        | Command::Blobs(_)
         | Command::AcceptTry(_)
         | Command::SetImpaired { .. }
         | Command::Expire(_)

@@ -188,6 +188,10 @@ settings! {
     forget_after_hours: ForgetAfterHours(u32) = 0, Bounds::Numbers(0..=8_760);
     /// Callers that may use plain HTTP
     plain_http: PlainHttp(PlainHttp) = PlainHttp::Anywhere, Bounds::Words(&["loopback", "anywhere"]);
+    /// Days for which artifacts are kept after the end of their request
+    artifact_days: ArtifactDays(u32) = 7, Bounds::Numbers(0..=3_650);
+    /// MiB of artifacts that the blob store takes; each server keeps all of them
+    blob_quota_mb: BlobQuotaMb(u32) = 10_240, Bounds::Numbers(0..=100_000_000);
 }
 
 /// Hours and days are counted in log time.
@@ -244,6 +248,14 @@ impl Settings {
     /// The callers that may use plain HTTP.
     pub fn plain_http(&self) -> PlainHttp {
         self.plain_http
+    }
+
+    pub fn artifact_age_max(&self) -> Duration {
+        DAY * self.artifact_days
+    }
+
+    pub fn blob_quota_bytes(&self) -> u64 {
+        crate::blobs::MIB * u64::from(self.blob_quota_mb)
     }
 
     /// The settings of a node that has read no rows yet.
@@ -303,6 +315,7 @@ impl Setting {
             | Self::VoterSilentMinutes(_)
             | Self::ForgetAfterHours(_)
             | Self::PlainHttp(_) => versions::MEMBERS,
+            Self::ArtifactDays(_) | Self::BlobQuotaMb(_) => versions::V5,
         }
     }
 
@@ -401,6 +414,16 @@ mod tests {
         assert_eq!(settings.plain_http(), PlainHttp::Anywhere);
         let newer = settings.all().into_iter().filter(|setting| setting.since() > versions::FIRST);
         let names: Vec<_> = newer.map(|setting| setting.name()).collect();
-        assert_eq!(names, ["voters", "voter_silent_minutes", "forget_after_hours", "plain_http"]);
+        assert_eq!(
+            names,
+            [
+                "voters",
+                "voter_silent_minutes",
+                "forget_after_hours",
+                "plain_http",
+                "artifact_days",
+                "blob_quota_mb"
+            ]
+        );
     }
 }

@@ -218,6 +218,7 @@ impl PublicEvent {
             | Event::Trigger(_)
             | Event::Secrets(_)
             | Event::Volume(_)
+| Event::Blob(_)
             | Event::ClusterFounded(_)
             | Event::BudgetReported { .. } | Event::NodeImpaired { .. }
             | Event::SessionEnded { .. }

@@ -10,6 +10,7 @@ use std::ops::Add;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    blobs::BlobCommand,
     cluster::{labels::MachineNames, workers::WorkersCommand},
     ids::{NodeId, RequestId},
     machine::{command::Command, event::Event, rejection::Rejection, rows::Table, state::State, versions},
@@ -238,6 +239,8 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
             state.variables.get(name).is_none_or(|old| old.value.len() < value.len())
         }
         Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
+        // A blob outlives its request.
+        Command::Blobs(BlobCommand::Reserve { blob, .. }) => state.blobs.get(*blob).is_none(),
         Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.is_ok(),
         Command::Volume(VolumeCommand::Create { .. })
         | Command::Workers(WorkersCommand::Invite(_) | WorkersCommand::Admit(_)) => !events.is_empty(),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::{AuthCommand, Author},
+    blobs::BlobCommand,
     cluster::{
         members::{KeyHash, MembersCommand, Raise},
         settings::Setting,
@@ -154,6 +155,7 @@ pub enum Command {
         incarnation: Incarnation,
         is_impaired: bool,
     },
+    Blobs(BlobCommand),
 }
 
 /// A condition that a variable must meet for a write.
@@ -365,6 +367,7 @@ impl Command {
             | Self::FailUnmatched(_)
             | Self::AcceptTry(_)
             | Self::SetImpaired { .. }
+            | Self::Blobs(_)
             | Self::Expire(_) => true,
             Self::PutVariable { .. }
             | Self::DeleteVariable { .. }
@@ -434,6 +437,7 @@ impl Command {
             Self::Auth(command) => command.since(),
             Self::Members(_) if mutant!("new-command-ungated") => versions::FIRST,
             Self::Members(command) => command.since(),
+            Self::Blobs(_) => versions::V5,
             Self::Release => versions::MEMBERS,
             Self::Trigger(command) => command.since(),
             Self::ReportBudget { .. }

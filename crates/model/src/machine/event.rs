@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::{
     auth::AuthEvent,
+    blobs::BlobEvent,
     cluster::{
         Cluster, labels::Labels, members::MembersEvent, new_cluster::Unreleased, settings::Setting,
         workers::Worker,
@@ -107,6 +108,7 @@ pub enum Event {
     Secrets(SecretsEvent),
     Trigger(TriggerEvent),
     Volume(VolumeEvent),
+    Blob(BlobEvent),
     /// A worker was admitted, changed, or forgotten (`None`). The events of nodes change its record.
     WorkerChanged {
         node: NodeId,

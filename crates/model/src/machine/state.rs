@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::Auth,
+    blobs::Blobs,
     cluster::{
         self, Cluster,
         labels::LabelTable,
@@ -79,6 +80,7 @@ pub struct State {
     pub secrets: Secrets,
     pub triggers: Triggers,
     pub volumes: Volumes,
+    pub blobs: Blobs,
     /// The range of public events that are kept as rows.
     pub history: History,
     /// The range of finished requests that are kept as rows.
@@ -322,6 +324,7 @@ impl State {
             Table::Triggers | Table::Trigger | Table::PendingTrigger => {
                 self.triggers.load_row(table, key, value)?;
             }
+            Table::Blob => self.blobs.load_row(key, value)?,
             Table::Volume => self.volumes.load_row(key, value)?,
             Table::Worker | Table::HighestWorker => self.workers.load_row(table, key, value)?,
             Table::Labels => self.labels.load_row(key, value)?,
@@ -377,12 +380,14 @@ impl State {
             Event::SettingChanged(setting) => self.settings.evolve(*setting, sink),
             Event::Workflow(event) => {
                 self.requests.evolve(event, sink);
+                self.blobs.follow_request(event, sink);
                 if let WorkflowEvent::RequestEnded { request, is_child: false, .. } = event {
                     self.archive.record(*request, sink);
                 }
             }
             Event::Secrets(event) => self.secrets.evolve(event, sink),
             Event::Trigger(event) => self.triggers.evolve(event, sink),
+            Event::Blob(event) => self.blobs.evolve(event, sink),
             Event::Volume(event) => self.volumes.evolve(event, sink),
             Event::Lrp(event) => {
                 self.lrps.evolve(event, sink);
@@ -395,7 +400,10 @@ impl State {
             Event::SpecsPushed { version, texts } => self.specs.evolve_pushed(version, texts, sink),
             Event::SpecsDropped { number } => self.specs.evolve_dropped(*number, sink),
             Event::VersionRaised { to } => cluster::evolve_raised(&mut self.cluster, *to, sink),
-            Event::Members(event) => self.members.evolve(event, sink),
+            Event::Members(event) => {
+                self.members.evolve(event, sink);
+                self.blobs.follow_members(event, sink);
+            }
             Event::NewCluster { cluster, unreleased } => {
                 new_cluster::evolve(self, *cluster, *unreleased, sink);
             }
@@ -430,6 +438,7 @@ impl State {
         self.secrets.dump(sink);
         self.triggers.dump(sink);
         self.volumes.dump(sink);
+        self.blobs.dump(sink);
         History::default().replace_with(&self.history, sink);
         Archive::default().replace_with(&self.archive, sink);
     }

@@ -15,7 +15,7 @@ mod once;
 mod panics;
 
 use crate::{
-    auth,
+    auth, blobs,
     cluster::{self, members, new_cluster, nodes, settings, workers},
     history,
     ids::CommandId,
@@ -126,6 +126,9 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
                 .map(|event| event.map(Event::Secrets).into_iter().collect()),
         ),
         Command::Trigger(command) => triggers::handle(state, at, command),
+        Command::Blobs(command) => done(
+            blobs::handle(state, at, command).map(|events| events.into_iter().map(Event::Blob).collect()),
+        ),
         Command::Volume(command) => {
             done(volumes::handle(state, command).map(|event| event.map(Event::Volume).into_iter().collect()))
         }
@@ -202,6 +205,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         | Event::Secrets(_)
         | Event::Trigger(_)
         | Event::Volume(_)
+        | Event::Blob(_)
         | Event::WorkerChanged { .. }
         | Event::NewCluster { .. } => vec![],
     }

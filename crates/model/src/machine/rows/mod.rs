@@ -123,6 +123,8 @@ pub enum Table {
     Volume = 0x3c,
     /// By node id: the name and the labels of a machine.
     Labels = 0x3d,
+    /// By SHA-256, size: the users and the holders of a blob.
+    Blob = 0x3e,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -167,7 +169,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 67] = [
+    const ALL: [Self; 68] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -216,6 +218,7 @@ impl Table {
         Self::PendingTrigger,
         Self::Volume,
         Self::Labels,
+        Self::Blob,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

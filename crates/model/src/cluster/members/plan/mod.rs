@@ -175,7 +175,9 @@ impl Situation<'_> {
         let forget_after = self.state.settings.forget_after();
         let is_forgotten =
             seen.zip(forget_after).is_some_and(|(seen, forget_after)| seen.silence >= forget_after);
-        (is_unwanted || is_forgotten) && !self.state.has_work(record.incarnation)
+        (is_unwanted || is_forgotten)
+            && !self.state.has_work(record.incarnation)
+            && !self.state.blobs.need(node, self.voters)
     }
 
     fn member(&self, node: NodeId) -> Option<&Present> {

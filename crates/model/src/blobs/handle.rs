@@ -1,0 +1,128 @@
+//! The commands about blobs, and the decisions on them. Repeats change nothing.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::{BLOB_BYTES_MAX, BLOBS_MAX, Blob, BlobId};
+use crate::{
+    ids::{NodeId, RequestId},
+    machine::{rejection::Rejection, state::State},
+    requests,
+    time::Timestamp,
+};
+
+/// One command reports or removes so many blobs. Further ones follow.
+pub const BATCH_BLOBS: usize = 1_024;
+/// A blob that so many requests have uploaded forgets the oldest finished ones.
+const REQUESTS_KEPT: usize = 16;
+
+/// New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BlobCommand {
+    /// Makes room for a blob, and keeps it for the root of a live request.
+    Reserve { blob: BlobId, request: RequestId },
+    /// A majority of the voters has the blob. They checked their files after the log index `seen`.
+    Commit { blob: BlobId, seen: u64, holders: BTreeSet<NodeId> },
+    /// A server has found that its files differ from the State of the log index `seen`.
+    Report { node: NodeId, seen: u64, held: Vec<BlobId>, missing: Vec<BlobId> },
+    /// Removes blobs that are [`expired`]. Proposed by the leader.
+    Expire,
+}
+
+/// A row was added, changed, or removed (`None`).
+#[derive(Debug, Clone, PartialEq)]
+pub struct BlobEvent {
+    pub id: BlobId,
+    pub now: Option<Arc<Blob>>,
+}
+
+impl BlobEvent {
+    pub(super) fn changed(id: BlobId, before: &Blob, change: impl FnOnce(&mut Blob)) -> Self {
+        let mut now = before.clone();
+        change(&mut now);
+        Self { id, now: Some(Arc::new(now)) }
+    }
+}
+
+pub(crate) fn handle(
+    state: &State,
+    at: Timestamp,
+    command: &BlobCommand,
+) -> Result<Vec<BlobEvent>, Rejection> {
+    let row = |id: BlobId, seen: u64| state.blobs.get(id).filter(|blob| blob.created <= seen);
+    Ok(match command {
+        BlobCommand::Reserve { blob, request } => vec![reserve(state, at, *blob, *request)?],
+        BlobCommand::Commit { blob: id, seen, holders } => {
+            // The leader may have decided already that a leaving server has no blob that others need.
+            let all_stay = !holders.iter().any(|node| state.is_leaving(*node) || state.is_gone(*node));
+            let commit = |blob: &mut Blob| {
+                blob.is_committed = true;
+                blob.holders.extend(holders);
+            };
+            Vec::from_iter(
+                row(*id, *seen).filter(|_| all_stay).map(|blob| BlobEvent::changed(*id, blob, commit)),
+            )
+        }
+        BlobCommand::Report { node, .. } if state.is_gone(*node) => vec![],
+        BlobCommand::Report { node, seen, held, missing } => {
+            let committed = |id: &BlobId| Some((*id, row(*id, *seen).filter(|blob| blob.is_committed)?));
+            let held = held.iter().filter_map(committed);
+            let held =
+                held.map(|(id, blob)| BlobEvent::changed(id, blob, |blob| _ = blob.holders.insert(*node)));
+            let missing = missing.iter().filter_map(committed);
+            let missing =
+                missing.map(|(id, blob)| BlobEvent::changed(id, blob, |blob| _ = blob.holders.remove(node)));
+            held.chain(missing).collect()
+        }
+        BlobCommand::Expire => {
+            expired(state, at).take(BATCH_BLOBS).map(|id| BlobEvent { id, now: None }).collect()
+        }
+    })
+}
+
+fn reserve(state: &State, at: Timestamp, id: BlobId, request: RequestId) -> Result<BlobEvent, Rejection> {
+    let root = requests::run::handle::find(state, request)?.root();
+    let known = state.blobs.get(id);
+    if known.is_none_or(Blob::is_lost) {
+        check_room(state, id)?;
+    }
+    let (holders, requests) = Default::default();
+    let new = Blob { created: state.index(), is_committed: false, holders, requests, used_at: at };
+    Ok(BlobEvent::changed(id, known.unwrap_or(&new), |blob| {
+        blob.is_committed = !blob.holders.is_empty();
+        blob.requests.insert(root);
+        let finished = blob.requests.iter().copied().filter(|user| state.requests.get(user).is_none());
+        let forgotten: BTreeSet<RequestId> = finished.rev().skip(REQUESTS_KEPT).collect();
+        blob.requests.retain(|user| !forgotten.contains(user));
+    }))
+}
+
+fn check_room(state: &State, id: BlobId) -> Result<(), Rejection> {
+    let too_large =
+        |what: &str, bytes, bytes_max| Err(Rejection::TooLarge { what: what.to_owned(), bytes, bytes_max });
+    if id.bytes > BLOB_BYTES_MAX {
+        return too_large("a blob", id.bytes, BLOB_BYTES_MAX);
+    }
+    let (bytes, quota) = (state.blobs.bytes() + id.bytes, state.settings.blob_quota_bytes());
+    if bytes > quota && !mutant!("blob-quota-ignored") {
+        sometimes!("the quota refuses a blob");
+        return too_large("the blob store", bytes, quota);
+    }
+    if state.blobs.count() >= BLOBS_MAX {
+        let what = "artifacts: lower the setting artifact_days".to_owned();
+        return Err(Rejection::TooMany { what, count_max: BLOBS_MAX as u64 });
+    }
+    Ok(())
+}
+
+/// The blobs that no live request uses, and whose retention is over. An upload that failed has none.
+pub fn expired(state: &State, now: Timestamp) -> impl Iterator<Item = BlobId> {
+    let is_live =
+        move |request: &RequestId| state.requests.get(request).is_some() && !mutant!("used-blob-expires");
+    let is_expired = move |blob: &Blob| {
+        let retention = if blob.is_committed { state.settings.artifact_age_max() } else { Duration::ZERO };
+        state.has_waited(blob.used_at, retention, now) && !blob.requests.iter().any(is_live)
+    };
+    state.blobs.iter().filter(move |(_, blob)| is_expired(blob)).map(|(id, _)| id)
+}

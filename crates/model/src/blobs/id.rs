@@ -1,0 +1,80 @@
+//! The name of a blob.
+
+use std::{fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{self, InvalidId},
+    machine::sha256,
+};
+
+/// Written as `HEX-BYTES`. As in Bazel's remote cache, the size is a part of the name. So an upload that claims a
+/// wrong size cannot take the place of the real content.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BlobId {
+    pub sha256: [u8; 32],
+    pub bytes: u64,
+}
+
+impl BlobId {
+    pub fn of(content: &[u8]) -> Self {
+        Self { sha256: sha256::of(content), bytes: content.len() as u64 }
+    }
+}
+
+impl fmt::Display for BlobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.sha256.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+        write!(f, "-{}", self.bytes)
+    }
+}
+
+impl fmt::Debug for BlobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl FromStr for BlobId {
+    type Err = InvalidId;
+
+    fn from_str(text: &str) -> Result<Self, InvalidId> {
+        let read = |(hex, bytes): (&str, &str)| {
+            Some(Self { sha256: ids::from_hex(hex)?, bytes: bytes.parse().ok()? })
+        };
+        text.split_once('-')
+            .and_then(read)
+            .ok_or_else(|| ids::invalid(text, "a SHA-256 in hex, a dash and a size"))
+    }
+}
+
+/// Computes the id of content that arrives in chunks.
+#[derive(Clone)]
+pub struct BlobHasher {
+    context: ring::digest::Context,
+    bytes: u64,
+}
+
+impl Default for BlobHasher {
+    fn default() -> Self {
+        Self { context: ring::digest::Context::new(&ring::digest::SHA256), bytes: 0 }
+    }
+}
+
+impl BlobHasher {
+    pub fn update(&mut self, chunk: &[u8]) {
+        self.context.update(chunk);
+        self.bytes += chunk.len() as u64;
+    }
+
+    /// The size of all chunks so far.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn id(&self) -> BlobId {
+        let digest = self.context.clone().finish();
+        BlobId { sha256: digest.as_ref().try_into().expect("the hash has 32 bytes"), bytes: self.bytes }
+    }
+}

@@ -1,0 +1,182 @@
+//! Blobs: files that are too large for the log, by the hash of their content. Servers keep them beside their data.
+//!
+//! State has a row for each: the requests that use it, and the servers that have it. An upload *reserves* its
+//! row within the quota, and *commits* it once a majority of the voters has the file. Only then may anything refer
+//! to the blob. A file without a row is garbage (`docs/design/adr/0052-the-blob-store.md`).
+
+mod error;
+mod handle;
+mod id;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::handle::handle;
+pub use self::{
+    error::BlobError,
+    handle::{BATCH_BLOBS, BlobCommand, BlobEvent, expired},
+    id::{BlobHasher, BlobId},
+};
+use crate::{
+    cluster::members::{Member, MembersEvent},
+    ids::{NodeId, RequestId},
+    machine::rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    requests::event::WorkflowEvent,
+    time::Timestamp,
+};
+
+pub(crate) const MIB: u64 = 1024 * 1024;
+pub const BLOB_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
+pub const BLOBS_MAX: usize = 50_000;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blob {
+    /// The log index that created the row. A server that had the file before may have deleted it.
+    pub created: u64,
+    pub is_committed: bool,
+    /// The servers with a durable copy. Empty before the commit.
+    pub holders: BTreeSet<NodeId>,
+    /// The root requests that have uploaded it, and their retries. It stays while any of them is live.
+    pub requests: BTreeSet<RequestId>,
+    /// When the last of them has ended, in log time.
+    pub used_at: Timestamp,
+}
+
+impl Blob {
+    pub fn is_lost(&self) -> bool {
+        self.is_committed && self.holders.is_empty()
+    }
+}
+
+/// Whether these servers include a majority of the voters.
+pub fn is_majority(holders: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> bool {
+    2 * holders.intersection(voters).count() > voters.len()
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Blobs {
+    by_id: OrdMap<BlobId, Arc<Blob>>,
+    by_request: OrdSet<(RequestId, BlobId)>,
+    bytes: u64,
+}
+
+impl Blobs {
+    pub fn get(&self, id: BlobId) -> Option<&Blob> {
+        self.by_id.get(&id).map(|blob| &**blob)
+    }
+
+    /// A blob that can be read.
+    ///
+    /// # Errors
+    /// It has expired, or is lost.
+    pub fn stored(&self, id: BlobId) -> Result<&Blob, BlobError> {
+        let blob = self.get(id).ok_or(BlobError::Expired)?;
+        if blob.holders.is_empty() { Err(BlobError::Lost) } else { Ok(blob) }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (BlobId, &Blob)> {
+        self.by_id.iter().map(|(id, blob)| (*id, &**blob))
+    }
+
+    pub fn count(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// The size that counts against the quota: that of all but the lost blobs.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The blobs that some servers have, but no majority of these voters.
+    pub fn underreplicated(&self, voters: &BTreeSet<NodeId>) -> impl Iterator<Item = &Blob> {
+        let blobs = self.iter().map(|(_, blob)| blob);
+        blobs.filter(move |blob| !blob.holders.is_empty() && !is_majority(&blob.holders, voters))
+    }
+
+    /// Whether the voters have yet to copy a blob of this server.
+    pub fn need(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+        self.underreplicated(voters).any(|blob| blob.holders.contains(&node))
+            && !mutant!("server-leaves-with-blobs")
+    }
+
+    pub(crate) fn evolve(&mut self, BlobEvent { id, now }: &BlobEvent, sink: &mut RowSink) {
+        sink.replace(&row_key(*id), self.set(*id, now.clone()).as_ref(), now.as_ref());
+    }
+
+    /// A retry inherits the blobs of its request. The end of a request starts their retention.
+    pub(crate) fn follow_request(&mut self, event: &WorkflowEvent, sink: &mut RowSink) {
+        match event {
+            WorkflowEvent::RequestCreated { request, terms, .. } if terms.parent.is_none() => {
+                if let Some(retry_of) = &terms.retry_of {
+                    self.change(self.of_request(retry_of.request), sink, |blob| {
+                        blob.requests.insert(request.id);
+                    });
+                }
+            }
+            WorkflowEvent::RequestEnded { request, at, .. } => {
+                self.change(self.of_request(*request), sink, |blob| blob.used_at = *at);
+            }
+            _ => {}
+        }
+    }
+
+    /// The copies of a removed server are gone.
+    pub(crate) fn follow_members(&mut self, event: &MembersEvent, sink: &mut RowSink) {
+        if let MembersEvent::Changed { node, member } = event
+            && matches!(**member, Member::Removed(_))
+        {
+            let held =
+                self.iter().filter(|(_, blob)| blob.holders.contains(node)).map(|(id, _)| id).collect();
+            self.change(held, sink, |blob| _ = blob.holders.remove(node));
+        }
+    }
+
+    fn of_request(&self, request: RequestId) -> Vec<BlobId> {
+        let from_first = self.by_request.range((request, BlobId::default())..);
+        from_first.take_while(|(user, _)| *user == request).map(|(_, id)| *id).collect()
+    }
+
+    fn change(&mut self, ids: Vec<BlobId>, sink: &mut RowSink, change: impl Fn(&mut Blob)) {
+        for id in ids {
+            let event = BlobEvent::changed(id, &self.by_id[&id], &change);
+            self.evolve(&event, sink);
+        }
+    }
+
+    /// Returns the row before.
+    fn set(&mut self, id: BlobId, now: Option<Arc<Blob>>) -> Option<Arc<Blob>> {
+        let counted = |blob: &Blob| if blob.is_lost() { 0 } else { id.bytes };
+        let before = self.by_id.remove(&id);
+        if let Some(before) = &before {
+            self.bytes -= counted(before);
+            before.requests.iter().for_each(|request| _ = self.by_request.remove(&(*request, id)));
+        }
+        if let Some(now) = now {
+            self.bytes += counted(&now);
+            now.requests.iter().for_each(|request| _ = self.by_request.insert((*request, id)));
+            self.by_id.insert(id, now);
+        }
+        before
+    }
+
+    pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let mut parts = KeyReader::new(key);
+        let id = BlobId { sha256: parts.fixed()?, bytes: parts.u64()? };
+        if id.bytes > BLOB_BYTES_MAX {
+            return Err(LoadError::unknown_key(key));
+        }
+        self.set(id, Some(rows::decode(key, value)?));
+        parts.end()
+    }
+
+    /// Writes every row as if it were new.
+    pub(crate) fn dump(&self, sink: &mut RowSink) {
+        self.iter().for_each(|(id, blob)| sink.replace(&row_key(id), None, Some(blob)));
+    }
+}
+
+fn row_key(id: BlobId) -> Key {
+    Key::new(Table::Blob).fixed(&id.sha256).u64(id.bytes)
+}
