@@ -17,6 +17,7 @@ use crate::{
     defaults::ProcessDefaults,
     drain::{Drain, Sink, unblocked},
     keeper::{self, Ending, Files, Isolation, Keeper, KeeperPool, Plan, Report, Survivors, Task},
+    logs::spool::Spool,
     output::Stream,
     processes::{self, has_ended},
     protocol::{
@@ -171,6 +172,29 @@ impl Child {
         pieces.extend(self.stderr.sink().after(after.stderr, Stream::Stderr));
         pieces.sort_by_key(|piece| piece.at);
         pieces
+    }
+
+    /// Whether a stream has outgrown its tail. Then both go to the log.
+    pub(crate) fn has_log(&self) -> bool {
+        self.stdout.sink().has_log() || self.stderr.sink().has_log()
+    }
+
+    /// Queues the new output for the log, if it has one.
+    pub(crate) fn write_log(&mut self, key: ProcessKey, spool: &Spool) {
+        if self.has_log() {
+            let mut pieces = self.stdout.sink_mut().take_unlogged(Stream::Stdout);
+            pieces.extend(self.stderr.sink_mut().take_unlogged(Stream::Stderr));
+            spool.append(key, pieces, self.stdout.sink().end() + self.stderr.sink().end());
+        }
+    }
+
+    /// Whether a pipe must stay unread for now. The rest of an ended process is read at once, so that a slow disk
+    /// does not delay its report.
+    pub(crate) fn waits_for(&self, spool: &Spool, pipe: Pipe) -> bool {
+        spool.is_full()
+            && matches!(pipe, Pipe::Stdout | Pipe::Stderr)
+            && self.has_log()
+            && self.exit.is_none()
     }
 
     /// Sends SIGTERM now, and SIGKILL after `grace`. A second call can only bring the SIGKILL nearer.

@@ -2,7 +2,7 @@
 //! time.
 //!
 //! One thread does everything, without a runtime or a database. So the guardian keeps its promises when the
-//! node is slow, stopped or dead. A second thread writes output to files, so that the first never waits for a
+//! node is slow, stopped or dead. Two more threads write output to files, so that the first never waits for a
 //! disk.
 //!
 //! There are two ways to run a guardian:
@@ -22,7 +22,7 @@
 //!   begins.
 //! * **Complete ends.** The guardian reports the end of a job when nothing of the job is alive and its output
 //!   is read. The report has the last 64 KiB of each stream. While the job runs, the node can read its output
-//!   with the times.
+//!   with the times. A try that writes more has all its output in [files](logs).
 //!
 //! Instances of long-running processes do not depend on the lease. Daemons that they start may run until the
 //! instance ends. Control groups limit them, where the machine allows that.
@@ -40,7 +40,7 @@
 //! | the node's side | [`client`], [`cleanup`] |
 //! | both sides | [`protocol`], [`socket`], [`clock`], [`scratch`], [`environment`] |
 //! | the guardian | [`command`], [`event_loop`], [`link`], [`lock`], [`lease`], [`log`] |
-//! | its jobs | [`register`], [`child`], [`captured`], [`timed`], [`drain`], [`defaults`] |
+//! | its jobs | [`register`], [`child`], [`captured`], [`timed`], [`logs`], [`drain`], [`defaults`] |
 //! | its instances | [`instances`], [`instance`], [`network`], [`recorder`], [`output`] |
 //! | the limits of its instances, and the resources in use | [`cgroup`], [`usage`] |
 //! | work as another user | [`work`], [`capabilities`] |
@@ -72,6 +72,7 @@ pub mod lease;
 mod link;
 mod lock;
 mod log;
+pub mod logs;
 pub mod memory_file;
 pub mod network;
 pub mod notify;

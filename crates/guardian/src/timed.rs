@@ -1,8 +1,9 @@
 //! Captures a stream with the times at which it was read, so that callers can follow a running process.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, mem};
 
 use capstan_base::time::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     captured::{Captured, STREAM_BYTES_MAX, Tail},
@@ -17,14 +18,16 @@ use crate::{
 const READS_MAX: usize = 4_096;
 
 /// The last bytes of a stream, and the times of its last reads.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TimedTail {
     tail: Tail,
     /// The oldest first.
     reads: VecDeque<Read>,
+    /// The reads that the log does not have yet; `None` while the stream has no log.
+    unlogged: Option<Vec<(Read, Vec<u8>)>>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Read {
     at: Timestamp,
     /// The number of all bytes of the stream up to here.
@@ -39,10 +42,16 @@ impl Sink for TimedTail {
 
 impl TimedTail {
     fn push_at(&mut self, at: Timestamp, read: &[u8]) {
+        if self.end() + read.len() as u64 > STREAM_BYTES_MAX as u64 {
+            self.begin_log();
+        }
         self.tail.push(read);
         // The wall clock may be set back.
         let at = self.reads.back().map_or(at, |last| at.max(last.at));
         self.reads.push_back(Read { at, end: self.tail.end() });
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.push((Read { at, end: self.tail.end() }, read.to_vec()));
+        }
         if self.reads.len() > READS_MAX {
             self.reads.pop_front();
         }
@@ -62,6 +71,40 @@ impl TimedTail {
             piece
         });
         pieces.collect()
+    }
+
+    /// The number of bytes read so far.
+    pub(crate) fn end(&self) -> u64 {
+        self.tail.end()
+    }
+
+    pub(crate) fn has_log(&self) -> bool {
+        self.unlogged.is_some()
+    }
+
+    /// Takes the output since the last call, or since the start.
+    pub(crate) fn take_unlogged(&mut self, stream: Stream) -> Vec<OutputPiece> {
+        let reads = mem::take(self.begin_log()).into_iter();
+        reads
+            .map(|(Read { at, end }, bytes)| OutputPiece {
+                at,
+                stream,
+                start: end - bytes.len() as u64,
+                bytes,
+            })
+            .collect()
+    }
+
+    /// Until the first call, the tail has the whole stream.
+    fn begin_log(&mut self) -> &mut Vec<(Read, Vec<u8>)> {
+        self.unlogged.get_or_insert_with(|| {
+            let (whole, mut start) = (self.tail.bytes(), 0);
+            let with_bytes = |read: &Read| {
+                let end = usize::try_from(read.end).expect("the tail fits memory");
+                (*read, whole[mem::replace(&mut start, end)..end].to_vec())
+            };
+            self.reads.iter().map(with_bytes).collect()
+        })
     }
 
     pub(crate) fn finish(self) -> Captured {
@@ -97,6 +140,19 @@ mod tests {
         assert_eq!(shown(&tail, 10), [piece(9, 10, "ree")]);
         assert!(shown(&tail, 13).is_empty() && shown(&tail, 99).is_empty());
         assert_eq!(tail.finish().bytes, b"one\ntwo\nthree");
+    }
+
+    #[test]
+    fn a_stream_that_outgrows_its_tail_is_logged_from_its_start() {
+        let mut tail = TimedTail::default();
+        tail.push(&[b'a'; STREAM_BYTES_MAX]);
+        assert!(!tail.has_log());
+        (0..3).for_each(|_| tail.push(&[b'b'; STREAM_BYTES_MAX]));
+        assert!(tail.has_log());
+        let logged = tail.take_unlogged(Stream::Stdout);
+        let starts: Vec<_> = logged.iter().map(|piece| (piece.start >> 16, piece.bytes[0])).collect();
+        assert_eq!(starts, [(0, b'a'), (1, b'b'), (2, b'b'), (3, b'b')]);
+        assert_eq!(tail.take_unlogged(Stream::Stdout), []);
     }
 
     #[test]

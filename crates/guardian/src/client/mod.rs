@@ -79,6 +79,7 @@ enum GuardianReply {
     InstanceGone,
     Unlimited(Vec<Unlimited>),
     Output(Option<Vec<OutputPiece>>),
+    LogsFlushed,
     Usages(Vec<(InstanceId, Usage)>),
     Kept(Vec<KeptInstance>),
     Since(Duration),
@@ -217,6 +218,19 @@ impl Client {
             GuardianReply::Output(pieces) => Ok(pieces),
             other => unreachable!("asked for output, answered {other:?}"),
         }
+    }
+
+    /// Sets the budget for the logs of all tries.
+    pub fn limit_logs(&self, bytes_max: u64) {
+        self.order(&ToGuardian::LimitLogs { bytes_max });
+    }
+
+    /// Waits until the logs have the output that was read so far.
+    ///
+    /// # Errors
+    /// The guardian is gone.
+    pub async fn flush_logs(&self) -> Result<(), GuardianGone> {
+        self.ask(|id| ToGuardian::FlushLogs { id }).await.map(drop)
     }
 
     pub fn is_gone(&self) -> bool {

@@ -95,6 +95,7 @@ impl Reports {
             ToNode::InstanceGone { id } => self.answer(id, GuardianReply::InstanceGone),
             ToNode::Unlimited { id, unlimited } => self.answer(id, GuardianReply::Unlimited(unlimited)),
             ToNode::Output { id, pieces } => self.answer(id, GuardianReply::Output(pieces)),
+            ToNode::LogsFlushed { id } => self.answer(id, GuardianReply::LogsFlushed),
             ToNode::Usages { id, usages } => self.answer(id, GuardianReply::Usages(usages)),
             ToNode::Kept { id, instances } => self.answer(id, GuardianReply::Kept(instances)),
             ToNode::Since { id, since } => self.answer(id, GuardianReply::Since(since)),

@@ -58,6 +58,7 @@ impl EventLoop {
     }
 
     fn serve(&mut self, node: UnixStream) {
+        self.spool.cancel_flushes();
         // If the node is gone by now, the link shows it.
         let _ = HelloReply::Ready.write(&node);
         match Link::new(node) {
@@ -99,6 +100,7 @@ impl EventLoop {
             node: files.add(node.as_fd()),
             instances: self.instances.save(&mut files)?,
         };
+        self.spool.flush();
         upgrade::replace(program, &state, &files)
     }
 }

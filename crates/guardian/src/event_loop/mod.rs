@@ -40,6 +40,7 @@ use crate::{
     link::Link,
     lock::Lock,
     log::log_line,
+    logs::{LogDirectory, spool::Spool},
     protocol::{ToNode, instance::InstanceId, key::ProcessKey},
     register::Register,
     service::{Service, upgrade::Restart},
@@ -62,6 +63,7 @@ pub(crate) struct EventLoop {
     register: Register<Child>,
     instances: Instances,
     keepers: KeeperPool,
+    spool: Spool,
     lease: Lease,
     incarnation: Option<Incarnation>,
     purge: Option<Purge>,
@@ -120,6 +122,7 @@ impl EventLoop {
         let mask = if service.is_some() { signals::of_service() } else { signals::child_ended() };
         let timer = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC);
         Ok(Self {
+            spool: Spool::start(LogDirectory::of(&defaults.data))?,
             defaults,
             link,
             service,
@@ -171,6 +174,7 @@ impl EventLoop {
                 Source::Pipe(key, pipe) => {
                     if let Some(child) = self.register.running_mut(&key) {
                         child.transfer(pipe, buffer);
+                        child.write_log(key, &self.spool);
                     }
                 }
                 Source::InstancePipe(instance, slot) => {
@@ -190,6 +194,9 @@ impl EventLoop {
         self.instances.tick(now);
         self.keepers.tick(now);
         self.settle_ended(now)?;
+        for id in self.spool.poll() {
+            self.send(&ToNode::LogsFlushed { id });
+        }
         self.settle_instances()?;
         self.settle_purge()
     }
@@ -213,7 +220,9 @@ impl EventLoop {
             descriptors.push(PollFd::new(descriptor, PollFlags::POLLIN));
         }
         for (key, child) in self.register.running() {
-            for (pipe, descriptor, flags) in child.pipes() {
+            for (pipe, descriptor, flags) in
+                child.pipes().filter(|(pipe, ..)| !child.waits_for(&self.spool, *pipe))
+            {
                 sources.push(Source::Pipe(key, pipe));
                 descriptors.push(PollFd::new(descriptor, flags));
             }
@@ -254,6 +263,7 @@ impl EventLoop {
             .chain(sweep)
             .chain(self.instances.due_at())
             .chain(self.keepers.due_at())
+            .chain(self.spool.due_at())
             .chain(self.service.as_ref().and_then(Service::due_at))
             .min();
         let at = due.map_or(Duration::ZERO, |at| at.since_boot().max(Duration::from_nanos(1)));

@@ -91,6 +91,8 @@ impl EventLoop {
                 let answer = work.map(|work| self.defaults.work.insert(work).directory.clone());
                 self.send(&ToNode::Isolated { id, answer });
             }
+            ToGuardian::LimitLogs { bytes_max } => self.spool.set_budget(bytes_max),
+            ToGuardian::FlushLogs { id } => self.spool.begin_flush(id),
             ToGuardian::Remove { folder } => Work::remove(self.defaults.work.as_ref(), folder),
             ToGuardian::StopInstance { id, instance, grace } => {
                 let kill_at = BootTime::now().after(grace);

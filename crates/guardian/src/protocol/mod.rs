@@ -84,6 +84,10 @@ pub enum ToGuardian {
     Isolate { id: QuestionId, user: String, directory: Option<PathBuf> },
     /// Removes the directory of an isolated try or instance, whose files the node may not remove.
     Remove { folder: PathBuf },
+    /// Sets the budget for the logs of all tries.
+    LimitLogs { bytes_max: u64 },
+    /// Waits until the logs have the output that was read so far. [`ToNode::LogsFlushed`] is the reply.
+    FlushLogs { id: QuestionId },
 }
 
 /// From the guardian. New variants go at the end. An `id` is that of the question.
@@ -152,6 +156,9 @@ pub enum ToNode {
     Isolated {
         id: QuestionId,
         answer: Result<PathBuf, NotIsolated>,
+    },
+    LogsFlushed {
+        id: QuestionId,
     },
 }
 

@@ -1,0 +1,98 @@
+//! The logs of tries: all their output, in files, once a stream has outgrown its tail in memory.
+//!
+//! The guardian writes them, and the node may read or remove them at any time. Each byte keeps its offset in its
+//! stream. So a reader can continue in the tail, and finds each gap without a record of it.
+//!
+//! | module | does |
+//! |---|---|
+//! | [`spool`] | queues output for a second thread, with backpressure |
+//! | [`store`] | writes it, within the bounds of a stream and of the machine |
+//! | [`segment`] | encodes and decodes the files |
+
+mod segment;
+pub(crate) mod spool;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, DirEntry},
+    io,
+    path::{Path, PathBuf},
+};
+
+use capstan_base::ids::{JobId, RequestId, TryNo};
+
+use crate::{
+    output::Stream,
+    protocol::{OutputPiece, OutputPlace},
+};
+
+/// The size of a page, with up to one piece more. Pages share a connection with the commands for the leader.
+const PAGE_BYTES: usize = 128 * 1024;
+
+/// The directory with the logs of a machine. Its first log creates it. All methods block.
+#[derive(Debug, Clone)]
+pub struct LogDirectory(PathBuf);
+
+/// The try that a log belongs to.
+pub type LogKey = (RequestId, JobId, TryNo);
+
+impl LogDirectory {
+    pub fn of(data: &Path) -> Self {
+        Self(data.join("job-output"))
+    }
+
+    /// Reads a page of output after a place, with both streams in the order of their times. It is empty at the end,
+    /// and if there is no such log.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn read(&self, key: LogKey, after: OutputPlace) -> io::Result<Vec<OutputPiece>> {
+        let log = self.path_of(key);
+        let mut pieces = segment::read(&log, Stream::Stdout, after.stdout, PAGE_BYTES)?;
+        pieces.extend(segment::read(&log, Stream::Stderr, after.stderr, PAGE_BYTES)?);
+        pieces.sort_by_key(|piece| piece.at);
+        // Beyond one page, unread pieces of a stream may be older than those of the other.
+        let mut bytes = 0;
+        pieces.retain(|piece| {
+            let fits = bytes < PAGE_BYTES;
+            bytes += segment::stored_bytes(piece);
+            fits
+        });
+        Ok(pieces)
+    }
+
+    /// Removes the logs of these requests, and returns the requests that still have one.
+    ///
+    /// # Errors
+    /// The directory cannot be read, or a log cannot be removed.
+    pub fn prune(&self, deleted: &BTreeSet<RequestId>) -> io::Result<BTreeSet<RequestId>> {
+        let mut kept = BTreeSet::new();
+        for log in entries(&self.0)? {
+            let name = log.file_name();
+            match name.to_str().and_then(|name| name.split_once('-')?.0.parse::<RequestId>().ok()) {
+                Some(request) if deleted.contains(&request) => {
+                    unless_missing(fs::remove_dir_all(log.path()))?;
+                }
+                request => kept.extend(request),
+            }
+        }
+        Ok(kept)
+    }
+
+    fn path_of(&self, (request, job, try_no): LogKey) -> PathBuf {
+        self.0.join(format!("{request}-{job}-{try_no}"))
+    }
+}
+
+fn entries(directory: &Path) -> io::Result<Vec<DirEntry>> {
+    unless_missing(fs::read_dir(directory).and_then(Iterator::collect))
+}
+
+/// Both the guardian and the node remove files, so a missing one counts as empty.
+fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    result
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
+}

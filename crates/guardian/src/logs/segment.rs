@@ -1,0 +1,86 @@
+//! The files of a log. A segment has consecutive bytes of one stream, and the name `STREAM-OFFSET`.
+//!
+//! It is a sequence of records: a time and a length, each in 8 bytes little endian, and then the output. Readers
+//! ignore an incomplete last record.
+
+use std::{
+    fs, io, iter,
+    path::{Path, PathBuf},
+};
+
+use capstan_base::time::Timestamp;
+
+use super::{entries, unless_missing};
+use crate::{output::Stream, protocol::OutputPiece};
+
+const HEADER_BYTES: usize = 16;
+
+pub(super) fn path(log: &Path, stream: Stream, start: u64) -> PathBuf {
+    log.join(format!("{}{start}", prefix(stream)))
+}
+
+/// The offsets of the segments of a stream, in order.
+pub(super) fn list(log: &Path, stream: Stream) -> io::Result<Vec<u64>> {
+    let start =
+        |file: &fs::DirEntry| file.file_name().to_str()?.strip_prefix(prefix(stream))?.parse::<u64>().ok();
+    let mut starts: Vec<u64> = entries(log)?.iter().filter_map(start).collect();
+    starts.sort_unstable();
+    Ok(starts)
+}
+
+fn prefix(stream: Stream) -> &'static str {
+    match stream {
+        Stream::Stdout => "stdout-",
+        Stream::Stderr => "stderr-",
+    }
+}
+
+pub(super) fn stored_bytes(piece: &OutputPiece) -> usize {
+    HEADER_BYTES + piece.bytes.len()
+}
+
+pub(super) fn encode(pieces: &[OutputPiece]) -> Vec<u8> {
+    let mut records = Vec::with_capacity(pieces.iter().map(stored_bytes).sum());
+    for piece in pieces {
+        records.extend_from_slice(&piece.at.0.to_le_bytes());
+        records.extend_from_slice(&(piece.bytes.len() as u64).to_le_bytes());
+        records.extend_from_slice(&piece.bytes);
+    }
+    records
+}
+
+fn decode(mut records: &[u8]) -> impl Iterator<Item = (Timestamp, &[u8])> {
+    iter::from_fn(move || {
+        let (at, rest) = records.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        // A power cut may leave zeros.
+        let length = usize::try_from(u64::from_le_bytes(*length)).ok().filter(|length| *length > 0)?;
+        let (bytes, rest) = rest.split_at_checked(length)?;
+        records = rest;
+        Some((Timestamp(u64::from_le_bytes(*at)), bytes))
+    })
+}
+
+/// Reads a stream after an offset, until it has `wanted` stored bytes or the stream ends.
+pub(super) fn read(log: &Path, stream: Stream, after: u64, wanted: usize) -> io::Result<Vec<OutputPiece>> {
+    let starts = list(log, stream)?;
+    let first = starts.partition_point(|start| *start <= after).saturating_sub(1);
+    let (mut pieces, mut found) = (Vec::new(), 0);
+    for mut offset in starts.into_iter().skip(first) {
+        let records = unless_missing(fs::read(path(log, stream, offset)))?;
+        for (at, bytes) in decode(&records) {
+            let known = usize::try_from(after.saturating_sub(offset)).unwrap_or(usize::MAX);
+            if known < bytes.len() {
+                let piece =
+                    OutputPiece { at, stream, start: offset.max(after), bytes: bytes[known..].to_vec() };
+                found += stored_bytes(&piece);
+                pieces.push(piece);
+            }
+            if found >= wanted {
+                return Ok(pieces);
+            }
+            offset = offset.saturating_add(bytes.len() as u64);
+        }
+    }
+    Ok(pieces)
+}

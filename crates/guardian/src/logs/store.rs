@@ -1,0 +1,141 @@
+//! Writes logs, and keeps them within their bounds. It never syncs: the last lines before a power cut are not worth
+//! that time. Output that cannot be written is dropped, and readers see a gap.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder, OpenOptions},
+    io::{self, Write},
+    mem,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use super::{LogDirectory, LogKey, entries, segment, unless_missing};
+use crate::{log::log_line, output::Stream, protocol::OutputPiece};
+
+/// A longer stream loses its middle. At least half of this stays at each end.
+const LOG_BYTES_MAX: u64 = 100 * 1024 * 1024;
+/// The number of segments of such a stream.
+const SEGMENTS: u64 = 100;
+/// Logs leave this much of their disk free, or a tenth of it. That is twice the reserve of a node.
+const FREE_BYTES: u64 = 2 * 1024 * 1024 * 1024;
+
+#[derive(Debug)]
+pub(super) struct LogStore {
+    directory: LogDirectory,
+    pub(super) stream_bytes_max: u64,
+    budget: u64,
+    /// The bytes that may be written before the logs are measured again.
+    room: u64,
+    /// For each log of a running try, the offsets of the segments that its streams append to.
+    open: BTreeMap<PathBuf, [Option<u64>; 2]>,
+    is_failing: bool,
+}
+
+impl LogStore {
+    /// Until the node sets a budget, only the disk limits it.
+    pub(super) fn new(directory: LogDirectory) -> Self {
+        let (budget, open) = (u64::MAX, BTreeMap::new());
+        Self { directory, stream_bytes_max: LOG_BYTES_MAX, budget, room: 0, open, is_failing: false }
+    }
+
+    pub(super) fn set_budget(&mut self, bytes: u64) {
+        (self.budget, self.room) = (bytes, 0);
+    }
+
+    /// Removes an older log of this name. A cluster that was restored from a backup may repeat a try.
+    pub(super) fn begin(&self, key: LogKey) {
+        let _ = fs::remove_dir_all(self.directory.path_of(key));
+    }
+
+    /// Appends the next pieces of a try.
+    pub(super) fn append(&mut self, key: LogKey, pieces: &[OutputPiece]) {
+        let log = self.directory.path_of(key);
+        for of_stream in pieces.chunk_by(|one, next| one.stream == next.stream) {
+            let written = self.write(&log, of_stream);
+            if let (false, Err(error)) = (mem::replace(&mut self.is_failing, written.is_err()), written) {
+                log_line(format_args!("cannot write output to {}: {error}", log.display()));
+            }
+        }
+    }
+
+    /// Notes the end of a try. From now on its log may be evicted.
+    pub(super) fn close(&mut self, key: LogKey) {
+        self.open.remove(&self.directory.path_of(key));
+    }
+
+    fn write(&mut self, log: &Path, pieces: &[OutputPiece]) -> io::Result<()> {
+        let (stream, offset, records) = (pieces[0].stream, pieces[0].start, segment::encode(pieces));
+        // After a failure it stays taken, so that the next write begins a segment at its own offset.
+        let current = self.current(log, stream).take();
+        let start =
+            current.filter(|start| offset - start < self.stream_bytes_max / SEGMENTS).unwrap_or(offset);
+        let is_new = start == offset;
+        if is_new {
+            DirBuilder::new().recursive(true).mode(0o700).create(log)?;
+            self.cut_middle(log, stream, offset)?;
+        }
+        self.reserve(records.len() as u64)?;
+        let path = segment::path(log, stream, start);
+        OpenOptions::new().append(true).create_new(is_new).open(path)?.write_all(&records)?;
+        *self.current(log, stream) = Some(start);
+        Ok(())
+    }
+
+    fn current(&mut self, log: &Path, stream: Stream) -> &mut Option<u64> {
+        &mut self.open.entry(log.to_owned()).or_default()[usize::from(stream == Stream::Stderr)]
+    }
+
+    /// Removes the segments between the start and the end of a stream of this length.
+    fn cut_middle(&mut self, log: &Path, stream: Stream, length: u64) -> io::Result<()> {
+        let half = self.stream_bytes_max / 2;
+        for pair in segment::list(log, stream)?.windows(2) {
+            if pair[0] >= half && pair[1] <= length.saturating_sub(half) {
+                let path = segment::path(log, stream, pair[0]);
+                let bytes = fs::metadata(&path)?.len();
+                fs::remove_file(path)?;
+                self.room = self.room.saturating_add(bytes);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes bytes from the budget and from the disk. Evicts logs if either has too few.
+    fn reserve(&mut self, bytes: u64) -> io::Result<()> {
+        let disk = rustix::fs::statvfs(&self.directory.0)?;
+        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        let free_min = FREE_BYTES.min(total / 10);
+        if bytes > self.room.min(free.saturating_sub(free_min)) {
+            let logs = self.measure()?;
+            let mut used: u64 = logs.iter().map(|(_, bytes, _)| bytes).sum();
+            let limit = self.budget.min(free.saturating_add(used).saturating_sub(free_min));
+            // Measuring reads every directory, so this makes room for many writes.
+            let target = limit.saturating_sub(bytes.max(limit / 10));
+            for (_, bytes, log) in logs {
+                if used > target && !self.open.contains_key(&log) {
+                    unless_missing(fs::remove_dir_all(log))?;
+                    used -= bytes;
+                }
+            }
+            self.room = limit.saturating_sub(used);
+        }
+        let full = || io::Error::other("the disk is nearly full, or running tries use all of jobs.logs_max");
+        self.room = self.room.checked_sub(bytes).ok_or_else(full)?;
+        Ok(())
+    }
+
+    /// The time of the last write, the size and the path of each log; the oldest first.
+    fn measure(&self) -> io::Result<Vec<(Option<SystemTime>, u64, PathBuf)>> {
+        let mut logs = Vec::new();
+        for log in entries(&self.directory.0)? {
+            // An entry such as `lost+found` must not stop all logs.
+            let Ok(files) = entries(&log.path()) else { continue };
+            let files: Vec<_> = files.iter().filter_map(|file| file.metadata().ok()).collect();
+            let written = files.iter().filter_map(|file| file.modified().ok()).max();
+            logs.push((written, files.iter().map(fs::Metadata::len).sum::<u64>(), log.path()));
+        }
+        logs.sort();
+        Ok(logs)
+    }
+}
