@@ -348,6 +348,7 @@ fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec)
         cgroup_procs: Vec::new(),
         program: [&spec.program].into_iter().chain(&spec.args).map(OsString::from).collect(),
         is_launcher: false,
+        forkable_for: keeper::launcher::request_of(spec),
         environment: defaults.environment_of_job(incarnation, spec),
     }
 }

@@ -23,7 +23,7 @@ use std::{
 use nix::unistd::{User, geteuid};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{capabilities, keeper::exec::find_user, log::log_line, protocol::NotIsolated, scratch};
+use crate::{capabilities, keeper::find_user, log::log_line, protocol::NotIsolated, scratch};
 
 /// Holds the work directories that cannot be beside their data directories.
 const ELSEWHERE: &str = "/var/lib/capstan-work";

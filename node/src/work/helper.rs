@@ -8,6 +8,7 @@
 
 use std::{
     env,
+    ffi::OsStr,
     fmt::Display,
     fs,
     io::{self, Write},
@@ -92,9 +93,13 @@ pub(super) fn fail(code: u8, reason: impl Display) -> u8 {
 /// Ends the helper of a job. A failure also goes to the result file of its try.
 pub(super) fn end_job(result: Result<(), impl Display>) -> ExitCode {
     let Err(reason) = result else { return ExitCode::SUCCESS };
+    fail_job(reason, env::var_os("CAPSTAN_RESULT").as_deref())
+}
+
+pub(super) fn fail_job(reason: impl Display, result_file: Option<&OsStr>) -> ExitCode {
     let code = fail(1, &reason);
     let result = json!({ "state": "FAIL", "exit": code, "error": reason.to_string() });
-    if let Some(Err(error)) = env::var_os("CAPSTAN_RESULT").map(|path| fs::write(path, result.to_string())) {
+    if let Some(Err(error)) = result_file.map(|path| fs::write(path, result.to_string())) {
         fail(code, format!("cannot write the result: {error}"));
     }
     code.into()

@@ -1,6 +1,6 @@
 //! The entry point of each [`Subcommand`].
 
-use std::{ffi::OsString, process::ExitCode};
+use std::{env, ffi::OsString, process::ExitCode};
 
 use crate::work::{exec, helper::Subcommand, instance, jobs, launch};
 
@@ -9,8 +9,8 @@ impl Subcommand {
     pub fn run(self, args: Vec<OsString>) -> ExitCode {
         match self {
             Self::Guardian => capstan_guardian::command::main(args.into_iter()),
-            Self::Keeper => capstan_guardian::keeper::main(),
-            Self::Launch => launch::main(),
+            Self::Keeper => capstan_guardian::keeper::main(launch::main),
+            Self::Launch => launch::main(env::vars_os().collect()),
             Self::Exec => exec::helper::main(),
             Self::Relay => instance::network::relay::main(),
             Self::Transfer => instance::processes::main_transfer(),

@@ -14,7 +14,7 @@ use crate::processes::{Given, output_of};
 
 /// The process inside the launcher, and its surroundings. Other processes have none.
 pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
-    if spec.args != [Subcommand::Launch.argument()] {
+    if !spec.args.starts_with(&Subcommand::Launch.args()) {
         return (spec.clone(), JobLaunch::default());
     }
     let Ok(LaunchRequest::Job(mut launch)) = serde_json::from_slice(&spec.stdin) else {

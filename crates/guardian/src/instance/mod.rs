@@ -419,6 +419,7 @@ impl Instance {
             cgroup_procs: cgroup_procs.into_iter().map(OsString::from).collect(),
             program: [&spec.program].into_iter().chain(&spec.args).map(OsString::from).collect(),
             is_launcher: spec.launch.is_some(),
+            forkable_for: None,
             environment: defaults.environment_of_instance(incarnation, spec),
         }
     }

@@ -11,10 +11,10 @@
 use std::{
     convert::Infallible,
     env,
-    ffi::{CString, OsStr, OsString},
+    ffi::{CString, OsString},
     fs::File,
-    io::{self, PipeWriter, Write},
-    os::fd::{AsRawFd, FromRawFd, OwnedFd},
+    io::{self, PipeWriter, Read, Write},
+    os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
     path::Path,
     process,
     sync::Mutex,
@@ -25,27 +25,20 @@ use nix::{
     sched::{CloneFlags, clone},
     sys::{
         prctl,
-        resource::{Resource, setrlimit},
         signal::{SigSet, Signal},
-        stat::{SFlag, fstat},
     },
-    unistd::{
-        ForkResult, Pid, Uid, User, chdir, dup2_stderr, dup2_stdin, dup2_stdout, fchown, fork, geteuid,
-        getgrouplist, setsid,
-    },
+    unistd::{ForkResult, Pid, chdir, dup2_stderr, dup2_stdin, dup2_stdout, fork, geteuid, setsid},
 };
-use rustix::{
-    io::{FdFlags, fcntl_setfd},
-    thread,
-};
+use rustix::io::{FdFlags, fcntl_setfd};
 
 use super::{
     Isolation, Plan,
     command_line::{CommandLine, c_string},
+    rights::{self, Credentials},
     task::Files,
 };
 use crate::{
-    capabilities, network,
+    network,
     protocol::{StartFailure, StartStep},
 };
 
@@ -67,12 +60,6 @@ struct Prepared<'a> {
     user: Option<Credentials>,
     directory: CString,
     command_line: CommandLine,
-}
-
-struct Credentials {
-    uid: Uid,
-    gid: thread::Gid,
-    groups: Vec<thread::Gid>,
 }
 
 /// The pipe for failures, in a launcher. Dropping it reports that the launcher's program runs.
@@ -105,11 +92,16 @@ impl StartReport {
     }
 }
 
-/// Starts the program of an instance.
+/// Only a keeper with one thread may call this.
 #[expect(unsafe_code, reason = "the new process has more to do than `Command` allows")]
+pub(super) fn fork_keeper() -> Result<ForkResult, Errno> {
+    // SAFETY: the keeper has one thread, so the new process may do everything that the keeper may.
+    unsafe { fork() }
+}
+
+/// Starts the program of an instance. Its keeper is new, and so has one thread.
 pub(super) fn start_in_copy(plan: &Plan, files: &Files, failures: &PipeWriter) -> Result<Pid, StartFailure> {
-    // SAFETY: the keeper of an instance has one thread, so the new process may do everything that the keeper may.
-    match unsafe { fork() }.map_err(failed(StartStep::Spawn))? {
+    match fork_keeper().map_err(failed(StartStep::Spawn))? {
         ForkResult::Parent { child } => Ok(child),
         ForkResult::Child => {
             let Err(failure) = Prepared::new(plan, files).and_then(|program| program.execute(failures));
@@ -120,12 +112,47 @@ pub(super) fn start_in_copy(plan: &Plan, files: &Files, failures: &PipeWriter) -
 }
 
 /// Starts the program of a job. Returns when it is executed, or its process has ended.
-#[expect(unsafe_code, reason = "`posix_spawn` can neither change the user nor tie a process to its parent")]
 pub(super) fn start_in_place(plan: &Plan, files: &Files, failures: &PipeWriter) -> Result<Pid, StartFailure> {
     let program = Prepared::new(plan, files)?;
+    vfork(&|| program.execute(failures), failures)
+}
+
+/// Starts the program of a job below its launcher, whose user and limits it inherits. `words` are the program and
+/// its arguments.
+///
+/// # Errors
+/// The program cannot be executed.
+pub fn start_below_launcher(
+    words: &[OsString],
+    environment: &[(OsString, OsString)],
+    directory: &Path,
+    streams: [BorrowedFd<'_>; 3],
+) -> Result<Pid, StartFailure> {
+    let command_line = CommandLine::new(words, environment).map_err(failed(StartStep::Exec))?;
+    let directory = c_string(directory).map_err(failed(StartStep::Directory))?;
+    let (mut failures, failures_end) = io::pipe().map_err(failed_io(StartStep::Setup))?;
+    let launcher = Pid::this();
+    let become_program = || {
+        set_streams(streams).and(setsid()).map_err(failed(StartStep::Setup))?;
+        chdir(&*directory).map_err(failed(StartStep::Directory))?;
+        execute(&command_line, launcher, &failures_end)
+    };
+    let pid = vfork(&become_program, &failures_end)?;
+    drop(failures_end);
+    let mut written = Vec::new();
+    failures.read_to_end(&mut written).map_err(failed_io(StartStep::Setup))?;
+    read_failure(&written).map_or(Ok(pid), Err)
+}
+
+/// Runs `become_program`, which may only make system calls, in a process that borrows the memory of this one.
+#[expect(unsafe_code, reason = "`posix_spawn` can neither change the user nor tie a process to its parent")]
+fn vfork(
+    become_program: &dyn Fn() -> Result<Infallible, StartFailure>,
+    failures: &PipeWriter,
+) -> Result<Pid, StartFailure> {
     let mut stack = STACK.lock().expect("no holder panics");
     let run = Box::new(|| {
-        let Err(failure) = program.execute(failures);
+        let Err(failure) = become_program();
         write_failure(failure, failures);
         NOT_STARTED as isize
     });
@@ -158,13 +185,13 @@ impl<'a> Prepared<'a> {
     fn new(plan: &'a Plan, files: &'a Files) -> Result<Self, StartFailure> {
         let cgroups = plan.cgroup_procs.iter().map(|file| File::options().write(true).open(file));
         let cgroups = cgroups.collect::<io::Result<_>>().map_err(failed_io(StartStep::Limits))?;
-        let user = find_user(&plan.user)?;
+        let user = rights::find_user(&plan.user)?;
         plan.make_scratch(user.as_ref()).map_err(failed_io(StartStep::Scratch))?;
         Ok(Self {
             plan,
             files,
             cgroups,
-            user: user.map(Credentials::of).transpose().map_err(failed(StartStep::User))?,
+            user: user.as_ref().map(Credentials::of).transpose().map_err(failed(StartStep::User))?,
             directory: c_string(Path::new(&plan.scratch).join(&plan.directory))
                 .map_err(failed(StartStep::Directory))?,
             command_line: CommandLine::new(&plan.program, &plan.environment)
@@ -173,13 +200,10 @@ impl<'a> Prepared<'a> {
     }
 
     /// Turns this process into the program. Nothing below this function may allocate.
-    fn execute(&self, mut failures: &PipeWriter) -> Result<Infallible, StartFailure> {
+    fn execute(&self, failures: &PipeWriter) -> Result<Infallible, StartFailure> {
         let (plan, Files { streams, network }) = (self.plan, self.files);
         let setup = failed(StartStep::Setup);
-        dup2_stdin(&streams[0])
-            .and(dup2_stdout(&streams[1]))
-            .and(dup2_stderr(&streams[2]))
-            .map_err(&setup)?;
+        set_streams(streams.each_ref().map(AsFd::as_fd)).map_err(&setup)?;
         setsid().map_err(&setup)?;
         for mut cgroup in &self.cgroups {
             cgroup.write_all(b"0").map_err(failed_io(StartStep::Limits))?;
@@ -188,7 +212,6 @@ impl<'a> Prepared<'a> {
             // Before the change of user: the new user may lack the right.
             network::join(network).map_err(failed(StartStep::Network))?;
         }
-        setrlimit(Resource::RLIMIT_NOFILE, plan.open_files.0, plan.open_files.1).map_err(&setup)?;
         let enter = || chdir(&*self.directory).map_err(failed(StartStep::Directory));
         // Root enters before the change of user, who may lack access to the data directory above. Isolated work
         // enters with its own rights, or it could start inside the data directory.
@@ -197,66 +220,40 @@ impl<'a> Prepared<'a> {
             enter()?;
         }
         if let Some(user) = &self.user {
-            let assume = || user.assume(streams);
-            let keeps_low_ports =
-                plan.withheld.serves_containers && geteuid().is_root() && !user.uid.is_root();
-            let assumed = if keeps_low_ports { capabilities::keep_low_ports(assume) } else { assume() };
-            assumed.map_err(failed_io(StartStep::User))?;
+            rights::give_pipes(streams, user.uid)?;
         }
-        if !geteuid().is_root() {
-            capabilities::give_up().map_err(failed(StartStep::User))?;
-        }
-        plan.withheld.apply().map_err(failed(StartStep::User))?;
+        rights::restrict(plan, self.user.as_ref())?;
         if !is_early {
             enter()?;
         }
-        // After the change of user, which undoes it.
-        prctl::set_pdeathsig(Signal::SIGKILL).map_err(&setup)?;
-        if Pid::parent().as_raw() != plan.parent {
-            // It died before the line above took effect.
-            return Err(setup(Errno::ESRCH));
-        }
-        // The program would inherit the signals that its keeper blocks. This comes last: a SIGTERM that was sent
-        // in the meantime ends the process here.
-        SigSet::empty().thread_set_mask().map_err(&setup)?;
-        failures.write_all(&[EXECUTING]).map_err(failed_io(StartStep::Setup))?;
-        Err(self.command_line.execute())
+        execute(&self.command_line, Pid::from_raw(plan.parent), failures)
     }
 }
 
-impl Credentials {
-    fn of(user: User) -> Result<Self, Errno> {
-        let raw = |gid: nix::unistd::Gid| thread::Gid::from_raw(gid.as_raw());
-        let groups = getgrouplist(&c_string(user.name)?, user.gid)?.into_iter().map(raw).collect();
-        Ok(Self { uid: user.uid, gid: raw(user.gid), groups })
-    }
-
-    /// Avoids the C library, which would also change the threads that a module of NSS has started in the keeper.
-    fn assume(&self, streams: &[OwnedFd]) -> io::Result<()> {
-        // Without this, a script cannot open its own pipes as /dev/stdout or /dev/stderr.
-        for stream in streams {
-            if SFlag::from_bits_truncate(fstat(stream)?.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO {
-                fchown(stream, Some(self.uid), None)?;
-            }
-        }
-        thread::set_thread_groups(&self.groups)?;
-        thread::set_thread_gid(self.gid)?;
-        Ok(thread::set_thread_uid(thread::Uid::from_raw(self.uid.as_raw()))?)
-    }
+pub(super) fn set_streams([stdin, stdout, stderr]: [BorrowedFd<'_>; 3]) -> Result<(), Errno> {
+    dup2_stdin(stdin).and(dup2_stdout(stdout)).and(dup2_stderr(stderr))
 }
 
-/// Finds a user by name or number; `None` if `name` is empty.
-pub(crate) fn find_user(name: &OsStr) -> Result<Option<User>, StartFailure> {
-    if name.is_empty() {
-        return Ok(None);
-    }
-    let unknown = failed(StartStep::User);
-    let name = name.to_str().ok_or_else(|| unknown(Errno::ENOENT))?;
-    let found = match name.parse() {
-        Ok(number) => User::from_uid(Uid::from_raw(number)),
-        Err(_) => User::from_name(name),
-    };
-    found.map_err(&unknown)?.map(Some).ok_or_else(|| unknown(Errno::ENOENT))
+/// Lets the kernel kill this process when its parent dies. A later change of user would undo this.
+pub(super) fn die_with(parent: Pid) -> Result<(), StartFailure> {
+    let setup = failed(StartStep::Setup);
+    prctl::set_pdeathsig(Signal::SIGKILL).map_err(&setup)?;
+    // It may have died before the line above took effect.
+    if Pid::parent() == parent { Ok(()) } else { Err(setup(Errno::ESRCH)) }
+}
+
+/// The last steps of a new process.
+fn execute(
+    command_line: &CommandLine,
+    parent: Pid,
+    mut failures: &PipeWriter,
+) -> Result<Infallible, StartFailure> {
+    die_with(parent)?;
+    // The program would inherit the signals that its parent blocks. This comes last: a SIGTERM that was sent
+    // in the meantime ends the process here.
+    SigSet::empty().thread_set_mask().map_err(failed(StartStep::Setup))?;
+    failures.write_all(&[EXECUTING]).map_err(failed_io(StartStep::Setup))?;
+    Err(command_line.execute())
 }
 
 /// Turns an error of the operating system into the failure of a step.

@@ -30,7 +30,11 @@ use nix::{
     unistd::{Pid, dup2_stdin},
 };
 
-use super::{Keeper, supervise};
+use super::{
+    Keeper,
+    launcher::{self, Launch},
+    supervise,
+};
 use crate::{defaults::ProcessDefaults, environment};
 
 /// The exit code if the caller is not a guardian.
@@ -81,12 +85,16 @@ impl ForkServer {
 }
 
 /// Runs `capstan __keep`. Returns in the fork server when the guardian closes its socket, and in each keeper
-/// when its work is done.
-pub fn main() -> ExitCode {
+/// and forked launcher when its work is done.
+pub fn main(launch: Launch) -> ExitCode {
     match serve() {
         Ok(None) => ExitCode::SUCCESS,
-        // After a failure, the guardian kills everything that was below the keeper.
-        Ok(Some(socket)) => supervise::run(&socket).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
+        Ok(Some(socket)) => match supervise::run(socket) {
+            Ok(None) => ExitCode::SUCCESS,
+            Ok(Some(socket)) => launcher::serve(&socket, launch),
+            // The guardian kills everything that was below the keeper.
+            Err(_) => ExitCode::FAILURE,
+        },
         Err(_) => {
             let _ = writeln!(io::stderr(), "capstan __keep is for capstan's own use");
             ExitCode::from(USAGE)

@@ -17,14 +17,17 @@
 //! | [`pool`] | the guardian |
 //! | [`fork_server`] | the process that forks keepers |
 //! | [`supervise`] | a keeper |
-//! | [`exec`], [`command_line`] | the process that becomes the program |
+//! | [`exec`], [`rights`], [`command_line`] | the process that becomes the program |
+//! | [`launcher`] | a keeper, and the launcher that it has forked |
 //! | [`task`], [`plan`] | the guardian and a keeper |
 
 mod command_line;
 pub mod exec;
 mod fork_server;
+pub mod launcher;
 mod plan;
 mod pool;
+mod rights;
 mod supervise;
 mod task;
 
@@ -37,6 +40,7 @@ pub use self::fork_server::main;
 pub(crate) use self::{
     plan::{Isolation, Plan},
     pool::KeeperPool,
+    rights::find_user,
     task::{Files, Survivors, Task},
 };
 use crate::protocol::End;

@@ -8,6 +8,7 @@ use std::{
     path::Path,
 };
 
+use capstan_base::ids::RequestId;
 use nix::{
     fcntl::OFlag,
     unistd::{User, geteuid},
@@ -39,6 +40,8 @@ pub(crate) struct Plan {
     pub(crate) program: Vec<OsString>,
     /// Whether it gets a [`StartReport`](super::exec::StartReport).
     pub(crate) is_launcher: bool,
+    /// The request, if a [forked launcher](super::launcher) may stand in for the program.
+    pub(crate) forkable_for: Option<RequestId>,
     /// The variables of the program. Later ones win.
     pub(crate) environment: Vec<(OsString, OsString)>,
 }

@@ -22,15 +22,19 @@ use nix::{
     unistd::{Pid, setpgid},
 };
 
-use super::{Ending, Files, Message, Plan, Survivors, Task, exec};
+use super::{
+    Ending, Files, Message, Plan, Survivors, Task, exec,
+    launcher::{Forked, Launcher},
+};
 use crate::{
     processes::{self, has_ended},
     protocol::{End, StartFailure, StartStep},
     signals::{self, Order},
 };
 
-/// Serves the tasks that arrive at a socket, one after the other.
-pub(super) fn run(socket: &UnixStream) -> io::Result<()> {
+/// Serves the tasks that arrive at a socket, one after the other. In each forked launcher it closes the files of
+/// the keeper, and returns the socket of that launcher.
+pub(super) fn run(socket: UnixStream) -> io::Result<Option<UnixStream>> {
     // Not "capstan…": a keeper has to survive `pkill -9 capstan`, and then kills everything below it.
     prctl::set_name(c"process-keeper")?;
     prctl::set_child_subreaper(true)?;
@@ -39,10 +43,19 @@ pub(super) fn run(socket: &UnixStream) -> io::Result<()> {
     setpgid(Pid::this(), Pid::this())?;
     let signals =
         SignalFd::with_flags(&signals::of_keeper(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
-    while let Some((Task { survivors, mut plan, files }, pipe)) = Task::receive(socket)? {
+    let mut launcher: Option<Launcher> = None;
+    while let Some((Task { survivors, mut plan, files }, pipe)) = Task::receive(&socket)? {
+        if let Some(unfit) = launcher.take_if(|launcher| !launcher.can_serve(&plan)) {
+            unfit.end();
+        }
+        launcher = match launcher.map(Forked::InKeeper).or_else(|| Launcher::fork(&plan)) {
+            Some(Forked::InLauncher(socket)) => return Ok(Some(socket)),
+            Some(Forked::InKeeper(launcher)) => Some(launcher),
+            None => None,
+        };
         let mut report = ReportPipe { pipe, unsent: Vec::new() };
-        let main = Main::start(&mut plan, files, survivors, &mut report);
-        keep(main, survivors, &mut report, &signals)?;
+        let main = Main::start(&mut plan, files, survivors, &mut launcher, &mut report);
+        keep(main, survivors, &mut launcher, &mut report, &signals)?;
         // The end must not wait for the disk.
         report.flush();
         if survivors == Survivors::Keep {
@@ -53,13 +66,14 @@ pub(super) fn run(socket: &UnixStream) -> io::Result<()> {
         report.add(&Message::Idle { is_scratch_removed: plan.release_scratch() });
         report.flush();
     }
-    Ok(())
+    Ok(None)
 }
 
-/// Returns when nothing is left below this process.
+/// Returns when nothing is left below this process, except an idle launcher.
 fn keep(
     main: Result<Main, StartFailure>,
     survivors: Survivors,
+    launcher: &mut Option<Launcher>,
     report: &mut ReportPipe,
     signals: &SignalFd,
 ) -> io::Result<()> {
@@ -72,7 +86,12 @@ fn keep(
     };
     let mut tree = Tree { main, report, survivors, ends_all: false };
     loop {
-        tree.wait(signals)?;
+        *launcher = tree.wait(signals)?;
+        if launcher.is_some() {
+            let got_sigterm = tree.main.is_some_and(|main| main.got_sigterm);
+            tree.report.add(&Message::Ended(Ending { end: End::Exited(0), got_sigterm }));
+            return Ok(());
+        }
         while let Some(signal) = signals.read_signal()? {
             if let Ok(signal) = Signal::try_from(signal.ssi_signo.cast_signed()) {
                 tree.obey(signal);
@@ -120,6 +139,8 @@ struct Main {
     /// The bytes read from `failures`.
     written: Vec<u8>,
     got_sigterm: bool,
+    /// Set if the process is a forked launcher, until it is idle or exits.
+    launcher: Option<Launcher>,
 }
 
 impl Tree<'_> {
@@ -158,21 +179,23 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Waits for a signal, or for the program to be executed.
-    fn wait(&mut self, signals: &SignalFd) -> io::Result<()> {
-        let failures = self.main.as_ref().and_then(|main| main.failures.as_ref());
+    /// Waits for a signal, for the program to be executed, or for its launcher. Returns that if it is idle.
+    fn wait(&mut self, signals: &SignalFd) -> io::Result<Option<Launcher>> {
+        let failures = self.main.as_ref().and_then(|main| main.failures.as_ref()).map(AsFd::as_fd);
+        let launcher = self.main.as_ref().and_then(|main| main.launcher.as_ref()).map(Launcher::socket);
         let mut sources = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
-        sources.extend(failures.map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN)));
+        sources.extend(failures.or(launcher).map(|file| PollFd::new(file, PollFlags::POLLIN)));
         match poll(&mut sources, PollTimeout::NONE) {
             Ok(_) => {}
-            Err(Errno::EINTR) => return Ok(()),
+            Err(Errno::EINTR) => return Ok(None),
             Err(errno) => return Err(errno.into()),
         }
         let is_readable = sources.get(1).is_some_and(|source| source.any().unwrap_or(true));
-        if let Some(main) = self.main.as_mut().filter(|_| is_readable) {
+        let Some(main) = self.main.as_mut().filter(|_| is_readable) else { return Ok(None) };
+        if main.failures.is_some() {
             main.read_failures(self.report);
         }
-        Ok(())
+        Ok(main.launcher.take().filter(Launcher::wait_until_idle))
     }
 
     /// Carries out the order that a signal stands for.
@@ -197,11 +220,24 @@ impl Main {
         plan: &mut Plan,
         files: Files,
         survivors: Survivors,
+        launcher: &mut Option<Launcher>,
         report: &mut ReportPipe,
     ) -> Result<Self, StartFailure> {
         if Pid::parent().as_raw() != plan.parent {
             // The guardian is dead, and its signal may have been missed.
             return Err(exec::failed(StartStep::Setup)(Errno::ESRCH));
+        }
+        if let Some(idle) = launcher {
+            idle.start(plan, &files)?;
+            report.add(&Message::Executed);
+            let pid = idle.pid;
+            return Ok(Self {
+                pid,
+                failures: None,
+                written: Vec::new(),
+                got_sigterm: false,
+                launcher: launcher.take(),
+            });
         }
         plan.parent = Pid::this().as_raw();
         let (failures, failures_end) = pipe().map_err(exec::failed_io(StartStep::Setup))?;
@@ -213,7 +249,8 @@ impl Main {
         let was_dumpable = prctl::get_dumpable();
         let pid = start(plan, &files, &failures_end)?;
         drop(failures_end);
-        let mut main = Self { pid, failures: Some(failures), written: Vec::new(), got_sigterm: false };
+        let mut main =
+            Self { pid, failures: Some(failures), written: Vec::new(), got_sigterm: false, launcher: None };
         if is_job {
             main.read_all_failures(report);
             // A change of user has hidden the borrowed memory from `/proc`, where a node looks for marked

@@ -3,18 +3,23 @@
 use std::{
     collections::BTreeMap,
     env,
+    ffi::OsStr,
     fs::{self, File, OpenOptions},
     io::{self, Read, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
-    process::{Command, ExitCode, Stdio},
+    process::{Command, ExitCode},
     sync::Arc,
     time::Instant,
 };
 
 use capstan_container::PROGRAM;
 use capstan_formats::text_file;
-use capstan_guardian::{client::start_failure, memory_file, protocol::End};
+use capstan_guardian::{
+    client::start_failure,
+    keeper::launcher::{Environment, FORKABLE},
+    protocol::End,
+};
 use capstan_model::requests::{
     command::TryEnd,
     job::JOB_DATA_BYTES_MAX,
@@ -49,6 +54,9 @@ pub struct JobLaunch {
     pub command: Vec<String>,
     pub stdin: String,
     pub env: Vec<(String, String)>,
+    /// The variables of the guardian. A forked launcher does not have them in its own environment.
+    #[serde(skip)]
+    pub inherited: Environment,
     pub secrets: SecretValues,
     /// A directory that exists; `None` for a new one.
     pub workspace: Option<String>,
@@ -74,8 +82,20 @@ impl JobLaunch {
         }
         self.command = [spec.program].into_iter().chain(spec.args).collect();
         self.stdin = String::from_utf8_lossy(&spec.stdin).into_owned();
+        let args =
+            if self.is_forkable() { FORKABLE.map(str::to_owned).into() } else { Subcommand::Launch.args() };
         let stdin = helper::encode(&LaunchRequest::Job(Box::new(self)));
-        StartSpec { program: PROGRAM.to_owned(), args: Subcommand::Launch.args(), stdin, ..spec }
+        StartSpec { program: PROGRAM.to_owned(), args, stdin, ..spec }
+    }
+
+    /// The program opens secret files through `/proc`, where a forked launcher is closed to it.
+    fn is_forkable(&self) -> bool {
+        self.container.is_none() && self.secrets.files.is_empty()
+    }
+
+    /// One of the guardian.
+    pub(super) fn variable(&self, name: &str) -> Option<&OsStr> {
+        self.inherited.iter().rfind(|(known, _)| known == name).map(|(_, value)| &**value)
     }
 
     pub fn masks(&self) -> Masks {
@@ -95,7 +115,8 @@ impl JobLaunch {
 
 pub(super) fn main(launch: &JobLaunch) -> ExitCode {
     let masks = launch.masks();
-    run(launch, &masks).unwrap_or_else(|reason| helper::end_job(Err(masks.text(&reason))))
+    run(launch, &masks)
+        .unwrap_or_else(|reason| helper::fail_job(masks.text(&reason), launch.variable(RESULT)))
 }
 
 fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
@@ -109,7 +130,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
         file.ends_with(".sh") && !text.starts_with("#!") && is_program
     });
     let (output_file, result_file) = (scratch.join("output"), scratch.join("own-result"));
-    let status_file = env::var_os(STATUS).filter(|_| masks.is_empty());
+    let status_file = launch.variable(STATUS).filter(|_| masks.is_empty());
     let status_file = status_file.map_or_else(|| scratch.join("own-status"), PathBuf::from);
     let reports = [(OUTPUT, &*output_file), (RESULT, &*result_file), (STATUS, &*status_file)];
     let mut command = if let Some(container) = &launch.container {
@@ -125,7 +146,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     };
     let files = launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some());
     let _files = files.map_err(|error| error.to_string())?;
-    let (end, stdout) = execute(command, launch, masks, &status_file)
+    let (end, stdout) = execute(&command, launch, masks, &status_file)
         .map_err(|error| format!("cannot run {program}: {error}"))?;
     let written = read(&result_file, "the result file")?;
     let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();
@@ -149,7 +170,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
         _ => own.error,
     };
     result.extend(error.map(|error| ("error".into(), JsonText::string(&masks.text(&error)))));
-    write_result(result, &data).map_err(|error| format!("cannot write the result: {error}"))?;
+    write_result(launch, result, &data).map_err(|error| format!("cannot write the result: {error}"))?;
     // Without the launcher, a try that cannot start has the exit code 1.
     Ok(if matches!(end, End::NotStarted(_)) { ExitCode::FAILURE } else { exit_code(end).into() })
 }
@@ -203,17 +224,13 @@ fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
 /// Runs the process to its end. If another step reads its standard output, returns the beginning: a little more than
 /// an output may have.
 fn execute(
-    mut command: Command,
+    command: &Command,
     launch: &JobLaunch,
     masks: &Masks,
     status_file: &Path,
 ) -> io::Result<(End, Vec<u8>)> {
     let keeps_stdout = launch.outputs().is_some_and(StepOutputs::reads_stdout);
-    let pipe = |is_read| if is_read { Stdio::piped() } else { Stdio::inherit() };
-    let stdin = launch.stdin.as_bytes();
-    command.stdin(if stdin.is_empty() { Stdio::null() } else { memory_file::with(stdin)?.into() });
-    command.stdout(pipe(keeps_stdout || !masks.is_empty())).stderr(pipe(!masks.is_empty()));
-    let mut program = match Program::start(command, masks.clone()) {
+    let mut program = match Program::start_job(command, launch, masks.clone(), keeps_stdout) {
         Ok(program) => program,
         Err(failure) => return Ok((End::NotStarted(failure), Vec::new())),
     };
@@ -221,7 +238,7 @@ fn execute(
     let (mut status, mut copied_at) = (String::new(), Instant::now());
     while !masks.is_empty() && program.poll(STATUS_PERIOD_MS.into())?.is_none() {
         if copied_at.elapsed().as_millis() >= STATUS_PERIOD_MS.into() {
-            copy_status(status_file, &mut status, masks);
+            copy_status(status_file, launch.variable(STATUS), &mut status, masks);
             copied_at = Instant::now();
         }
     }
@@ -231,8 +248,8 @@ fn execute(
 }
 
 /// Masks a new real-time status for the node.
-fn copy_status(from: &Path, last: &mut String, masks: &Masks) {
-    if let (Ok(Some(status)), Some(to)) = (result_file::last_status(from), env::var_os(STATUS))
+fn copy_status(from: &Path, to: Option<&OsStr>, last: &mut String, masks: &Masks) {
+    if let (Ok(Some(status)), Some(to)) = (result_file::last_status(from), to)
         && status != *last
     {
         let is_whole = status.chars().count() < STATUS_CHARS_MAX;
@@ -254,7 +271,7 @@ fn read(path: &Path, what: &str) -> Result<String, String> {
     }
 }
 
-fn write_result(mut result: JsonMap, data: &JsonMap) -> io::Result<()> {
+fn write_result(launch: &JobLaunch, mut result: JsonMap, data: &JsonMap) -> io::Result<()> {
     result.insert("jobData".into(), JsonText::normalised(&json::object(data))?);
-    fs::write(env::var_os(RESULT).ok_or(io::ErrorKind::NotFound)?, json::object(&result))
+    fs::write(launch.variable(RESULT).ok_or(io::ErrorKind::NotFound)?, json::object(&result))
 }

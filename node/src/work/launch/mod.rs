@@ -19,6 +19,7 @@ mod secrets;
 
 use std::process::ExitCode;
 
+use capstan_guardian::keeper::launcher::Environment;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -33,9 +34,10 @@ pub enum LaunchRequest {
     Instance(InstanceLaunch),
 }
 
-pub(crate) fn main() -> ExitCode {
+/// A [forked launcher](capstan_guardian::keeper::launcher) calls this for each of its tries.
+pub(crate) fn main(inherited: Environment) -> ExitCode {
     helper::serve_unreported(|request| match request {
-        LaunchRequest::Job(launch) => job::main(&launch),
+        LaunchRequest::Job(launch) => job::main(&JobLaunch { inherited, ..*launch }),
         LaunchRequest::Instance(launch) => instance::main(&launch),
     })
 }

@@ -3,6 +3,7 @@
 
 use std::{
     env,
+    ffi::OsString,
     fs::File,
     io::{self, Read, Write},
     os::{
@@ -13,7 +14,11 @@ use std::{
     process::Command,
 };
 
-use capstan_guardian::protocol::{End, StartFailure, StartStep};
+use capstan_guardian::{
+    keeper::exec,
+    memory_file,
+    protocol::{End, StartFailure, StartStep},
+};
 use nix::{
     errno::Errno,
     poll::{PollFd, PollFlags, PollTimeout, poll},
@@ -26,7 +31,7 @@ use nix::{
 };
 use rustix::process::{self, WaitOptions};
 
-use super::Masks;
+use super::{JobLaunch, Masks};
 
 /// The signal that makes the helper kill the process group of its program.
 pub(super) const KILL_GROUP: Signal = Signal::SIGPWR;
@@ -50,11 +55,7 @@ impl Program {
     /// The caller must have only one thread, so that no other one gets its signals.
     #[expect(unsafe_code, reason = "`Command` can neither start a session nor unblock signals")]
     pub(crate) fn start(mut command: Command, masks: Masks) -> Result<Self, StartFailure> {
-        let handled = Signal::SIGTERM | Signal::SIGCHLD | KILL_GROUP;
-        let signals = prctl::set_child_subreaper(true)
-            .and_then(|()| handled.thread_block())
-            .and_then(|()| SignalFd::with_flags(&handled, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK))
-            .map_err(|errno| StartFailure { step: StartStep::Setup, errno: errno as i32 })?;
+        let signals = handle_signals()?;
         let lead = || {
             setsid()?;
             if rustix::termios::isatty(rustix::stdio::stdin()) {
@@ -65,19 +66,58 @@ impl Program {
         };
         // SAFETY: `lead` only makes system calls.
         let child = unsafe { command.pre_exec(lead) }.spawn();
-        let child = child.map_err(|error| why_not_started(&error, &command))?;
-        Ok(Self {
-            pid: Pid::from_raw(child.id().cast_signed()),
+        let mut child = child.map_err(|error| why_not_started(&error, &command))?;
+        let pipes = [child.stdout.take().map(OwnedFd::from), child.stderr.take().map(OwnedFd::from)];
+        Ok(Self::new(Pid::from_raw(child.id().cast_signed()), signals, pipes, masks))
+    }
+
+    /// As [`Program::start`], but without a fork, which costs as much as a short script. It ignores the streams of
+    /// `command`.
+    pub(super) fn start_job(
+        command: &Command,
+        launch: &JobLaunch,
+        masks: Masks,
+        reads_stdout: bool,
+    ) -> Result<Self, StartFailure> {
+        // `Command` has replaced such a word by a placeholder.
+        if launch.command.iter().any(|word| word.contains('\0')) {
+            return Err(StartFailure { step: StartStep::Exec, errno: Errno::EINVAL as i32 });
+        }
+        let words =
+            Vec::from_iter([command.get_program()].into_iter().chain(command.get_args()).map(OsString::from));
+        let own = command.get_envs().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
+        let environment = Vec::from_iter(launch.inherited.iter().cloned().chain(own));
+        let directory = command.get_current_dir().unwrap_or(Path::new("."));
+
+        let setup = exec::failed_io(StartStep::Setup);
+        let input = launch.stdin.as_bytes();
+        let stdin = if input.is_empty() { File::open("/dev/null") } else { memory_file::with(input) };
+        let stdin = stdin.map_err(&setup)?;
+        let pipe = |is_read: bool| is_read.then(io::pipe).transpose().map(Option::unzip).map_err(&setup);
+        let (stdout, stdout_end) = pipe(reads_stdout || !masks.is_empty())?;
+        let (stderr, stderr_end) = pipe(!masks.is_empty())?;
+        let streams = [
+            stdin.as_fd(),
+            stdout_end.as_ref().map_or(rustix::stdio::stdout(), AsFd::as_fd),
+            stderr_end.as_ref().map_or(rustix::stdio::stderr(), AsFd::as_fd),
+        ];
+        let signals = handle_signals()?;
+        let pid = exec::start_below_launcher(&words, &environment, directory, streams)?;
+        Ok(Self::new(pid, signals, [stdout, stderr].map(|pipe| pipe.map(OwnedFd::from)), masks))
+    }
+
+    fn new(pid: Pid, signals: SignalFd, pipes: [Option<OwnedFd>; 2], masks: Masks) -> Self {
+        Self {
+            pid,
             signals,
-            pipes: [child.stdout.map(OwnedFd::from), child.stderr.map(OwnedFd::from)]
-                .map(|pipe| pipe.map(File::from)),
+            pipes: pipes.map(|pipe| pipe.map(File::from)),
             held: Default::default(),
             masks,
             stdout: Vec::new(),
             stdout_bytes_max: 0,
             end: None,
             has_descendants: true,
-        })
+        }
     }
 
     /// Waits for the end of the program, but not for other processes that hold its pipes.
@@ -171,6 +211,15 @@ impl Program {
         to.write_all(&self.masks.take(&mut self.held[stream], has_ended))?;
         to.flush()
     }
+}
+
+/// Also makes this process the parent of all orphans below it.
+fn handle_signals() -> Result<SignalFd, StartFailure> {
+    let handled = Signal::SIGTERM | Signal::SIGCHLD | KILL_GROUP;
+    prctl::set_child_subreaper(true)
+        .and_then(|()| handled.thread_block())
+        .and_then(|()| SignalFd::with_flags(&handled, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK))
+        .map_err(|errno| StartFailure { step: StartStep::Setup, errno: errno as i32 })
 }
 
 /// The exit code that a shell would report.

@@ -1,0 +1,83 @@
+//! The user, the capabilities and the limits of a program.
+
+use std::{ffi::OsStr, io, os::fd::OwnedFd};
+
+use nix::{
+    errno::Errno,
+    sys::{
+        resource::{Resource, setrlimit},
+        stat::{SFlag, fstat},
+    },
+    unistd::{Gid, Uid, User, fchown, geteuid, getgrouplist},
+};
+use rustix::thread;
+
+use super::{
+    Plan,
+    command_line::c_string,
+    exec::{failed, failed_io},
+};
+use crate::{
+    capabilities,
+    protocol::{StartFailure, StartStep},
+};
+
+pub(super) struct Credentials {
+    pub(super) uid: Uid,
+    gid: thread::Gid,
+    groups: Vec<thread::Gid>,
+}
+
+impl Credentials {
+    pub(super) fn of(user: &User) -> Result<Self, Errno> {
+        let raw = |gid: Gid| thread::Gid::from_raw(gid.as_raw());
+        let groups = getgrouplist(&c_string(&user.name)?, user.gid)?.into_iter().map(raw).collect();
+        Ok(Self { uid: user.uid, gid: raw(user.gid), groups })
+    }
+
+    /// Avoids the C library, which would also change the threads that a module of NSS has started in the keeper.
+    fn assume(&self) -> io::Result<()> {
+        thread::set_thread_groups(&self.groups)?;
+        thread::set_thread_gid(self.gid)?;
+        Ok(thread::set_thread_uid(thread::Uid::from_raw(self.uid.as_raw()))?)
+    }
+}
+
+/// Finds a user by name or number; `None` if `name` is empty.
+pub(crate) fn find_user(name: &OsStr) -> Result<Option<User>, StartFailure> {
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let unknown = failed(StartStep::User);
+    let name = name.to_str().ok_or_else(|| unknown(Errno::ENOENT))?;
+    let found = match name.parse() {
+        Ok(number) => User::from_uid(Uid::from_raw(number)),
+        Err(_) => User::from_name(name),
+    };
+    found.map_err(&unknown)?.map(Some).ok_or_else(|| unknown(Errno::ENOENT))
+}
+
+/// Without this, a script cannot open its own pipes as /dev/stdout or /dev/stderr. It does not allocate.
+pub(super) fn give_pipes(streams: &[OwnedFd], user: Uid) -> Result<(), StartFailure> {
+    let give = |stream: &OwnedFd| {
+        let is_pipe = SFlag::from_bits_truncate(fstat(stream)?.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO;
+        if is_pipe { fchown(stream, Some(user), None) } else { Ok(()) }
+    };
+    streams.iter().try_for_each(give).map_err(failed(StartStep::User))
+}
+
+/// Leaves this process only the rights of the program, for good. It does not allocate.
+pub(super) fn restrict(plan: &Plan, user: Option<&Credentials>) -> Result<(), StartFailure> {
+    setrlimit(Resource::RLIMIT_NOFILE, plan.open_files.0, plan.open_files.1)
+        .map_err(failed(StartStep::Setup))?;
+    if let Some(user) = user {
+        let assume = || user.assume();
+        let keeps_low_ports = plan.withheld.serves_containers && geteuid().is_root() && !user.uid.is_root();
+        let assumed = if keeps_low_ports { capabilities::keep_low_ports(assume) } else { assume() };
+        assumed.map_err(failed_io(StartStep::User))?;
+    }
+    if !geteuid().is_root() {
+        capabilities::give_up().map_err(failed(StartStep::User))?;
+    }
+    plan.withheld.apply().map_err(failed(StartStep::User))
+}
