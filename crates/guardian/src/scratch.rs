@@ -81,7 +81,9 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
             levels_above.push(std::mem::replace(&mut level, below));
         } else {
             let Some(above) = levels_above.pop() else { return Ok(()) };
-            here = File::open(inside(&here).join(".."))?;
+            let parent = File::open(inside(&here).join(".."))?;
+            // See `hold`.
+            let _emptied = std::mem::replace(&mut here, parent);
             if id_of(&here)? != above.id {
                 return Err(io::Error::other("a directory was moved during its removal"));
             }
@@ -89,6 +91,12 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
             level = above;
         }
     }
+}
+
+/// Keeps a directory open during its removal. Otherwise the kernel frees its blocks while it locks the parent, and
+/// all jobs that start or end meanwhile wait for the disk.
+pub(crate) fn hold(folder: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags((OFlag::O_PATH | OFlag::O_NOFOLLOW).bits()).open(folder)
 }
 
 pub fn folder(data: &Path, key: &ProcessKey) -> PathBuf {

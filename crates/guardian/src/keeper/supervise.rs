@@ -29,6 +29,7 @@ use super::{
 use crate::{
     processes::{self, has_ended},
     protocol::{End, StartFailure, StartStep},
+    scratch,
     signals::{self, Order},
 };
 
@@ -63,6 +64,7 @@ pub(super) fn run(socket: UnixStream) -> io::Result<Option<UnixStream>> {
         }
         // No signal of this job may reach the next one.
         while signals.read_signal()?.is_some() {}
+        let _scratch = scratch::hold(plan.scratch.as_ref());
         report.add(&Message::Idle { is_scratch_removed: plan.release_scratch() });
         report.flush();
     }
