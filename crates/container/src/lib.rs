@@ -31,5 +31,6 @@ mod userns;
 pub use self::{
     failure::{EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND},
     invocation::{PROGRAM, run_process, trial},
+    launcher::is_lent,
     network::AddressRange,
 };

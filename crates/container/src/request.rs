@@ -56,6 +56,8 @@ pub enum ImageRequest {
     Inspect { store: Store, image: String },
     /// Removes a directory with files that containers own.
     Remove { dir: PathBuf },
+    /// Gives the work user a directory that [is lent](crate::is_lent), unless a container still uses it.
+    Reclaim { dir: PathBuf },
 }
 
 /// An image that is ready to run.
@@ -125,6 +127,9 @@ pub enum BindSource {
     /// A directory of the work user, which the container's user may use too. The last container that ends gives
     /// its files to the work user. The file system must support POSIX ACLs, and the parent must be private.
     Shared(PathBuf),
+    /// As `Shared`, for a directory that nothing else uses meanwhile. The container's user owns its files until the
+    /// end, and needs no ACLs.
+    Owned(PathBuf),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

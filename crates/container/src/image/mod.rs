@@ -26,6 +26,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 pub use self::{config::ImageConfig, store::LocalImage, unpack::unpack};
 use crate::{
     PROGRAM,
+    launcher::reclaim,
     request::{ImageRequest, Pulled, Store},
     userns::enter_image_namespace,
 };
@@ -83,6 +84,9 @@ pub fn main(request: ImageRequest) -> ExitCode {
         }
         ImageRequest::Inspect { store, image } => (format!("inspect {image}"), inspect::print(store, image)),
         ImageRequest::Remove { dir } => (format!("remove {}", dir.display()), remove(dir)),
+        ImageRequest::Reclaim { dir } => {
+            (format!("take back the files in {}", dir.display()), reclaim(dir).map_err(ImageError::from))
+        }
     };
     let Err(error) = result else { return ExitCode::SUCCESS };
     eprintln!("{FAILURE_PREFIX}{action}: {error}");

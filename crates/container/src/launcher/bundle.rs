@@ -13,6 +13,7 @@ use rustix::{fs::OFlags, mount::mount_bind_recursive};
 use super::{
     INIT, Plan, access,
     mounts::{BUNDLE, ROOT, open_in_root},
+    shared,
 };
 use crate::{
     channel::path_of,
@@ -133,6 +134,10 @@ impl<'a> Bundle<'a> {
                 access::warn(&staged, host, self.owner, *read_only);
             }
             BindSource::Shared(dir) => drop(self.bind(dir, path, *read_only)?),
+            BindSource::Owned(dir) => {
+                shared::give(dir, self.owner).cannot(format_args!("give {path} to the container's user"))?;
+                self.bind(dir, path, *read_only)?;
+            }
             BindSource::CopyOf(_) => {}
         }
         Ok(())

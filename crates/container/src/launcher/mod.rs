@@ -45,8 +45,9 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::init::second_stage;
 use self::shared::Loan;
+pub use self::shared::is_lent;
+pub(crate) use self::{init::second_stage, shared::reclaim};
 use crate::{
     channel::{send, send_fd},
     enter,
@@ -200,7 +201,8 @@ fn run(plan: &Plan, entrance: UnixListener) -> io::Result<u8> {
     let listeners = network::listen(&plan.launch)?;
     let bridges = network::Bridges::enter(&plan.launch)?;
     let loans = plan.launch.mounts.iter().filter_map(|mount| match &mount.source {
-        BindSource::Shared(dir) => Some(Loan::new(dir).cannot(format_args!("share {}", dir.display()))),
+        BindSource::Shared(dir) => Some(Loan::shared(dir).cannot(format_args!("share {}", dir.display()))),
+        BindSource::Owned(dir) => Some(Loan::new(dir).cannot(format_args!("lend {}", dir.display()))),
         _ => None,
     });
     let _loans = loans.collect::<io::Result<Vec<_>>>()?;

@@ -1,7 +1,8 @@
-//! Lends a directory of the work user to containers, with POSIX ACLs; see acl(5).
+//! Lends a directory of the work user to containers (ADR 55).
 //!
-//! Owners stay as they are, so host processes and several containers can use the directory at the same time.
-//! The last container that ends gives the new files to the work user, and removes the ACLs.
+//! A container that uses it alone becomes the owner of its files. Otherwise owners stay as they are, and POSIX ACLs let
+//! host processes and several containers use it at the same time; see acl(5). The last container that ends gives all
+//! files to the work user, and removes the ACLs.
 
 use std::{
     ffi::OsString,
@@ -16,7 +17,11 @@ use rustix::fs::{
     AtFlags, Gid, Mode, OFlags, Uid, XattrFlags, chownat, getxattr, openat, removexattr, setxattr,
 };
 
-use crate::{channel::path_of, failure::report, userns::CONTAINER_ROOT};
+use crate::{
+    channel::path_of,
+    failure::report,
+    userns::{CONTAINER_ROOT, enter_launcher_namespace},
+};
 
 /// The further group of the container's user, to which the directory is open.
 pub(super) const GROUP: u32 = 65_533;
@@ -24,6 +29,38 @@ pub(super) const GROUP: u32 = 65_533;
 const ACCESS: &str = "system.posix_acl_access";
 /// The ACL of the future files of a directory.
 const DEFAULT: &str = "system.posix_acl_default";
+
+/// The sticky bit marks the parent of a lent directory. A node can read its mode, but nothing in it.
+const LENT: u32 = 0o1000;
+
+/// Whether a container uses this directory, or was killed before it could hand it back.
+pub fn is_lent(dir: &Path) -> bool {
+    dir.parent().and_then(|parent| parent.symlink_metadata().ok()).is_some_and(|it| it.mode() & LENT != 0)
+}
+
+/// Ends the loan of a killed container. This process must have only one thread.
+pub(crate) fn reclaim(dir: &Path) -> io::Result<()> {
+    // The next step reports that a host process has replaced it.
+    if dir.is_symlink() || !dir.is_dir() {
+        return Ok(());
+    }
+    enter_launcher_namespace()?;
+    hand_back(&File::open(dir)?, &File::open(dir.join(".."))?)
+}
+
+/// Makes a user of the container the owner of a lent directory.
+pub(super) fn give(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
+    let give = |file: &File| -> io::Result<()> {
+        let chown = |uid, gid| chownat(file, "", uid, Some(gid), AtFlags::EMPTY_PATH);
+        let to_user = || chown(Some(Uid::from_raw(uid)), Gid::from_raw(gid));
+        // This namespace has no rights to a file whose group it lacks. The owner may change that group.
+        Ok(to_user().or_else(|_| chown(None, Gid::ROOT).and_then(|()| to_user()))?)
+    };
+    let dir = File::open(dir)?;
+    // This fails for the files of other users of the machine.
+    walk(&dir, |file, _| drop(give(file)))?;
+    give(&dir)
+}
 
 /// A lent directory.
 pub(super) struct Loan {
@@ -37,32 +74,40 @@ impl Loan {
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
         let (parent, dir) = (File::open(dir.join(".."))?, File::open(dir)?);
         parent.lock_shared()?;
+        parent.set_permissions(Permissions::from_mode(parent.metadata()?.mode() | LENT))?;
         // A program loses its further groups with `su`.
         dir.set_permissions(Permissions::from_mode(dir.metadata()?.mode() | 0o005))?;
-        grant(&dir, &dir.metadata()?)?;
-        // The files of other users stay closed.
-        walk(&dir, |file, metadata| drop(grant(file, metadata)))?;
         Ok(Self { dir, parent })
     }
 
-    fn hand_back(&self) -> io::Result<()> {
-        self.parent.unlock()?;
-        match self.parent.try_lock() {
-            Err(TryLockError::WouldBlock) => return Ok(()),
-            locked => locked?,
-        }
-        // This fails for the files of other users of the machine.
-        walk(&self.dir, |file, metadata| drop(revoke(file, metadata)))?;
-        revoke(&self.dir, &self.dir.metadata()?)
+    pub(super) fn shared(dir: &Path) -> io::Result<Self> {
+        let loan = Self::new(dir)?;
+        grant(&loan.dir, &loan.dir.metadata()?)?;
+        // The files of other users stay closed.
+        walk(&loan.dir, |file, metadata| drop(grant(file, metadata)))?;
+        Ok(loan)
     }
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        if let Err(error) = self.hand_back() {
+        if let Err(error) = hand_back(&self.dir, &self.parent) {
             report(format_args!("cannot take back the files of the container: {error}"));
         }
     }
+}
+
+/// Does nothing while the directory has another loan.
+fn hand_back(dir: &File, parent: &File) -> io::Result<()> {
+    parent.unlock()?;
+    match parent.try_lock() {
+        Err(TryLockError::WouldBlock) => return Ok(()),
+        locked => locked?,
+    }
+    // This fails for the files of other users of the machine.
+    walk(dir, |file, metadata| drop(revoke(file, metadata)))?;
+    revoke(dir, &dir.metadata()?)?;
+    parent.set_permissions(Permissions::from_mode(parent.metadata()?.mode() & !LENT))
 }
 
 /// Gives the work user and [`GROUP`] the rights of the owner, also to the future files of a directory.
