@@ -53,6 +53,8 @@ pub(crate) enum Call {
         size: Option<(u16, u16)>,
     },
     Join(Enter),
+    /// The reply is the user namespace of the launcher, and the network namespace of the container.
+    Network,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -202,9 +204,20 @@ impl Enter {
         setuid(Uid::from_raw(identity.uid))?;
         if identity.uid != 0 {
             // The kernel keeps them, because this process was never root in that namespace.
-            let none = CapabilitySet::empty();
-            set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
+            drop_capabilities()?;
         }
         env::set_current_dir(&identity.dir).cannot(format_args!("enter {}", identity.dir.display()))
     }
+}
+
+pub(crate) fn drop_capabilities() -> io::Result<()> {
+    let none = CapabilitySet::empty();
+    Ok(set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?)
+}
+
+/// See [`Call::Network`].
+pub(crate) fn network_namespaces(dir: &Path) -> io::Result<[OwnedFd; 2]> {
+    let socket = connect(dir)?;
+    send(&socket, &Call::Network)?;
+    Ok([receive_fd(&socket)?, receive_fd(&socket)?])
 }

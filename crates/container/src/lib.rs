@@ -32,5 +32,5 @@ pub use self::{
     failure::{EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND},
     invocation::{PROGRAM, run_process, trial},
     launcher::is_lent,
-    network::AddressRange,
+    network::{AddressRange, PrivateNetwork},
 };

@@ -120,6 +120,10 @@ impl Supervisor {
                 send_fd(caller, self.open("ns/user")?)?;
                 return send_fd(caller, self.open("ns/mnt")?).map(|()| None);
             }
+            Call::Network => {
+                send_fd(caller, File::open("/proc/self/ns/user")?)?;
+                return send_fd(caller, self.open("ns/net")?).map(|()| None);
+            }
         };
         let pipes = [receive_fd(caller)?, receive_fd(caller)?, receive_fd(caller)?];
         let identity = self.identify(&enter)?;

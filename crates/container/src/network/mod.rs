@@ -17,6 +17,7 @@ mod inside;
 mod names;
 mod packet;
 mod ports;
+mod private;
 mod range;
 mod router;
 mod routes;
@@ -40,12 +41,12 @@ use nix::unistd::Pid;
 use ring::rand::{SystemRandom, generate};
 use tokio::{net::UdpSocket, runtime, sync::Semaphore};
 
-pub use self::range::AddressRange;
 pub(crate) use self::{bridge::Bridges, ports::listen, rules::SYSCTLS};
 use self::{
     bridge::Neighbours, dns::Resolver, inside::Inside, ports::asynchronous, router::Router, routes::PeerId,
     slirp::Slirp,
 };
+pub use self::{private::PrivateNetwork, range::AddressRange};
 use crate::{
     relay::{self, accept_all},
     request::{Launch, Membership},

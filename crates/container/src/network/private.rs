@@ -1,0 +1,127 @@
+//! A network that one process creates for the containers below it (ADR 55).
+//!
+//! It works as a network of LRPs does. But its file never changes, and its doors are on loopback, with tickets that
+//! only this file has.
+
+use std::{
+    fs, io,
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+};
+
+use nix::{
+    sched::{CloneFlags, setns, unshare},
+    sys::prctl,
+    unistd::{getegid, geteuid},
+};
+use ring::rand::{SystemRandom, generate};
+use rustix::mount::mount_bind;
+use tokio::net::{TcpSocket, TcpStream};
+
+use super::{door, files};
+use crate::{
+    enter,
+    failure::Context,
+    request::{Door, Instance, Launch, Membership, NetworkFile},
+};
+
+/// Holds the ports of its doors, so that no other process takes one before its container listens.
+pub struct PrivateNetwork {
+    _ports: Vec<TcpSocket>,
+}
+
+impl PrivateNetwork {
+    /// Lets `guest` and the `members` call each member by its name. The guest stays in its other networks.
+    ///
+    /// # Errors
+    /// No port is free, or `file` cannot be written.
+    pub fn create<'a>(
+        file: PathBuf,
+        members: impl Iterator<Item = &'a mut Launch>,
+        guest: &mut Launch,
+    ) -> io::Result<Self> {
+        let range = guest.range;
+        let membership = |address, door| Membership {
+            file: file.clone(),
+            names: Vec::new(),
+            door,
+            address: Some(address),
+            further: Vec::new(),
+        };
+        match &mut guest.network {
+            Some(other) => other.further.push(file.clone()),
+            None => guest.network = Some(membership(range.of_guest(0), None)),
+        }
+        // No instance has the address of a guest.
+        let taken = guest.address();
+        let addresses = (1..).map(|number| range.of_guest(number)).filter(|address| *address != taken);
+        let (mut ports, mut instances) = (Vec::new(), Vec::new());
+        for (member, address) in members.zip(addresses) {
+            let (name, (port, door)) = (member.name.clone(), reserve_door()?);
+            member.network = Some(membership(address, Some(door)));
+            guest.extras.extra_hosts.insert(name.clone(), vec![address.to_string()]);
+            ports.push(port);
+            // The alias hides an LRP with this name in the guest's other networks.
+            let (names, host, alias) = (vec![name.clone()], name.clone(), name);
+            instances.push(Instance { address, door, names, host, alias, is_serving: true, is_listed: true });
+        }
+        let names = instances.iter().map(|member| (member.host.clone(), vec![member.door])).collect();
+        fs::write(file, serde_json::to_vec(&NetworkFile::V1 { names, instances })?)?;
+        Ok(Self { _ports: ports })
+    }
+}
+
+fn reserve_door() -> io::Result<(TcpSocket, Door)> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+    let ticket = generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?.expose();
+    let door = Door { address: Ipv4Addr::LOCALHOST.into(), port: socket.local_addr()?.port(), ticket };
+    Ok((socket, door))
+}
+
+impl Launch {
+    /// Connects to a port of the container, through its door.
+    pub async fn connect(&self, port: u16) -> Option<TcpStream> {
+        door::knock(self.network.as_ref()?.door?, port).await
+    }
+
+    /// Moves this process into the network of the container, with its names. The process keeps its user and the files
+    /// of the machine. It must have only one thread.
+    ///
+    /// # Errors
+    /// The container is not running.
+    pub fn join_network(&self) -> io::Result<()> {
+        let (uid, gid) = (geteuid(), getegid());
+        let [user, network] = enter::network_namespaces(&self.dir)?;
+        setns(user, CloneFlags::CLONE_NEWUSER)?;
+        setns(network, CloneFlags::CLONE_NEWNET)?;
+        unshare(CloneFlags::CLONE_NEWNS)?;
+        let [_, (hosts_path, hosts), (resolver_path, resolver)] = files(self);
+        let of_machine = fs::read_to_string(hosts_path).unwrap_or_default();
+        let is_hidden = |name: &str| self.extras.extra_hosts.contains_key(&name.to_ascii_lowercase());
+        let kept = of_machine.lines().map(|line| {
+            Vec::from_iter(line.split_whitespace().filter(|word| !is_hidden(word))).join(" ") + "\n"
+        });
+        self.cover(hosts_path, &kept.chain([hosts]).collect::<String>())?;
+        self.cover(resolver_path, &resolver)?;
+
+        // It is root in the launcher's user namespace. A nested one has its old ids, and no rights to the network.
+        unshare(CloneFlags::CLONE_NEWUSER)?;
+        fs::write("/proc/self/setgroups", "deny")?;
+        fs::write("/proc/self/uid_map", format!("{uid} 0 1"))?;
+        fs::write("/proc/self/gid_map", format!("{gid} 0 1"))?;
+        prctl::set_no_new_privs()?;
+        enter::drop_capabilities()
+    }
+
+    /// Replaces a file of the machine in this mount namespace, if it exists.
+    fn cover(&self, path: &str, text: &str) -> io::Result<()> {
+        if !Path::new(path).exists() {
+            return Ok(());
+        }
+        let own = self.dir.join(path.replace('/', "_"));
+        fs::write(&own, text)?;
+        mount_bind(&own, path).cannot(format_args!("replace {path}"))
+    }
+}
