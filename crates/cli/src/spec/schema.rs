@@ -29,7 +29,7 @@ pub(super) fn run(schema: Schema, tools: &dyn SpecTools, console: &mut Console) 
 
 #[cfg(test)]
 mod tests {
-    use capstan_formats::spec::steps::{ACTIONS, ARG_KEYS, FILE_KEYS, HTTP_KEYS, OPTION_KEYS};
+    use capstan_formats::spec::steps::{ACTIONS, ARG_KEYS, FILE_KEYS, HTTP_KEYS, OPTION_KEYS, SERVICE_KEYS};
     use serde_json::Value;
 
     use super::*;
@@ -43,6 +43,7 @@ mod tests {
             ("/$defs/step", &step),
             ("/$defs/arg", &ARG_KEYS),
             ("/$defs/http", &HTTP_KEYS),
+            ("/$defs/service", &SERVICE_KEYS),
         ] {
             let properties = schema.pointer(&format!("{part}/properties")).unwrap().as_object().unwrap();
             let (mut described, mut keys) = (Vec::from_iter(properties.keys()), keys.to_vec());

@@ -223,3 +223,17 @@ fn stored_bytes_of_offers_and_impaired_machines_are_as_shipped() {
     lines.add(&mut world, &[Table::Node, Table::Host]);
     compare("placement_v5.txt", &(lines.lines.join("\n") + "\n"));
 }
+
+#[test]
+fn stored_bytes_of_services_are_as_shipped() {
+    let (mut world, mut lines) = (World::new(), Lines::default());
+    world.raise(versions::V5);
+    let file = "steps: {a: {run: x, services: {
+        a: {image: a, command: [b], env: {C: d}, ports: [1], health: {http: /}, start_timeout: 1s},
+        b: {image: b, health: {command: [c]}}}}}";
+    world.push(&[("r.yaml".into(), file.into())].into()).unwrap();
+    world.apply(world.build("r", &JsonMap::new()).unwrap().into_command(request(1), "".into())).unwrap();
+    world.commands.clear();
+    lines.add(&mut world, &[Table::Terms]);
+    compare("services_v5.txt", &(lines.lines.join("\n") + "\n"));
+}

@@ -324,9 +324,13 @@ impl Runner {
         };
         let env = process.env.iter().map(|(name, value)| format!(" {name}={value:?}"));
         let dir = process.dir.iter().map(|dir| format!(" in {dir}"));
-        let workspace = process.workspace.map(|_| " in a workspace".to_owned());
+        let owned = if process.owns_workspace { " that it owns" } else { "" };
+        let workspace = process.workspace.map(|_| format!(" in a workspace{owned}"));
         let files = process.files.keys().map(|path| format!(" with {path}"));
         let image = process.image.iter().map(|of| format!(" in {} on {:?}", of.image, of.network));
+        let image = image.chain(process.services.iter().map(|it| {
+            format!(" beside {}={} {:?} {:?} {:?}", it.name, it.image.image, it.command, it.env, it.checks)
+        }));
         Ok([what].into_iter().chain(image).chain(env).chain(dir).chain(workspace).chain(files).collect())
     }
 

@@ -1,13 +1,14 @@
 //! Reads a file in the steps format, and checks it in the same pass.
 //!
 //! * `args`, `files`: the keys of these names. `step`: a step and its options. `action`: what a step does.
-//! * `apply`: the manifest of an `apply` step.
+//! * `apply`: the manifest of an `apply` step. `services`: the containers beside a step.
 //! * `visible`: the values that an expression may read at its place.
 
 mod action;
 mod apply;
 mod args;
 mod files;
+mod services;
 mod step;
 mod visible;
 
@@ -21,6 +22,7 @@ pub use self::{
     action::{ACTIONS, HTTP_KEYS},
     args::ARG_KEYS,
     files::data_paths,
+    services::SERVICE_KEYS,
     step::OPTION_KEYS,
 };
 use super::{AclRule, Rule, Sequence, decode::Reader};
@@ -53,7 +55,8 @@ pub const FILE_KEYS: [&str; 21] = [
     "schedule",
     "finally",
 ];
-const HABITS: [(&[&str], &str); 10] = [
+const HABITS: [(&[&str], &str); 11] = [
+    (&["services"], "put it on each step that needs them; a compose file is for capstan compose up"),
     (&["everywhere"], "put it on a step, or on a group with all steps"),
     (
         &["jobs", "stages", "tasks", "templates"],

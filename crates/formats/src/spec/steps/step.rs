@@ -28,7 +28,7 @@ const GROUP_DEPTH_MAX: usize = 8;
 const RETRIES_MAX: u32 = 10_000;
 
 /// The keys of a step beside its action.
-pub const OPTION_KEYS: [&str; 22] = [
+pub const OPTION_KEYS: [&str; 23] = [
     "with",
     "needs",
     "if",
@@ -47,6 +47,7 @@ pub const OPTION_KEYS: [&str; 22] = [
     "shell",
     "image",
     "network",
+    "services",
     "workspace",
     "where",
     "everywhere",
@@ -182,6 +183,7 @@ impl StepsReader<'_> {
         let step = Step {
             condition,
             each,
+            services: fields.get("services").map(|tree| self.services(tree, &visible)).unwrap_or_default(),
             retry: fields.get("retry").map(|retry| self.retry(retry)).unwrap_or_default(),
             timeout: fields.get("timeout").and_then(|timeout| self.reader.duration(timeout, "timeout")),
             lock: fields.get("lock").and_then(|lock| self.reader.lock(lock, &names)),
@@ -212,6 +214,7 @@ impl StepsReader<'_> {
                 "where" | "everywhere" if !has_secrets => "'run', 'http', plugins and groups",
                 "with" if fields.get("uses").or(fields.get("request")).is_none() => "'uses' and 'request'",
                 "workspace" if !is_group => "a group, or the whole file",
+                "services" if !is_script && !is_program => "'run'",
                 "shell" if !is_script && !is_group => "a script",
                 "image" | "network" if !is_script && !is_program && !is_group => "'run'",
                 "lock" | "idempotent" if !is_process => "a step that runs a process",
@@ -296,19 +299,8 @@ impl StepsReader<'_> {
             Some(shell)
         });
         visible.has_image |= fields.get("image").is_some();
-        let mut named = |field: &str, check: fn(&str) -> Result<(), StepError>| {
-            let tree = fields.get(field)?;
-            let (before, name) = (self.reader.failures, self.template(tree, field, visible));
-            if self.reader.failures == before
-                && name.expressions().next().is_none()
-                && let Err(problem) = name.render(&Scope::default()).and_then(|name| check(&name))
-            {
-                self.reader.fail(Rule::P1, tree.at, problem);
-            }
-            Some(name)
-        };
-        let image = named("image", |image| JobImage::new(image, None).map(drop));
-        let network = named("network", check_network);
+        let image = self.checked_name(fields, "image", visible, |image| JobImage::new(image, None).map(drop));
+        let network = self.checked_name(fields, "network", visible, check_network);
         if let Some(tree) = fields.get("network").filter(|_| !visible.has_image) {
             self.reader.fail(Rule::P1, tree.at, "only a container can join a network; add 'image' beside it");
         }
@@ -321,6 +313,25 @@ impl StepsReader<'_> {
             selector: fields.get("where").map(|tree| self.selector(tree, "where", visible)),
             dir: fields.get("dir").map(|dir| self.template(dir, "dir", visible)),
         }
+    }
+
+    /// A name that may have expressions. Without any, `check` judges it now.
+    pub(super) fn checked_name(
+        &mut self,
+        fields: &Fields<'_>,
+        field: &str,
+        visible: &Visible,
+        check: fn(&str) -> Result<(), StepError>,
+    ) -> Option<Template> {
+        let tree = fields.get(field)?;
+        let (before, name) = (self.reader.failures, self.template(tree, field, visible));
+        if self.reader.failures == before
+            && name.expressions().next().is_none()
+            && let Err(problem) = name.render(&Scope::default()).and_then(|name| check(&name))
+        {
+            self.reader.fail(Rule::P1, tree.at, problem);
+        }
+        Some(name)
     }
 
     pub(super) fn template(&mut self, tree: &Tree, field: &str, visible: &Visible) -> Template {

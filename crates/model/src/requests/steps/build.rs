@@ -117,6 +117,9 @@ impl StepsBuilder {
         {
             JobImage::new(&image.render(scope)?, None)?;
         }
+        for service in step.services.iter().filter(|service| service.expressions().all(is_known)) {
+            service.render(scope)?;
+        }
         match &step.action {
             Action::Sleep(duration) if duration.expressions().all(is_known) => {
                 drop(sleep_args(duration, scope)?);

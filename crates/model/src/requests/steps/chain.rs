@@ -25,7 +25,7 @@ use crate::{
 
 /// The job type of `run`.
 pub const RUN: &str = "step/run";
-/// The job type of `run` with an image. Only nodes that run images offer it.
+/// The job type of `run` with an image or services. Only nodes that run images offer it.
 pub const CONTAINER: &str = "step/container";
 /// The job type that starts a child request with the steps of a group.
 pub const GROUP: &str = "step/group";

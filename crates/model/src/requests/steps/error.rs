@@ -61,6 +61,10 @@ pub enum StepError {
     Sleep(#[from] InvalidWait),
     #[error("step {0}: {1}")]
     InStep(Arc<str>, Box<Self>),
+    #[error("service {0}: {1}")]
+    InService(Arc<str>, Box<Self>),
+    #[error("a variable or an argument contains the character NUL")]
+    Nul,
     #[error("{0}: {1}")]
     InField(&'static str, Box<Self>),
     #[error("the value '{0}' cannot be a part of a URL's path")]

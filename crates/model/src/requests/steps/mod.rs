@@ -9,6 +9,7 @@
 //! * `args`: the types of args. `chain`: the jobs of a frame. `build`: a new request.
 //! * `placement`: the machines on which steps run. `version`: the keys that older nodes lack.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
+//! * `services`: the containers beside a step. `overlap`: whether it has its workspace to itself.
 
 mod args;
 mod body;
@@ -16,8 +17,10 @@ mod build;
 mod chain;
 mod error;
 mod expression;
+mod overlap;
 mod placement;
 mod run;
+mod services;
 mod template;
 mod version;
 mod work;
@@ -36,6 +39,7 @@ pub use self::{
     error::{StepError, SyntaxError},
     expression::{Expression, ExpressionError, Reference, Scope, WITHHELD},
     run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun, check_network},
+    services::{Service, ServiceCheck, ServiceRun},
     template::{Data, Template},
     work::{REQUEST_ID, StepTry, Work, url_of_request},
 };
@@ -139,6 +143,8 @@ pub struct Step {
     pub continue_on_error: bool,
     pub idempotent: bool,
     pub environment: Environment,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub services: Box<[Service]>,
     /// The outputs that other steps read. No others leave the step.
     pub outputs: BTreeSet<Arc<str>>,
 }
@@ -251,7 +257,7 @@ impl Frame {
         written(self) == written(other)
     }
 
-    /// Whether any step runs in an image.
+    /// Whether any step has an image or services.
     pub fn has_images(&self) -> bool {
         self.steps.iter().any(|step| self.needs_images(step))
     }
@@ -281,6 +287,7 @@ impl Step {
             continue_on_error: false,
             idempotent: false,
             environment: Environment::default(),
+            services: Box::default(),
             outputs: BTreeSet::new(),
         }
     }
@@ -299,11 +306,11 @@ impl Step {
         std::iter::from_fn(move || left.pop().inspect(|step| left.extend(step.inner().iter().rev())))
     }
 
-    /// Whether it, or a step inside it, runs in an image. `has_default`: whether its group or file has one.
+    /// Whether it, or a step inside it, has an image or services. `has_default`: whether its group or file has an image.
     fn needs_images(&self, has_default: bool) -> bool {
         let has_image = has_default || self.environment.image.is_some();
         match &self.action {
-            Action::Script(_) | Action::Program(_) => has_image,
+            Action::Script(_) | Action::Program(_) => has_image || !self.services.is_empty(),
             _ => self.inner().iter().any(|inner| inner.needs_images(has_image)),
         }
     }
@@ -340,6 +347,7 @@ impl Step {
             all.extend(each.items.expressions().into_iter().chain(&each.condition));
         }
         let Environment { env, dir, image, network, selector, .. } = &self.environment;
+        all.extend(self.services.iter().flat_map(Service::expressions));
         all.extend(selector.iter().flat_map(Data::expressions));
         all.extend(env.values().chain(dir).chain(image).chain(network).flat_map(Template::expressions));
         match &self.action {

@@ -99,7 +99,7 @@ impl Frame {
             let has_image = has_default || step.environment.image.is_some();
             match &step.action {
                 Action::Script(_) | Action::Program(_) => {
-                    types.insert(if has_image { CONTAINER } else { RUN });
+                    types.insert(if step.needs_images(has_default) { CONTAINER } else { RUN });
                 }
                 Action::Job { job_type, .. } if takes_slot(job_type) => {
                     types.insert(&**job_type);

@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    Action, Expression, Scope, Step, StepError, Template, Work,
+    Action, Expression, Scope, ServiceRun, Step, StepError, Template, Work,
     expression::budget::Budget,
     work::{outputs_read, sleep_args},
 };
 use crate::{
     ids::RequestId,
+    machine::encoding::added,
     processes::volumes::VolumeName,
     requests::{job::CONTAINER_JOB, json::JsonText},
     secrets::SecretRefs,
@@ -33,6 +34,8 @@ pub struct StepRun {
     pub(super) scope: Scope,
     pub(super) files: BTreeMap<Arc<str>, Arc<str>>,
     pub(super) workspace: Option<RequestId>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub(super) owns_workspace: bool,
 }
 
 /// The surroundings of a step's process, without secrets.
@@ -42,6 +45,9 @@ pub struct Process {
     pub dir: Option<String>,
     /// The request whose directory the step shares.
     pub workspace: Option<RequestId>,
+    /// Whether its container may own the files there, because no other step runs meanwhile.
+    pub owns_workspace: bool,
+    pub services: Vec<ServiceRun>,
     pub files: BTreeMap<Arc<str>, Arc<str>>,
     pub image: Option<JobImage>,
 }
@@ -162,7 +168,9 @@ impl StepRun {
         let network = render(&self.step.environment.network)?;
         let image =
             render(&self.step.environment.image)?.map(|image| JobImage::new(&image, network)).transpose()?;
-        Ok(Process { image, ..self.process(scope)? })
+        let services =
+            self.step.services.iter().map(|service| service.render(scope)).collect::<Result<_, _>>()?;
+        Ok(Process { image, services, ..self.process(scope)? })
     }
 
     fn process(&self, scope: &Scope) -> Result<Process, StepError> {
@@ -182,6 +190,8 @@ impl StepRun {
             env,
             dir: self.step.environment.dir.as_ref().map(|dir| dir.render(scope)).transpose()?,
             workspace: self.workspace,
+            owns_workspace: self.owns_workspace,
+            services: Vec::new(),
             files: self.files.clone(),
             image: None,
         })

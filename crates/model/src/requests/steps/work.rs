@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{
     Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope, Shape, Step, StepError,
-    StepRun, Template, Workspace, expression::budget::Budget, placement, request_outputs,
+    StepRun, Template, Workspace, expression::budget::Budget, overlap, placement, request_outputs,
 };
 use crate::{
     ids::RequestId,
@@ -19,7 +19,7 @@ use crate::{
     requests::{
         build::{chain::JobPlace, graph::Built},
         command::RequestArg,
-        job::{Job, is_child},
+        job::{CONTAINER_JOB, Job, is_child},
         json::{self, JsonMap, JsonText},
         request::LiveRequest,
         spec::Wait,
@@ -142,10 +142,12 @@ impl<'a> StepTry<'a> {
         };
         let has_process = self.step.action.has_process() && skipped == Ok(false);
         let workspace = self.workspace().filter(|_| has_process);
+        let owns_workspace = workspace.is_some() && self.owns_workspace();
         let frame = self.base.terms.frame.as_ref().filter(|_| has_process);
         let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
-        let Step { name, action, outputs, .. } = self.step.clone();
-        let mut step = Step { condition, outputs, environment: self.environment, ..Step::new(name, action) };
+        let Step { name, action, outputs, services, .. } = self.step.clone();
+        let mut step =
+            Step { condition, outputs, services, environment: self.environment, ..Step::new(name, action) };
         if let Some(parent) = self.live.terms.parent.filter(|_| has_process) {
             step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
         }
@@ -156,7 +158,7 @@ impl<'a> StepTry<'a> {
                 "it reads more than {READ_BYTES_MAX} bytes of outputs; pass files in a workspace"
             ));
         }
-        StepRun { step, skipped, scope, files, workspace }
+        StepRun { step, skipped, scope, files, workspace, owns_workspace }
     }
 
     /// [`Self::is_skipped`] for a worker, which should not get the values and secrets of a skipped step. Assignments
@@ -169,6 +171,14 @@ impl<'a> StepTry<'a> {
         let scope = Scope { budget: Budget::quick(), ..self.scope.clone() };
         let skipped = condition.holds(&scope).map(|holds| !holds).map_err(StepError::from);
         scope.budget.has_sufficed().then_some(skipped)
+    }
+
+    /// A worker of 0.3.0 does not know this field.
+    fn owns_workspace(&self) -> bool {
+        let worker = || self.state.workers.get(self.live.runs_on(self.job)?.node);
+        (self.environment.image.is_some() || self.step.called() == CONTAINER_JOB)
+            && worker().is_none_or(|worker| worker.newest >= versions::V5)
+            && overlap::runs_alone(self.state, self.live, self.job)
     }
 
     fn alone(&self) -> Result<Work, StepError> {

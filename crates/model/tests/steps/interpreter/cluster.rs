@@ -183,7 +183,7 @@ fn observe(world: &World, running: &RunningTry<'_>, at: Duration) -> StartedTry 
 }
 
 fn environment(world: &World, running: &RunningTry<'_>, process: Process) -> BTreeMap<String, String> {
-    let Process { mut env, dir, workspace, image, .. } = process;
+    let Process { mut env, dir, workspace, image, services, .. } = process;
     let id = env.remove(REQUEST_ID).unwrap_or_else(|| running.id.request.to_string());
     assert_eq!(id, running.live.root().to_string(), "a step sees the id of a child request");
     let selector = StepTry::of(world.state(), running.live, running.place).unwrap().environment.selector;
@@ -192,6 +192,7 @@ fn environment(world: &World, running: &RunningTry<'_>, process: Process) -> BTr
         ("dir", dir),
         ("workspace", workspace.map(|_| String::new())),
         ("image", image.as_ref().and_then(|of| name(of.image.to_string()))),
+        ("services", services.first().and_then(|service| name(service.image.image.to_string()))),
         ("network", image.and_then(|of| of.network)),
         ("where", selector.map(|_| format!("m{}", running.id.incarnation.node))),
     ];

@@ -19,7 +19,7 @@ pub(super) struct Options {
     pub(super) timeout: Option<Duration>,
     pub(super) has_workspace: bool,
     pub(super) env: Option<(&'static str, Expression)>,
-    /// `dir`, `image`, `network` and `where`.
+    /// `dir`, `image`, `network`, `services` and `where`.
     pub(super) defaults: BTreeMap<&'static str, &'static str>,
     /// YAML of keys that must not change the outcome.
     pub(super) neutral: Vec<&'static str>,
@@ -118,6 +118,7 @@ impl Options {
         lines.extend(self.has_workspace.then(|| "workspace: true".to_owned()));
         lines.extend(self.env.iter().map(|(name, value)| format!("env: {{{name}: \"{}\"}}", as_json(value))));
         lines.extend(self.defaults.iter().map(|(key, value)| match *key {
+            "services" => format!("services: {{db: {{image: {value}, ports: [1]}}}}"),
             "where" => format!("where: {{name: {value}}}"),
             _ => format!("{key}: {value}"),
         }));

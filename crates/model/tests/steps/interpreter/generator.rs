@@ -142,8 +142,9 @@ impl Generator<'_> {
             options.neutral.extend(keys.into_iter().filter(|_| dice.percent(10)));
             options.env =
                 dice.pick(&["a", "E", "F"]).zip(dice.pick(&visible.values)).filter(|_| dice.percent(40));
-            for key in ["dir", "image", "network", "where"] {
+            for key in ["dir", "image", "network", "services", "where"] {
                 let chance = match key {
+                    "services" if is_group || self.is_calm => 0,
                     "network" if !options.defaults.contains_key("image") => 0,
                     "where" if visible.has_workspace && !options.has_workspace => 0,
                     _ => 15,

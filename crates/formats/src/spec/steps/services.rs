@@ -1,0 +1,142 @@
+//! Reads the `services` of a step.
+
+use capstan_model::requests::steps::{JobImage, Service, ServiceCheck};
+
+use super::{StepsReader, visible::Visible};
+use crate::{
+    spec::{Rule, decode::Reader, words::quote},
+    yaml::{Text, Tree, Value},
+};
+
+/// The most services of one step.
+const SERVICES_MAX: usize = 8;
+/// The length of a DNS label.
+const NAME_BYTES: usize = 63;
+
+/// The keys of a service.
+pub const SERVICE_KEYS: [&str; 6] = ["image", "command", "env", "ports", "health", "start_timeout"];
+const HABITS: [(&[&str], &str); 5] = [
+    (&["environment", "variables"], "write 'env'"),
+    (&["healthcheck", "options"], "write health: {command: [PROGRAM, ARGUMENT]}"),
+    (&["args", "cmd", "run"], "write command: [PROGRAM, ARGUMENT]"),
+    (&["alias", "name"], "the key of a service is its host name"),
+    (&["secrets"], "only its step can reach a service, so put a test password into 'env'"),
+];
+
+impl StepsReader<'_> {
+    pub(super) fn services(&mut self, tree: &Tree, visible: &Visible) -> Box<[Service]> {
+        let entries = self.reader.entries(tree, "services", "{db: {image: \"postgres:16\", ports: [5432]}}");
+        if let Some((beyond, _)) = entries.get(SERVICES_MAX) {
+            self.reader.fail(Rule::P1, beyond.at, format!("a step has at most {SERVICES_MAX} services"));
+        }
+        entries.into_iter().take(SERVICES_MAX).map(|(name, tree)| self.service(name, tree, visible)).collect()
+    }
+
+    fn service(&mut self, name: &Text, tree: &Tree, visible: &Visible) -> Service {
+        let called = format!("the service '{}'", quote(&name.value));
+        if !is_host_name(&name.value) {
+            let rule =
+                format!("use up to {NAME_BYTES} of a-z 0-9 and -, begin with a letter, and avoid localhost");
+            self.reader.fail(Rule::P2, name.at, format!("{called} needs a host name: {rule}"));
+        }
+        let before = self.reader.failures;
+        let fields = self.reader.fields(tree, &called, &SERVICE_KEYS, &HABITS);
+        let image =
+            self.checked_name(&fields, "image", visible, |image| JobImage::new(image, None).map(drop));
+        let ports = self.reader.filled_list(fields.get("ports"), "ports", "[5432]");
+        let ports: Vec<u16> = ports.into_iter().filter_map(|port| self.reader.port(port, "ports")).collect();
+        let health = fields.get("health").and_then(|health| self.reader.service_health(health, &ports));
+        let mut checks: Vec<_> = ports.into_iter().map(ServiceCheck::Tcp).chain(health).collect();
+        checks.dedup();
+        if self.reader.failures == before && (image.is_none() || checks.is_empty()) {
+            let missing = if image.is_none() {
+                "an 'image'"
+            } else {
+                "'ports' or 'health', so that its step can wait for it"
+            };
+            self.reader.fail(Rule::P1, name.at, format!("{called} needs {missing}"));
+        }
+        let command = self.reader.filled_list(fields.get("command"), "command", "[postgres, -c, fsync=off]");
+        // Images read names that no shell could, such as `discovery.type`.
+        let env = fields.get("env").map(|env| self.reader.entries(env, "env", "{NAME: value}"));
+        Service {
+            name: name.value.as_str().into(),
+            image: image.unwrap_or_default(),
+            command: command.into_iter().map(|word| self.template(word, "command", visible)).collect(),
+            env: env
+                .into_iter()
+                .flatten()
+                .map(|(name, value)| {
+                    (
+                        self.reader.label(&name.value, name.at, "a variable"),
+                        self.template(value, &name.value, visible),
+                    )
+                })
+                .collect(),
+            checks,
+            start_timeout: fields
+                .get("start_timeout")
+                .and_then(|tree| self.reader.duration(tree, "start_timeout")),
+        }
+    }
+}
+
+impl Reader {
+    fn service_health(&mut self, tree: &Tree, ports: &[u16]) -> Option<ServiceCheck> {
+        let habits: [(&[&str], &str); 2] = [
+            (
+                &["every", "interval", "retries", "timeout"],
+                "the check repeats until the service's 'start_timeout'",
+            ),
+            (&["test"], "write command: [PROGRAM, ARGUMENT]"),
+        ];
+        let keys = ["tcp", "http", "port", "command"];
+        let fields = self.fields(tree, "health", &keys, &habits);
+        match keys.map(|key| fields.get(key)) {
+            [Some(port), None, None, None] => self.port(port, "tcp").map(ServiceCheck::Tcp),
+            [None, Some(page), port, None] if port.is_some() || !ports.is_empty() => {
+                let path = self.literal(page, "http")?.to_string();
+                if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
+                    self.unexpected(page, "http", "a path such as /ready");
+                }
+                let port = port.map_or(ports.first().copied(), |port| self.port(port, "port"))?;
+                Some(ServiceCheck::Http { port, path })
+            }
+            [None, None, None, command @ Some(_)] => {
+                let words = self.filled_list(command, "command", "[redis-cli, ping]");
+                let words = words.into_iter().filter_map(|word| self.literal(word, "command"));
+                Some(ServiceCheck::Command(words.map(|word| word.to_string()).collect()))
+            }
+            _ if fields.has_unknown => None,
+            _ => {
+                let message =
+                    "'health' is one of {tcp: PORT}, {http: PATH, port: PORT} and {command: [PROGRAM]}";
+                self.fail(Rule::P1, tree.at, message);
+                None
+            }
+        }
+    }
+
+    /// A list that is missing or has elements.
+    fn filled_list<'t>(&mut self, tree: Option<&'t Tree>, field: &str, example: &str) -> Vec<&'t Tree> {
+        let Some(tree) = tree else { return Vec::new() };
+        match &tree.value {
+            Value::List(list) if !list.is_empty() => list.iter().collect(),
+            _ => {
+                self.unexpected(tree, field, &format!("a list with elements, such as {example}"));
+                Vec::new()
+            }
+        }
+    }
+
+    fn port(&mut self, tree: &Tree, field: &str) -> Option<u16> {
+        self.count(tree, field, 1, u16::MAX.into())?.try_into().ok()
+    }
+}
+
+fn is_host_name(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_lowercase())
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        && name.len() <= NAME_BYTES
+        && name != "localhost"
+}

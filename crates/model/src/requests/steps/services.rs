@@ -1,0 +1,67 @@
+//! The services of a step: containers that live as long as one of its tries (ADR 55).
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Expression, JobImage, Scope, StepError, Template};
+use crate::requests::spec::Wait;
+
+const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Stored: never rename a field.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    /// Its host name.
+    pub name: Arc<str>,
+    pub image: Template,
+    /// Replaces the `CMD` of the image, unless it is empty.
+    pub command: Vec<Template>,
+    pub env: BTreeMap<Arc<str>, Template>,
+    /// It is healthy once each of them has succeeded.
+    pub checks: Vec<ServiceCheck>,
+    pub start_timeout: Option<Wait>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServiceCheck {
+    Tcp(u16),
+    Http { port: u16, path: String },
+    Command(Vec<String>),
+}
+
+/// A [`Service`] with the values of its expressions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceRun {
+    pub name: String,
+    pub image: JobImage,
+    pub command: Vec<String>,
+    pub env: Vec<(String, String)>,
+    pub checks: Vec<ServiceCheck>,
+    pub start_timeout: Duration,
+}
+
+impl Service {
+    pub(super) fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        self.env.values().chain(&self.command).chain([&self.image]).flat_map(Template::expressions)
+    }
+
+    pub(super) fn render(&self, scope: &Scope) -> Result<ServiceRun, StepError> {
+        let text = |template: &Template| match template.render(scope)? {
+            text if text.contains('\0') => Err(StepError::Nul),
+            text => Ok(text),
+        };
+        let render = || -> Result<_, StepError> {
+            let env = self.env.iter().map(|(name, value)| text(value).map(|value| (name.to_string(), value)));
+            Ok(ServiceRun {
+                name: self.name.to_string(),
+                image: JobImage::new(&text(&self.image)?, None)?,
+                command: self.command.iter().map(text).collect::<Result<_, _>>()?,
+                env: env.collect::<Result<_, _>>()?,
+                checks: self.checks.clone(),
+                start_timeout: self.start_timeout.as_ref().map_or(DEFAULT_START_TIMEOUT, Wait::duration),
+            })
+        };
+        render().map_err(|error| StepError::InService(self.name.clone(), error.into()))
+    }
+}
