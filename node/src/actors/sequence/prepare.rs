@@ -1,7 +1,7 @@
 //! Prepares the try of a step, or of a job with secrets, an image or an offer. That takes time: it may accept the offer,
 //! fetch a secret or its key from another node, and call the `create` of a job type.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::SecretError;
@@ -12,7 +12,7 @@ use capstan_model::{
         build::graph::CreateError,
         command::{StartChild, TryEnd, TryId},
         json::{JsonMap, JsonText},
-        steps::{Process, STATE, Scope, StepError, StepRun, Work},
+        steps::{Process, STATE, Scope, ServiceRun, StepError, StepRun, Work},
     },
     secrets::{JobSecrets, SecretName},
     time::Timestamp,
@@ -29,7 +29,7 @@ use crate::{
     work::{
         executor::{Outcome, StartSpec, TryKey},
         jobs::{JobType, Run, RunInput, container},
-        launch::{JobLaunch, SecretValues, StepOutputs},
+        launch::{JobLaunch, SecretValues, ServiceLaunch, StepOutputs, WORK_DIRECTORY},
     },
 };
 
@@ -230,9 +230,9 @@ impl Preparation<'_> {
 
     async fn surround(&self, run: Run, launch: JobLaunch, process: Process) -> Result<Prepared, Obstacle> {
         let Run::Process(spec) = run else { return Ok(Prepared::Run(run)) };
-        let Process { env, dir, workspace, files, image } = process;
+        let Process { env, dir, workspace, owns_workspace, services, files, image } = process;
         if env.values().chain(&spec.args).chain([&spec.program]).any(|text| text.contains('\0')) {
-            return Err(Obstacle::Lasting("a variable or an argument contains the character NUL".to_owned()));
+            return Err(StepError::Nul.into());
         }
         let workspace = match workspace {
             Some(request) => {
@@ -241,6 +241,12 @@ impl Preparation<'_> {
             }
             None => None,
         };
+        if let (Some(workspace), Some(containers)) = (&workspace, self.tools.host.jobs.containers()) {
+            let reclaimed = containers.reclaim(Path::new(workspace).join(WORK_DIRECTORY)).await;
+            reclaimed.map_err(|error| Obstacle::Passing(error.to_string()))?;
+        }
+        let services = services.into_iter().map(|service| self.service(service)).collect::<Result<_, _>>()?;
+        let launch = JobLaunch { owns_workspace, services, ..launch };
         let container = match (image, self.tools.host.jobs.containers()) {
             (Some(image), Some(containers)) => {
                 if image.network.is_some() {
@@ -255,6 +261,12 @@ impl Preparation<'_> {
             JobLaunch { env: env.into_iter().collect(), dir, workspace, files, container, ..launch }
                 .around(spec),
         )))
+    }
+
+    fn service(&self, service: ServiceRun) -> Result<ServiceLaunch, Obstacle> {
+        let containers =
+            self.tools.host.jobs.containers().ok_or_else(|| "this node runs no images".to_owned())?;
+        Ok(ServiceLaunch::new(containers.of_job(&service.image, service.name.clone()), service))
     }
 
     fn job_type(&self) -> &Arc<dyn JobType> {

@@ -21,11 +21,12 @@ use capstan_api::ports::ResolveError;
 use capstan_container::{
     AddressRange, PROGRAM,
     image::EXIT_TEMPORARY,
+    is_lent,
     request::{ImageRequest, Invocation, Launch, Membership, Store},
 };
 use capstan_raft_store::ports::Entropy;
 use capstan_types::Container;
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use self::{networks::NetworkFiles, pulls::Pulls};
 use crate::{
@@ -163,6 +164,15 @@ impl Images {
     /// Removes a directory with files that containers own. It may be missing.
     pub(crate) async fn remove(&self, dir: PathBuf) -> Result<(), ProgramFailed> {
         self.run(ImageRequest::Remove { dir }.invocation(), REMOVAL_MAX).await.map(drop)
+    }
+
+    /// Gives the work user the files of a directory, unless a container still uses it.
+    pub(crate) async fn take_back(&self, dir: PathBuf) -> io::Result<()> {
+        let request = move || is_lent(&dir).then_some(ImageRequest::Reclaim { dir });
+        if let Some(request) = spawn_blocking(request).await? {
+            self.run(request.invocation(), REMOVAL_MAX).await?;
+        }
+        Ok(())
     }
 
     /// As [`Self::remove`], for the background: one directory at a time.

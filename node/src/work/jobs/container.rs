@@ -2,7 +2,7 @@
 //!
 //! Its tries need the launcher of steps, so the actor of a try prepares them, and calls [`work`].
 
-use std::borrow::Cow;
+use std::{borrow::Cow, io, path::PathBuf};
 
 use capstan_container::request::Launch;
 use capstan_formats::spec::JobSignature;
@@ -33,6 +33,11 @@ pub trait Containers: Send + Sync {
     fn refresh_networks(&self) -> BoxFuture<'_, ()> {
         ready(()).boxed()
     }
+
+    /// Takes back the files of a workspace from a container that was killed.
+    fn reclaim(&self, _dir: PathBuf) -> BoxFuture<'_, io::Result<()>> {
+        ready(Ok(())).boxed()
+    }
 }
 
 impl Containers for Images {
@@ -43,6 +48,10 @@ impl Containers for Images {
 
     fn refresh_networks(&self) -> BoxFuture<'_, ()> {
         self.networks.refresh().map(drop).boxed()
+    }
+
+    fn reclaim(&self, dir: PathBuf) -> BoxFuture<'_, io::Result<()>> {
+        self.take_back(dir).boxed()
     }
 }
 

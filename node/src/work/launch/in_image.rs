@@ -10,7 +10,7 @@ use std::{
 };
 
 use capstan_container::{
-    PROGRAM,
+    PROGRAM, is_lent,
     request::{self, Bind, BindSource},
 };
 
@@ -48,7 +48,13 @@ pub(super) fn command(
     let mut mount =
         |source, path: &str| request.mounts.push(Bind { source, path: path.to_owned(), read_only: false });
     if launch.step.is_some() {
-        mount(BindSource::Shared(work.to_owned()), WORK);
+        if launch.workspace.is_none() || launch.owns_workspace {
+            mount(BindSource::Owned(work.to_owned()), WORK);
+        } else {
+            mount(BindSource::Shared(work.to_owned()), WORK);
+            // The step's own variables come later, and win.
+            request.env.insert(0, safe_directories(&["*"]));
+        }
         request.container.dir =
             Path::new(WORK).join(launch.dir.as_deref().unwrap_or(".")).display().to_string();
     }
@@ -74,4 +80,16 @@ pub(super) fn command(
     let mut command = Command::new(PROGRAM);
     command.args(invocation.args).envs(invocation.env);
     Ok(command)
+}
+
+/// For a host step. While a container runs beside it, the files of earlier containers still have their owners.
+pub(super) fn git_trust(launch: &JobLaunch, work: &Path) -> Option<(String, String)> {
+    let work = (launch.workspace.is_some() && is_lent(work)).then(|| work.to_string_lossy())?;
+    Some(safe_directories(&[&work, &format!("{work}/*")]))
+}
+
+/// The variable with which git accepts repositories of other owners, as with `git -c safe.directory=PATH`.
+fn safe_directories(paths: &[&str]) -> (String, String) {
+    let options = paths.iter().map(|path| format!("'safe.directory={}'", path.replace('\'', r"'\''")));
+    ("GIT_CONFIG_PARAMETERS".to_owned(), Vec::from_iter(options).join(" "))
 }

@@ -28,7 +28,7 @@ use capstan_model::requests::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    LaunchRequest, Masks, SecretValues, StepOutputs, in_image, outputs,
+    LaunchRequest, Masks, SecretValues, ServiceLaunch, StepOutputs, in_image, outputs,
     program::{Program, exit_code},
 };
 use crate::work::{
@@ -42,6 +42,8 @@ use crate::work::{
 
 /// The variable with the path of a step's outputs.
 pub(crate) const OUTPUT: &str = "CAPSTAN_OUTPUT";
+/// The directory with the files of a step, in its workspace or its scratch directory.
+pub(crate) const WORK_DIRECTORY: &str = "work";
 const RESULT: &str = "CAPSTAN_RESULT";
 const STATUS: &str = "CAPSTAN_STATUS";
 /// The time between two masked copies of the real-time status.
@@ -60,6 +62,11 @@ pub struct JobLaunch {
     pub secrets: SecretValues,
     /// A directory that exists; `None` for a new one.
     pub workspace: Option<String>,
+    /// Whether no other step uses the workspace meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub owns_workspace: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<ServiceLaunch>,
     /// By path. Those that a workspace has already stay as they are.
     pub files: BTreeMap<Arc<str>, Arc<str>>,
     /// The working directory, relative to that with the files.
@@ -75,7 +82,7 @@ impl JobLaunch {
     pub fn around(mut self, mut spec: StartSpec) -> StartSpec {
         self.env.append(&mut spec.env);
         let has_directory = self.workspace.is_some() || self.dir.is_some() || !self.files.is_empty();
-        spec.serves_containers = self.container.is_some();
+        spec.serves_containers = self.container.is_some() || !self.services.is_empty();
         if !spec.serves_containers && self.outputs().is_none() && !has_directory && self.secrets.is_empty() {
             self.env.push((OUTPUT.to_owned(), "/dev/null".to_owned()));
             return StartSpec { env: self.env, ..spec };
@@ -90,7 +97,7 @@ impl JobLaunch {
 
     /// The program opens secret files through `/proc`, where a forked launcher is closed to it.
     fn is_forkable(&self) -> bool {
-        self.container.is_none() && self.secrets.files.is_empty()
+        self.container.is_none() && self.services.is_empty() && self.secrets.files.is_empty()
     }
 
     /// One of the guardian.
@@ -141,7 +148,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
         let path = if program.contains('/') { directory.join(program) } else { program.into() };
         let mut command = Command::new(if is_bare_script { Path::new("bash") } else { &path });
         command.args(is_bare_script.then_some(&path)).args(args).current_dir(&directory);
-        command.envs(launch.env.iter().cloned()).envs(reports);
+        command.envs(in_image::git_trust(launch, &top)).envs(launch.env.iter().cloned()).envs(reports);
         command
     };
     let files = launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some());
@@ -177,7 +184,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
 
 /// Writes the files, and returns their directory and the working directory.
 fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(PathBuf, PathBuf), String> {
-    let top = launch.workspace.as_ref().map_or(scratch, Path::new).join("work");
+    let top = launch.workspace.as_ref().map_or(scratch, Path::new).join(WORK_DIRECTORY);
     let write_all = |top: &Path| {
         fs::create_dir(top)?;
         for (path, text) in &launch.files {

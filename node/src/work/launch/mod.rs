@@ -6,6 +6,7 @@
 //! * `program`: starts a program as a keeper does, forwards signals, and copies its output.
 //! * `secrets`: their variables and files. `mask`, `quoting`: hide them.
 //! * `job`: a try, with `outputs` and `in_image`. `instance`: a process of an instance or a task.
+//! * `services`: the containers beside a try.
 
 mod in_image;
 mod instance;
@@ -16,6 +17,7 @@ pub mod outputs;
 pub(crate) mod program;
 mod quoting;
 mod secrets;
+mod services;
 
 use std::process::ExitCode;
 
@@ -24,20 +26,31 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     instance::InstanceLaunch, job::JobLaunch, mask::Masks, outputs::StepOutputs, secrets::SecretValues,
+    services::ServiceLaunch,
 };
-pub(crate) use self::{job::OUTPUT, secrets::SECRETS_DIRECTORY};
+pub(crate) use self::{
+    job::{OUTPUT, WORK_DIRECTORY},
+    secrets::SECRETS_DIRECTORY,
+};
 use crate::work::helper;
 
 #[derive(Serialize, Deserialize)]
 pub enum LaunchRequest {
     Job(Box<JobLaunch>),
+    /// A host process in the network of this container.
+    JobInNetwork(Box<JobLaunch>, Box<capstan_container::request::Launch>),
     Instance(InstanceLaunch),
 }
 
 /// A [forked launcher](capstan_guardian::keeper::launcher) calls this for each of its tries.
 pub(crate) fn main(inherited: Environment) -> ExitCode {
     helper::serve_unreported(|request| match request {
+        LaunchRequest::Job(launch) if !launch.services.is_empty() => services::main(launch),
         LaunchRequest::Job(launch) => job::main(&JobLaunch { inherited, ..*launch }),
+        LaunchRequest::JobInNetwork(launch, holder) => match holder.join_network() {
+            Ok(()) => job::main(&JobLaunch { inherited, ..*launch }),
+            Err(error) => helper::end_job(Err(format!("cannot join the network of the services: {error}"))),
+        },
         LaunchRequest::Instance(launch) => instance::main(&launch),
     })
 }

@@ -59,8 +59,13 @@ async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 
 /// Returns the status.
 async fn get(addresses: &[SocketAddr], path: &str) -> io::Result<u16> {
-    let mut stream = connect(addresses).await?;
-    let host = stream.peer_addr()?;
+    let stream = connect(addresses).await?;
+    let host = stream.peer_addr()?.to_string();
+    status_of(stream, &host, path).await
+}
+
+/// Sends a GET over an open connection.
+pub(crate) async fn status_of(mut stream: TcpStream, host: &str, path: &str) -> io::Result<u16> {
     let agent = concat!("capstan/", env!("CARGO_PKG_VERSION"));
     let request =
         format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {agent}\r\nConnection: close\r\n\r\n");

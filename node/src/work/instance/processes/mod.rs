@@ -14,7 +14,7 @@ mod contents;
 mod downloads;
 mod files;
 mod folders;
-mod health;
+pub(crate) mod health;
 mod kept;
 mod network;
 mod pull;

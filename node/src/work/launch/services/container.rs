@@ -1,0 +1,98 @@
+//! The container of a service, and its last output.
+
+use std::{
+    io::{self, PipeReader, Read},
+    process::Stdio,
+    sync::{Arc, Mutex},
+    thread::{self, JoinHandle},
+};
+
+use capstan_container::{
+    PROGRAM,
+    request::{Invocation, Launch},
+};
+use nix::sys::signal::Signal;
+use tokio::{
+    process::{Child, Command},
+    time::timeout,
+};
+
+use super::{Masks, STOP_GRACE, ServiceError, exit_code, killed_by, send};
+
+/// The output of a service that a failed step shows.
+const TAIL_BYTES_MAX: usize = 4 * 1024;
+
+pub(super) struct ServiceContainer {
+    pub(super) name: String,
+    launcher: Child,
+    is_idle: bool,
+    /// Of both streams, masked: a database logs the statements that it refuses.
+    tail: Arc<Mutex<Vec<u8>>>,
+    reader: JoinHandle<()>,
+}
+
+impl ServiceContainer {
+    pub(super) fn start(launch: &Launch, masks: &Masks) -> io::Result<Self> {
+        let (output, writer) = io::pipe()?;
+        let launcher = command(launch.invocation()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
+        let tail = Arc::new(Mutex::new(Vec::new()));
+        let (masks, kept) = (masks.clone(), Arc::clone(&tail));
+        let reader = thread::Builder::new().spawn(move || keep_tail(output, &masks, &kept))?;
+        Ok(Self { name: launch.name.clone(), launcher, is_idle: launch.idle, tail, reader })
+    }
+
+    /// Waits for its end, which is an error with any status.
+    pub(super) async fn exit(&mut self) -> ServiceError {
+        match self.launcher.wait().await {
+            Ok(status) => ServiceError::Exited(self.name.clone(), exit_code(status)),
+            Err(error) => error.into(),
+        }
+    }
+
+    /// Returns an error if it had exited by itself.
+    pub(super) async fn stop(&mut self) -> Option<ServiceError> {
+        // Unlike SIGKILL, this lets the launcher remove the container's files.
+        send(&self.launcher, Signal::SIGTERM);
+        let exit = timeout(STOP_GRACE, self.exit()).await.ok();
+        // This fails if it has ended.
+        let _ = self.launcher.kill().await;
+        let of_stop = [Signal::SIGTERM, Signal::SIGKILL].map(killed_by);
+        exit.filter(|exit| {
+            !self.is_idle && matches!(exit, ServiceError::Exited(_, code) if !of_stop.contains(code))
+        })
+    }
+
+    /// The messages of a successful start would only hide the step's own error.
+    pub(super) fn forget_output(&self) {
+        self.tail.lock().expect("no holder panics").clear();
+    }
+
+    /// Call it after [`Self::stop`].
+    pub(super) fn print_output(self) {
+        self.reader.join().expect("reading does not panic");
+        let tail = self.tail.lock().expect("no holder panics");
+        String::from_utf8_lossy(&tail).lines().for_each(|line| eprintln!("service {}: {line}", self.name));
+    }
+}
+
+/// It has a process group of its own, because a stop signals that of this process.
+pub(super) fn command(Invocation { args, env, .. }: Invocation) -> Command {
+    let mut command = Command::new(PROGRAM);
+    command.args(args).envs(env).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
+    command
+}
+
+fn keep_tail(mut output: PipeReader, masks: &Masks, tail: &Mutex<Vec<u8>>) {
+    let (mut buffer, mut held) = ([0; 16 * 1024], Vec::new());
+    loop {
+        let count = output.read(&mut buffer).unwrap_or(0);
+        held.extend_from_slice(&buffer[..count]);
+        let mut tail = tail.lock().expect("no holder panics");
+        tail.extend(masks.take(&mut held, count == 0));
+        let excess = tail.len().saturating_sub(TAIL_BYTES_MAX);
+        tail.drain(..excess);
+        if count == 0 {
+            return;
+        }
+    }
+}
