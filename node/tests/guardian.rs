@@ -199,7 +199,10 @@ async fn nothing_of_the_guardian_is_inherited() {
     assert_eq!(lines.next(), Some(&*soft.to_string()));
     assert!(lines.next().is_some_and(|folder| folder.ends_with("-jobA-1-3")), "{outcome:?}");
 
-    let limited = StartSpec { limits: Limits { open_files: Some(77) }, ..script(2, "ulimit -n; ulimit -Hn") };
+    let limited = StartSpec {
+        limits: Limits { open_files: Some(77), resources: None },
+        ..script(2, "ulimit -n; ulimit -Hn")
+    };
     assert_eq!(stdout(&world.run(limited).await), "77\n77\n");
 }
 

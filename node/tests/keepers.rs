@@ -52,7 +52,7 @@ async fn a_keeper_passes_nothing_from_one_job_to_the_next() {
     let spec = StartSpec {
         env: vec![("LEFT".to_owned(), "x".to_owned())],
         stdin: b"unread".to_vec(),
-        limits: Limits { open_files: Some(99) },
+        limits: Limits { open_files: Some(99), resources: None },
         ..script(2, "umask 777; touch file; setsid sleep 1000 & kill -PWR $PPID")
     };
     world.run(spec).await;

@@ -1,4 +1,4 @@
-//! Control groups, which limit the memory and the processor time of instances.
+//! Control groups, which limit the memory and the processor time of instances and jobs.
 //!
 //! With version 2 the node must be alone in its group, as with `Delegate=yes` in a systemd unit, or be in the
 //! root group. With version 1 it must be able to write below its own `memory` and `cpu` groups. Otherwise
@@ -14,7 +14,7 @@ use std::{
 };
 
 use capstan_base::isolation::{Limit, Unlimited};
-use nix::unistd::Pid;
+use nix::{errno::Errno, unistd::Pid};
 use serde::{Deserialize, Serialize};
 
 use crate::{processes::descends_from, protocol::instance::Resources};
@@ -90,6 +90,13 @@ impl Cgroups {
             }
         };
         Ok(Some(Cgroup { folders, events }))
+    }
+
+    /// As [`Self::make`], but fails if this machine does not support one of the limits.
+    pub(crate) fn enforce(&self, job: &str, resources: &Resources) -> io::Result<Cgroup> {
+        let lacks_cpu = resources.cpu_millis > 0 && self.unlimited().iter().any(|it| it.limit == Limit::Cpu);
+        let group = if lacks_cpu { None } else { self.make(job, resources)? };
+        group.ok_or_else(|| Errno::EOPNOTSUPP.into())
     }
 
     /// The limits that this machine does not support.
@@ -375,6 +382,19 @@ mod tests {
         );
         assert_eq!(unlimited(CgroupParents::V1 { memory, cpu: Err(missing()) }), ["cpu: no group"]);
         assert_eq!(unlimited(CgroupParents::None(missing())), ["memory: no group", "cpu: no group"]);
+    }
+
+    #[test]
+    fn a_job_does_not_start_without_its_limits() {
+        let memory = tempfile::tempdir().unwrap();
+        let only_memory = CgroupParents::V1 { memory: memory.path().into(), cpu: Err(String::new()) };
+        let starts = |place, cpu_millis| {
+            let resources = Resources { memory_bytes: 1 << 30, cpu_weight: 0, cpu_millis };
+            Cgroups::resume(String::new(), Some(place)).enforce("job", &resources).is_ok()
+        };
+        assert!(starts(only_memory.clone(), 0));
+        assert!(!starts(only_memory, 500));
+        assert!(!starts(CgroupParents::None(String::new()), 0));
     }
 
     #[test]

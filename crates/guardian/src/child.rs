@@ -13,6 +13,7 @@ use nix::{errno::Errno, poll::PollFlags, unistd::Pid};
 
 use crate::{
     captured::{Captured, Tail},
+    cgroup::Cgroup,
     clock::{self, BootTime},
     defaults::ProcessDefaults,
     drain::{Drain, Sink, unblocked},
@@ -52,6 +53,7 @@ pub(crate) struct Child {
     kill_keeper_at: Option<BootTime>,
     exit: Option<Exit>,
     keeper_end: Option<KeeperEnd>,
+    cgroup: Option<Cgroup>,
 }
 
 /// The end of a keeper's work.
@@ -95,6 +97,7 @@ impl Child {
         defaults: &ProcessDefaults,
         incarnation: &Incarnation,
         spec: StartSpec,
+        cgroup: Option<&Cgroup>,
     ) -> io::Result<Self> {
         let (stdin_end, stdin) = match spec.stdin.is_empty() {
             true => (File::open("/dev/null")?.into(), None),
@@ -103,7 +106,10 @@ impl Child {
         let ((stdout, stdout_end), (stderr, stderr_end)) = (pipe()?, pipe()?);
         let task = Task {
             survivors: Survivors::Kill,
-            plan: plan(defaults, incarnation, &spec),
+            plan: Plan {
+                cgroup_procs: cgroup.into_iter().flat_map(Cgroup::procs).map(OsString::from).collect(),
+                ..plan(defaults, incarnation, &spec)
+            },
             files: Files { streams: [stdin_end, stdout_end.into(), stderr_end.into()], network: None },
         };
         let (keeper, report) = keepers.start(defaults, &task)?;
@@ -119,6 +125,7 @@ impl Child {
             kill_keeper_at: None,
             exit: None,
             keeper_end: None,
+            cgroup: cgroup.cloned(),
         })
     }
 
@@ -290,10 +297,12 @@ impl Child {
     /// `None` while the process runs.
     pub(crate) fn into_report(self) -> Option<EndReport> {
         let Exit { ending, seen_at, .. } = self.exit?;
+        let starved = self.cgroup.as_ref().is_some_and(Cgroup::ran_out_of_memory).then_some(Cut::OutOfMemory);
+        self.cgroup.iter().for_each(Cgroup::remove);
         Some(EndReport {
             end: ending.end,
             // A process that ended before it got SIGTERM was not stopped.
-            cut: self.cut.filter(|cut| *cut != Cut::Stopped || ending.got_sigterm),
+            cut: self.cut.filter(|cut| *cut != Cut::Stopped || ending.got_sigterm).or(starved),
             started_at: self.started_at,
             finished_at: seen_at,
             is_scratch_removed: Report::read(self.report.sink().bytes()).is_scratch_removed,
@@ -312,10 +321,10 @@ impl Child {
 }
 
 /// The report for a process that could not be made.
-pub(crate) fn not_made(error: &io::Error) -> EndReport {
+pub(crate) fn not_made(step: StartStep, error: &io::Error) -> EndReport {
     let now = clock::wall();
     EndReport {
-        end: End::NotStarted(StartFailure { step: StartStep::Spawn, errno: errno_of(error) }),
+        end: End::NotStarted(StartFailure { step, errno: errno_of(error) }),
         cut: None,
         started_at: now,
         finished_at: now,

@@ -148,6 +148,10 @@ impl Instances {
         end
     }
 
+    pub(crate) fn cgroups(&self) -> &Cgroups {
+        &self.cgroups
+    }
+
     /// The limits that this machine does not support.
     pub(crate) fn unlimited(&self) -> Vec<Unlimited> {
         self.cgroups.unlimited()

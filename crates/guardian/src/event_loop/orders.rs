@@ -1,14 +1,19 @@
 //! The orders of the node.
 
+use std::io;
+
+use capstan_base::ids::Incarnation;
+
 use super::{
     EventLoop,
     purge::{AfterPurge, Spared},
 };
 use crate::{
+    cgroup::Cgroup,
     child::{self, Child},
     clock::BootTime,
     log::log_line,
-    protocol::{StartAnswer, StartSpec, ToGuardian, ToNode, instance::InstanceSpec},
+    protocol::{StartAnswer, StartSpec, StartStep, ToGuardian, ToNode, instance::InstanceSpec},
     work::Work,
 };
 
@@ -118,16 +123,26 @@ impl EventLoop {
         if !self.has_lock() {
             return StartAnswer::EarlierProcessesAlive;
         }
-        match Child::start(&mut self.keepers, &self.defaults, &incarnation, spec) {
+        match self.spawn(&incarnation, spec) {
             Ok(child) => {
                 self.register.enter(key, child);
             }
-            Err(error) => {
+            Err((step, error)) => {
                 self.register.enter_ended(key);
-                self.send(&ToNode::Ended { key, report: child::not_made(&error) });
+                self.send(&ToNode::Ended { key, report: child::not_made(step, &error) });
             }
         }
         StartAnswer::Started
+    }
+
+    fn spawn(&mut self, incarnation: &Incarnation, spec: StartSpec) -> Result<Child, (StartStep, io::Error)> {
+        let limit = |resources| self.instances.cgroups().enforce(&spec.key.to_string(), &resources);
+        let cgroup =
+            spec.limits.resources.map(limit).transpose().map_err(|error| (StartStep::Limits, error))?;
+        Child::start(&mut self.keepers, &self.defaults, incarnation, spec, cgroup.as_ref()).map_err(|error| {
+            cgroup.iter().for_each(Cgroup::remove);
+            (StartStep::Spawn, error)
+        })
     }
 
     /// Starts a process of an instance. Reports its events so far before the response.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use capstan_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::key::ProcessKey;
+use super::{instance::Resources, key::ProcessKey};
 use crate::{captured::Captured, output::Stream};
 
 /// A process to start.
@@ -56,6 +56,8 @@ impl StartSpec {
 pub struct Limits {
     /// `RLIMIT_NOFILE`, soft and hard.
     pub open_files: Option<u64>,
+    /// For the process and all that it starts. It does not start on a machine that cannot enforce them.
+    pub resources: Option<Resources>,
 }
 
 /// A place in the output of a process: the number of bytes of each stream before it.
@@ -143,4 +145,6 @@ pub enum Cut {
     DeadlineOver,
     /// The node's lease ended, and it got SIGKILL.
     LeaseOver,
+    /// The kernel killed it, or a process that it started, for lack of memory.
+    OutOfMemory,
 }

@@ -37,6 +37,7 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "most tries have the large variant")]
 pub enum Prepared {
     Run(Run),
     /// With its place among the children that are starting.

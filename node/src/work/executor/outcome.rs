@@ -165,6 +165,9 @@ impl Outcome {
                 (TryEnd::KilledStopping, Some("did not stop in time and was killed".to_owned()))
             }
             Some(Cut::DeadlineOver) => (TryEnd::Failed, Some("ran out of time and was killed".to_owned())),
+            Some(Cut::OutOfMemory) => {
+                (TryEnd::Failed, Some("ran out of memory; raise its memory_mb".to_owned()))
+            }
             Some(Cut::LeaseOver) if capstan_model::mutant!("lease-end-taken-for-stop") => {
                 (TryEnd::Stopped, None)
             }
@@ -278,6 +281,7 @@ mod tests {
                 137,
                 "did not stop in time and was killed",
             ),
+            (End::Exited(0), Some(Cut::OutOfMemory), Failed, 0, "ran out of memory; raise its memory_mb"),
             (End::Signalled(9), Some(Cut::DeadlineOver), Failed, 137, "ran out of time and was killed"),
             (End::Exited(0), Some(Cut::LeaseOver), CutOff, 0, "node 3 was cut off while the job ran"),
         ];

@@ -84,6 +84,7 @@ pub struct RunInput {
 
 /// The run of a try.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "most tries have the large variant")]
 pub enum Run {
     /// The outcome of this process is that of the try.
     Process(StartSpec),

@@ -88,7 +88,7 @@ fn seeds() -> Vec<Seed> {
         env: vec![("A".to_owned(), "b".to_owned())],
         stdin: b"in".to_vec(),
         directory: Some("/tmp".to_owned()),
-        limits: Limits { open_files: Some(100) },
+        limits: Limits { open_files: Some(100), resources: None },
         deadline: Some(Duration::from_secs(5)),
         ..StartSpec::new(key, "sh")
     };
