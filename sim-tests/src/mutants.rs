@@ -448,6 +448,10 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("address-given-twice", "Two instances get the same address in their network."),
         ("port-given-twice", "Two instances on one cell get the same fixed port."),
         ("empty-volume-made", "A cell replaces the missing directory of a used volume by an empty one."),
+        ("step-ignores-pin", "A step starts on a machine without its volume."),
+        ("step-is-no-user", "A volume is moved or removed while a step mounts it."),
+        ("step-memory-not-counted", "A machine starts more steps than its memory holds."),
+        ("freed-memory-not-handed-out", "A step still waits after an instance has freed its memory."),
         ("job-on-node-without-images", "A job in an image starts on a machine without images."),
     ]),
     (Area::Workers, &[

@@ -15,7 +15,7 @@ use capstan_types::cluster::{VolumeEntry, VolumeState};
 use crate::ops::machines;
 
 pub(crate) fn to_wire(state: &State, name: &VolumeName, volume: &Volume) -> VolumeEntry {
-    let Users { lrps, tasks } = volumes::users(state, name);
+    let Users { lrps, tasks, requests } = volumes::users(state, name);
     VolumeEntry {
         name: name.to_string(),
         cell: cell_id(volume.node),
@@ -28,6 +28,7 @@ pub(crate) fn to_wire(state: &State, name: &VolumeName, volume: &Volume) -> Volu
         },
         lrps: lrps.iter().map(ToString::to_string).collect(),
         tasks: tasks.iter().map(ToString::to_string).collect(),
+        requests: requests.iter().map(ToString::to_string).collect(),
     }
 }
 

@@ -137,7 +137,8 @@ async fn remove(rm: &Rm, client: &Client, output: Output, console: &mut Console)
 
 fn users(volume: &VolumeEntry) -> Option<String> {
     let tasks = volume.tasks.iter().map(|guid| format!("task {guid}"));
-    let users: Vec<String> = volume.lrps.iter().cloned().chain(tasks).collect();
+    let requests = volume.requests.iter().map(|id| format!("request {id}"));
+    let users: Vec<String> = volume.lrps.iter().cloned().chain(tasks).chain(requests).collect();
     (!users.is_empty()).then(|| users.join(", "))
 }
 

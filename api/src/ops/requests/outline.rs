@@ -194,11 +194,17 @@ pub(super) fn of_wait(wait: Waits, outline: Option<&Outline>, requests: &LiveReq
         let holders = holders.take(HOLDERS_MAX).map(|id| id.to_string()).collect();
         JobWait { lock: Some(name.to_owned()), holders, ..JobWait::new(reason) }
     };
+    let memory = |memory_mb: u32| JobWait {
+        detail: Some(format!("it needs a slot with {memory_mb} MiB of free memory")),
+        ..JobWait::new(WaitReason::Machine)
+    };
     match wait {
         Waits::Steps(steps) => {
             let jobs = steps.iter().filter_map(|at| Some(outline?.steps[*at].name.to_string())).collect();
             JobWait { jobs, ..JobWait::new(WaitReason::Jobs) }
         }
+        Waits::Memory(memory_mb) => memory(memory_mb),
+        Waits::Host(needs, None) if needs.peak_mb() > 0 => memory(needs.peak_mb()),
         Waits::Slot | Waits::Host(_, None) => JobWait::new(WaitReason::Slot),
         Waits::Parallel => JobWait::new(WaitReason::Parallel),
         Waits::Retry { until } => JobWait { until: until.map(utc), ..JobWait::new(WaitReason::Retry) },

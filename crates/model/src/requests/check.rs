@@ -31,7 +31,8 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
         if taken > record.slots {
             return Err(format!("incarnation {incarnation} runs {taken} jobs in {} slots", record.slots));
         }
-        let waits = requests.ready(incarnation).next().is_some();
+        let waits = requests.ready(incarnation).next().is_some()
+            || requests.next_with_memory(state, incarnation, |_| true).is_some();
         if waits && ownership::free_slots(state, requests, incarnation) > 0 {
             return Err(format!("a job waits although incarnation {incarnation} has a free slot"));
         }

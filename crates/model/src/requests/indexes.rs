@@ -17,7 +17,7 @@ use super::{
     terms::try_deadline,
 };
 use crate::{
-    ids::{Incarnation, JobId, RequestId, TryNo},
+    ids::{Incarnation, JobId, NodeId, RequestId, TryNo},
     time::Timestamp,
 };
 
@@ -39,8 +39,12 @@ pub(super) struct Indexes {
     /// Running tries, by the incarnation that runs them.
     pub(super) running: OrdSet<OwnedJob>,
     /// Runnable jobs that wait for a slot, in the order in which they get one; without those of paused
-    /// requests, and those with a lock.
+    /// requests, and those with a lock or with memory.
     pub(super) ready: OrdSet<(Incarnation, Rank, RequestId, JobId)>,
+    /// As `ready`, for the jobs with memory, by its size in MiB. No queue is empty.
+    pub(super) ready_by_memory: OrdMap<(Incarnation, u32), OrdSet<Turn>>,
+    /// The MiB that the running tries of a machine take; absent if none.
+    pub(super) memory_taken: OrdMap<NodeId, u64>,
     /// Running tries with a lock, and runnable jobs that wait for one; without those of paused requests.
     pub(super) locks: Queues,
     pub(super) limits: Queues,
@@ -199,6 +203,7 @@ impl Indexes {
         match (job.phase, key.owner, key.runner) {
             (Phase::Running { .. } | Phase::Overdue { .. }, _, Some(runner)) => {
                 self.running.insert((runner, key.request, key.job));
+                self.resize_memory(runner.node, 0, key.memory_mb());
                 key.lock.iter().for_each(|lock| self.locks.hold(lock, key.claim));
                 if takes_slot(key.job_type) {
                     *self.slots_taken.entry(key.slot_of(runner)).or_insert(0) += 1;
@@ -207,13 +212,16 @@ impl Indexes {
             _ if key.paused => {}
             (Phase::Ready, Some(_), runner) => match (&key.lock, runner, &key.part) {
                 (Some(lock), ..) => self.locks.wait(lock, key.claim),
+                (None, Some(runner), _) if key.memory_mb() > 0 => {
+                    self.ready_by_memory.entry((runner, key.memory_mb())).or_default().insert(key.turn());
+                }
                 (None, Some(runner), _) => {
                     self.ready.insert((runner, key.claim.rank, key.request, key.job));
                 }
                 (None, None, part) => {
                     let needs =
                         part.as_ref().expect("only a placed job has an owner and no runner").needs.clone();
-                    self.unplaced.entry(needs).or_default().insert((key.claim.rank, key.request, key.job));
+                    self.unplaced.entry(needs).or_default().insert(key.turn());
                 }
             },
             (Phase::RetryWait { until }, Some(owner), _) => {
@@ -250,12 +258,7 @@ impl Indexes {
         if let Some(shared) = part.shared {
             self.sharers.remove(&(shared, key.request, key.job));
         }
-        if let Some(queue) = self.unplaced.get_mut(&part.needs) {
-            queue.remove(&(key.claim.rank, key.request, key.job));
-            if queue.is_empty() {
-                self.unplaced.remove(&part.needs);
-            }
-        }
+        dequeue(&mut self.unplaced, &part.needs, key.turn());
     }
 
     pub(super) fn remove_job(&mut self, key: &JobKey<'_>, job: &Job) {
@@ -272,9 +275,13 @@ impl Indexes {
         match (job.phase, key.owner, key.runner) {
             (Phase::Running { .. } | Phase::Overdue { .. }, _, Some(runner)) => {
                 self.running.remove(&(runner, key.request, key.job));
+                self.resize_memory(runner.node, key.memory_mb(), 0);
                 if takes_slot(key.job_type) {
                     self.free_slot(key.slot_of(runner));
                 }
+            }
+            (Phase::Ready, _, Some(runner)) if key.memory_mb() > 0 => {
+                dequeue(&mut self.ready_by_memory, &(runner, key.memory_mb()), key.turn());
             }
             (Phase::Ready, _, Some(runner)) => {
                 self.ready.remove(&(runner, key.claim.rank, key.request, key.job));
@@ -283,6 +290,14 @@ impl Indexes {
                 self.retries.remove(&(owner, until, key.request, key.job));
             }
             _ => {}
+        }
+    }
+
+    fn resize_memory(&mut self, node: NodeId, before_mb: u32, now_mb: u32) {
+        if before_mb != now_mb {
+            let taken =
+                self.memory_taken.remove(&node).unwrap_or(0) + u64::from(now_mb) - u64::from(before_mb);
+            self.memory_taken.extend((taken > 0).then_some((node, taken)));
         }
     }
 
@@ -311,6 +326,16 @@ impl Indexes {
                 self.remove_job(&JobKey::new(before, place, spec), job);
                 self.add_job(&JobKey::new(live, place, spec), job);
             }
+        }
+    }
+}
+
+/// Removes a job from its queue, and the queue with its last job.
+fn dequeue<K: Ord + Clone>(queues: &mut OrdMap<K, OrdSet<Turn>>, key: &K, turn: Turn) {
+    if let Some(queue) = queues.get_mut(key) {
+        queue.remove(&turn);
+        if queue.is_empty() {
+            queues.remove(key);
         }
     }
 }
@@ -356,6 +381,14 @@ impl<'a> JobKey<'a> {
             key.paused = false;
         }
         key
+    }
+
+    fn turn(&self) -> Turn {
+        (self.claim.rank, self.request, self.job)
+    }
+
+    fn memory_mb(&self) -> u32 {
+        self.part.as_ref().map_or(0, |part| part.needs.memory_mb())
     }
 
     pub(super) fn is_placed(&self) -> bool {

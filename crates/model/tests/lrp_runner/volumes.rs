@@ -59,7 +59,7 @@ impl Runner {
     pub(super) fn volumes(&self) -> String {
         let (state, mut text) = (&self.replica.state, String::new());
         for (name, volume) in state.volumes.iter() {
-            let Users { lrps, tasks } = volumes::users(state, name);
+            let Users { lrps, tasks, .. } = volumes::users(state, name);
             let users: Vec<&str> = lrps.iter().chain(&tasks).map(Guid::as_str).collect();
             let volume = format!("{volume:?}").replace(", is_attached: false", "");
             writeln!(text, "{name}: {volume}, users {users:?}").unwrap();

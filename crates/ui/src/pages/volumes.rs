@@ -53,14 +53,15 @@ fn state(state: VolumeState) -> Markup {
     }
 }
 
-fn users(VolumeEntry { lrps, tasks, .. }: &VolumeEntry) -> Markup {
+fn users(VolumeEntry { lrps, tasks, requests, .. }: &VolumeEntry) -> Markup {
     html! {
-        @if lrps.is_empty() && tasks.is_empty() { span.dim { "nothing" } }
+        @if lrps.is_empty() && tasks.is_empty() && requests.is_empty() { span.dim { "nothing" } }
         @for guid in lrps.iter().take(USERS_MAX) {
             div { a href={ "/ui/processes/" (encoded(guid)) } { (guid) } }
         }
         @for guid in tasks.iter().take(USERS_MAX) { div { "task " a href={ "/ui/tasks/" (encoded(guid)) } { (guid) } } }
-        @if lrps.len().max(tasks.len()) > USERS_MAX { div.dim { "and others" } }
+        @for id in requests.iter().take(USERS_MAX) { div { "request " a href={ "/ui/requests/" (encoded(id)) } { (id) } } }
+        @if lrps.len().max(tasks.len()).max(requests.len()) > USERS_MAX { div.dim { "and others" } }
     }
 }
 

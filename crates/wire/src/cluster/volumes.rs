@@ -27,6 +27,9 @@ pub struct VolumeEntry {
     pub lrps: Vec<String>,
     /// The guids of the unfinished tasks that mount it, in order.
     pub tasks: Vec<String>,
+    /// The ids of the requests with a running step or a workspace that mounts it, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<String>,
 }
 
 /// The state of a volume.

@@ -55,6 +55,7 @@ fn with_volume(cell: &str, state: VolumeState) -> Survey {
         state,
         lrps: vec![],
         tasks: vec![],
+        requests: vec![],
     };
     Survey { volumes: vec![volume], ..cluster() }
 }

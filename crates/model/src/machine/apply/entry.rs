@@ -17,7 +17,10 @@ use crate::{
         state::State,
     },
     processes::lrp,
-    requests::triggers::{self, TriggerCommand},
+    requests::{
+        placement::demand::hand_out_memory,
+        triggers::{self, TriggerCommand},
+    },
     time::Timestamp,
 };
 
@@ -123,6 +126,8 @@ where
     /// Applies events with their consequences.
     fn take(&mut self, events: Vec<Event>) {
         let at = self.state.log_time;
+        let may_free_memory = self.state.requests.may_await_memory()
+            && events.iter().any(|event| !matches!(event, Event::Workflow(_)));
         for event in events {
             let triggered = triggers::follow(self.state, &event);
             self.change(&event);
@@ -131,6 +136,11 @@ where
             self.trigger(triggered);
             for event in consequences {
                 self.evolve(event);
+            }
+        }
+        if may_free_memory {
+            for event in hand_out_memory(self.state, at) {
+                self.evolve(Event::Workflow(event));
             }
         }
     }

@@ -29,12 +29,18 @@ struct Bidders<'a> {
     state: &'a State,
     is_late: &'a dyn Fn(Incarnation) -> bool,
     by_needs: BTreeMap<&'a Needs, Bids>,
-    /// The slots that this plan has taken.
-    planned: BTreeMap<Incarnation, u32>,
+    planned: BTreeMap<Incarnation, Taken>,
     /// The shared parts that this plan has placed.
     parts: BTreeSet<(RequestId, HostOf)>,
     /// The needs that a late machine with a free slot meets.
     undecided: BTreeSet<&'a Needs>,
+}
+
+/// What a plan has taken of a machine.
+#[derive(Clone, Copy, Default)]
+struct Taken {
+    slots: u32,
+    memory_mb: u32,
 }
 
 /// What a plan has for a waiter.
@@ -105,9 +111,16 @@ impl<'a> Bidders<'a> {
 
     fn take_slot(&mut self, needs: &'a Needs) -> Option<Incarnation> {
         let (state, is_late, planned) = (self.state, self.is_late, &mut self.planned);
-        let bid = |planned: &BTreeMap<Incarnation, u32>, host: Incarnation, slots: u32| {
-            let taken = state.requests.slots_taken(host) + planned.get(&host).copied().unwrap_or(0);
-            (taken < slots).then(|| Reverse(((u64::from(taken) << 32) / u64::from(slots), host, slots)))
+        let bid = |planned: &BTreeMap<Incarnation, Taken>, host: Incarnation, slots: u32| {
+            let planned = planned.get(&host).copied().unwrap_or_default();
+            let taken = state.requests.slots_taken(host) + planned.slots;
+            let has_memory = state.requests.has_memory(
+                state,
+                host.node,
+                planned.memory_mb.saturating_add(needs.peak_mb()),
+            );
+            (taken < slots && has_memory)
+                .then(|| Reverse(((u64::from(taken) << 32) / u64::from(slots), host, slots)))
         };
         let bids = self.by_needs.entry(needs).or_insert_with(|| {
             let bids =
@@ -120,7 +133,11 @@ impl<'a> Bidders<'a> {
             let best @ Reverse((_, host, slots)) = bids.pop()?;
             // Jobs with other needs may have taken slots since this bid.
             let is_valid = bid(planned, host, slots) == Some(best);
-            *planned.entry(host).or_insert(0) += u32::from(is_valid);
+            if is_valid {
+                let taken = planned.entry(host).or_default();
+                taken.slots += 1;
+                taken.memory_mb += needs.memory_mb();
+            }
             bids.extend(bid(planned, host, slots));
             if is_valid {
                 return Some(host);

@@ -130,6 +130,7 @@ fn check_cell(state: &State, node: NodeId) -> Result<(), Rejection> {
 fn first(users: &Users) -> Option<String> {
     let lrp = users.lrps.first().map(|guid| format!("LRP {guid}"));
     lrp.or_else(|| users.tasks.first().map(|guid| format!("task {guid}")))
+        .or_else(|| users.requests.first().map(|id| format!("request {id}")))
 }
 
 /// Refuses work that no cell could ever run because of its pins.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use self::handle::{VolumeCommand, VolumeEvent};
 pub(crate) use self::handle::{check_none_on, handle, require};
 use crate::{
-    ids::NodeId,
+    ids::{NodeId, RequestId},
     machine::{
         encoding::added,
         rejection::Rejection,
@@ -69,6 +69,8 @@ pub struct Users {
     pub lrps: BTreeSet<Guid>,
     /// Tasks that have not ended.
     pub tasks: BTreeSet<Guid>,
+    /// Requests with a running step or a workspace that mounts it.
+    pub requests: BTreeSet<RequestId>,
 }
 
 impl Volumes {
@@ -187,6 +189,7 @@ fn placed_users(state: &State, name: &VolumeName) -> Users {
     Users {
         lrps: records.map(|record| record.key.guid.clone()).chain(owner.map(|key| key.guid)).collect(),
         tasks: tasks.map(|task| task.guid.clone()).collect(),
+        requests: state.requests.mounting(volume.node, name),
     }
 }
 

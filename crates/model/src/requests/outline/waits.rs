@@ -14,6 +14,8 @@ pub enum Waits {
     Steps(Vec<usize>),
     /// The owner, or the host of its part, runs as many jobs as it may.
     Slot,
+    /// Its host lacks a slot, or this many MiB of free memory.
+    Memory(u32),
     /// No machine with these needs has taken it yet. It also waits for the lock with this name.
     Host(Arc<Needs>, Option<Arc<str>>),
     /// As many elements of its list run as may run at a time, or one has failed.
@@ -94,6 +96,7 @@ fn of_job(live: &LiveRequest, place: JobPlace) -> Option<Waits> {
             let lock = live.terms.lock(place).map(|lock| lock.name.clone());
             Some(match live.awaited_host(place) {
                 Some(needs) => Waits::Host(needs.clone(), lock),
+                None if lock.is_none() && live.memory_mb(place) > 0 => Waits::Memory(live.memory_mb(place)),
                 None => lock.map_or(Waits::Slot, Waits::Lock),
             })
         }

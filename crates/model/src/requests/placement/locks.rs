@@ -216,7 +216,7 @@ impl LiveRequests {
         let runner = live.runs_on(job).filter(|runner| ownership::may_run(machines, live, *runner))?;
         let has_slot =
             !takes_slot(&live.chain().job(job).job_type) || ownership::slots_left(machines, self, runner) > 0;
-        has_slot.then_some(runner)
+        (has_slot && self.has_memory(machines, runner.node, live.memory_mb(job))).then_some(runner)
     }
 }
 

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{hosts::HostOf, ownership};
+use super::{demand::Demand, hosts::HostOf, ownership};
 use crate::{
     cluster::{
         labels::{NAME, Selector},
@@ -15,6 +15,7 @@ use crate::{
     },
     ids::{NodeId, RequestId},
     machine::{encoding::added, state::State, versions},
+    processes::{lrp::isolation::Limit, volumes::VolumeName},
     requests::{
         build::chain::{JobPlace, JobTypes, ValidChain},
         job::is_noop,
@@ -61,10 +62,6 @@ pub struct Needs {
     pub demand: Option<Arc<Demand>>,
 }
 
-/// What a host must have beside version 5.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Demand {}
-
 /// The parts of a request that is being built. Equal ones are stored once, unless their jobs share a host.
 #[derive(Default)]
 pub(crate) struct PartList {
@@ -92,12 +89,16 @@ pub(crate) struct Target {
 }
 
 /// The reason why a machine gets no new part.
-enum Obstacle<'a> {
+pub(super) enum Obstacle<'a> {
     Unreachable,
     Drained,
     NoSlots,
     NoJobType(&'a str),
     TooOld,
+    NoCell,
+    NoVolume(&'a VolumeName),
+    Unlimited(Limit),
+    TooSmall { memory_mb: u32 },
 }
 
 impl fmt::Display for Obstacle<'_> {
@@ -108,6 +109,10 @@ impl fmt::Display for Obstacle<'_> {
             Self::NoSlots => f.write_str("has no job slots"),
             Self::NoJobType(job_type) => write!(f, "lacks the job type {job_type}"),
             Self::TooOld => f.write_str("runs a version of Capstan that lacks a key of the step"),
+            Self::NoCell => f.write_str("is no cell, which limits and volumes need"),
+            Self::NoVolume(name) => write!(f, "lacks the volume {name}"),
+            Self::Unlimited(limit) => write!(f, "cannot limit {limit} without a cgroup"),
+            Self::TooSmall { memory_mb } => write!(f, "has only {memory_mb} MiB of memory"),
         }
     }
 }
@@ -119,7 +124,7 @@ impl Needs {
         Self { name, selector, job_types, demand: None }
     }
 
-    /// Whether a machine meets them, whatever runs there now.
+    /// Whether a machine has the labels, the job types and the version. A part stays on such a host.
     pub(crate) fn fit(&self, state: &State, record: &NodeRecord) -> bool {
         (state.matches(record.incarnation.node, &self.selector) || mutant!("part-labels-not-rechecked"))
             && self.unmet(state, record).is_none()
@@ -215,6 +220,15 @@ impl State {
         if self.hosts_for(needs).next().is_some() {
             return None;
         }
+        match needs.pin(self) {
+            Ok(None) => {}
+            Ok(Some(node)) => {
+                let obstacle = self.obstacle(node, Some(needs)).map(|obstacle| obstacle.to_string());
+                let obstacle = obstacle.as_deref().unwrap_or("does not match its 'where', or is reserved");
+                return Some(format!("its volumes are on {}, which {obstacle}", self.name(node)));
+            }
+            Err(rejection) => return Some(rejection.message(&self.names_to_store())),
+        }
         let Some(obstacles) = self.obstacles(&needs.selector, Some(needs)) else {
             return Some(self.why_unmatched(&needs.selector));
         };
@@ -263,7 +277,8 @@ impl State {
         if record.slots == 0 {
             return Some(Obstacle::NoSlots);
         }
-        needs?.unmet(self, record)
+        let needs = needs?;
+        needs.unmet(self, record).or_else(|| needs.demand.as_ref()?.obstacle(self, node))
     }
 
     /// Whether the leader has marked the cell of a node as unreachable. That happens before the node is lost.

@@ -191,13 +191,19 @@ impl Draft<'_> {
                 return self.refuse(request, job, reason);
             }
             Binding::Free => {
+                if let Some(Err(rejection)) = live.terms.part(job).map(|part| part.needs.pin(self.machines)) {
+                    return self.refuse(request, job, &rejection.message(&self.machines.names_to_store()));
+                }
                 self.assign(request, job, None);
                 self.queued.push((request, job));
             }
             Binding::To(host) => {
+                let has_memory =
+                    self.live.has_memory(self.machines, host.incarnation.node, live.memory_mb(job));
+                sometimes!("a step of a workspace waits for memory", !has_memory);
                 self.assign(request, job, Some(host));
                 let host = host.incarnation;
-                if phase != Phase::Ready && !has_lock && self.has_slot(host) {
+                if phase != Phase::Ready && !has_lock && has_memory && self.has_slot(host) {
                     return self.start(request, job);
                 }
                 self.vacancies.push((host, false));
@@ -258,6 +264,10 @@ impl Draft<'_> {
 
     fn fits(&self, needs: &Needs, host: Incarnation) -> bool {
         self.machines.record(host.node).is_some_and(|record| needs.fit(self.machines, record))
+            && needs.demand.as_ref().is_none_or(|demand| {
+                demand.obstacle(self.machines, host.node).is_none()
+                    && self.live.has_memory(self.machines, host.node, demand.peak_mb)
+            })
     }
 
     /// Starts a job that has no host. The other jobs of its part follow it.

@@ -47,7 +47,7 @@ impl Frame {
     ) -> Result<(ValidChain, RequestPolicy), StepError> {
         if self.workspace == Workspace::Own {
             self.workspace_types = self.find_workspace_types();
-            self.workspace_demand = self.v5_key().map(|_| Arc::default());
+            self.workspace_demand = self.find_workspace_demand().map(Arc::new);
         }
         let count = match &self.shape {
             Shape::Each { items, .. } => items.len(),
@@ -149,7 +149,11 @@ impl Frame {
             _ if step.each.is_some() => EACH,
             Action::Request { .. } => REQUEST,
             Action::Group { .. } => GROUP,
-            _ if runs == Some(false) || runs.is_none() && step.lock.is_some() => GROUP,
+            _ if runs == Some(false)
+                || runs.is_none() && (step.lock.is_some() || step.resources.is_some()) =>
+            {
+                GROUP
+            }
             Action::Approve(message) if runs.is_some() && message.expressions().all(is_usable) => "approval",
             Action::Approve(_) => GROUP,
             Action::Script(_) | Action::Program(_) if is_machine_open => GROUP,

@@ -7,7 +7,8 @@
 //!
 //! * `expression`, `template`, `body`: `${{ … }}` and the values that contain it. Apply never evaluates them.
 //! * `args`: the types of args. `chain`: the jobs of a frame. `build`: a new request.
-//! * `placement`: the machines on which steps run. `version`: the keys that older nodes lack.
+//! * `placement`: the machines on which steps run. `resources`: their limits and volumes.
+//! * `version`: the keys that older nodes lack.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
 //! * `services`: the containers beside a step. `overlap`: whether it has its workspace to itself.
 
@@ -19,6 +20,7 @@ mod error;
 mod expression;
 mod overlap;
 mod placement;
+mod resources;
 mod run;
 mod services;
 mod template;
@@ -38,6 +40,7 @@ pub use self::{
     chain::{CONTAINER, EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
     error::{StepError, SyntaxError},
     expression::{Expression, ExpressionError, Reference, Scope, WITHHELD},
+    resources::{MEMORY_MB, StepResources},
     run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun, check_network},
     services::{Service, ServiceCheck, ServiceRun},
     template::{Data, Template},
@@ -50,7 +53,7 @@ use crate::{
     requests::{
         build::chain::JobPlace,
         json::{JsonMap, JsonText},
-        placement::{locks::LockRule, parts::Demand},
+        placement::{demand::Demand, locks::LockRule},
         spec::{Backoff, Wait},
     },
     secrets::SecretRefs,
@@ -142,6 +145,9 @@ pub struct Step {
     pub lock: Option<LockRule>,
     pub continue_on_error: bool,
     pub idempotent: bool,
+    /// Only of `run`, and never empty.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub resources: Option<Arc<StepResources>>,
     pub environment: Environment,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub services: Box<[Service]>,
@@ -286,6 +292,7 @@ impl Step {
             lock: None,
             continue_on_error: false,
             idempotent: false,
+            resources: None,
             environment: Environment::default(),
             services: Box::default(),
             outputs: BTreeSet::new(),

@@ -12,7 +12,10 @@ use crate::{
     requests::{
         job::takes_slot,
         json::JsonText,
-        placement::parts::{Needs, Sharing},
+        placement::{
+            demand::Demand,
+            parts::{Needs, Sharing},
+        },
     },
 };
 
@@ -81,13 +84,36 @@ impl Frame {
             Workspace::IfAlive(_) => (vec![job_type.clone()], Sharing::Workspace),
             Workspace::Own | Workspace::Of(_) => (self.workspace_types.clone(), Sharing::Workspace),
         };
-        let demand = match self.workspace {
+        Ok((Needs { demand: self.demand(step).map(Arc::new), ..Needs::new(selector, job_types) }, sharing))
+    }
+
+    /// `None` unless the step or its workspace has a key of version 5.
+    fn demand(&self, step: &Step) -> Option<Demand> {
+        let mut demand = match self.workspace {
             Workspace::None | Workspace::IfAlive(_) => {
-                step.v5_key().or(self.environment.v5_key()).map(|_| Arc::default())
+                step.v5_key().or(self.environment.v5_key()).map(|_| Demand::default())
             }
-            Workspace::Own | Workspace::Of(_) => self.workspace_demand.clone(),
-        };
-        Ok((Needs { demand, ..Needs::new(selector, job_types) }, sharing))
+            Workspace::Own | Workspace::Of(_) => self.workspace_demand.as_deref().cloned(),
+        }?;
+        if let Some(resources) = &step.resources {
+            resources.add_to(&mut demand);
+            demand.memory_mb = resources.memory_mb;
+        }
+        Some(demand)
+    }
+
+    /// What all steps in the workspace of this frame need of its host.
+    pub(super) fn find_workspace_demand(&self) -> Option<Demand> {
+        self.v5_key()?;
+        let (mut demand, mut left) = (Demand::default(), Vec::from_iter(&self.steps));
+        while let Some(step) = left.pop() {
+            if let Some(resources) = &step.resources {
+                resources.add_to(&mut demand);
+            } else if let Action::Group { steps, has_workspace: false } = &step.action {
+                left.extend(steps);
+            }
+        }
+        Some(demand)
     }
 
     /// The types of all jobs that may run in the workspace of this frame, sorted.

@@ -148,6 +148,7 @@ impl<'a> StepTry<'a> {
         let Step { name, action, outputs, services, .. } = self.step.clone();
         let mut step =
             Step { condition, outputs, services, environment: self.environment, ..Step::new(name, action) };
+        step.resources.clone_from(&self.step.resources);
         if let Some(parent) = self.live.terms.parent.filter(|_| has_process) {
             step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
         }

@@ -1,0 +1,46 @@
+//! The memory, the CPU time and the volumes of a step.
+
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    processes::lrp::sandbox::{Mount, Source},
+    requests::placement::demand::Demand,
+};
+
+/// The values of `memory_mb`. The launcher of the step needs a part of it.
+pub const MEMORY_MB: RangeInclusive<u32> = 16..=1 << 30;
+
+/// Stored: never rename a field.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepResources {
+    /// Zero is no limit.
+    pub memory_mb: u32,
+    /// In thousandths of a core; zero is no limit.
+    pub cpu_millis: u32,
+    pub volumes: Vec<Mount>,
+}
+
+impl StepResources {
+    /// One of the keys that are set.
+    pub(super) fn key(&self) -> &'static str {
+        match self {
+            Self { memory_mb: 1.., .. } => "memory_mb",
+            Self { cpu_millis: 1.., .. } => "cpu_millis",
+            Self { .. } => "volumes",
+        }
+    }
+
+    /// Adds what they need of a host that other steps may share.
+    pub(super) fn add_to(&self, demand: &mut Demand) {
+        demand.needs_cell = true;
+        demand.peak_mb = demand.peak_mb.max(self.memory_mb);
+        demand.limits_cpu |= self.cpu_millis > 0;
+        for mount in &self.volumes {
+            if let Source::Volume(name) = &mount.source {
+                demand.volumes.insert(name.clone());
+            }
+        }
+    }
+}
