@@ -74,9 +74,9 @@ pub(super) async fn run_beside(tools: HostTools, owner: Option<&Addr<Owner>>) {
 }
 
 /// Passes changes of the assignment, and ends of processes, to the actors that they concern.
-async fn dispatch(mut tools: HostTools, owner: Option<&Addr<Owner>>) {
+async fn dispatch(tools: HostTools, owner: Option<&Addr<Owner>>) {
     let (mut changes, mut events) = (tools.link.changes(), tools.executor.events());
-    let cell = tools.cell.take().map(|cell| Cell::new(&tools, cell).start());
+    let cell = tools.cell.clone().map(|cell| Cell::new(&tools, cell).start());
     let (link, executor) = (Arc::clone(&tools.link), Arc::clone(&tools.executor));
     let mut placed = Placed::new(tools);
     changes.mark_changed();

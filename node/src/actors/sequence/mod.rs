@@ -8,6 +8,7 @@ mod child;
 mod plan;
 pub(crate) mod prepare;
 mod report;
+mod resources;
 mod retry;
 mod source;
 mod waits;

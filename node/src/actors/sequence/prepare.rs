@@ -23,7 +23,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{TRY_AGAIN, TryTools, child};
+use super::{TRY_AGAIN, TryTools, child, resources};
 use crate::{
     net::link::Reported,
     work::{
@@ -121,6 +121,9 @@ impl Preparation<'_> {
             names: run.step.outputs.iter().filter(|name| &***name != STATE).cloned().collect(),
             is_http: &*self.job.job_type == "http-request",
         });
+        if let Some(wanted) = &run.step.resources {
+            launch.volumes = Box::pin(resources::mounts(&self.tools.host, wanted)).await?;
+        }
         let secrets = launch.secrets.variables.clone();
         let work = self.evaluate(run, move |run| run.work(&secrets)).await?;
         let (run, process) = match work.map_err(|error| launch.masks().text(&error.to_string()))? {
@@ -156,7 +159,10 @@ impl Preparation<'_> {
 
     fn program(&self, words: Vec<String>) -> Run {
         let mut words = words.into_iter();
-        let spec = StartSpec::new(self.key, words.next().unwrap_or_default());
+        let mut spec = StartSpec::new(self.key, words.next().unwrap_or_default());
+        if let JobInput::Step(run) = &self.job.input {
+            spec.limits.resources = run.step.resources.as_deref().and_then(resources::limits);
+        }
         Run::Process(StartSpec { args: words.collect(), ..spec })
     }
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use capstan_api::ports::ResolveError;
-use capstan_container::AddressRange;
+use capstan_container::{AddressRange, request::Bind};
 use capstan_guardian::{
     client::InstanceClient,
     protocol::instance::{InstanceId, KeptInstance, Resources},
@@ -24,13 +24,14 @@ use capstan_model::processes::{
         definition::Definition,
         isolation::{Isolation, Limit, Unlimited},
         publish::Publish,
+        sandbox::Mount,
     },
     task::Task,
 };
 use capstan_raft_store::ports::Entropy;
 use capstan_types::IMAGE_SCHEME;
 use futures::future::{BoxFuture, FutureExt, ready};
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, task::spawn_blocking};
 
 use super::{CellTools, Driven, Drivers, capacity, contents::Work};
 use crate::{
@@ -240,6 +241,11 @@ impl Drivers for HostDrivers {
     fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
         let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
         async move { cell.volumes.exists(&name).await }.boxed()
+    }
+
+    fn bind(&self, mount: Mount) -> BoxFuture<'static, Result<Bind, DriverError>> {
+        let cell = Arc::clone(&self.cell);
+        async move { spawn_blocking(move || cell.volumes.bind(&mount, false)).await.map_err(io::Error::other)? }.boxed()
     }
 
     fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>> {

@@ -17,15 +17,17 @@ pub(crate) mod report;
 mod shutdown;
 pub(crate) mod volumes;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use capstan_api::ports::ResolveError;
+use capstan_container::request::Bind;
 use capstan_model::processes::{
     lrp::{
         actual::{ActualKey, InstanceKey, NetInfo},
         cell::{Capacity, RootfsProviders},
         definition::Definition,
         isolation::Isolation,
+        sandbox::Mount,
     },
     task::Task,
 };
@@ -91,6 +93,11 @@ pub trait Drivers: Send + Sync {
 
     /// Deletes the directory of a volume, if it has one.
     fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>>;
+
+    /// Finds the source of a step's mount on this machine.
+    fn bind(&self, _mount: Mount) -> BoxFuture<'static, Result<Bind, DriverError>> {
+        ready(Err(io::Error::from(io::ErrorKind::Unsupported).into())).boxed()
+    }
 
     /// The present digest of an image's tag, or its configuration.
     fn resolve_image(

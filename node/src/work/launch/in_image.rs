@@ -45,6 +45,7 @@ pub(super) fn command(
     request.env.extend(unset.filter_map(|name| Some(((*name).to_owned(), env::var(name).ok()?))));
     request.inherit = launch.secrets.variables.keys().map(ToString::to_string).collect();
 
+    request.mounts.extend_from_slice(&launch.volumes);
     let mut mount =
         |source, path: &str| request.mounts.push(Bind { source, path: path.to_owned(), read_only: false });
     if launch.step.is_some() {

@@ -71,6 +71,8 @@ pub struct JobLaunch {
     pub files: BTreeMap<Arc<str>, Arc<str>>,
     /// The working directory, relative to that with the files.
     pub dir: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<capstan_container::request::Bind>,
     /// `None` for a job in Spin Cycle's format.
     pub step: Option<StepOutputs>,
     /// The container in which the command runs. An empty program stands for that of the image.
@@ -81,7 +83,10 @@ impl JobLaunch {
     /// Lets a process run in these surroundings.
     pub fn around(mut self, mut spec: StartSpec) -> StartSpec {
         self.env.append(&mut spec.env);
-        let has_directory = self.workspace.is_some() || self.dir.is_some() || !self.files.is_empty();
+        let has_directory = self.workspace.is_some()
+            || self.dir.is_some()
+            || !self.files.is_empty()
+            || !self.volumes.is_empty();
         spec.serves_containers = self.container.is_some() || !self.services.is_empty();
         if !spec.serves_containers && self.outputs().is_none() && !has_directory && self.secrets.is_empty() {
             self.env.push((OUTPUT.to_owned(), "/dev/null".to_owned()));
@@ -210,6 +215,9 @@ fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(PathBuf, Pat
         return Err(
             "an earlier step has deleted or replaced the workspace, or removed its permissions".to_owned()
         );
+    }
+    if launch.container.is_none() {
+        super::volumes::link(&launch.volumes, &top).map_err(|error| error.to_string())?;
     }
     let directory = launch.dir.as_ref().map_or(top.clone(), |dir| top.join(dir));
     if !directory.is_dir() {

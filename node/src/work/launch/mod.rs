@@ -5,7 +5,7 @@
 //!
 //! * `program`: starts a program as a keeper does, forwards signals, and copies its output.
 //! * `secrets`: their variables and files. `mask`, `quoting`: hide them.
-//! * `job`: a try, with `outputs` and `in_image`. `instance`: a process of an instance or a task.
+//! * `job`: a try, with `outputs`, `volumes` and `in_image`. `instance`: a process of an instance or a task.
 //! * `services`: the containers beside a try.
 
 mod in_image;
@@ -18,6 +18,7 @@ pub(crate) mod program;
 mod quoting;
 mod secrets;
 mod services;
+mod volumes;
 
 use std::process::ExitCode;
 

@@ -2,12 +2,14 @@
 //!
 //! * `args`, `files`: the keys of these names. `step`: a step and its options. `action`: what a step does.
 //! * `apply`: the manifest of an `apply` step. `services`: the containers beside a step.
+//! * `resources`: limits and volumes.
 //! * `visible`: the values that an expression may read at its place.
 
 mod action;
 mod apply;
 mod args;
 mod files;
+mod resources;
 mod services;
 mod step;
 mod visible;
@@ -55,7 +57,7 @@ pub const FILE_KEYS: [&str; 21] = [
     "schedule",
     "finally",
 ];
-const HABITS: [(&[&str], &str); 11] = [
+const HABITS: [(&[&str], &str); 12] = [
     (&["services"], "put it on each step that needs them; a compose file is for capstan compose up"),
     (&["everywhere"], "put it on a step, or on a group with all steps"),
     (
@@ -66,6 +68,7 @@ const HABITS: [(&[&str], &str); 11] = [
     (&["inputs", "params", "parameters", "arguments"], "write args: {NAME: {default: VALUE}}"),
     (&["concurrency", "synchronization", "maxActiveRuns"], "write limit: 1, or limit: {max: 1, by: [ARG]}"),
     (&["onExit", "handlerOn", "post", "after_script"], "write 'finally'"),
+    (&["volumes", "memory_mb", "cpu_millis"], "put it on each step that needs it"),
     (&["cron"], "write schedule: \"30 2 * * *\""),
     (&["variables", "environment"], "write 'env'"),
     (&["apiVersion", "kind", "metadata", "spec"], "a file has no envelope: begin with 'steps'"),

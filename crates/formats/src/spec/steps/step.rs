@@ -28,7 +28,7 @@ const GROUP_DEPTH_MAX: usize = 8;
 const RETRIES_MAX: u32 = 10_000;
 
 /// The keys of a step beside its action.
-pub const OPTION_KEYS: [&str; 23] = [
+pub const OPTION_KEYS: [&str; 26] = [
     "with",
     "needs",
     "if",
@@ -48,12 +48,15 @@ pub const OPTION_KEYS: [&str; 23] = [
     "image",
     "network",
     "services",
+    "volumes",
+    "memory_mb",
+    "cpu_millis",
     "workspace",
     "where",
     "everywhere",
     "skip_down",
 ];
-const HABITS: [(&[&str], &str); 16] = [
+const HABITS: [(&[&str], &str); 17] = [
     (&["depends_on", "dependsOn", "depends", "dependencies", "deps", "after"], "write needs: [STEP]"),
     (&["script", "command", "cmd", "commands"], "write 'run'"),
     (&["when", "condition", "preconditions"], "write if: args.NAME == 'value'"),
@@ -73,6 +76,10 @@ const HABITS: [(&[&str], &str); 16] = [
     (&["name", "id", "description"], "the key of a step is its name; use a comment for more"),
     (&["outputs", "output"], "a step appends NAME=VALUE to \"$CAPSTAN_OUTPUT\", and has stdout and lines"),
     (&["runs-on", "tags", "nodeSelector", "agent", "hosts"], "write where: {LABEL: VALUE}, or 'everywhere'"),
+    (
+        &["resources", "memory", "mem_limit", "cpu", "cpus", "cpu_weight"],
+        "write memory_mb: 2048, or cpu_millis: 1500",
+    ),
     (&["container"], "write image: NAME:TAG"),
     (&["compose", "docker-compose", "stack"], super::action::COMPOSE_RECIPE),
     (&["concurrency", "synchronization", "mutex"], "write lock: NAME"),
@@ -189,6 +196,7 @@ impl StepsReader<'_> {
             lock: fields.get("lock").and_then(|lock| self.reader.lock(lock, &names)),
             continue_on_error: self.reader.flag(fields.get("continue_on_error"), "continue_on_error"),
             idempotent: self.reader.flag(fields.get("idempotent"), "idempotent") || is_idempotent(&action),
+            resources: super::resources::read(self.reader, &fields, visible.has_image),
             environment,
             ..Step::new(own, action)
         };
@@ -217,6 +225,7 @@ impl StepsReader<'_> {
                 "services" if !is_script && !is_program => "'run'",
                 "shell" if !is_script && !is_group => "a script",
                 "image" | "network" if !is_script && !is_program && !is_group => "'run'",
+                "volumes" | "memory_mb" | "cpu_millis" if !is_script && !is_program => "a step with 'run'",
                 "lock" | "idempotent" if !is_process => "a step that runs a process",
                 "secrets" if !has_secrets => "'run', 'http' and plugins",
                 "env" | "dir" | "secret_files" if !has_secrets || job_type == "http-request" => {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
 
-use capstan_container::request::{Bind, BindSource, FileContent, Invocation, Port};
+use capstan_container::request::{Bind, FileContent, Invocation, Port};
 use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
 use capstan_model::processes::lrp::{
     sandbox::{Mount, Network, Source},
@@ -14,7 +14,6 @@ use tokio::task::spawn_blocking;
 use super::{
     HostDriver, downloads,
     transfer::{Transfer, provide::Provision},
-    volumes::allowed_path,
 };
 use crate::work::{
     helper::Subcommand,
@@ -111,20 +110,12 @@ impl HostDriver {
         let (mounts, volumes) = (self.contents.mounts.clone(), self.cell.volumes.clone());
         let host_user = self.contents.container.is_none().then(|| Arc::clone(&self.contents.user));
         let paths = self.contents.container.as_ref().map(|it| it.extras.paths.clone()).unwrap_or_default();
-        let bind = move |Mount { source, path, read_only }| {
-            let may_be_missing = paths.get(&*path).is_some_and(|options| options.directory);
-            let source = match source {
-                Source::Host(host) => {
-                    BindSource::Host(allowed_path(&host, &volumes.allowed, may_be_missing)?)
-                }
-                Source::Volume(name) => {
-                    let handed =
-                        host_user.as_ref().map_or(Ok(()), |user| volumes.hand_over(name.as_str(), user));
-                    handed.map_err(|error| DriverError::Volume(name.clone(), Box::new(error.into())))?;
-                    BindSource::Volume(volumes.path(name.as_str()))
-                }
-            };
-            Ok(Bind { source, path: path.trim_end_matches('/').to_owned(), read_only })
+        let bind = move |mount: Mount| {
+            if let (Source::Volume(name), Some(user)) = (&mount.source, &host_user) {
+                let handed = volumes.hand_over(name.as_str(), user);
+                handed.map_err(|error| DriverError::Volume(name.clone(), Box::new(error.into())))?;
+            }
+            volumes.bind(&mount, paths.get(&*mount.path).is_some_and(|options| options.directory))
         };
         spawn_blocking(move || mounts.into_iter().map(bind).collect()).await.map_err(io::Error::other)?
     }

@@ -16,7 +16,11 @@ use std::{
     time::Duration,
 };
 
-use capstan_container::{request::Invocation, volume::record_of};
+use capstan_container::{
+    request::{Bind, BindSource, Invocation},
+    volume::record_of,
+};
+use capstan_model::processes::lrp::sandbox::{Mount, Source};
 use nix::unistd::{User, geteuid};
 
 use crate::{
@@ -42,6 +46,15 @@ pub struct Volumes {
 impl Volumes {
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
+    }
+
+    /// Finds the source of a mount on this machine. Blocks.
+    pub(crate) fn bind(&self, mount: &Mount, may_be_missing: bool) -> Result<Bind, DriverError> {
+        let source = match &mount.source {
+            Source::Host(host) => BindSource::Host(allowed_path(host, &self.allowed, may_be_missing)?),
+            Source::Volume(name) => BindSource::Volume(self.path(name.as_str())),
+        };
+        Ok(Bind { source, path: mount.path.trim_end_matches('/').to_owned(), read_only: mount.read_only })
     }
 
     /// The file that an instance of this LRP locks while it uses a volume.
@@ -126,11 +139,7 @@ impl Volumes {
 }
 
 /// Resolves the symlinks in a host path, and checks that it is at or below an allowed one. Blocks.
-pub(super) fn allowed_path(
-    path: &str,
-    allowed: &[PathBuf],
-    may_be_missing: bool,
-) -> Result<PathBuf, DriverError> {
+fn allowed_path(path: &str, allowed: &[PathBuf], may_be_missing: bool) -> Result<PathBuf, DriverError> {
     let refused = || DriverError::HostPathForbidden(path.into());
     let is_missing =
         |path: &Path| path.symlink_metadata().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);

@@ -46,8 +46,7 @@ impl Faults {
             );
         }
         if extras.cpu_millis != 0 {
-            // The shortest quota of Linux is a hundredth of its period.
-            self.number("cpu_millis", extras.cpu_millis, 10..=10_000_000);
+            self.number("cpu_millis", extras.cpu_millis, super::CPU_MILLIS);
         }
         for (_, (path, device)) in self.entries("devices", &Vec::from_iter(&extras.devices), MOUNTS_MAX) {
             self.path("a key of devices", path, true);

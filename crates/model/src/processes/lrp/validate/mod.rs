@@ -19,6 +19,8 @@ mod secrets;
 mod url;
 mod variable;
 
+use std::ops::RangeInclusive;
+
 use capstan_types::{DesiredLrpCreate, DesiredLrpUpdate, Extras};
 
 pub(crate) use self::url::{has_scheme, is_request_uri};
@@ -27,7 +29,7 @@ pub use self::{
     extras::{FURTHER_NETWORKS_MAX, PATHS_MAX},
     faults::Faults,
     manifest::{HEALTH_RETRIES_MAX, LABEL_BYTES_MAX, ValidManifest, extended_manifest, manifest},
-    sandbox::{FILES_MAX, FIXED_PORTS_MAX, MANIFEST_BYTES_MAX, MOUNTS_MAX},
+    sandbox::{FILES_MAX, FIXED_PORTS_MAX, MANIFEST_BYTES_MAX, MOUNTS_MAX, mounts},
 };
 use self::{faults::Wording, routes::compacted};
 use super::{
@@ -42,6 +44,8 @@ pub const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
 pub const ROUTES_BYTES_MAX: usize = 4 * 1024;
 /// The largest share of the processors.
 pub const CPU_WEIGHT_MAX: u32 = 100;
+/// The values of `cpu_millis`. The shortest quota of Linux is a hundredth of its period.
+pub const CPU_MILLIS: RangeInclusive<u32> = 10..=10_000_000;
 /// The largest size in MiB, which Diego keeps as 32 bits with a sign.
 const COUNT_MAX: i64 = i32::MAX as i64;
 

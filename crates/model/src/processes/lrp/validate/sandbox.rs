@@ -19,7 +19,7 @@ use crate::{
             endpoints::is_label,
             network::NAMES_MAX,
             publish::Publish,
-            sandbox::{content_of, mode_of},
+            sandbox::{Mount, content_of, mode_of},
         },
         volumes::{VOLUME_NAME_BYTES_MAX, VolumeName, instance::OWNER_BYTES_MAX},
     },
@@ -59,6 +59,16 @@ macro_rules! sent {
             cell: &$manifest.cell,
         }
     };
+}
+
+/// The `volumes` of a step, in their stored form.
+///
+/// # Errors
+/// A task could not have them either.
+pub fn mounts(mounts: &[wire::Mount], has_image: bool) -> Result<Vec<Mount>, Faults> {
+    let mut found = Faults::new(Wording::Manifest);
+    found.mounts(mounts, has_image);
+    found.none().map(|()| mounts.iter().map(Convert::convert).collect())
 }
 
 impl Faults {

@@ -1,0 +1,75 @@
+//! Reads `memory_mb`, `cpu_millis` and `volumes`, which steps share with manifests.
+
+use std::{ops::RangeInclusive, path::Path, sync::Arc};
+
+use capstan_model::{
+    processes::lrp::{
+        sandbox::{Mount, Source},
+        validate::{self, CPU_MILLIS},
+    },
+    requests::steps::{MEMORY_MB, StepResources},
+};
+
+use crate::{
+    spec::{Rule, decode::Reader, strict::Fields, words::quote},
+    yaml::{Tree, Value},
+};
+
+/// The container of a step has its own files there.
+const RESERVED: [&str; 2] = ["/capstan", "/run/secrets"];
+
+/// `None` if the step has none of the keys.
+pub(super) fn read(reader: &mut Reader, fields: &Fields<'_>, has_image: bool) -> Option<Arc<StepResources>> {
+    let mut limit = |key: &str, range: RangeInclusive<u32>| {
+        fields.get(key).and_then(|tree| reader.count(tree, key, *range.start(), *range.end())).unwrap_or(0)
+    };
+    let (memory_mb, cpu_millis) = (limit("memory_mb", MEMORY_MB), limit("cpu_millis", CPU_MILLIS));
+    let volumes = fields.get("volumes").and_then(|tree| volumes(reader, tree, has_image)).unwrap_or_default();
+    let is_pinned = volumes.iter().any(|mount| matches!(mount.source, Source::Volume(_)));
+    if let Some(tree) = fields.get("everywhere").filter(|_| is_pinned) {
+        reader.fail(
+            Rule::P1,
+            tree.at,
+            "only one machine has a named volume; remove 'everywhere', or mount a 'host' path",
+        );
+    }
+    let resources = StepResources { memory_mb, cpu_millis, volumes };
+    (resources != StepResources::default()).then(|| Arc::new(resources))
+}
+
+fn volumes(reader: &mut Reader, tree: &Tree, has_image: bool) -> Option<Vec<Mount>> {
+    let Value::List(entries) = &tree.value else {
+        reader.unexpected(tree, "volumes", "a list such as [{name: uploads, path: /data}]");
+        return None;
+    };
+    let before = reader.failures;
+    let written: Vec<_> = entries.iter().map(|entry| mount(reader, entry)).collect();
+    if reader.failures > before {
+        return None;
+    }
+    let mounts = validate::mounts(&written, has_image)
+        .inspect_err(|faults| reader.fail(Rule::P1, tree.at, faults))
+        .ok()?;
+    let mut taken = RESERVED.to_vec();
+    for (Mount { path, .. }, entry) in mounts.iter().zip(entries) {
+        let overlaps =
+            |other: &&str| Path::new(other).starts_with(&**path) || Path::new(&**path).starts_with(other);
+        if let Some(other) = taken.iter().copied().find(overlaps) {
+            reader.fail(
+                Rule::P1,
+                entry.at,
+                format!("the path '{}' overlaps '{}'; choose another", quote(path), quote(other)),
+            );
+        }
+        taken.push(path);
+    }
+    Some(mounts)
+}
+
+fn mount(reader: &mut Reader, tree: &Tree) -> capstan_types::Mount {
+    let fields = reader.fields(tree, "the volume", &["name", "host", "path", "read_only"], &[]);
+    let [name, host, path] = ["name", "host", "path"].map(|key| {
+        fields.get(key).and_then(|tree| reader.literal(tree, key)).unwrap_or_default().to_string()
+    });
+    capstan_types::Mount { name, host, path, read_only: reader.flag(fields.get("read_only"), "read_only") }
+}

@@ -1,0 +1,33 @@
+//! Gives the process of a step its limits and its volumes.
+
+use std::sync::Arc;
+
+use capstan_container::request::Bind;
+use capstan_guardian::protocol::instance::Resources;
+use capstan_model::{processes::lrp::sandbox::Source, requests::steps::StepResources};
+
+use super::prepare::Obstacle;
+use crate::{
+    actors::host::HostTools,
+    work::cell::{counted::Counted, report::Reporter, volumes},
+};
+
+/// `None` if the step needs no cgroup.
+pub(super) fn limits(&StepResources { memory_mb, cpu_millis, .. }: &StepResources) -> Option<Resources> {
+    let limits = Resources { memory_bytes: u64::from(memory_mb) << 20, cpu_weight: 0, cpu_millis };
+    (limits != Resources::default()).then_some(limits)
+}
+
+/// Makes sure that each volume has its directory, as the cell does for a task.
+pub(super) async fn mounts(host: &HostTools, resources: &StepResources) -> Result<Vec<Bind>, Obstacle> {
+    let drivers = &*host.cell.as_ref().ok_or_else(|| "this machine is no longer a cell".to_owned())?.drivers;
+    let reporter = Reporter { link: Arc::clone(&host.link), counted: Counted::new() };
+    let mut binds = Vec::new();
+    for mount in &resources.volumes {
+        if let Source::Volume(name) = &mount.source {
+            volumes::provide(name, drivers, &reporter).await.map_err(|error| error.to_string())?;
+        }
+        binds.push(drivers.bind(mount.clone()).await.map_err(|error| error.to_string())?);
+    }
+    Ok(binds)
+}
