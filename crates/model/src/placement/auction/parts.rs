@@ -1,8 +1,9 @@
 //! Chooses hosts for the waiting [parts](crate::requests::placement::parts) of requests, by a pure plan.
 //!
 //! Jobs go by priority, then by the age of their requests. Each gets the matching machine with the largest share
-//! of free slots. A plan reads the machines once for each queue, and leaves a queue at its first job without
-//! room. So a full pool blocks no other, and the jobs behind that one cost nothing. Only the queue of a lock
+//! of free slots, and a worker before an equal server. A plan reads the machines once for each queue, and leaves a
+//! queue at its first job without room.
+//! So a full pool blocks no other, and the jobs behind that one cost nothing. Only the queue of a lock
 //! has jobs for different machines: there the plan continues behind those that cannot run.
 
 use std::{
@@ -21,9 +22,9 @@ use crate::{
     },
 };
 
-/// The machines for one kind of needs, the least used first: the taken share of the slots, the machine, and its
-/// slots.
-type Bids = BinaryHeap<Reverse<(u64, Incarnation, u32)>>;
+/// The machines for one kind of needs, the least used first: the taken share of the slots, whether it is a server, the
+/// machine, and its slots.
+type Bids = BinaryHeap<Reverse<(u64, bool, Incarnation, u32)>>;
 
 struct Bidders<'a> {
     state: &'a State,
@@ -119,18 +120,25 @@ impl<'a> Bidders<'a> {
                 host.node,
                 planned.memory_mb.saturating_add(needs.peak_mb()),
             );
-            (taken < slots && has_memory)
-                .then(|| Reverse(((u64::from(taken) << 32) / u64::from(slots), host, slots)))
+            (taken < slots && has_memory).then(|| {
+                Reverse((
+                    (u64::from(taken) << 32) / u64::from(slots),
+                    !state.is_worker(host.node),
+                    host,
+                    slots,
+                ))
+            })
         };
         let bids = self.by_needs.entry(needs).or_insert_with(|| {
             let bids =
                 candidates(state, needs).filter_map(|record| bid(planned, record.incarnation, record.slots));
-            let (late, punctual): (Vec<_>, Vec<_>) = bids.partition(|Reverse((_, host, _))| is_late(*host));
+            let (late, punctual): (Vec<_>, Vec<_>) =
+                bids.partition(|Reverse((_, _, host, _))| is_late(*host));
             self.undecided.extend(late.first().map(|_| needs));
             punctual.into()
         });
         loop {
-            let best @ Reverse((_, host, slots)) = bids.pop()?;
+            let best @ Reverse((_, _, host, slots)) = bids.pop()?;
             // Jobs with other needs may have taken slots since this bid.
             let is_valid = bid(planned, host, slots) == Some(best);
             if is_valid {

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
-    machine::{rejection::Rejection, reply::CommandOutput, state::State},
+    machine::{rejection::Rejection, reply::CommandOutput, state::State, versions},
     requests::{
         LiveRequests,
         build::chain::JobPlace,
@@ -36,6 +36,8 @@ use crate::{
 pub const UNMATCHED_WAIT_MAX: Duration = Duration::from_secs(600);
 /// A free slot is compared with this many queues that name no machine. The auction serves the others.
 const QUEUES_COMPARED: usize = 32;
+/// Apply looks for an idle worker among this many. With more, only the auction gives parts to servers.
+const WORKERS_COMPARED: usize = 32;
 
 /// A job that waits for a host, or for a lock that has room.
 #[derive(Debug, Clone, Copy)]
@@ -249,10 +251,23 @@ impl Draft<'_> {
             self.live
                 .waiter(*turn)
                 .and_then(|waiter| waiter.needs)
-                .is_some_and(|needs| self.fits(needs, host))
+                .is_some_and(|needs| self.fits(needs, host) && !self.yields_to_worker(needs, host))
                 && self.binding(turn.1, self.place_of(turn.1, turn.2)) == Binding::Free
         };
         waiters.filter(may_start).min()
+    }
+
+    /// Whether a server leaves a job to the auction, because an idle worker may take it.
+    fn yields_to_worker(&self, needs: &Needs, host: Incarnation) -> bool {
+        let workers = &self.machines.workers;
+        if workers.is_empty() || self.machines.is_worker(host.node) || !self.machines.allows(versions::V5) {
+            return false;
+        }
+        let mut all = workers.iter().filter_map(|(node, _)| Some(self.machines.record(node)?.incarnation));
+        workers.len() > WORKERS_COMPARED
+            || all.any(|worker| {
+                self.live.slots_taken(worker) == 0 && self.has_room(worker) && self.fits(needs, worker)
+            })
     }
 
     /// Whether an incarnation takes new parts, and has a free slot.
