@@ -101,7 +101,7 @@ impl Remembered {
             });
             return Ok(ListedRequest {
                 request,
-                args: args(&live.created.args),
+                args: about(live.terms.title.as_deref(), &live.created.args),
                 jobs: match steps(view, id)? {
                     Some(steps) => count_steps(&steps),
                     None => count(&written, live.jobs().map(|(_, job)| job.state())),
@@ -138,7 +138,7 @@ fn read_ended(view: &View, id: RequestId) -> Result<Option<Ended>, LoadError> {
     let steps = steps(view, id)?;
     let has_failed = detail.summary.state == RequestState::Failed;
     Ok(Some(Ended {
-        args: args(&detail.created.args),
+        args: about(detail.summary.title.as_deref(), &detail.created.args),
         jobs: match &steps {
             Some(steps) => count_steps(steps),
             None => count(&written(detail.jobs.len(), &outline), detail.jobs.iter().map(|job| job.state)),
@@ -186,8 +186,11 @@ fn count(written: &[bool], states: impl Iterator<Item = JobState>) -> JobCounts 
     jobs
 }
 
-/// The args that the caller gave, such as `host=db7 force=true`.
-pub(super) fn args(args: &[RequestArg]) -> String {
+/// The title, or else the args that the caller gave, such as `host=db7 force=true`.
+pub(super) fn about(title: Option<&str>, args: &[RequestArg]) -> String {
+    if let Some(title) = title {
+        return title.to_owned();
+    }
     let given = args.iter().filter(|arg| arg.given);
     let all: Vec<String> =
         given.map(|arg| format!("{}={}", arg.name, readable(&arg.value.to_value()))).collect();

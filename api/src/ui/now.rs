@@ -153,7 +153,9 @@ async fn approvals(reading: &Reading) -> (Counted<Approval>, Option<String>) {
             .and_then(|live| acl(reading, specs.as_deref(), &awaited.request_type, format_of(&live.terms)));
         Approval {
             refused: reading.refusal(Operation::Start, acl.as_ref()),
-            args: live.map(|live| listed::args(&live.created.args)).unwrap_or_default(),
+            args: live
+                .map(|live| listed::about(live.terms.title.as_deref(), &live.created.args))
+                .unwrap_or_default(),
             awaited,
         }
     });

@@ -302,6 +302,7 @@ mod tests {
             total_jobs: 1,
             finished_jobs: 1,
             jr_url: String::new(),
+            title: None,
         }
     }
 

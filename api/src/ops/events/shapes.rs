@@ -51,7 +51,17 @@ pub(crate) fn to_wire(recorded: &Recorded) -> Option<Frame> {
 fn of_request(at: UtcTime, news: &RequestNews) -> Frame {
     let bare = |id: &RequestId| {
         let (request_type, user, state, by, node) = (None, None, None, None, None);
-        RequestEvent { at, id: id.to_string(), request_type, user, state, by, node, reason: None }
+        RequestEvent {
+            at,
+            id: id.to_string(),
+            request_type,
+            title: None,
+            user,
+            state,
+            by,
+            node,
+            reason: None,
+        }
     };
     let event = |id: &RequestId, state: RequestState| RequestEvent {
         state: Some(state.name().to_owned()),
@@ -59,10 +69,11 @@ fn of_request(at: UtcTime, news: &RequestNews) -> Frame {
     };
     let by = |id: &RequestId, by: &str| RequestEvent { by: Some(by.to_owned()), ..bare(id) };
     match news {
-        RequestNews::Created { request, request_type, user } => {
+        RequestNews::Created { request, request_type, user, title } => {
             let (request_type, user) = (Some(request_type.to_string()), Some(user.to_string()));
             let created = event(request, RequestState::Pending);
-            frame("request_created", &RequestEvent { request_type, user, ..created })
+            let title = title.as_deref().map(str::to_owned);
+            frame("request_created", &RequestEvent { request_type, title, user, ..created })
         }
         RequestNews::Owned { request, owner } => {
             let owned = event(request, RequestState::Running);

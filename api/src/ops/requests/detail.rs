@@ -28,6 +28,7 @@ pub(crate) fn detail(detail: &view::RequestDetail, extras: &Extras, state: &Stat
     RequestDetail {
         id: summary.id.to_string(),
         kind: summary.request_type.to_string(),
+        title: summary.title.as_deref().map(str::to_owned),
         user: summary.user.to_string(),
         state: summary.state.name().to_owned(),
         created_at: utc(summary.created_at),

@@ -25,6 +25,7 @@ pub(crate) fn summary(summary: &RequestSummary, nodes: &Nodes) -> wire::Request 
     wire::Request {
         id: summary.id.to_string(),
         kind: summary.request_type.to_string(),
+        title: summary.title.as_deref().map(str::to_owned),
         state: request_state(summary.state),
         user: summary.user.to_string(),
         args: Vec::new(),

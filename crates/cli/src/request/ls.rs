@@ -65,11 +65,13 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
 }
 
 fn table(requests: &[Request], now: UtcTime) -> Table {
-    let mut table = Table::new(&["ID", "REQUEST", "USER", "STATE", "JOBS", "CREATED", "TOOK"]);
+    let has_titles = requests.iter().any(|request| request.title.is_some());
+    let mut table =
+        Table::with(&["ID", "REQUEST", "USER", "STATE", "JOBS", "CREATED", "TOOK"], &["TITLE"], has_titles);
     for request in requests {
         let end = request.finished_at.unwrap_or(now);
         let took = request.started_at.and_then(|start| between(start, end));
-        table.row([
+        let cells = [
             Cell::text(&request.id),
             Cell::text(&request.kind),
             Cell::maybe((!request.user.is_empty()).then_some(&request.user)),
@@ -77,7 +79,8 @@ fn table(requests: &[Request], now: UtcTime) -> Table {
             Cell::text(format!("{} of {}", request.finished_jobs, request.total_jobs)),
             Cell::text(ago(request.created_at, now)),
             Cell::maybe(took.map(duration)),
-        ]);
+        ];
+        table.row_with(cells, has_titles.then(|| [Cell::maybe(request.title.as_ref())]));
     }
     table
 }

@@ -94,7 +94,7 @@ fn facts(
     let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { escape::line(text) };
     let took = request.started_at.and_then(|start| between(start, request.finished_at.unwrap_or(now)));
     let name = detail.node_name.as_ref().filter(|_| !request.jr_url.is_empty());
-    let facts = [
+    let mut facts = vec![
         ("id", escape::line(&request.id)),
         ("request", escape::line(&request.kind)),
         ("state", console.painted(shade_of(request.state), request.state.name())),
@@ -106,7 +106,10 @@ fn facts(
         ("jobs", format!("{complete} of {total} complete")),
         ("node", or_dash(name.unwrap_or(&request.jr_url))),
     ];
-    facts.map(|(name, value)| format!("{name:<10}{value}")).join("\n")
+    if let Some(title) = &request.title {
+        facts.insert(2, ("title", escape::line(title)));
+    }
+    facts.iter().map(|(name, value)| format!("{name:<10}{value}")).collect::<Vec<_>>().join("\n")
 }
 
 fn arg_table(args: &[RequestArg]) -> Table {

@@ -75,6 +75,9 @@ pub enum RequestNews {
         request_type: Arc<str>,
         /// The caller that created it; empty without authentication.
         user: Arc<str>,
+        /// Since version 5.
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        title: Option<Arc<str>>,
     },
     /// It got this owner, its first or another one.
     Owned { request: RequestId, owner: NodeId },
@@ -279,10 +282,11 @@ fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
         return None;
     }
     Some(match event {
-        WorkflowEvent::RequestCreated { request, .. } => PublicEvent::Request(RequestNews::Created {
+        WorkflowEvent::RequestCreated { request, terms, .. } => PublicEvent::Request(RequestNews::Created {
             request: request.id,
             request_type: request.request_type.clone(),
             user: request.user.clone(),
+            title: terms.title.clone(),
         }),
         WorkflowEvent::RequestOwned { request, owner, .. } => {
             PublicEvent::Request(RequestNews::Owned { request: *request, owner: owner.node })

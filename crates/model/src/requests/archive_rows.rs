@@ -37,6 +37,8 @@ pub(crate) struct FinishedRow {
     /// Only of a child request, which lists leave out.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub(crate) root: Option<RequestId>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub(crate) title: Option<Arc<str>>,
 }
 
 /// The first fields of a [`super::command::CreateRequest`], for readers that need no chain.
@@ -200,6 +202,7 @@ pub(super) fn write_finished(live: &LiveRequest, state: RequestState, at: Timest
         total_jobs: live.total_jobs(),
         finished_jobs: live.tally().complete,
         root: live.terms.parent.map(|parent| parent.root),
+        title: live.terms.title.clone(),
     };
     let jobs: Vec<FinishedJob> = live.jobs().map(|(_, job)| FinishedJob::of(job)).collect();
     sink.archive(&finished_key(Table::FinishedRequest, created.id), &row);

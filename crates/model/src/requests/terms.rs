@@ -72,6 +72,8 @@ pub struct RequestPolicy {
     /// from version 5 on.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub data_stays: bool,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub title: Option<Arc<str>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,6 +162,7 @@ impl RequestPolicy {
     /// Whether it has a field of cluster version 5.
     pub(crate) fn needs_v5(&self) -> bool {
         self.data_stays
+            || self.title.is_some()
             || self.frame.as_ref().is_some_and(|frame| {
                 !frame.private.is_empty() || frame.workspace_demand.is_some() || frame.v5_key().is_some()
             })

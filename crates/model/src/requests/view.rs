@@ -28,6 +28,7 @@ pub struct RequestSummary {
     pub id: RequestId,
     /// The name of its spec.
     pub request_type: Arc<str>,
+    pub title: Option<Arc<str>>,
     /// The caller that created it; empty without authentication.
     pub user: Arc<str>,
     pub state: RequestState,
@@ -95,6 +96,7 @@ impl LiveRequest {
         RequestSummary {
             id: self.id(),
             request_type: self.created.request_type.clone(),
+            title: self.terms.title.clone(),
             user: self.created.user.clone(),
             state: self.state(),
             created_at: self.progress.created_at,

@@ -24,6 +24,9 @@ pub struct RequestEvent {
     /// The name of the request's spec; only in `request_created`.
     #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
     pub request_type: Option<String>,
+    /// The request's title, if it has one; only in `request_created`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
     /// The user who created the request; only in `request_created`, empty without authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,

@@ -14,6 +14,9 @@ pub struct RequestDetail {
     /// The name of the request's spec.
     #[serde(rename = "type")]
     pub kind: String,
+    /// The `title` of the spec with the request's args; absent without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
     /// The user who created the request; empty without authentication.
     pub user: String,
     /// `PENDING`, `RUNNING`, `SUSPENDED`, `COMPLETE`, `FAIL` or `STOPPED`. A pause does not change the state.

@@ -31,6 +31,9 @@ pub struct Request {
     /// The name of the request's sequence in the spec.
     #[serde(rename = "type")]
     pub kind: String,
+    /// The `title` of the spec with the request's args; absent without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
     /// The request's state.
     pub state: State,
     /// The user who created the request; empty without authentication.

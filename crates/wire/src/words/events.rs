@@ -208,7 +208,7 @@ fn time(data: &str) -> Option<UtcTime> {
 }
 
 fn request(news: &str, event: RequestEvent) -> Option<Told> {
-    let RequestEvent { id, request_type, state, node, reason, .. } = event;
+    let RequestEvent { id, request_type, title, state, node, reason, .. } = event;
     let (effect, verb) = match news {
         "created" => (Effect::Other, "was created"),
         "paused" => (Effect::Waits, "was paused"),
@@ -221,7 +221,7 @@ fn request(news: &str, event: RequestEvent) -> Option<Told> {
     };
     let mut parts = vec![Part::Request { id, request_type }, text(format!(" {verb}"))];
     parts.extend(node.map(Part::Node));
-    parts.extend(reason.map(|reason| text(format!(": {reason}"))));
+    parts.extend(title.or(reason).map(|detail| text(format!(": {detail}"))));
     Some((effect, parts))
 }
 

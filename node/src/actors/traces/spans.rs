@@ -113,6 +113,7 @@ mod tests {
         RequestSummary {
             id: RequestId([7; 12]),
             request_type: "pack-logs".into(),
+            title: None,
             user: "ann".into(),
             state,
             created_at: Timestamp(10),

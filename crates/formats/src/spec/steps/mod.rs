@@ -30,14 +30,15 @@ pub use self::{
 use super::{AclRule, Rule, Sequence, decode::Reader};
 use crate::yaml::{CustomTag, Tree, Value};
 use capstan_model::requests::steps::{
-    Action, Data, Expression, FINALLY, Frame, GUARDED, STATE, Shape, Step, Workspace,
+    Action, Data, Expression, FINALLY, Frame, GUARDED, STATE, Shape, Step, Template, Workspace,
 };
 
 /// The keys of a file.
-pub const FILE_KEYS: [&str; 21] = [
+pub const FILE_KEYS: [&str; 22] = [
     "steps",
     "name",
     "description",
+    "title",
     "args",
     "env",
     "secrets",
@@ -145,7 +146,8 @@ pub(super) fn read(
         steps.reader.fail(Rule::P4, tree.at, "the 'where' of a file can read only args");
     }
     drop(read);
-    let mut frame = Frame { environment, workspace, files, ..Frame::default() };
+    let title = fields.get("title").map(|tree| steps.title(tree, &visible));
+    let mut frame = Frame { title, environment, workspace, files, ..Frame::default() };
     let (main, ended) =
         fields.get("steps").map(|tree| steps.group(tree, "steps", &visible)).unwrap_or_default();
     if fields.get("steps").is_none() && !fields.has_unknown {
@@ -161,6 +163,18 @@ pub(super) fn read(
     }
     sequence.frame = Some(Arc::new(frame));
     sequence
+}
+
+impl StepsReader<'_> {
+    fn title(&mut self, tree: &Tree, visible: &Visible) -> Template {
+        let mut check = |expression: &Expression| {
+            if expression.references().iter().any(|path| matches!(path[0], "request" | "steps")) {
+                return vec!["'title' can read only args".to_owned()];
+            }
+            visible.check(expression, &self.names, &mut self.read)
+        };
+        self.reader.template(tree, "title", &mut check).unwrap_or_default()
+    }
 }
 
 /// Makes two groups of a frame's steps and those of `finally`.

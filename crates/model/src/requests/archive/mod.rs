@@ -177,6 +177,7 @@ fn summary(id: RequestId, row: FinishedRow) -> RequestSummary {
     RequestSummary {
         id,
         request_type: row.request_type,
+        title: row.title,
         user: row.user,
         state: row.state,
         created_at: row.created_at,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    Action, Expression, Frame, JobImage, Scope, Step, StepError, args,
+    Action, Expression, Frame, JobImage, Scope, Step, StepError, args, title,
     work::{items, sleep_args},
 };
 use crate::{
@@ -71,7 +71,9 @@ impl StepsBuilder {
                 step.idempotent |= matches!(&step.action, Action::Job { job_type, .. } if is_of(job_type));
             });
         }
-        let (chain, terms) = frame.into_chain(&self.request_type, self.scope.clone())?;
+        let title = frame.title.take().map_or(Ok(None), |text| title::render(&text, &self.scope))?;
+        let (chain, mut terms) = frame.into_chain(&self.request_type, self.scope.clone())?;
+        terms.title = title;
         let (request_type, args) = (self.request_type.clone(), self.args.clone());
         Ok(BuildProgress::Done(Box::new(Built { request_type, args, chain, terms, specs: None })))
     }

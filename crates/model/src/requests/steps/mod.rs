@@ -6,7 +6,7 @@
 //! (`docs/design/adr/0038-steps-are-frames.md`).
 //!
 //! * `expression`, `template`, `body`: `${{ … }}` and the values that contain it. Apply never evaluates them.
-//! * `args`: the types of args. `chain`: the jobs of a frame. `build`: a new request.
+//! * `args`: the types of args. `chain`: the jobs of a frame. `build`, `title`: a new request.
 //! * `placement`: the machines on which steps run. `resources`: their limits and volumes.
 //! * `version`: the keys that older nodes lack.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
@@ -24,6 +24,7 @@ mod resources;
 mod run;
 mod services;
 mod template;
+mod title;
 mod version;
 mod work;
 
@@ -44,6 +45,7 @@ pub use self::{
     run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun, check_network},
     services::{Service, ServiceCheck, ServiceRun},
     template::{Data, Template},
+    title::TITLE_CHARS_MAX,
     work::{REQUEST_ID, StepTry, Work, url_of_request},
 };
 pub(crate) use self::{build::StepsBuilder, expression::request_outputs};
@@ -85,6 +87,9 @@ pub struct Frame {
     pub outputs: JsonMap,
     /// Whether a caller sent the file with the request.
     pub is_ad_hoc: bool,
+    /// Only in a spec. A request has its value in its terms.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub title: Option<Template>,
     /// The job types that the host of its workspace must offer, sorted.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub workspace_types: Vec<Arc<str>>,

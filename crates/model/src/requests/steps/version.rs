@@ -18,7 +18,9 @@ impl Sequence {
 
 impl Frame {
     pub(crate) fn v5_key(&self) -> Option<&'static str> {
-        self.environment.v5_key().or_else(|| self.all_steps().find_map(Step::v5_key))
+        first_set([("title", self.title.is_some())])
+            .or_else(|| self.environment.v5_key())
+            .or_else(|| self.all_steps().find_map(Step::v5_key))
     }
 }
 

@@ -65,7 +65,7 @@ pub struct Counted<T> {
 #[derive(Debug, Clone)]
 pub struct Approval {
     pub awaited: PendingApproval,
-    /// The args of the request, such as `host=db7`.
+    /// The title of the request, or else its args, such as `host=db7`.
     pub args: String,
     /// Why the reader cannot decide; `None` if the reader can.
     pub refused: Option<String>,

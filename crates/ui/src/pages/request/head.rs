@@ -148,10 +148,11 @@ pub(super) fn ran(started: UtcTime, finished: Option<UtcTime>, now: UtcTime) -> 
 
 fn facts(shown: &Shown, jobs: &str) -> Vec<Markup> {
     let (request, now) = (&shown.request, shown.now);
-    let mut facts = match request.started_at {
-        Some(started) => vec![ran(started, request.finished_at, now)],
-        None => vec![html! { "created " (since(request.created_at, now)) " ago" }],
-    };
+    let mut facts: Vec<_> = request.title.iter().map(|title| html! { b { bdi { (title) } } }).collect();
+    facts.push(match request.started_at {
+        Some(started) => ran(started, request.finished_at, now),
+        None => html! { "created " (since(request.created_at, now)) " ago" },
+    });
     facts.push(html! { (jobs) });
     // A trigger that fires by itself is also the user.
     let is_trigger = request.trigger.as_ref().is_some_and(|name| request.user == format!("trigger {name}"));

@@ -158,7 +158,8 @@ pub fn page(shown: &Shown, address: &Address) -> Page {
 /// The state comes first, because the titles of many tabs are cut.
 fn title(shown: &Shown) -> String {
     let (_, state) = head::state(shown);
-    format!("{state}: {}", shown.request.kind)
+    let title = shown.request.title.as_ref().map(|title| format!(" {title}")).unwrap_or_default();
+    format!("{state}: {}{title}", shown.request.kind)
 }
 
 fn views(address: &Address) -> Markup {

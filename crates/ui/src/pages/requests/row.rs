@@ -14,7 +14,7 @@ use crate::{
 pub struct ListedRequest {
     /// The request as in the lists of the API.
     pub request: Request,
-    /// The args that its caller gave, such as `host=db7`.
+    /// Its title, or else the args that its caller gave, such as `host=db7`.
     pub args: String,
     pub jobs: JobCounts,
     pub is_paused: bool,
@@ -103,7 +103,7 @@ pub(crate) fn table(
                 thead {
                     tr {
                         th.name { "Request" }
-                        th.about { "Args" }
+                        th.about { @if listed.iter().any(|it| it.request.title.is_some()) { "Title or args" } @else { "Args" } }
                         th.user { "User" }
                         th.created { "Created" }
                         th.took { "Took" }

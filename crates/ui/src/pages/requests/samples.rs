@@ -34,6 +34,7 @@ pub(crate) fn listed(number: u8, state: State) -> ListedRequest {
         total_jobs: 18,
         finished_jobs: 12,
         jr_url: String::new(),
+        title: None,
     };
     let has_failed = state == State::Fail;
     let complete = match state {
