@@ -83,6 +83,7 @@ async fn finish(node: &TestNode, id: TryId, end: TryEnd, stdout: &str) {
         finished_at: Timestamp(2),
         job_data: JsonMap::default(),
         skipped: false,
+        artifact: None,
     };
     let finish = Command::FinishTry(Box::new(FinishTry { id, report }));
     node.cluster.propose(finish, ProposeOptions::progress()).await.unwrap().reply.unwrap();

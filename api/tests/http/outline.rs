@@ -111,6 +111,7 @@ async fn an_outline_and_the_tries_follow_a_request() {
             finished_at: Timestamp(2_000_000_000),
             job_data: JsonMap::default(),
             skipped: false,
+            artifact: None,
         };
         let finish = Command::FinishTry(Box::new(FinishTry { id, report }));
         node.cluster.propose(finish, ProposeOptions::progress()).await.unwrap().reply.unwrap();

@@ -82,6 +82,7 @@ async fn end_as_stopped(node: &TestNode) {
         finished_at: Timestamp::ZERO,
         job_data: JsonMap::default(),
         skipped: false,
+        artifact: None,
     };
     let finish = Command::FinishTry(Box::new(FinishTry { id: running.id, report }));
     node.cluster.propose(finish, ProposeOptions::progress()).await.unwrap().reply.unwrap();

@@ -348,6 +348,7 @@ impl Script {
             finished_at: Timestamp(2_000_000_000),
             job_data: JsonMap::default(),
             skipped: false,
+            artifact: None,
         };
         let finish = FinishTry { id: id.ok_or("no such job runs")?, report };
         self.propose(Proposal::FinishTry(Box::new(finish)))?;

@@ -75,6 +75,7 @@ async fn end_with_a_failure(node: &TestNode) -> JobId {
             finished_at: Timestamp(2_000_000_000),
             job_data: JsonMap::default(),
             skipped: false,
+            artifact: None,
         };
         let finish = Command::FinishTry(Box::new(FinishTry { id, report }));
         node.cluster.propose(finish, ProposeOptions::progress()).await.unwrap().reply.unwrap();

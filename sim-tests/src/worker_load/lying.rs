@@ -84,6 +84,7 @@ fn completed(TryId { request, job, try_no, epoch, .. }: TryId) -> Report {
         finished_at: Timestamp::ZERO,
         job_data: Default::default(),
         skipped: false,
+        artifact: None,
     };
     Report::TryEnded { request, job, try_no, epoch, report: Box::new(report) }
 }

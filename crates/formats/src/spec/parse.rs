@@ -249,6 +249,8 @@ fn quoting_hint(line: &str) -> &'static str {
     let value = line.split_once(": ").map_or("", |(_, value)| value.trim_start());
     if value.contains("{{") {
         "; write an expression as \"${{ args.NAME }}\", in quotes"
+    } else if line.trim_start().starts_with("- *") || line.contains("[*") || line.contains(", *") {
+        "; put a pattern in quotes, as in \"*.xml\""
     } else if value.starts_with(['*', '@'])
         || value.starts_with(['[', '!', '"', '\''])
         || value.contains(": ")

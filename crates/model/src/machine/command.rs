@@ -403,6 +403,7 @@ impl Command {
 
     fn variant_since(&self) -> u32 {
         match self {
+            Self::FinishTry(finish) if finish.report.artifact.is_some() => versions::V5,
             Self::FoundCluster { .. }
             | Self::NodeJoined(_)
             | Self::PutVariable { .. }

@@ -14,6 +14,7 @@ use super::{
 };
 pub use crate::ids::TryId;
 use crate::{
+    blobs::BlobId,
     ids::{Incarnation, JobId, RequestId, TryNo},
     machine::encoding::added,
     requests::{spec::ArgKind, spec_store::SpecsId},
@@ -89,6 +90,9 @@ pub struct TryReport {
     /// Whether the `if` of a step was false. Such a try is complete.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub skipped: bool,
+    /// The archive with the `artifacts` of a step.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub artifact: Option<Box<BlobId>>,
 }
 
 impl TryReport {
@@ -121,6 +125,7 @@ impl TryReport {
             finished_at,
             job_data: JsonMap::new(),
             skipped: false,
+            artifact: None,
         }
     }
 }

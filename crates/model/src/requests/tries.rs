@@ -12,8 +12,10 @@ use super::{
     job::{JobState, is_approval, is_child, is_noop},
     json::{JsonMap, JsonText},
     request::LiveRequest,
+    steps::{ARTIFACT, STATE},
 };
 use crate::{
+    blobs::BlobId,
     ids::{Incarnation, NodeId},
     machine::{
         encoding::added,
@@ -39,6 +41,8 @@ pub(crate) struct TryRow {
     /// The outputs of a step, each cut like the error.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub(crate) outputs: JsonMap,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub(crate) artifact: Option<BlobId>,
 }
 
 /// Writes the row of a try that ended. `since` is the time at which `runner` got it. Only labelled chains
@@ -72,6 +76,7 @@ pub(super) fn write(
             .filter(|_| !is_child(&spec.job_type))
             .map(|_| outputs(&report.job_data))
             .unwrap_or_default(),
+        artifact: report.artifact.as_deref().copied(),
     };
     let key = finished_key(Table::Try, live.id()).fixed(&spec.id.0).u32(ended.try_no.0);
     sink.archive(&key, &row);
@@ -84,7 +89,7 @@ fn outputs(data: &JsonMap) -> JsonMap {
         None => value.clone(),
     };
     named
-        .filter(|(name, _)| *name != crate::requests::steps::STATE)
+        .filter(|(name, _)| ![STATE, ARTIFACT].contains(name))
         .map(|(name, value)| (name.into(), cut(value)))
         .collect()
 }

@@ -86,5 +86,6 @@ pub(crate) fn report(end: TryEnd, finished_at: Timestamp) -> TryReport {
         finished_at,
         job_data: JsonMap::new(),
         skipped: false,
+        artifact: None,
     }
 }

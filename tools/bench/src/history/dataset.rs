@@ -168,6 +168,7 @@ impl Dataset {
             finished_at: self.clock.wall(),
             job_data: JsonMap::new(),
             skipped: false,
+            artifact: None,
         };
         propose(cluster, Command::FinishTry(Box::new(FinishTry { id, report }))).await
     }

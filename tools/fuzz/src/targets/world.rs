@@ -371,6 +371,7 @@ fn finish(id: TryId, end: TryEnd) -> Command {
         finished_at: Timestamp(1_700_000_001_000_000_001),
         job_data: JsonMap::from([("k".into(), JsonText::string("v"))]),
         skipped: false,
+        artifact: None,
     };
     Command::FinishTry(Box::new(FinishTry { id, report }))
 }

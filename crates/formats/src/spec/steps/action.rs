@@ -151,7 +151,13 @@ impl StepsReader<'_> {
             self.reader.mentions.requests.push(call);
             return Action::Request { request_type: called, args: Data::Mapping(args) };
         }
-        if called.contains('@') {
+        if called.starts_with("actions/") && called.contains("-artifact@") {
+            self.reader.fail(
+                Rule::P1,
+                tree.at,
+                "write artifacts: [PATH] beside 'run', and inputs: [STEP] where you need the files",
+            );
+        } else if called.contains('@') {
             self.reader.fail(
                 Rule::P1,
                 tree.at,

@@ -1,6 +1,6 @@
 //! Reads a file in the steps format, and checks it in the same pass.
 //!
-//! * `args`, `files`: the keys of these names. `step`: a step and its options. `action`: what a step does.
+//! * `args`, `artifacts`, `files`: the keys of these names. `step`: a step and its options. `action`: what a step does.
 //! * `apply`: the manifest of an `apply` step. `services`: the containers beside a step.
 //! * `resources`: limits and volumes.
 //! * `visible`: the values that an expression may read at its place.
@@ -8,6 +8,7 @@
 mod action;
 mod apply;
 mod args;
+mod artifacts;
 mod files;
 mod resources;
 mod services;
@@ -116,7 +117,8 @@ pub(super) fn read(
     let name = name.unwrap_or_else(|| name_of(path));
     reader.sequence = Some(name.clone());
     for tag in tags {
-        let message = "YAML drops this '!'; write 'not' in an expression, and put a script in quotes";
+        let message =
+            "YAML drops this '!'; write 'not' in an expression, and put a script or a path in quotes";
         reader.fail(Rule::P1, tag.name.at, message);
     }
     let args = fields.get("args").map(|args| args::read(reader, args)).unwrap_or_default();

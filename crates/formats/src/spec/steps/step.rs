@@ -28,9 +28,11 @@ const GROUP_DEPTH_MAX: usize = 8;
 const RETRIES_MAX: u32 = 10_000;
 
 /// The keys of a step beside its action.
-pub const OPTION_KEYS: [&str; 26] = [
+pub const OPTION_KEYS: [&str; 28] = [
     "with",
     "needs",
+    "inputs",
+    "artifacts",
     "if",
     "each",
     "parallel",
@@ -190,6 +192,7 @@ impl StepsReader<'_> {
         let step = Step {
             condition,
             each,
+            transfers: self.transfers(&fields, &visible),
             services: fields.get("services").map(|tree| self.services(tree, &visible)).unwrap_or_default(),
             retry: fields.get("retry").map(|retry| self.retry(retry)).unwrap_or_default(),
             timeout: fields.get("timeout").and_then(|timeout| self.reader.duration(timeout, "timeout")),
@@ -221,6 +224,9 @@ impl StepsReader<'_> {
                 "skip_down" if fields.get("everywhere").is_none() => "a step with 'everywhere'",
                 "where" | "everywhere" if !has_secrets => "'run', 'http', plugins and groups",
                 "with" if fields.get("uses").or(fields.get("request")).is_none() => "'uses' and 'request'",
+                "inputs" | "artifacts" if is_group || !has_secrets || job_type == "http-request" => {
+                    "'run' and plugins"
+                }
                 "workspace" if !is_group => "a group, or the whole file",
                 "services" if !is_script && !is_program => "'run'",
                 "shell" if !is_script && !is_group => "a script",
@@ -423,7 +429,12 @@ fn is_idempotent(action: &Action) -> bool {
 /// What later steps can read of a step, and of the steps inside it.
 fn ended(step: &Step, mut ended: EndedSteps) -> EndedSteps {
     let has_outputs = matches!(step.action, Action::Script(_) | Action::Program(_) | Action::Job { .. });
-    ended.insert(Arc::clone(&step.name), EndedStep { has_outputs, is_uncertain: false, condition: None });
+    let with_artifacts =
+        step.with_inner().filter(|step| !step.artifacts().is_empty()).map(|step| step.name.clone()).collect();
+    ended.insert(
+        Arc::clone(&step.name),
+        EndedStep { has_outputs, with_artifacts, is_uncertain: false, condition: None },
+    );
     for inside in ended.values_mut() {
         // The outputs of an `each` are lists, with null for those that are missing.
         let was_certain = !inside.is_uncertain || step.each.is_some();

@@ -19,6 +19,8 @@ pub(super) type EndedSteps = BTreeMap<Arc<str>, EndedStep>;
 pub(super) struct EndedStep {
     /// Whether it has other outputs than its state.
     pub(super) has_outputs: bool,
+    /// Itself, or the steps inside it, if they have `artifacts`.
+    pub(super) with_artifacts: Arc<[Arc<str>]>,
     /// Whether it may have been skipped, or may have failed.
     pub(super) is_uncertain: bool,
     /// Its own `if`, if that is the only reason for which it may have no outputs.
@@ -147,6 +149,17 @@ impl Visible {
         })
     }
 
+    /// A step that has ended at this place, or the problem with its name.
+    pub(super) fn ended(&self, step: &str, names: &BTreeSet<Arc<str>>) -> Result<&EndedStep, String> {
+        self.steps.get(step).ok_or_else(|| match names.contains(step) {
+            true => format!("step '{step}' may not have ended here; add it to 'needs'"),
+            false => format!(
+                "no step '{step}' comes before this one{}",
+                did_you_mean(step, names.iter().map(|name| &**name))
+            ),
+        })
+    }
+
     fn output_problem(
         &self,
         expression: &Expression,
@@ -154,14 +167,9 @@ impl Visible {
         output: &str,
         names: &BTreeSet<Arc<str>>,
     ) -> Option<String> {
-        let Some(ended) = self.steps.get(step) else {
-            return Some(match names.contains(step) {
-                true => format!("step '{step}' may not have ended here; add it to 'needs'"),
-                false => format!(
-                    "no step '{step}' comes before this one{}",
-                    did_you_mean(step, names.iter().map(|name| &**name))
-                ),
-            });
+        let ended = match self.ended(step, names) {
+            Ok(ended) => ended,
+            Err(problem) => return Some(problem),
         };
         let is_checked = |condition: &Expression| {
             ended.condition.as_ref() == Some(condition)

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    blobs::BlobId,
     machine::{encoding::added, state::State},
     requests::{
         command::TryId,
@@ -100,6 +101,16 @@ impl AssignedJob {
             JobInput::Step(step) => step.secret_refs(),
             JobInput::Child => None,
         }
+    }
+
+    /// The blobs that its machine may read.
+    pub fn inputs(&self) -> impl Iterator<Item = BlobId> {
+        let run = if let JobInput::Step(run) = &self.input { Some(&**run) } else { None };
+        run.into_iter().flat_map(StepRun::inputs).flat_map(|(_, blobs)| blobs)
+    }
+
+    pub fn has_artifacts(&self) -> bool {
+        matches!(&self.input, JobInput::Step(run) if !run.step.artifacts().is_empty())
     }
 
     /// Whether it may change while its try runs: `request.url` follows the available servers.

@@ -7,6 +7,7 @@
 //! `by_id` finds requests by their ids, and `family` their children, whose logs and tries count as their own. [`Archive`] is the part of the archive in State. `trim` removes
 //! requests beyond the limits in the settings.
 
+mod artifacts;
 mod by_id;
 mod extras;
 mod family;
@@ -26,6 +27,7 @@ use bytes::Bytes;
 
 pub(crate) use self::trim::trim;
 pub use self::{
+    artifacts::{Artifact, artifacts},
     by_id::{is_retried, requests_by_id},
     extras::{Extras, extras, finished_for_retry, terms},
     family::{EarlierChildren, descendants, holder, retry_of_child},

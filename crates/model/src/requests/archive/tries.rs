@@ -86,7 +86,7 @@ pub(super) fn results(rows: &dyn RowReader, id: RequestId) -> Result<Vec<(JobId,
 }
 
 fn of_row((job, try_no, row): (JobId, TryNo, TryRow)) -> Try {
-    let TryRow { state, exit, error, node, started_at, finished_at, outputs } = row;
+    let TryRow { state, exit, error, node, started_at, finished_at, outputs, artifact: _ } = row;
     Try { job, try_no, state, exit, error, node, started_at, finished_at: Some(finished_at), outputs }
 }
 

@@ -43,6 +43,9 @@ impl LiveRequest {
         if !has_outputs && !mutant!("output-of-failed-try") {
             report.job_data.clear();
         }
+        if is_final && (has_outputs || !mutant!("artifact-of-failed-step-lost")) {
+            step.pass_on_artifact(report);
+        }
         let inside = step.with_inner().skip(1).take_while(|_| report.skipped);
         let read = inside.filter(|inner| inner.outputs.contains(STATE));
         report.job_data.extend(read.map(|inner| (inner.output_key(STATE), JsonText::string("SKIPPED"))));

@@ -122,6 +122,9 @@ impl StepsBuilder {
         for service in step.services.iter().filter(|service| service.expressions().all(is_known)) {
             service.render(scope)?;
         }
+        for path in step.artifacts().iter().filter(|path| path.pattern.expressions().all(is_known)) {
+            path.render(scope)?;
+        }
         match &step.action {
             Action::Sleep(duration) if duration.expressions().all(is_known) => {
                 drop(sleep_args(duration, scope)?);

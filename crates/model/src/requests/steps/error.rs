@@ -5,7 +5,7 @@ use std::sync::Arc;
 use capstan_types::InvalidImage;
 
 use super::{
-    ExpressionError, ITEMS_MAX, Step,
+    ExpressionError, ITEMS_MAX, PatternError, Step,
     expression::{VALUE_BYTES_MAX, instead_of},
 };
 use crate::{
@@ -77,6 +77,8 @@ pub enum StepError {
     Image(String, InvalidImage),
     #[error("network {0:.300}: use A-Z a-z 0-9 _ . - and begin with a letter or digit")]
     Network(String),
+    #[error("artifacts: '{0:.300}' {1}")]
+    Artifacts(String, PatternError),
     #[error("only the owner of the request can run this step")]
     NotOwner,
     #[error("env: {0} has more than 128 KiB with its name; pass a file in a workspace")]

@@ -8,17 +8,20 @@
 //! * `expression`, `template`, `body`: `${{ … }}` and the values that contain it. Apply never evaluates them.
 //! * `args`: the types of args. `chain`: the jobs of a frame. `build`, `title`: a new request.
 //! * `placement`: the machines on which steps run. `resources`: their limits and volumes.
+//! * `artifacts`, `patterns`: the files that steps keep and pass on.
 //! * `version`: the keys that older nodes lack.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
 //! * `services`: the containers beside a step. `overlap`: whether it has its workspace to itself.
 
 mod args;
+mod artifacts;
 mod body;
 mod build;
 mod chain;
 mod error;
 mod expression;
 mod overlap;
+mod patterns;
 mod placement;
 mod resources;
 mod run;
@@ -37,10 +40,12 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     args::{ArgRules, ArgType, InvalidArg, check_arg},
+    artifacts::{ARTIFACT, ArtifactPath, Transfers},
     body::FORM_TYPE,
     chain::{CONTAINER, EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
     error::{StepError, SyntaxError},
     expression::{Expression, ExpressionError, Reference, Scope, WITHHELD},
+    patterns::{PATTERN_BYTES_MAX, PATTERNS_MAX, PathPattern, PatternError, Selection},
     resources::{MEMORY_MB, StepResources},
     run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun, check_network},
     services::{Service, ServiceCheck, ServiceRun},
@@ -158,6 +163,9 @@ pub struct Step {
     pub services: Box<[Service]>,
     /// The outputs that other steps read. No others leave the step.
     pub outputs: BTreeSet<Arc<str>>,
+    /// `inputs` and `artifacts`.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub transfers: Option<Box<Transfers>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -301,6 +309,7 @@ impl Step {
             environment: Environment::default(),
             services: Box::default(),
             outputs: BTreeSet::new(),
+            transfers: None,
         }
     }
 
@@ -361,6 +370,7 @@ impl Step {
         let Environment { env, dir, image, network, selector, .. } = &self.environment;
         all.extend(self.services.iter().flat_map(Service::expressions));
         all.extend(selector.iter().flat_map(Data::expressions));
+        all.extend(self.artifacts().iter().flat_map(|path| path.pattern.expressions()));
         all.extend(env.values().chain(dir).chain(image).chain(network).flat_map(Template::expressions));
         match &self.action {
             Action::Script(_) | Action::Group { .. } => {}

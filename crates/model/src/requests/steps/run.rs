@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    Action, Expression, Scope, ServiceRun, Step, StepError, Template, Work,
+    Action, Expression, PathPattern, Scope, ServiceRun, Step, StepError, Template, Work,
     expression::budget::Budget,
     work::{outputs_read, sleep_args},
 };
@@ -50,6 +50,7 @@ pub struct Process {
     pub services: Vec<ServiceRun>,
     pub files: BTreeMap<Arc<str>, Arc<str>>,
     pub image: Option<JobImage>,
+    pub artifacts: Vec<PathPattern>,
 }
 
 /// The container of a step or a job.
@@ -194,6 +195,12 @@ impl StepRun {
             services: Vec::new(),
             files: self.files.clone(),
             image: None,
+            artifacts: self
+                .step
+                .artifacts()
+                .iter()
+                .map(|path| path.render(scope))
+                .collect::<Result<_, _>>()?,
         })
     }
 }

@@ -10,8 +10,8 @@ use capstan_types::cluster::is_loopback;
 use serde_json::json;
 
 use super::{
-    Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope, Shape, Step, StepError,
-    StepRun, Template, Workspace, expression::budget::Budget, overlap, placement, request_outputs,
+    ARTIFACT, Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope, Shape, Step,
+    StepError, StepRun, Template, Workspace, expression::budget::Budget, overlap, placement, request_outputs,
 };
 use crate::{
     ids::RequestId,
@@ -148,6 +148,7 @@ impl<'a> StepTry<'a> {
         let Step { name, action, outputs, services, .. } = self.step.clone();
         let mut step =
             Step { condition, outputs, services, environment: self.environment, ..Step::new(name, action) };
+        step.transfers.clone_from(&self.step.transfers);
         step.resources.clone_from(&self.step.resources);
         if let Some(parent) = self.live.terms.parent.filter(|_| has_process) {
             step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
@@ -262,12 +263,14 @@ impl<'a> StepTry<'a> {
 
 /// The outputs that these steps name, as `STEP.OUTPUT`.
 pub(super) fn outputs_read<'a>(steps: impl Iterator<Item = &'a Step>) -> impl Iterator<Item = String> {
-    let read = steps.flat_map(Step::expressions).flat_map(Expression::references).filter_map(
-        |path| match path[..] {
+    let read = steps.flat_map(|reader| {
+        let paths = reader.expressions().into_iter().flat_map(Expression::references);
+        let named = paths.filter_map(|path| match path[..] {
             ["steps", step, output, ..] => Some((step, output)),
             _ => request_outputs(&path),
-        },
-    );
+        });
+        named.chain(reader.inputs().iter().map(|step| (&**step, ARTIFACT)))
+    });
     read.map(|(step, output)| format!("{step}.{output}"))
 }
 

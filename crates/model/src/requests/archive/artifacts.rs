@@ -1,0 +1,169 @@
+//! The artifacts of a request: those of its own tries, of its children, and of the steps that it has kept.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    sync::Arc,
+};
+
+use super::{descendants, lifetime, request, terms, tries::results};
+use crate::{
+    blobs::BlobId,
+    ids::{JobId, RequestId, TryNo},
+    machine::{
+        rows::{LoadError, RowReader},
+        state::State,
+    },
+    requests::{
+        build::chain::JobPlace,
+        steps::{Action, Frame, Shape},
+    },
+    time::Timestamp,
+};
+
+/// A longer item is not a part of a name.
+const ITEM_BYTES: usize = 40;
+/// A name is cut to this length, so that it can name a file.
+const NAME_BYTES: usize = 200;
+
+/// The files of one try.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Artifact {
+    /// Unique in its list. It has only ASCII letters, digits and `_.-`, and begins with the name of a step.
+    pub name: String,
+    pub step: Arc<str>,
+    /// The root under which the try ran.
+    pub request: RequestId,
+    pub job: JobId,
+    pub try_no: TryNo,
+    /// Whether its step, or a group around it, has had another try since.
+    pub is_superseded: bool,
+    pub created_at: Timestamp,
+    pub blob: BlobId,
+}
+
+/// A request to search, and how the search has reached it.
+#[derive(Clone, Default)]
+struct Visit {
+    /// The `request` steps around it, and the items.
+    prefix: String,
+    suffix: String,
+    is_superseded: bool,
+    /// The frame of a retry, and the jobs that it has kept. Others do not count.
+    kept_by: Option<(Arc<Frame>, BTreeSet<JobPlace>)>,
+}
+
+struct Search<'a> {
+    state: &'a State,
+    rows: &'a dyn RowReader,
+    left: Vec<(RequestId, Visit)>,
+    /// By root.
+    children: BTreeMap<RequestId, BTreeMap<(JobId, TryNo), RequestId>>,
+    found: Vec<Artifact>,
+}
+
+/// By name. `None` for an unknown request.
+pub fn artifacts(
+    state: &State,
+    rows: &dyn RowReader,
+    id: RequestId,
+) -> Result<Option<Vec<Artifact>>, LoadError> {
+    if lifetime(state, rows, id)?.is_none() {
+        return Ok(None);
+    }
+    let left = vec![(id, Visit::default())];
+    let mut search = Search { state, rows, left, children: BTreeMap::new(), found: Vec::new() };
+    while let Some((id, visit)) = search.left.pop() {
+        search.visit(id, &visit)?;
+    }
+    // Of equal names, the oldest stays as it is.
+    search.found.sort_by_key(|artifact| artifact.created_at);
+    let mut by_name = BTreeMap::new();
+    for mut artifact in search.found {
+        while by_name.contains_key(&artifact.name) {
+            artifact.name = format!("{}.{}", artifact.name, artifact.job);
+        }
+        by_name.insert(artifact.name.clone(), artifact);
+    }
+    Ok(Some(by_name.into_values().collect()))
+}
+
+impl Search<'_> {
+    fn visit(&mut self, id: RequestId, visit: &Visit) -> Result<(), LoadError> {
+        let terms = terms(self.state, self.rows, id)?;
+        let Some(frame) = terms.frame.as_ref().filter(|frame| may_have_artifacts(frame)) else {
+            return Ok(());
+        };
+        let Some(detail) = request(self.state, self.rows, id)? else { return Ok(()) };
+        let (chain, root) = (&detail.created.chain, terms.parent.map_or(id, |parent| parent.root));
+        let children = match self.children.entry(root) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let all = descendants(self.rows, root)?;
+                new.insert(all.iter().map(|child| ((child.job, child.try_no), child.id)).collect())
+            }
+        };
+        let tries: BTreeMap<_, _> =
+            results(self.rows, id)?.into_iter().map(|(job, try_no, row)| ((job, try_no), row)).collect();
+        let mut kept = BTreeSet::new();
+        for (place, last) in chain.places().zip(&detail.jobs).filter(|(job, _)| visit.counts(frame, *job)) {
+            let (Some(step), job) = (frame.step(place), chain.job(place).id) else { continue };
+            kept.extend(terms.keeps(place).then_some(place));
+            for try_no in (1..=last.try_no.0).map(TryNo) {
+                let inner = visit.inside(frame, place, (try_no < last.try_no).then_some(try_no));
+                let row = tries.get(&(job, try_no));
+                self.found.extend(row.and_then(|row| {
+                    let name = format!("{}{}{}", inner.prefix, step.name, inner.suffix);
+                    Some(Artifact {
+                        blob: row.artifact?,
+                        name: name.chars().take(NAME_BYTES).collect(),
+                        step: step.name.clone(),
+                        request: root,
+                        job,
+                        try_no,
+                        is_superseded: inner.is_superseded,
+                        created_at: row.finished_at,
+                    })
+                }));
+                self.left.extend(children.get(&(job, try_no)).map(|child| (*child, inner)));
+            }
+        }
+        if let Some(retry_of) = terms.retry_of.as_ref().filter(|_| !kept.is_empty()) {
+            self.left
+                .push((retry_of.request, Visit { kept_by: Some((frame.clone(), kept)), ..visit.clone() }));
+        }
+        Ok(())
+    }
+}
+
+impl Visit {
+    fn counts(&self, frame: &Frame, job: JobPlace) -> bool {
+        self.kept_by.as_ref().is_none_or(|(retry, kept)| {
+            if retry.item(job) == frame.item(job) {
+                return kept.contains(&job);
+            }
+            // The machines of `everywhere` have changed.
+            kept.iter().any(|moved| retry.item(*moved) == frame.item(job))
+        })
+    }
+
+    /// The way into a try of a job. `earlier` is its number, unless it is the last one.
+    fn inside(&self, frame: &Frame, job: JobPlace, earlier: Option<TryNo>) -> Self {
+        let (mut prefix, mut suffix) = (self.prefix.clone(), self.suffix.clone());
+        let call = frame.step(job).filter(|step| matches!(step.action, Action::Request { .. }));
+        prefix.extend(call.filter(|step| step.each.is_none()).map(|step| format!("{}.", step.name)));
+        if let Some(item) = frame.item(job).filter(|_| matches!(frame.shape, Shape::Each { .. })) {
+            let item = item.to_plain().replace(['/', ':', ' '], "_");
+            let is_safe = item.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+            let label = if is_safe && item.len() <= ITEM_BYTES { item } else { job.0.to_string() };
+            suffix = format!("{suffix}-{label}");
+        }
+        suffix.extend(earlier.map(|try_no| format!(".try{}", try_no.0)));
+        Self { prefix, suffix, is_superseded: self.is_superseded || earlier.is_some(), kept_by: None }
+    }
+}
+
+fn may_have_artifacts(frame: &Frame) -> bool {
+    frame
+        .all_steps()
+        .any(|step| !step.artifacts().is_empty() || matches!(step.action, Action::Request { .. }))
+}

@@ -1,0 +1,82 @@
+//! The keys `artifacts` and `inputs`.
+//!
+//! The files of a try are one archive in the blob store. Its id is a hidden output of the step. So it reaches later
+//! steps as every output does: out of groups and lists, into `finally`, and from the kept steps of a retry
+//! (`docs/design/adr/0053-artifacts-are-outputs.md`).
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{PathPattern, Scope, Step, StepError, StepRun, Template};
+use crate::{
+    blobs::BlobId,
+    requests::{command::TryReport, json::JsonText},
+};
+
+/// The hidden output. No process can set an output with this name.
+pub const ARTIFACT: &str = ":artifact";
+
+/// The files that enter and leave a step. Stored: never rename a field.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfers {
+    /// Steps with artifacts. The linter has replaced groups with their steps.
+    pub inputs: Vec<Arc<str>>,
+    pub artifacts: Vec<ArtifactPath>,
+}
+
+/// An element of `artifacts`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArtifactPath {
+    /// Without its `!`.
+    pub pattern: Template,
+    pub excludes: bool,
+}
+
+impl ArtifactPath {
+    /// The value of an expression is text, and has no wildcards.
+    ///
+    /// # Errors
+    /// An expression fails, or the result is no pattern.
+    pub fn render(&self, scope: &Scope) -> Result<PathPattern, StepError> {
+        let text = self.pattern.render_with(|_, part| Ok(glob::Pattern::escape(&part.text(scope)?)))?;
+        let invalid = |error| StepError::Artifacts(text.clone(), error);
+        PathPattern::try_from((text.clone(), self.excludes)).map_err(invalid)
+    }
+}
+
+impl Step {
+    pub fn artifacts(&self) -> &[ArtifactPath] {
+        self.transfers.as_ref().map_or(&[], |transfers| &transfers.artifacts)
+    }
+
+    pub fn inputs(&self) -> &[Arc<str>] {
+        self.transfers.as_ref().map_or(&[], |transfers| &transfers.inputs)
+    }
+
+    /// Passes the artifact of its last try to the steps that need it, however that try has ended.
+    pub(crate) fn pass_on_artifact(&self, report: &mut TryReport) {
+        let is_read = self.outputs.contains(ARTIFACT);
+        if let Some(blob) = report.artifact.as_ref().filter(|_| is_read) {
+            report.job_data.insert(self.output_key(ARTIFACT), JsonText::string(&blob.to_string()));
+        }
+    }
+}
+
+impl StepRun {
+    /// Each step of `inputs` with its archives, in the order of its items. A step that has not run has none.
+    pub fn inputs(&self) -> impl Iterator<Item = (&Arc<str>, Vec<BlobId>)> {
+        self.step.inputs().iter().filter(|_| self.skipped == Ok(false)).map(|step| {
+            let output = self.scope.outputs.get(&*format!("{step}.{ARTIFACT}"));
+            (step, output.map(blobs_in).unwrap_or_default())
+        })
+    }
+}
+
+/// Each `each` around a step makes a list of its output.
+fn blobs_in(output: &JsonText) -> Vec<BlobId> {
+    match output.elements() {
+        Ok(items) => items.iter().flat_map(blobs_in).collect(),
+        Err(_) => output.to_text().and_then(|id| id.parse().ok()).into_iter().collect(),
+    }
+}

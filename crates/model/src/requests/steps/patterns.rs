@@ -1,0 +1,152 @@
+//! The patterns of `artifacts`, as in GitHub Actions: `*`, `?`, `[a-z]`, `**` and `!`. A pattern that matches a
+//! directory also matches all below it. The last matching pattern decides.
+
+use std::fmt;
+
+use glob::Pattern;
+use serde::{Deserialize, Serialize};
+
+/// The most patterns of a step.
+pub const PATTERNS_MAX: usize = 100;
+pub const PATTERN_BYTES_MAX: usize = 1_024;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "(String, bool)", into = "(String, bool)")]
+pub struct PathPattern {
+    text: String,
+    excludes: bool,
+    /// One for each name of a path.
+    parts: Vec<Pattern>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PatternError {
+    #[error("is empty; write . for all files")]
+    Empty,
+    #[error("has more than {PATTERN_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("leaves the directory of the step; copy the files into it, and write a relative path")]
+    Leaves,
+    #[error("is not a pattern; write ** only between slashes, and [[] for a bracket")]
+    Syntax,
+}
+
+/// From its text, and whether it excludes.
+impl TryFrom<(String, bool)> for PathPattern {
+    type Error = PatternError;
+
+    fn try_from((text, excludes): (String, bool)) -> Result<Self, PatternError> {
+        if text.is_empty() {
+            return Err(PatternError::Empty);
+        } else if text.len() > PATTERN_BYTES_MAX {
+            return Err(PatternError::TooLong);
+        } else if text.starts_with('/') || text.starts_with("~/") || text.split('/').any(|part| part == "..")
+        {
+            return Err(PatternError::Leaves);
+        }
+        let parts = text.split('/').filter(|part| !matches!(*part, "" | ".")).map(Pattern::new);
+        let parts = parts.collect::<Result<_, _>>().map_err(|_| PatternError::Syntax)?;
+        Ok(Self { text, excludes, parts })
+    }
+}
+
+impl From<PathPattern> for (String, bool) {
+    fn from(pattern: PathPattern) -> Self {
+        (pattern.text, pattern.excludes)
+    }
+}
+
+impl fmt::Display for PathPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl PathPattern {
+    /// Whether it matches a path or a directory above it; `None` if it cannot match below the path either.
+    fn covers(&self, path: &str) -> Option<bool> {
+        let names: Vec<&str> = path.split('/').collect();
+        // The numbers of names that the parts so far can match, in ascending order.
+        let (mut counts, mut may_match_below) = (vec![0], false);
+        for part in &self.parts {
+            let Some(&fewest) = counts.first() else { break };
+            may_match_below |= counts.last() == Some(&names.len());
+            if part.as_str() == "**" {
+                counts = (fewest..=names.len()).collect();
+            } else {
+                counts.retain(|count| names.get(*count).is_some_and(|name| part.matches(name)));
+                counts.iter_mut().for_each(|count| *count += 1);
+            }
+        }
+        (!counts.is_empty() || may_match_below).then_some(!counts.is_empty())
+    }
+}
+
+/// Applies patterns to the paths of a directory, and remembers those that have selected nothing.
+pub struct Selection<'a> {
+    patterns: &'a [PathPattern],
+    pub unmatched: Vec<&'a PathPattern>,
+}
+
+impl<'a> Selection<'a> {
+    pub fn new(patterns: &'a [PathPattern]) -> Self {
+        Self { patterns, unmatched: patterns.iter().filter(|pattern| !pattern.excludes).collect() }
+    }
+
+    /// Whether a relative path is selected; `None` if nothing below it is either.
+    pub fn select(&mut self, path: &str) -> Option<bool> {
+        let mut selected = None;
+        for pattern in self.patterns {
+            match (pattern.excludes, pattern.covers(path)) {
+                (false, covers) => selected = selected.max(covers),
+                (true, Some(true)) => selected = None,
+                (true, _) => {}
+            }
+        }
+        if selected == Some(true) {
+            self.unmatched.retain(|pattern| pattern.covers(path) != Some(true));
+        }
+        selected
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<PathPattern, PatternError> {
+        (text.trim_start_matches('!').to_owned(), text.starts_with('!')).try_into()
+    }
+
+    #[test]
+    fn the_last_matching_pattern_decides() {
+        let (taken, searched, skipped) = (Some(true), Some(false), None);
+        for (patterns, path, expected) in [
+            (".", ".hidden/a", taken),
+            ("./dist/", "dist/a/b", taken),
+            ("dist", "distant", skipped),
+            ("*.xml", "a/b.xml", skipped),
+            ("**/*.xml", "b.xml", taken),
+            ("**/*.xml", "a/b/c.xml", taken),
+            ("**/*.xml", "a/b", searched),
+            ("a/?/[x-z]", "a/b", searched),
+            ("a/?/[x-z]", "a/b/y", taken),
+            ("a/**/b/c", "a/b/b/c", taken),
+            ("dist !**/*.map", "dist/a.map", skipped),
+            ("dist !**/*.map", "dist/a.js", taken),
+            ("**/*.js !node_modules", "node_modules", skipped),
+            (". !target target/app", "target", searched),
+            (". !target target/app", "target/app", taken),
+        ] {
+            let parsed: Vec<_> = patterns.split(' ').map(|text| parse(text).unwrap()).collect();
+            assert_eq!(Selection::new(&parsed).select(path), expected, "{patterns}: {path}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_stays_in_its_directory() {
+        for text in ["/a", "../a", "a/../../b", "~/a"] {
+            assert_eq!(parse(text), Err(PatternError::Leaves), "{text}");
+        }
+    }
+}
