@@ -426,6 +426,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("child-started-twice", "A try that has a child request gets another one."),
         ("stop-misses-child", "The stop of a request does not reach its children."),
         ("finally-lost-at-takeover", "After a takeover, a failure or a stop skips the steps of finally."),
+        ("artifact-of-failed-step-lost", "Later steps do not get the artifacts of a step that has failed."),
         ("output-of-failed-try", "Later steps see the outputs of a try that did not complete."),
         ("workspace-continued-elsewhere", "After the loss of a workspace, its steps continue in an empty one."),
     ]),

@@ -44,6 +44,8 @@ pub struct Given {
     pub args: Vec<String>,
     /// The path of its workspace.
     pub workspace: Option<String>,
+    /// By step, the contents of its archives.
+    pub inputs: BTreeMap<Arc<str>, Vec<String>>,
     /// By environment variable.
     pub secrets: BTreeMap<Arc<str>, String>,
 }
@@ -53,6 +55,11 @@ pub(crate) const OUTPUT_PREFIX: &str = "out-";
 /// The output of a step's try.
 pub(crate) fn output_of((request, job, try_no): &Try) -> String {
     format!("{OUTPUT_PREFIX}{request}-{job}-{}", try_no.0)
+}
+
+/// The archive of a step's try. It has several chunks.
+pub(crate) fn artifact_of(tried: &Try) -> String {
+    output_of(tried).repeat(5)
 }
 
 pub struct Processes {

@@ -3,20 +3,33 @@
 use std::{
     collections::BTreeMap,
     io,
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
+use bytes::Bytes;
 use capstan_guardian::protocol::{Stage, StartAnswer};
-use capstan_model::ids::{Incarnation, RequestId};
-use capstan_node::work::executor::{
-    BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered,
-    Standing, StartRefused, StartSpec, Started,
+use capstan_model::{
+    blobs::BlobId,
+    ids::{Incarnation, RequestId},
 };
-use futures::future::{BoxFuture, FutureExt, ready};
+use capstan_node::{
+    net::blobs::BlobSource,
+    work::executor::{
+        BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey,
+        Registered, Standing, StartRefused, StartSpec, Started, TryKey,
+        artifacts::{ArtifactError, Chunks},
+    },
+};
+use futures::{
+    TryStreamExt,
+    future::{BoxFuture, FutureExt, ready},
+};
 use tokio::sync::{broadcast, mpsc};
 
 use super::line::{Beginning, Line, Message};
+use crate::processes::artifact_of;
 
 /// A receiver that is further behind misses events. The number is small, so that this happens.
 const EVENTS_MAX: usize = 1;
@@ -154,6 +167,31 @@ impl Executor for SimExecutor {
     fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool) {
         let (_, paths) = &mut *self.workspaces.lock().expect("nothing panics while holding it");
         paths.retain(|request, _| is_kept(*request));
+    }
+
+    /// The path is the content, so that the invariants see it.
+    fn stage_input(
+        &self,
+        _: TryKey,
+        _: BlobId,
+        chunks: Chunks,
+    ) -> BoxFuture<'static, Result<PathBuf, ArtifactError>> {
+        async {
+            let content = chunks.try_collect::<Vec<_>>().await?.concat();
+            Ok(PathBuf::from(String::from_utf8_lossy(&content).into_owned()))
+        }
+        .boxed()
+    }
+
+    /// A launcher that a signal has ended leaves none.
+    fn packed_artifacts(
+        &self,
+        key: TryKey,
+    ) -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>> {
+        let has_exited = self.reports.lock().get(&ProcessKey::Try(key)).is_some_and(|ended| ended.exit < 128);
+        let archive: Arc<dyn BlobSource> =
+            Arc::new(Bytes::from(artifact_of(&(key.request, key.job, key.try_no))));
+        ready(has_exited.then_some(archive).ok_or(ArtifactError::NotPacked)).boxed()
     }
 
     fn renew_lease(&self, until: BootTime) {

@@ -6,7 +6,7 @@ use capstan_model::requests::json::JsonText;
 use capstan_node::work::{
     executor::{StartSpec, TryKey},
     helper::Subcommand,
-    launch::{JobLaunch, LaunchRequest},
+    launch::{JobLaunch, LaunchRequest, StagedInput},
 };
 
 use super::program::Course;
@@ -25,7 +25,10 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
 }
 
 pub(super) fn given(spec: &StartSpec, launch: &JobLaunch) -> Arc<Given> {
+    let contents =
+        |input: &StagedInput| input.archives.iter().map(|path| path.display().to_string()).collect();
     Arc::new(Given {
+        inputs: launch.inputs.iter().map(|input| (input.step.clone(), contents(input))).collect(),
         args: spec.args.clone(),
         workspace: launch.workspace.clone(),
         secrets: launch.secrets.variables.clone(),

@@ -1,11 +1,11 @@
-//! A step sees exactly the outputs of the tries that completed.
+//! A step sees exactly the outputs of the tries that completed, and the artifacts of the last tries of its `inputs`.
 //!
 //! The output of a simulated step names its try. This finds the right tries in the tree of requests, without
 //! job data, and compares them with the arguments of each process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_invariants::claims::Claims;
+use capstan_invariants::claims::{Claims, Try};
 use capstan_model::{
     ids::{RequestId, TryNo},
     requests::{
@@ -20,7 +20,7 @@ use capstan_model::{
 use super::Invariant;
 use crate::{
     oracle::Observation,
-    processes::{OUTPUT_PREFIX, Process, output_of},
+    processes::{OUTPUT_PREFIX, Process, artifact_of, output_of},
 };
 
 #[derive(Default)]
@@ -29,6 +29,7 @@ pub(crate) struct StepsSeeTheirInputs {
     children: BTreeMap<(RequestId, JobPlace, TryNo), RequestId>,
     /// The last try of each job that has ended for good, and whether it ran to completion.
     ends: BTreeMap<(RequestId, JobPlace), (TryNo, bool)>,
+    with_artifact: BTreeSet<Try>,
 }
 
 impl Invariant for StepsSeeTheirInputs {
@@ -63,6 +64,9 @@ impl StepsSeeTheirInputs {
             {
                 let is_complete = ended.report.end == TryEnd::Complete && !ended.report.skipped;
                 self.ends.insert((ended.request, ended.job), (ended.try_no, is_complete));
+                if ended.report.artifact.is_some() {
+                    self.with_artifact.insert(self.claims.name(ended.request, ended.job, ended.try_no));
+                }
             }
             _ => {}
         }
@@ -76,19 +80,34 @@ impl StepsSeeTheirInputs {
         for input in process.given.args.get(2..).unwrap_or_default().chunks_exact(2) {
             let words = input[1].split(['"', '\'', '[', ']', ',', ' ']);
             let seen: Vec<&str> = words.filter(|word| word.starts_with(OUTPUT_PREFIX)).collect();
-            let parent = |request: &RequestId| Some(self.claims.terms(*request).parent?.request);
-            let mut around = std::iter::successors(Some(request), parent);
-            let expected = around.find_map(|request| self.outputs_in(request, &input[0])).unwrap_or_default();
+            let complete =
+                self.last_tries(request, &input[0]).into_iter().filter(|(_, is_complete)| *is_complete);
+            let expected: Vec<_> = complete.map(|(tried, _)| output_of(&tried)).collect();
             sometimes!("a step reads the outputs of several items", expected.len() > 1);
             if seen != expected {
                 return Err(format!("{process:?} should see {expected:?} of step {}", input[0]));
             }
         }
+        for (step, seen) in &process.given.inputs {
+            let mut tries = self.last_tries(request, step);
+            tries.retain(|(tried, is_complete)| *is_complete || self.with_artifact.contains(tried));
+            sometimes!("a step gets the artifacts of several items", tries.len() > 1);
+            if !tries.iter().map(|(tried, _)| artifact_of(tried)).eq(seen.iter().cloned()) {
+                return Err(format!("{process:?} should get the artifacts of {tries:?} of step {step}"));
+            }
+        }
         Ok(())
     }
 
-    /// The outputs of a step, in the order of its items; `None` if the step is not in this request.
-    fn outputs_in(&self, request: RequestId, name: &str) -> Option<Vec<String>> {
+    /// Of a step in a request or around it, each with whether it ran to completion.
+    fn last_tries(&self, request: RequestId, name: &str) -> Vec<(Try, bool)> {
+        let parent = |request: &RequestId| Some(self.claims.terms(*request).parent?.request);
+        let mut around = std::iter::successors(Some(request), parent);
+        around.find_map(|request| self.tries_in(request, name)).unwrap_or_default()
+    }
+
+    /// The last tries of a step, in the order of its items; `None` if the step is not in this request.
+    fn tries_in(&self, request: RequestId, name: &str) -> Option<Vec<(Try, bool)>> {
         let frame = self.claims.terms(request).frame.as_ref()?;
         let at = frame.steps.iter().position(|step| step.with_inner().any(|step| *step.name == *name))?;
         let (first, count) = match &frame.shape {
@@ -96,21 +115,20 @@ impl StepsSeeTheirInputs {
             _ => (at, 1),
         };
         let jobs = (1..).map(JobPlace).skip(first).take(count);
-        Some(jobs.flat_map(|job| self.outputs_of(request, job, name)).collect())
+        Some(jobs.flat_map(|job| self.tries_of(request, job, name)).collect())
     }
 
-    fn outputs_of(&self, request: RequestId, job: JobPlace, name: &str) -> Vec<String> {
+    fn tries_of(&self, request: RequestId, job: JobPlace, name: &str) -> Vec<(Try, bool)> {
         if let Some(retry_of) =
             self.claims.terms(request).retry_of.as_ref().filter(|of| of.kept.contains(&job))
         {
             sometimes!("a step reads an output that a retry has kept");
-            return self.outputs_of(retry_of.request, job, name);
+            return self.tries_of(retry_of.request, job, name);
         }
         let Some((try_no, is_complete)) = self.ends.get(&(request, job)).copied() else { return Vec::new() };
         match self.children.get(&(request, job, try_no)) {
-            Some(child) => self.outputs_in(*child, name).unwrap_or_default(),
-            None if is_complete => vec![output_of(&self.claims.name(request, job, try_no))],
-            None => Vec::new(),
+            Some(child) => self.tries_in(*child, name).unwrap_or_default(),
+            None => vec![(self.claims.name(request, job, try_no), is_complete)],
         }
     }
 }

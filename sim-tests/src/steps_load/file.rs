@@ -13,6 +13,8 @@ struct Generator<'a> {
     callable: &'a [&'a str],
     /// Counts the steps, for their names.
     steps: u32,
+    /// Whether all steps that run a process keep and get artifacts.
+    has_artifacts: bool,
 }
 
 /// A step that runs a process, and has ended before another one starts.
@@ -23,8 +25,9 @@ struct Source {
     is_listed: bool,
 }
 
-pub(super) fn draw(rng: &mut SmallRng, callable: &[&str]) -> String {
-    let mut generator = Generator { rng, callable, steps: 0 };
+pub(super) fn draw(rng: &mut SmallRng, callable: &[&str], is_v5: bool) -> String {
+    let has_artifacts = is_v5 && rng.random_bool(0.4);
+    let mut generator = Generator { rng, callable, has_artifacts, steps: 0 };
     let mut keys = vec!["args: {flag: true}".to_owned()];
     keys.extend(generator.maybe(0.2, "workspace: true"));
     keys.extend(generator.maybe(0.15, "timeout: 6s"));
@@ -70,6 +73,10 @@ impl Generator<'_> {
             (7, _) => keys.push("sleep: 500ms".to_owned()),
             _ => {
                 keys.push(self.run(visible));
+                if self.has_artifacts {
+                    let inputs: Vec<&str> = visible.sample(self.rng, 3).map(|source| &*source.name).collect();
+                    keys.push(format!("artifacts: out, inputs: {inputs:?}"));
+                }
                 keys.extend(self.maybe(0.3, "idempotent: true"));
                 keys.extend(self.maybe(0.1, "lock: {name: tool, max: 2}"));
                 sources.push(Source { name: name.to_owned(), is_listed: false });

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     ids::RequestId,
-    machine::command::Command,
+    machine::{command::Command, versions},
     requests::command::{CreateRequest, CreateWithTerms, StartChild, TryId},
 };
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
@@ -22,7 +22,7 @@ const PUSHED: [&str; 3] = ["part", "whole", "outer"];
 
 pub(crate) fn files(specs_seed: u64) -> Vec<(String, String)> {
     let mut rng = SmallRng::seed_from_u64(specs_seed);
-    let file = |(at, name)| (format!("{name}.yaml"), file::draw(&mut rng, &PUSHED[..at]));
+    let file = |(at, name)| (format!("{name}.yaml"), file::draw(&mut rng, &PUSHED[..at], false));
     PUSHED.iter().enumerate().map(file).collect()
 }
 
@@ -35,7 +35,9 @@ pub(crate) async fn act(client: &mut PipelineClient) {
             client.start("/api/v1/requests", &json!({ "type": kind, "args": args })).await;
         }
         _ => {
-            let files = [json!({ "path": "own.yaml", "text": file::draw(&mut client.rng, &PUSHED[..1]) })];
+            let is_v5 = client.state().allows(versions::V5);
+            let files =
+                [json!({ "path": "own.yaml", "text": file::draw(&mut client.rng, &PUSHED[..1], is_v5) })];
             client
                 .start("/cluster/v1/runs", &json!({ "spec": "own.yaml", "files": files, "args": args }))
                 .await;

@@ -56,6 +56,7 @@ impl Placed {
             }
         }
         self.tools.host.executor.keep_workspaces(&|request| now.workspaces.contains(&request));
+        self.tools.host.executor.keep_inputs(&|key| has_try(&now, key));
     }
 
     /// Passes the end of a try to the sequence of its request. Returns whether the try is placed here.
@@ -63,7 +64,10 @@ impl Placed {
         let Some(sequence) = self.sequences.get(&key.request) else { return false };
         // It may also hold a try that the cluster has taken away.
         deliver(sequence, SequenceMessage::Ended(key, Arc::clone(outcome)));
-        let known = self.known.borrow();
-        known.tries.get(&(key.request, key.job)).is_some_and(|given| TryKey::from(&given.id) == key)
+        has_try(&self.known.borrow(), key)
     }
+}
+
+fn has_try(assignment: &Assignment, key: TryKey) -> bool {
+    assignment.tries.get(&(key.request, key.job)).is_some_and(|given| TryKey::from(&given.id) == key)
 }

@@ -2,8 +2,10 @@
 //! such actor has all placed tries of a request.
 //!
 //! * `source`: the wanted tries; `plan`: chooses the next steps, a pure function; `prepare`: steps and secrets;
-//!   `child`: child requests; `report`: the reports; `retry`: the retries; `waits`: the timers.
+//!   `child`: child requests; `report`: the reports; `retry`: the retries; `waits`: the timers;
+//!   `artifacts`: their transfers.
 
+mod artifacts;
 mod child;
 mod plan;
 pub(crate) mod prepare;
@@ -104,6 +106,7 @@ struct Held {
     span: Span,
     stream_bytes_max: usize,
     trace_parent: Option<TraceParent>,
+    has_artifacts: bool,
     stage: Stage,
 }
 
@@ -170,7 +173,13 @@ impl Sequence {
         let (id, span, tools) = (self.tools.id(key), self.span_of(key), Rc::clone(&self.tools));
         let (job, stream_bytes_max) = snapshot.job(id).expect("the plan found it in this snapshot");
         tracing::debug!(parent: &span, name = &*job.name, "starting");
-        let hold = |stage| Held { span, stream_bytes_max, trace_parent: job.trace_parent, stage };
+        let hold = |stage| Held {
+            span,
+            stream_bytes_max,
+            trace_parent: job.trace_parent,
+            has_artifacts: job.has_artifacts(),
+            stage,
+        };
         let Some(job_type) = tools.host.jobs.get(&job.job_type) else {
             let node = words::machine(id.incarnation.node, Some(&tools.host.link.assignment().name));
             let reason = format!("no job type {} on node {node}", job.job_type);

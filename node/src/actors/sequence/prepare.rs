@@ -12,7 +12,7 @@ use capstan_model::{
         build::graph::CreateError,
         command::{StartChild, TryEnd, TryId},
         json::{JsonMap, JsonText},
-        steps::{Process, STATE, Scope, ServiceRun, StepError, StepRun, Work},
+        steps::{ARTIFACT, Process, STATE, Scope, ServiceRun, StepError, StepRun, Work},
     },
     secrets::{JobSecrets, SecretName},
     time::Timestamp,
@@ -23,7 +23,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{TRY_AGAIN, TryTools, child, resources};
+use super::{TRY_AGAIN, TryTools, artifacts, child, resources};
 use crate::{
     net::link::Reported,
     work::{
@@ -116,9 +116,13 @@ impl Preparation<'_> {
             return Ok(Prepared::skipped(self.tools.host.clock.wall()));
         }
         let mut launch = self.reveal().await?;
+        if !run.step.inputs().is_empty() {
+            launch.inputs = Box::pin(artifacts::download(self.tools, self.key, run)).await?;
+        }
+        let is_of_process = |name: &str| name != STATE && name != ARTIFACT;
         launch.step = Some(StepOutputs {
             step: run.step.name.clone(),
-            names: run.step.outputs.iter().filter(|name| &***name != STATE).cloned().collect(),
+            names: run.step.outputs.iter().filter(|name| is_of_process(name)).cloned().collect(),
             is_http: &*self.job.job_type == "http-request",
         });
         if let Some(wanted) = &run.step.resources {
@@ -237,7 +241,7 @@ impl Preparation<'_> {
 
     async fn surround(&self, run: Run, launch: JobLaunch, process: Process) -> Result<Prepared, Obstacle> {
         let Run::Process(spec) = run else { return Ok(Prepared::Run(run)) };
-        let Process { env, dir, workspace, owns_workspace, services, files, image } = process;
+        let Process { env, dir, workspace, owns_workspace, services, files, artifacts, image } = process;
         if env.values().chain(&spec.args).chain([&spec.program]).any(|text| text.contains('\0')) {
             return Err(StepError::Nul.into());
         }
@@ -265,8 +269,16 @@ impl Preparation<'_> {
             (None, _) => None,
         };
         Ok(Prepared::Run(Run::Process(
-            JobLaunch { env: env.into_iter().collect(), dir, workspace, files, container, ..launch }
-                .around(spec),
+            JobLaunch {
+                env: env.into_iter().collect(),
+                dir,
+                workspace,
+                files,
+                artifacts,
+                container,
+                ..launch
+            }
+            .around(spec),
         )))
     }
 

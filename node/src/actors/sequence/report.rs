@@ -1,6 +1,6 @@
 //! Reports the ends of tries, and the starts of their child requests.
 
-use std::sync::Arc;
+use std::{rc::Rc, sync::Arc};
 
 use actix::{AsyncContext, Context};
 use capstan_model::{
@@ -14,7 +14,7 @@ use capstan_raft_store::handle::{ProposeError, ProposeOptions};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
-use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN};
+use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN, artifacts};
 use crate::{
     net::link::Reported,
     work::executor::{Outcome, TryKey},
@@ -25,12 +25,16 @@ impl Sequence {
     pub(super) fn ended(&mut self, key: TryKey, outcome: impl Into<Arc<Outcome>>, ctx: &mut Context<Self>) {
         let Some(held) = self.held.get_mut(&key) else { return };
         held.stage = Stage::Reporting;
-        let (mut stream_bytes_max, outcome) = (held.stream_bytes_max, outcome.into());
+        let (mut stream_bytes_max, mut outcome) = (held.stream_bytes_max, outcome.into());
+        let uploader = held.has_artifacts.then(|| Rc::clone(&self.tools));
         let (link, actor, alarm) = (Arc::clone(&self.tools.host.link), ctx.address(), self.alarm.clone());
         let TryKey { request, job, try_no, epoch } = key;
         tracing::debug!(parent: &held.span, "ended");
         let report = async move {
             let _alarm = alarm;
+            if let Some(tools) = uploader {
+                Box::pin(artifacts::upload(&tools, key, Arc::make_mut(&mut outcome))).await;
+            }
             failpoint!("try: ended, not reported");
             if buggify!("buggify: the report of a try is late") {
                 tokio::time::sleep(PUT_OFF).await;

@@ -28,6 +28,7 @@ use capstan_guardian::{
     scratch,
 };
 use capstan_model::{
+    blobs::BlobId,
     ids::{Incarnation, NodeId, RequestId},
     requests::command::TryEnd,
 };
@@ -41,9 +42,12 @@ use tokio::{
 
 use super::{
     BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered,
-    Standing, StartRefused, StartSpec, Started, outcome::Context, result_file,
+    Standing, StartRefused, StartSpec, Started, TryKey,
+    artifacts::{self, ArtifactError, Chunks},
+    outcome::Context,
+    result_file,
 };
-use crate::work::images::Images;
+use crate::{net::blobs::BlobSource, work::images::Images};
 
 /// The name of a workspace in its scratch directory.
 const WORKSPACE: &str = "workspace";
@@ -89,6 +93,8 @@ struct Known {
     /// Every process that has not ended, with the words for its outcome.
     started: BTreeMap<ProcessKey, Origin>,
     ended: BTreeMap<ProcessKey, Arc<Outcome>>,
+    /// The tries with a directory of inputs.
+    staged: BTreeSet<TryKey>,
     /// The ended tries whose scratch directories are gone.
     removed: BTreeSet<ProcessKey>,
     /// A workspace is in the scratch directory of a call that has ended.
@@ -314,6 +320,31 @@ impl Executor for HostExecutor {
             |request: &RequestId, cell: &mut Arc<_>| !is_kept(*request) && Arc::strong_count(cell) == 1;
         let ended: Vec<_> = self.shared.known().workspaces.extract_if(.., is_over).collect();
         ended.iter().filter_map(|(_, cell)| cell.get()).for_each(|key| self.shared.discard(*key));
+    }
+
+    fn stage_input(
+        &self,
+        key: TryKey,
+        blob: BlobId,
+        chunks: Chunks,
+    ) -> BoxFuture<'static, Result<PathBuf, ArtifactError>> {
+        self.shared.known().staged.insert(key);
+        artifacts::stage(artifacts::inputs_folder(self.shared.jobs_in(), key), blob, chunks).boxed()
+    }
+
+    fn keep_inputs(&self, is_kept: &dyn Fn(TryKey) -> bool) {
+        for key in self.shared.known().staged.extract_if(.., |key| !is_kept(*key)) {
+            let shared = Arc::clone(&self.shared);
+            spawn_blocking(move || shared.remove_folder(&artifacts::inputs_folder(shared.jobs_in(), key)));
+        }
+    }
+
+    fn packed_artifacts(
+        &self,
+        key: TryKey,
+    ) -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>> {
+        let scratch = scratch::folder(self.shared.jobs_in(), &ProcessKey::Try(key));
+        async { Ok(Arc::new(artifacts::open_packed(scratch).await?) as Arc<dyn BlobSource>) }.boxed()
     }
 
     fn renew_lease(&self, until: BootTime) {

@@ -4,23 +4,29 @@
 //! the simulator with a model of processes. [`Executor::register`] lists all started tries, for actors that
 //! were restarted or have lost an event.
 
+pub mod artifacts;
 pub mod lease;
 pub mod local;
 pub mod outcome;
 pub mod result_file;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 pub use capstan_guardian::{
     BootTime, ProcessKey, TryKey,
     client::{GuardianGone, StartRefused},
     protocol::{Limits, OutputPiece, OutputPlace, StartSpec},
 };
-use capstan_model::ids::{Incarnation, RequestId};
+use capstan_model::{
+    blobs::BlobId,
+    ids::{Incarnation, RequestId},
+};
 use futures::future::BoxFuture;
 use tokio::sync::broadcast;
 
+use self::artifacts::{ArtifactError, Chunks};
 pub use self::outcome::Outcome;
+use crate::net::blobs::BlobSource;
 
 /// The time between two calls of [`Executor::lacks_space`].
 pub(crate) const DISK_POLL_EVERY: Duration = Duration::from_secs(1);
@@ -77,6 +83,21 @@ pub trait Executor: Send + Sync {
 
     /// Removes the workspaces of other requests than these.
     fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool);
+
+    /// Writes an archive where the launcher of a try can read it, and returns its path.
+    fn stage_input(
+        &self,
+        key: TryKey,
+        blob: BlobId,
+        chunks: Chunks,
+    ) -> BoxFuture<'static, Result<PathBuf, ArtifactError>>;
+
+    /// Removes the staged inputs of other tries than these.
+    fn keep_inputs(&self, _is_kept: &dyn Fn(TryKey) -> bool) {}
+
+    /// The archive that the launcher of an ended try has left, until [`Executor::forget`].
+    fn packed_artifacts(&self, key: TryKey)
+    -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>>;
 
     /// Allows jobs to run until this moment. When the lease ends, all of them get SIGKILL. Before the first
     /// call, jobs need no lease. An earlier moment than the known one has no effect.

@@ -8,6 +8,7 @@ use capstan_guardian::{
     protocol::{Cut, End, EndReport},
 };
 use capstan_model::{
+    blobs::BlobId,
     ids::NodeId,
     requests::{
         build::graph::CreateOutput,
@@ -42,6 +43,8 @@ pub struct Outcome {
     pub created: CreateOutput,
     /// Whether the `if` of a step was false.
     pub skipped: bool,
+    /// The `artifacts` of a step, once they are uploaded.
+    pub artifact: Option<Box<BlobId>>,
 }
 
 /// The words for the error of an outcome.
@@ -68,6 +71,7 @@ impl Outcome {
             job_data: JsonMap::new(),
             created: CreateOutput::default(),
             skipped: false,
+            artifact: None,
         }
     }
 
@@ -134,7 +138,17 @@ impl Outcome {
             finished_at: self.finished_at,
             job_data: self.job_data.clone(),
             skipped: self.skipped,
+            artifact: self.artifact.clone(),
         }
+    }
+
+    /// Adds a failure that came after the end of the process.
+    pub(crate) fn fail(&mut self, reason: &str) {
+        if self.end == TryEnd::Complete {
+            (self.end, self.exit) = (TryEnd::Failed, 1);
+        }
+        let separator = if self.error.is_empty() { "" } else { "; " };
+        self.error = bounded(format!("{}{separator}{reason}", self.error));
     }
 
     fn take_result(&mut self, result: ResultFile) {

@@ -109,7 +109,7 @@ pub fn last_status(path: &Path) -> io::Result<Option<String>> {
 }
 
 /// Opens a plain file. A job may have replaced it, so this does not follow links and does not wait for pipes.
-fn open(path: &Path) -> io::Result<Option<File>> {
+pub(super) fn open(path: &Path) -> io::Result<Option<File>> {
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
     match OpenOptions::new().read(true).custom_flags(flags.bits()).open(path) {
         Ok(file) if file.metadata()?.is_file() => Ok(Some(file)),

@@ -24,11 +24,13 @@ use capstan_model::requests::{
     command::TryEnd,
     job::JOB_DATA_BYTES_MAX,
     json::{self, JsonMap, JsonText},
+    steps::PathPattern,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{
-    LaunchRequest, Masks, SecretValues, ServiceLaunch, StepOutputs, in_image, outputs,
+    LaunchRequest, Masks, SecretValues, ServiceLaunch, StagedInput, StepOutputs, artifacts, in_image,
+    outputs,
     program::{Program, exit_code},
 };
 use crate::work::{
@@ -73,6 +75,10 @@ pub struct JobLaunch {
     pub dir: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<capstan_container::request::Bind>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<StagedInput>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub artifacts: Vec<PathPattern>,
     /// `None` for a job in Spin Cycle's format.
     pub step: Option<StepOutputs>,
     /// The container in which the command runs. An empty program stands for that of the image.
@@ -86,7 +92,8 @@ impl JobLaunch {
         let has_directory = self.workspace.is_some()
             || self.dir.is_some()
             || !self.files.is_empty()
-            || !self.volumes.is_empty();
+            || !self.volumes.is_empty()
+            || self.has_transfers();
         spec.serves_containers = self.container.is_some() || !self.services.is_empty();
         if !spec.serves_containers && self.outputs().is_none() && !has_directory && self.secrets.is_empty() {
             self.env.push((OUTPUT.to_owned(), "/dev/null".to_owned()));
@@ -117,6 +124,10 @@ impl JobLaunch {
         let urls = self.secrets.variables.values().filter(|value| is_http && value.contains('/'));
         let rests = urls.filter_map(|url| Some(url.split_once('@')?.1.as_bytes()));
         Masks::new(self.secrets.values().chain(rests))
+    }
+
+    fn has_transfers(&self) -> bool {
+        !self.inputs.is_empty() || !self.artifacts.is_empty()
     }
 
     /// `None` unless another step reads one.
@@ -160,11 +171,17 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let _files = files.map_err(|error| error.to_string())?;
     let (end, stdout) = execute(&command, launch, masks, &status_file)
         .map_err(|error| format!("cannot run {program}: {error}"))?;
+    let packed = artifacts::pack(launch, &top, &scratch).map_err(|error| error.to_string());
     let written = read(&result_file, "the result file")?;
     let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();
     let mut result = JsonText::normalised(&written).ok().and_then(|json| json.fields()).unwrap_or_default();
     let mut data = result.get("jobData").and_then(JsonText::fields).unwrap_or_default();
     let is_complete = own.state.map_or(end == End::Exited(0), |state| state == TryEnd::Complete);
+    match packed {
+        // The failure of the step itself is the more useful error.
+        Err(reason) if !is_complete => _ = helper::fail(1, masks.text(&reason)),
+        packed => packed?,
+    }
     if let Some(step) = launch.outputs().filter(|_| is_complete) {
         let written = outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?);
         data.extend(written.map_err(|error| error.to_string())?);
@@ -219,6 +236,7 @@ fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(PathBuf, Pat
     if launch.container.is_none() {
         super::volumes::link(&launch.volumes, &top).map_err(|error| error.to_string())?;
     }
+    artifacts::unpack(&launch.inputs, &top).map_err(|error| error.to_string())?;
     let directory = launch.dir.as_ref().map_or(top.clone(), |dir| top.join(dir));
     if !directory.is_dir() {
         return Err(format!("dir: there is no directory {}", launch.dir.as_deref().unwrap_or(".")));

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -10,6 +11,7 @@ use std::{
 };
 
 use capstan_model::{
+    blobs::BlobId,
     ids::{Incarnation, RequestId},
     processes::{
         lrp::{
@@ -23,12 +25,14 @@ use capstan_model::{
     requests::command::TryEnd,
 };
 use capstan_node::{
+    net::blobs::BlobSource,
     os::clock::SystemClock,
     work::{
         cell::{Driven, Drivers},
         executor::{
             BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey,
-            Registered, StartRefused, StartSpec, Started,
+            Registered, StartRefused, StartSpec, Started, TryKey,
+            artifacts::{ArtifactError, Chunks},
         },
         instance::{
             actions::Scope,
@@ -208,6 +212,19 @@ impl Executor for FakeProcesses {
     }
 
     fn keep_workspaces(&self, _is_kept: &dyn Fn(RequestId) -> bool) {}
+
+    fn stage_input(
+        &self,
+        _: TryKey,
+        _: BlobId,
+        _: Chunks,
+    ) -> BoxFuture<'static, Result<PathBuf, ArtifactError>> {
+        Box::pin(async { Err(ArtifactError::NoRoom) })
+    }
+
+    fn packed_artifacts(&self, _: TryKey) -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>> {
+        Box::pin(async { Err(ArtifactError::NotPacked) })
+    }
 
     fn renew_lease(&self, _until: BootTime) {}
 

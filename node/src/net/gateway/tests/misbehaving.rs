@@ -103,6 +103,7 @@ fn a_worker_without_work_cannot_fill_the_log() {
             finished_at: Timestamp::ZERO,
             job_data: Default::default(),
             skipped: false,
+            artifact: None,
         });
         let (request, job) = (RequestId([1; 12]), JobId(*b"jobA"));
         let stale = Report::TryEnded { request, job, try_no: TryNo(1), epoch: Epoch(1), report };

@@ -1,0 +1,86 @@
+//! Downloads the inputs of a try before its start, and uploads its artifacts before its report.
+//!
+//! So a step that counts as complete has its artifacts on a majority of the servers.
+
+use std::sync::Arc;
+
+use capstan_model::{
+    blobs::{BlobError, BlobId},
+    requests::{command::TryEnd, steps::StepRun},
+    sometimes,
+};
+use tokio::time::sleep;
+
+use super::{TRY_AGAIN, TryTools, prepare::Obstacle};
+use crate::{
+    net::blobs,
+    work::{
+        executor::{Outcome, TryKey, artifacts::ArtifactError},
+        launch::StagedInput,
+    },
+};
+
+pub(super) async fn download(
+    tools: &TryTools,
+    key: TryKey,
+    run: &StepRun,
+) -> Result<Vec<StagedInput>, Obstacle> {
+    let mut inputs = Vec::new();
+    for (step, ids) in run.inputs() {
+        let mut archives = Vec::new();
+        for id in ids {
+            let stage = async {
+                let chunks = blobs::get(Arc::clone(&tools.host.link), id);
+                tools.host.executor.stage_input(key, id, chunks).await
+            };
+            archives.push(while_wanted(tools, key, stage).await.map_err(|error| obstacle(step, &error))?);
+        }
+        inputs.push(StagedInput { step: Arc::clone(step), archives });
+    }
+    Ok(inputs)
+}
+
+fn obstacle(step: &str, error: &ArtifactError) -> Obstacle {
+    let reason = format!("inputs: cannot get the artifacts of step {step}: {error}");
+    match error {
+        ArtifactError::Blob(BlobError::Expired | BlobError::Lost) => {
+            Obstacle::Lasting(format!("{reason}; start a new request"))
+        }
+        _ => Obstacle::Passing(reason),
+    }
+}
+
+/// Adds the artifact to the outcome, or the reason why there is none.
+pub(super) async fn upload(tools: &TryTools, key: TryKey, outcome: &mut Outcome) {
+    let put = async {
+        let archive = tools.host.executor.packed_artifacts(key).await?;
+        Ok::<BlobId, _>(blobs::put(Arc::clone(&tools.host.link), key.request, archive).await?)
+    };
+    let is_complete = outcome.end == TryEnd::Complete;
+    match while_wanted(tools, key, put).await {
+        Ok(blob) => {
+            sometimes!("a try that did not complete keeps its artifacts", !is_complete);
+            outcome.artifact = Some(Box::new(blob));
+        }
+        Err(ArtifactError::NotPacked) if !is_complete || outcome.skipped => {}
+        Err(error) => outcome.fail(&format!("artifacts: cannot store them: {error}")),
+    }
+}
+
+/// Cancels a transfer when the cluster takes its try away.
+async fn while_wanted<T>(
+    tools: &TryTools,
+    key: TryKey,
+    transfer: impl Future<Output = Result<T, ArtifactError>>,
+) -> Result<T, ArtifactError> {
+    let taken_away = async {
+        while tools.snapshot().job(tools.id(key)).is_some() {
+            sleep(TRY_AGAIN).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = taken_away => Err(BlobError::NotAssigned.into()),
+        result = transfer => result,
+    }
+}

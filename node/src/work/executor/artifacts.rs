@@ -1,0 +1,82 @@
+//! The archives that pass between a node and the launcher of a try.
+//!
+//! Inputs wait in `KEY.inputs` beside the scratch directory, which does not exist yet. Only the node can write or list
+//! that directory. A file there has its digest as its name, so only the launcher can find it.
+
+use std::{
+    fs::{self, File, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
+    path::{self, Path, PathBuf},
+};
+
+use bytes::Bytes;
+use capstan_guardian::scratch;
+use capstan_model::blobs::{BlobError, BlobId};
+use capstan_os::Draft;
+use futures::{TryStreamExt, stream::BoxStream};
+use tokio::{io::AsyncWriteExt, task::spawn_blocking};
+
+use super::{ProcessKey, TryKey, local::space_at, result_file};
+
+/// The archive with the artifacts of a try, in its scratch directory.
+pub(crate) const PACKED: &str = "artifacts.tgz";
+
+pub type Chunks = BoxStream<'static, Result<Bytes, BlobError>>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ArtifactError {
+    #[error(transparent)]
+    Blob(#[from] BlobError),
+    #[error("the work directory: {0}")]
+    Io(#[from] io::Error),
+    #[error("the disk of the work directory is too full; free some space")]
+    NoRoom,
+    #[error("the step has left no archive")]
+    NotPacked,
+}
+
+pub(super) fn inputs_folder(jobs_in: &Path, key: TryKey) -> PathBuf {
+    scratch::folder(jobs_in, &ProcessKey::Try(key)).with_added_extension("inputs")
+}
+
+pub(super) async fn stage(
+    folder: PathBuf,
+    blob: BlobId,
+    mut chunks: Chunks,
+) -> Result<PathBuf, ArtifactError> {
+    let path = path::absolute(folder.join(blob.to_string()))?;
+    if tokio::fs::try_exists(&path).await? {
+        return Ok(path);
+    }
+    let part = path.with_extension("part");
+    let made = folder.clone();
+    let draft = blocking(move || {
+        fs::create_dir_all(&made)?;
+        fs::set_permissions(made, Permissions::from_mode(0o711))?;
+        Draft::create(part, 0o644, &[])?.ignore_umask()
+    })
+    .await?;
+    let (mut file, mut left) = (tokio::fs::File::from_std(draft.file.try_clone()?), blob.bytes);
+    while let Some(chunk) = chunks.try_next().await? {
+        // The Raft log may be on this disk, and other tries write to it too.
+        if space_at(folder.clone())
+            .await
+            .is_some_and(|space| space.free.saturating_sub(left) < space.reserve())
+        {
+            return Err(ArtifactError::NoRoom);
+        }
+        file.write_all(&chunk).await?;
+        left = left.saturating_sub(chunk.len() as u64);
+    }
+    file.flush().await?;
+    Ok(blocking(move || draft.rename(&path).map(|()| path)).await?)
+}
+
+pub(super) async fn open_packed(scratch: PathBuf) -> Result<File, ArtifactError> {
+    blocking(move || result_file::open(&scratch.join(PACKED))).await?.ok_or(ArtifactError::NotPacked)
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    spawn_blocking(work).await?
+}
