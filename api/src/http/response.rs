@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::auth::Denied;
+use capstan_model::{auth::Denied, blobs::BlobError};
 use futures::{
     Stream,
     stream::{self, BoxStream, StreamExt},
@@ -51,6 +51,8 @@ pub(crate) enum StreamError {
     Archive(#[from] ArchiveError),
     #[error(transparent)]
     Output(#[from] OutputError),
+    #[error(transparent)]
+    Blob(#[from] BlobError),
     #[error("the snapshot cannot be read: {0}")]
     Backup(#[source] io::Error),
 }

@@ -54,6 +54,7 @@ pub(crate) enum Form {
 
 /// All names in braces. One name means one thing in every path.
 pub(crate) const SEGMENTS: &[Segment] = &[
+    segment("artifact", "The name of the artifact in the list of its request", "build"),
     segment("asset", "A script or a style, with the hash of its content in its name", "a.js"),
     segment("cell_id", "The machine: its name, node id or cell id", "cell-1"),
     segment("domain", "The domain", "d"),

@@ -5,8 +5,8 @@ use capstan_model::{
     secrets::SECRET_BYTES_MAX,
 };
 use capstan_types::cluster::{
-    HookAccepted, RequestDetail, RunFile, ScheduleRequest, SecretList, SecretPut, SecretsRotated,
-    TriggerEntry, TriggerList,
+    ArtifactEntry, HookAccepted, RequestDetail, RunFile, ScheduleRequest, SecretList, SecretPut,
+    SecretsRotated, TriggerEntry, TriggerList,
 };
 
 use super::{
@@ -20,11 +20,12 @@ use super::{
 use crate::{
     cluster::{
         hooks::{self, HOOK_BYTES_MAX},
-        requests::{pause, run, scheduled},
+        requests::{self, artifact, pause, run, scheduled},
         secrets, triggers,
     },
     context::auth::permission::Permission::{BySpec, Granted, Open},
     http::limits::REQUEST_BYTES_MAX,
+    ops::requests::artifacts::artifacts,
 };
 
 pub(super) const ROUTES: &[Route] = &[
@@ -45,6 +46,27 @@ pub(super) const ROUTES: &[Route] = &[
     ))
     .takes(json::<ScheduleRequest>(), REQUEST_BYTES_MAX)
     .by(serve!(|api, call| scheduled::create(api, call.head, &call.body).await)),
+    get(
+        "list_artifacts",
+        "/cluster/v1/requests/{request_id}/artifacts",
+        Granted(ReadRequests),
+        "List the artifacts of a request",
+    )
+    .counted_as("read_request")
+    .reads()
+    .responses(&[(200, json::<Vec<ArtifactEntry>>())])
+    .by(serve!(|api, call| requests::get(api, call.head, call.params[0], artifacts).await)),
+    get(
+        "get_artifact",
+        "/cluster/v1/requests/{request_id}/artifacts/{artifact}",
+        Granted(ReadRequests),
+        "Download an artifact as a tar archive with gzip",
+    )
+    .counted_as("follow")
+    .reads()
+    .responses(&[(200, Bytes)])
+    .refuses(&[410])
+    .by(serve!(|api, call| artifact::download(api, call.head, call.params).await)),
     steer(put(
         "force_stop_request",
         "/cluster/v1/requests/{request_id}/force-stop",

@@ -15,7 +15,7 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{
-    cluster::{EventPage, JobOutputLine, JobTry, RequestDetail, RequestOutline},
+    cluster::{ArtifactEntry, EventPage, JobOutputLine, JobTry, RequestDetail, RequestOutline},
     spin_cycle::{RequestArg, UtcTime},
 };
 use capstan_ui::{
@@ -34,7 +34,7 @@ use crate::{
         events::{filter::EventFilter, past::past},
         job_output::last_lines,
         machines,
-        requests::{self, outline::outline, shapes, tries::tries},
+        requests::{self, artifacts::artifacts, outline::outline, shapes, tries::tries},
     },
 };
 
@@ -74,6 +74,7 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
         args: rows.args,
         outline: rows.outline,
         tries: rows.tries,
+        artifacts: rows.artifacts,
         statuses,
         ends,
         job_args: rows.job_args,
@@ -126,6 +127,7 @@ struct Rows {
     format: SpecFormat,
     outline: RequestOutline,
     tries: Vec<JobTry>,
+    artifacts: Vec<ArtifactEntry>,
     args: Vec<RequestArg>,
     job_args: Map<String, Value>,
     events: EventPage,
@@ -168,7 +170,19 @@ impl Rows {
         let retry_refused = if address.view == Screen::Retry { refused_retry(view, request)? } else { None };
         let stopped_by = if detail.state == "STOPPED" { stopped_by(view, request)? } else { None };
         let format = format_of(&*model::terms(view.state(), view, request)?);
-        Ok(Some(Self { detail, format, outline, tries, args, job_args, events, retry_refused, stopped_by }))
+        let artifacts = artifacts(view, request)?.unwrap_or_default();
+        Ok(Some(Self {
+            detail,
+            format,
+            outline,
+            tries,
+            artifacts,
+            args,
+            job_args,
+            events,
+            retry_refused,
+            stopped_by,
+        }))
     }
 }
 

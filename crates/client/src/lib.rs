@@ -16,8 +16,9 @@ pub use capstan_types::{
 #[cfg(feature = "fuzzing")]
 pub use http::fuzzing;
 pub use http::{
-    AddressError, AuditQuery, BackupStream, Ca, CallError, Client, ClientOptions, Connection, Consistency,
-    EndpointQuery, EventQuery, EventStream, ExportStream, InvalidToken, JobOutputQuery, JobOutputStream,
-    LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, MachineQuery, Notice, Precondition, ReadOptions,
-    Ready, RequestPage, Stream, Tried, Variable, VariableQuery, Written, is_on_this_machine,
+    AddressError, ArtifactStream, AuditQuery, BackupStream, Ca, CallError, Client, ClientOptions, Connection,
+    Consistency, EndpointQuery, EventQuery, EventStream, ExportStream, InvalidToken, JobOutputQuery,
+    JobOutputStream, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, MachineQuery, Notice,
+    Precondition, ReadOptions, Ready, RequestPage, Stream, Tried, Variable, VariableQuery, Written,
+    is_on_this_machine,
 };

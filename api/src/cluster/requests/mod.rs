@@ -2,6 +2,7 @@
 //! Spin Cycle has none of them.
 
 pub(crate) mod approval;
+pub(crate) mod artifact;
 pub(crate) mod dry_run;
 pub(crate) mod output;
 pub(crate) mod pause;

@@ -1,6 +1,7 @@
 //! Refused changes of requests.
 
 use capstan_model::{
+    blobs::BlobError,
     ids::{JobId, RequestId, TryNo},
     requests::{build::request_retry, request::RequestState},
 };
@@ -40,6 +41,10 @@ pub(crate) enum Refusal {
         named: TryNo,
         newest: TryNo,
     },
+    #[error("request {request} has no artifact {name}: capstan request show lists their names")]
+    NoSuchArtifact { request: RequestId, name: String },
+    #[error("cannot read the artifact {name}: {cause}")]
+    ArtifactGone { name: String, cause: BlobError },
     #[error("this path only checks a request: add ?dry_run, or use POST /api/v1/requests to start it")]
     NotADryRun,
     /// The data of the finished request exceeds one command.

@@ -132,6 +132,8 @@ impl ApiError {
                     RequestRefusal::NotAwaiting { .. } => NOT_AWAITING,
                     RequestRefusal::StaleTry { .. } => STALE_TRY,
                     RequestRefusal::NoSuchTry { .. } => (S::NOT_FOUND, "no_such_try"),
+                    RequestRefusal::NoSuchArtifact { .. } => (S::NOT_FOUND, "no_such_artifact"),
+                    RequestRefusal::ArtifactGone { .. } => (S::GONE, "artifact_gone"),
                     RequestRefusal::NotADryRun => INVALID_QUERY,
                     RequestRefusal::Retry(Refused::UnknownArg { .. }) => INVALID_REQUEST,
                     RequestRefusal::RetryTooLarge { .. } | RequestRefusal::Retry(_) => {

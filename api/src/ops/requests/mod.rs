@@ -1,6 +1,7 @@
 //! Operations on requests.
 
 pub(crate) mod approvals;
+pub(crate) mod artifacts;
 pub(crate) mod create;
 pub(crate) mod create_body;
 pub(crate) mod detail;

@@ -3,6 +3,7 @@
 pub(crate) mod answer;
 mod decide;
 mod detail;
+mod download;
 mod export;
 mod filters;
 mod follow;
@@ -52,6 +53,8 @@ pub enum RequestCommand {
     /// Show the output of the jobs of a request
     #[command(alias = "logs")]
     Log(log::Log),
+    /// Download the artifacts of a request
+    Download(download::Download),
     /// Wait until a request ends; the exit code is 0 only if it is complete
     #[command(after_help = crate::EXIT_CODES)]
     Wait(wait::Wait),
@@ -82,6 +85,7 @@ pub(crate) async fn run(
         RequestCommand::Running(running) => running::run(running, options, console).await,
         RequestCommand::Show(show) => show::run(show, options, console).await,
         RequestCommand::Log(log) => log::run(log, options, console).await,
+        RequestCommand::Download(download) => download::run(download, options, console).await,
         RequestCommand::Wait(wait) => wait::run(wait, options, console).await,
         RequestCommand::Stop(stop) => stop::run(stop, options, console).await,
         RequestCommand::Pause(pause) => pause::run(pause, true, options, console).await,

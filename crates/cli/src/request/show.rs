@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use capstan_client::{
     ReadOptions,
-    cluster::RequestDetail,
+    cluster::{ArtifactEntry, RequestDetail},
     spin_cycle::{ArgKind, Job, JobStatus, Request, RequestArg, State, UtcTime},
     words::plain,
 };
 
-use super::{about_request, detail, outline};
+use super::{about_request, detail, download, outline};
 use crate::{
     console::{Console, Shade, shade_of},
     failure::Failure,
@@ -36,6 +36,8 @@ struct Shown {
     #[serde(flatten)]
     request: Request,
     capstan: RequestDetail,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    artifacts: Vec<ArtifactEntry>,
 }
 
 pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
@@ -43,8 +45,9 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     let request = client.request(&show.id, ReadOptions::default()).await.map_err(about_request(&show.id))?;
     let capstan =
         client.request_detail(&show.id, ReadOptions::default()).await.map_err(about_request(&show.id))?;
+    let artifacts = download::list(&client, &show.id).await?;
     if options.output == Output::Json {
-        return Ok(console.json(&Shown { request, capstan })?);
+        return Ok(console.json(&Shown { request, capstan, artifacts })?);
     }
     let running = if request.state.is_final() {
         Vec::new()
@@ -76,6 +79,7 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
         let note = format!("{hidden} jobs not shown; use --all to show all");
         console.note(&console.painted_for_error(Shade::Dim, &note))?;
     }
+    download::show(&artifacts, &request.id, show.all, console)?;
     if request.state == State::Fail {
         console.note(&format!("next: capstan request log {}", escape::line(&request.id)))?;
     }

@@ -2,6 +2,7 @@
 //! error whether the call may have taken effect.
 
 mod address;
+mod artifacts;
 mod auth;
 mod backup;
 mod call;
@@ -32,6 +33,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use address::AddressBook;
 pub use address::{AddressError, is_on_this_machine};
+pub use artifacts::ArtifactStream;
 pub use auth::AuditQuery;
 pub use backup::BackupStream;
 use base64::{Engine, prelude::BASE64_STANDARD};

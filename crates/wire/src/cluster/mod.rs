@@ -1,5 +1,6 @@
 //! The wire types of the cluster API, under `/cluster/v1`.
 
+mod artifacts;
 mod auth;
 mod causes;
 mod cells;
@@ -27,6 +28,7 @@ mod usage;
 mod variables;
 mod volumes;
 
+pub use artifacts::ArtifactEntry;
 pub use auth::{
     AuditPage, AuditRecord, AuthChange, AuthStatus, CallerStatus, TokenCreate, TokenCreated, TokenEntry,
     TokenList,

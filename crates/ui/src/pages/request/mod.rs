@@ -4,11 +4,13 @@
 //! * `head`, `problems`: the top of all views
 //! * `timeline`: the first view, a `table` of the steps that `choice` selects, with a `lane` on the `axis`
 //! * `panel`: the open job, with its tries and their output
+//! * `artifacts`: the links to the files of steps
 //! * `output`, `events`, `spec`, `retry`: the other views
 //! * `gone`: the page of a request that was removed
 //! * [`start`]: the form and the plan of a new request
 
 mod address;
+mod artifacts;
 mod axis;
 mod choice;
 mod events;
@@ -32,7 +34,7 @@ mod timeline;
 use std::collections::BTreeMap;
 
 use capstan_types::{
-    cluster::{EventPage, JobOutputLine, JobTry, RequestDetail, RequestOutline},
+    cluster::{ArtifactEntry, EventPage, JobOutputLine, JobTry, RequestDetail, RequestOutline},
     spin_cycle::{RequestArg, UtcTime},
 };
 use maud::{Markup, html};
@@ -67,6 +69,7 @@ pub struct Shown {
     pub outline: RequestOutline,
     /// In the order of their start.
     pub tries: Vec<JobTry>,
+    pub artifacts: Vec<ArtifactEntry>,
     /// The status texts that running jobs report, by job.
     pub statuses: BTreeMap<String, String>,
     /// The last lines of failed jobs, by job.
@@ -138,6 +141,7 @@ pub fn page(shown: &Shown, address: &Address) -> Page {
             let choice = Choice::new(&shown.outline.items, address);
             let panel = panel(ROW_BYTES * choice.lines.len());
             blocks.extend(timeline::blocks(shown, &tries, address, &choice, panel));
+            blocks.extend(artifacts::block(shown));
         }
         View::Graph => {
             let link = |job: &str| format!("{}#job", address.to_job(job));

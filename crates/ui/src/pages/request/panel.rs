@@ -12,6 +12,7 @@ use serde_json::{Map, Value};
 use super::{
     Shown,
     address::Address,
+    artifacts,
     head::ran,
     problems::{decisions, reason},
     steps::{Found, find, is_failure, look, state_word, wait},
@@ -57,6 +58,7 @@ pub(super) fn blocks(shown: &Shown, tries: &Tries<'_>, address: &Address, bytes_
                 p.dim { (never_ran(shown, id)) }
             }
             (approval(shown, id))
+            @if let Some(opened) = opened { (artifacts::of_try(shown, id, opened.try_no)) }
             @if let Some(opened) = opened { (values("job-outputs", "Outputs", &opened.outputs, true)) }
             (values("job-args", "Args", &shown.job_args, false))
         }

@@ -83,6 +83,7 @@ fn shown(state: &str, changes: &Value, items: Vec<OutlineItem>, tries: Vec<JobTr
         args: Vec::new(),
         outline: outline(items),
         tries,
+        artifacts: Vec::new(),
         statuses: BTreeMap::new(),
         ends: BTreeMap::new(),
         job_args: Map::new(),
@@ -180,6 +181,19 @@ fn a_request_in_each_of_its_states() {
     for (name, shown) in cases {
         check(&mut files, name, &page(&shown, &Address::default()));
     }
+}
+
+#[test]
+fn only_a_stored_artifact_has_a_link() {
+    let mut shown = running();
+    for (name, available) in [("build", true), ("old", false), (EVIL, true)] {
+        let mut artifact = ArtifactEntry::default();
+        (artifact.name, artifact.available) = (name.to_owned(), available);
+        shown.artifacts.push(artifact);
+    }
+    let markup = page(&shown, &at_address("")).content().into_string();
+    assert!(markup.contains("/artifacts/build\">build.tar.gz</a>") && markup.contains("no longer stored"));
+    assert!(!markup.contains("/artifacts/old") && !markup.contains(EVIL));
 }
 
 #[test]

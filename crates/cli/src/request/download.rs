@@ -1,0 +1,157 @@
+//! `capstan request download ID [NAME…]`, and the artifacts in `capstan request show`.
+
+use std::{
+    fs::{self, File},
+    io::Write,
+    path::{Path, PathBuf},
+};
+
+use capstan_client::{Client, ReadOptions, cluster::ArtifactEntry, words::size};
+use capstan_os::{
+    Draft,
+    archive::{ArchiveError, Unpacker},
+};
+use clap::ValueHint;
+use serde_json::json;
+
+use super::about_request;
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+    options::{CallOptions, Output},
+    text::{
+        escape, quoted,
+        table::{Cell, Table},
+    },
+};
+
+/// The most artifacts that `show` lists without `--all`.
+const ROWS_MAX: usize = 20;
+
+#[derive(Debug, clap::Args)]
+pub struct Download {
+    /// Id of the request
+    id: String,
+    /// Steps or artifacts; by default the last try of each step
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Directory that gets a new subdirectory for each artifact
+    #[arg(long, value_name = "DIR", default_value = "artifacts", value_hint = ValueHint::DirPath)]
+    dir: PathBuf,
+}
+
+pub(super) async fn run(
+    download: Download,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let (client, id) = (options.client()?, &download.id);
+    let all = client.artifacts(id, ReadOptions::default()).await.map_err(about_request(id))?;
+    let chosen = download.choose(&all)?;
+    let targets = chosen.iter().map(|artifact| download.target(artifact)).collect::<Result<Vec<_>, _>>()?;
+    let mut saved = Vec::new();
+    for (artifact, target) in chosen.into_iter().zip(targets) {
+        download.save(&client, artifact, &target).await?;
+        let path = target.display().to_string();
+        if options.output == Output::Table {
+            console.line(format!("saved {} ({})", escape::line(&path), size(artifact.bytes)))?;
+        }
+        saved.push(json!({ "name": artifact.name, "path": path }));
+    }
+    if options.output == Output::Json {
+        console.json(&saved)?;
+    }
+    Ok(())
+}
+
+impl Download {
+    fn choose<'a>(&self, all: &'a [ArtifactEntry]) -> Result<Vec<&'a ArtifactEntry>, Failure> {
+        let is_called = |artifact: &ArtifactEntry, name: &str| {
+            artifact.name == name || artifact.step == name && !artifact.superseded
+        };
+        let is_wanted = |artifact: &&ArtifactEntry| {
+            self.names.is_empty() && !artifact.superseded
+                || self.names.iter().any(|name| is_called(artifact, name))
+        };
+        let chosen: Vec<_> = all.iter().filter(is_wanted).collect();
+        let message =
+            match self.names.iter().find(|name| !all.iter().any(|artifact| is_called(artifact, name))) {
+                Some(name) => format!("request {} has no artifact {}", self.id, quoted(name)),
+                None if chosen.is_empty() => format!("request {} has no artifacts", self.id),
+                None => return Ok(chosen),
+            };
+        let next = format!("capstan request show {} lists its steps and artifacts", quoted(&self.id));
+        Err(Failure::new(Exit::Refused, message, next))
+    }
+
+    /// A new directory, so that no step can replace a file of the caller.
+    fn target(&self, artifact: &ArtifactEntry) -> Result<PathBuf, Failure> {
+        let target = self.dir.join(artifact.name.replace('/', "_"));
+        if target.symlink_metadata().is_ok() {
+            let message = format!("{} already exists", target.display());
+            return Err(Failure::new(
+                Exit::Refused,
+                message,
+                "remove it, or name another directory with --dir",
+            ));
+        }
+        Ok(target)
+    }
+
+    async fn save(&self, client: &Client, artifact: &ArtifactEntry, target: &Path) -> Result<(), Failure> {
+        let failed = |error: ArchiveError| {
+            let message = escape::line(&format!("cannot save {}: {error}", target.display()));
+            Failure::new(Exit::Refused, message, "make room, or name another directory with --dir")
+        };
+        let mut stream = client.artifact(&self.id, &artifact.name).await?;
+        let part = target.with_added_extension("tar.gz.part");
+        let draft = fs::create_dir_all(&self.dir).and_then(|()| Draft::create(part.clone(), 0o600, &[]));
+        let mut draft = draft.map_err(|error| failed(error.into()))?;
+        while let Some(piece) = stream.next().await? {
+            draft.file.write_all(&piece).map_err(|error| failed(error.into()))?;
+        }
+        unpack(&part, target).map_err(failed)
+    }
+}
+
+fn unpack(archive: &Path, target: &Path) -> Result<(), ArchiveError> {
+    fs::create_dir(target)?;
+    // A part of the files must not look like all of them.
+    Unpacker::new(target)?.unpack(&mut File::open(archive)?).inspect_err(|_| drop(fs::remove_dir_all(target)))
+}
+
+/// Empty for a node of 0.3.0.
+pub(super) async fn list(client: &Client, id: &str) -> Result<Vec<ArtifactEntry>, Failure> {
+    match client.artifacts(id, ReadOptions::default()).await {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        listed => Ok(listed?),
+    }
+}
+
+pub(super) fn show(
+    artifacts: &[ArtifactEntry],
+    id: &str,
+    all: bool,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    if artifacts.is_empty() {
+        return Ok(());
+    }
+    let (shown, hidden) = artifacts.split_at_checked(ROWS_MAX).filter(|_| !all).unwrap_or((artifacts, &[]));
+    let mut table = Table::new(&["ARTIFACT", "SIZE", "NOTE"]);
+    for artifact in shown {
+        table.row([
+            Cell::text(&artifact.name),
+            Cell::text(size(artifact.bytes)),
+            Cell::text(artifact.remark(id)),
+        ]);
+    }
+    console.line(format!("\n{}", table.render(console)))?;
+    if !hidden.is_empty() {
+        console.note(&format!("{} artifacts not shown; use --all to show all", hidden.len()))?;
+    }
+    if artifacts.iter().any(|artifact| artifact.available) {
+        console.note(&format!("next: capstan request download {}", quoted(id)))?;
+    }
+    Ok(())
+}

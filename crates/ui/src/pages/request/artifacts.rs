@@ -1,0 +1,47 @@
+//! The links that download the artifacts of a request.
+
+use capstan_types::{cluster::ArtifactEntry, words::size};
+use maud::{Markup, html};
+
+use super::Shown;
+use crate::{page::Block, pages::text::encoded};
+
+/// The most artifacts in the list. The panel of each job has its own.
+const ROWS_MAX: usize = 20;
+
+/// Those of the last tries; `None` if there are none.
+pub(super) fn block(shown: &Shown) -> Option<Block> {
+    let newest: Vec<_> = shown.artifacts.iter().filter(|artifact| !artifact.superseded).collect();
+    let content = html! {
+        h2 { "Artifacts" }
+        @for artifact in newest.iter().take(ROWS_MAX) { (line(shown, artifact)) }
+        @if newest.len() > ROWS_MAX {
+            p.dim {
+                "and " (newest.len() - ROWS_MAX) " more: " code { "capstan request download " (shown.request.id) }
+            }
+        }
+    };
+    (!newest.is_empty()).then(|| Block::new("artifacts", content))
+}
+
+pub(super) fn of_try(shown: &Shown, job: &str, try_no: u32) -> Markup {
+    let mut own = shown.artifacts.iter().filter(|artifact| artifact.request == shown.request.id);
+    let found = own.find(|artifact| artifact.job == job && artifact.try_no == try_no);
+    html! { @if let Some(artifact) = found { (line(shown, artifact)) } }
+}
+
+fn line(shown: &Shown, artifact: &ArtifactEntry) -> Markup {
+    let (request, file) = (&shown.request.id, format!("{}.tar.gz", artifact.name));
+    let remark = artifact.remark(request);
+    html! {
+        p.facts {
+            span {
+                @if artifact.available {
+                    a download href={ "/cluster/v1/requests/" (request) "/artifacts/" (encoded(&artifact.name)) } { (file) }
+                } @else { (file) }
+            }
+            span { (size(artifact.bytes)) }
+            @if !remark.is_empty() { span { (remark) } }
+        }
+    }
+}
