@@ -116,7 +116,11 @@ impl Output {
     pub(crate) fn cut_to(&mut self, bytes_max: usize) {
         if self.stored_bytes() > stored_bytes_max(bytes_max) {
             let Kept { dropped, text } = self.kept();
-            *self = Self::new(Tail { bytes: text.as_bytes(), dropped }, bytes_max);
+            let at = text.len().saturating_sub(bytes_max);
+            let (cut, rest) = text.split_at(at + cut_character_bytes(&text.as_bytes()[at..]));
+            // The count is an offset in the stream, where a replaced byte took one byte instead of three.
+            let dropped = dropped + (cut.len() - 2 * cut.matches(char::REPLACEMENT_CHARACTER).count()) as u64;
+            *self = Self::new(Tail { bytes: rest.as_bytes(), dropped }, bytes_max);
         }
     }
 
@@ -167,6 +171,13 @@ mod tests {
             let output = Output::new(Tail { bytes: whole.as_bytes(), dropped: 0 }, STREAM_BYTES_LEFT);
             assert_eq!(output.kept(), Kept { dropped: 0, text: whole.to_owned() });
         }
+    }
+
+    #[test]
+    fn a_second_cut_counts_the_bytes_of_the_stream() {
+        let mut output = Output::Plain(("\u{fffd}".repeat(500) + &"x".repeat(STREAM_BYTES_LEFT)).into());
+        output.cut_to(STREAM_BYTES_LEFT);
+        assert_eq!(output.kept().dropped, 500);
     }
 
     #[test]

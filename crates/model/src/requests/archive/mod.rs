@@ -35,7 +35,7 @@ pub use self::{
     find::{FIND_ROWS_MAX, Found, Page, find, requests},
     place::{ArchiveCursor, InvalidPlace},
     range::Archive,
-    tries::{Try, ran_on, tries},
+    tries::{Try, has_tries, origin_of_try, ran_on, tries},
     trim::{
         Beside, TRIMMED_ROWS_MAX, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs, trim_requests,
         trim_requests_to,

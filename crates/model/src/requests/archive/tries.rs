@@ -72,6 +72,27 @@ pub fn ran_on(rows: &dyn RowReader, id: RequestId) -> Result<BTreeMap<JobId, Opt
     Ok(results(rows, id)?.into_iter().map(|(job, _, row)| (job, row.node)).collect())
 }
 
+/// The node that ran an ended try, and the request with its job: `root`, or a child of it. `None` if the node was
+/// not recorded.
+pub fn origin_of_try(
+    rows: &dyn RowReader,
+    root: RequestId,
+    job: JobId,
+    try_no: TryNo,
+) -> Result<Option<(NodeId, RequestId)>, LoadError> {
+    let holder = super::holder(rows, root, job)?;
+    let key = finished_key(Table::Try, holder).fixed(&job.0).u32(try_no.0);
+    let Some(value) = rows.get(&key) else { return Ok(None) };
+    let (_, row): (u64, TryRow) = rows::decode_archive(&key, &value)?;
+    Ok(row.node.map(|node| (node, holder)))
+}
+
+/// Whether a request or a child is live, or the archive still has one of its tries.
+pub fn has_tries(state: &State, rows: &dyn RowReader, id: RequestId) -> bool {
+    let prefix = finished_key(Table::Try, id);
+    state.requests.get(&id).is_some() || !rows.scan(&prefix, &prefix.clone().end(), 1).is_empty()
+}
+
 /// The rows of ended tries, by job and then by try.
 pub(super) fn results(rows: &dyn RowReader, id: RequestId) -> Result<Vec<(JobId, TryNo, TryRow)>, LoadError> {
     let prefix = finished_key(Table::Try, id);
