@@ -41,17 +41,26 @@ pub(crate) fn version(query: &str) -> Result<Option<u32>, InputError> {
 
 /// The pattern that lines must match, once it is known to be valid.
 pub(crate) fn grep(query: &str) -> Result<Option<String>, InputError> {
-    let Some(pattern) = query::first(query, "grep") else { return Ok(None) };
-    OutputPattern::new(&pattern).map_err(|fault| query::refused("grep", &pattern, &fault.to_string()))?;
-    Ok(Some(pattern.into_owned()))
+    pattern(query)?;
+    Ok(query::first(query, "grep").map(String::from))
+}
+
+/// The same, compiled.
+pub(crate) fn pattern(query: &str) -> Result<Option<OutputPattern>, InputError> {
+    let Some(text) = query::first(query, "grep") else { return Ok(None) };
+    OutputPattern::new(&text).map(Some).map_err(|fault| query::refused("grep", &text, &fault.to_string()))
 }
 
 /// Whether to continue with new lines.
 pub(crate) fn follow(query: &str) -> Result<bool, InputError> {
-    match query::first(query, "follow").as_deref() {
+    flag(query, "follow")
+}
+
+pub(crate) fn flag(query: &str, name: &str) -> Result<bool, InputError> {
+    match query::first(query, name).as_deref() {
         None | Some("false") => Ok(false),
         Some("" | "true") => Ok(true),
-        Some(other) => Err(refused("follow", other, "true or false")),
+        Some(other) => Err(refused(name, other, "true or false")),
     }
 }
 

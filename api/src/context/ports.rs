@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     exec::{ExecAccepted, ExecInput, ExecOutput, ExecResult, ExecSessions, ExecStart, SessionKey},
     images::{ImageTags, ResolveError},
-    job_output::{JobOutputPiece, JobOutputPlace, JobOutputRead, ReadJobOutput},
+    job_output::{JobOutputPiece, JobOutputPlace, JobOutputRead, ReadJobLog, ReadJobOutput},
     output::{OutputFrom, OutputLine, OutputPage, OutputPattern, OutputPlace, OutputStream, ReadOutput},
     secret_keys::{KeyError, SecretKeys},
 };
@@ -75,7 +75,7 @@ pub trait InstanceOutput: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<OutputPage, OutputError>>;
 }
 
-/// Reads the output of running tries on any node.
+/// Reads the output of tries on any node.
 pub trait JobOutput: Send + Sync + 'static {
     /// Reads what a try has written, from the node that runs it. Fails after about a second without an
     /// answer.
@@ -84,6 +84,13 @@ pub trait JobOutput: Send + Sync + 'static {
         node: NodeId,
         selection: ReadJobOutput,
     ) -> BoxFuture<'static, Result<JobOutputRead, OutputError>>;
+
+    /// Reads a page of a try's log from the files of `node`. It is empty at the end, and if there is no log.
+    fn read_log(
+        &self,
+        node: NodeId,
+        selection: ReadJobLog,
+    ) -> BoxFuture<'static, Result<Vec<JobOutputPiece>, OutputError>>;
 }
 
 /// Measures LRP instances on any node.

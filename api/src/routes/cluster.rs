@@ -26,8 +26,8 @@ use super::{
     Content::{self, Bytes, Empty, EventsOrJson, Json, Lines, Text},
     Route, delete, get, json,
     parameters::{
-        AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS, LIMIT,
-        LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS, OF_EVENTS, OF_EXPLANATIONS, OF_EXPORTS,
+        AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, FILTERED, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS,
+        LIMIT, LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS, OF_EVENTS, OF_EXPLANATIONS, OF_EXPORTS,
         OF_JOB_OUTPUT, OF_LRP_OUTPUT, OF_MACHINES, OF_SUMMARIES, OF_USAGE, OPERATION, PREFIX, STALE,
         WITHOUT_KEYS,
     },
@@ -216,6 +216,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("follow")
     .reads()
     .with(OF_JOB_OUTPUT)
+    .with_headers(&[FILTERED])
     .responses(&[(200, Lines(SchemaGenerator::subschema_for::<JobOutputLine>))])
     .by(serve!(|api, call| requests::output::get(api, call.head, call.params).await)),
     get(

@@ -302,7 +302,9 @@ pub(super) const OF_JOB_OUTPUT: &[Parameter] = &[
     query("try", Form::From(1), "Only this try. Without it the newest, and with `follow` also the next ones"),
     TAIL,
     STREAM,
+    GREP,
     query("follow", Form::Flag, "Continue with new lines until the try has ended"),
+    query("download", Form::Flag, "Send a plain text file instead of JSON; not with `follow`"),
 ];
 pub(super) const OF_FRESHNESS: &[Parameter] = &[header(
     "Cache-Control",
@@ -316,7 +318,7 @@ pub(super) const LOCATION: (&str, &str) = ("Location", "The path of the new obje
 pub(super) const NEXT: (&str, &str) =
     (NEXT_HEADER, "The value of `after` for the next page; absent on the last one");
 pub(super) const FILTERED: (&str, &str) =
-    (FILTERED_HEADER, "Present if `grep` has filtered the lines. Nodes of 0.2.0 ignore that parameter");
+    (FILTERED_HEADER, "Present if `grep` has filtered the lines. Older nodes ignore that parameter");
 pub(super) const SPECS: (&str, &str) =
     ("X-Capstan-Specs", "The version of the specs that the request was built from");
 

@@ -20,7 +20,9 @@ use capstan_types::{
 };
 use capstan_ui::{
     page::Page,
-    pages::request::{self as ui, Address, END_LINES_MAX, Gone, Shown, SpecFormat, View as Screen},
+    pages::request::{
+        self as ui, Address, END_LINES_MAX, Gone, LINES_MAX, Shown, SpecFormat, View as Screen,
+    },
 };
 use futures::future::join_all;
 use serde_json::{Map, Value};
@@ -32,14 +34,12 @@ use crate::{
     http::{error::ApiError, query},
     ops::{
         events::{filter::EventFilter, past::past},
-        job_output::last_lines,
+        job_output::{filter::LineFilter, first_lines, last_lines},
         machines,
         requests::{self, artifacts::artifacts, outline::outline, shapes, tries::tries},
     },
 };
 
-/// The most lines of output that are read for one try.
-const LINES_MAX: usize = 400;
 /// The most events on one page.
 const EVENTS_MAX: usize = 100;
 /// The longest wait for the reports of running jobs. Their node may not respond.
@@ -245,6 +245,10 @@ impl Outputs<'_> {
     /// The output of the open try.
     async fn of_job(self, tries: &[JobTry], address: &Address) -> Lines {
         match address.shown_job().filter(|job| tries.iter().any(|tried| tried.job == *job)) {
+            Some(job) if address.grep.is_some() => self
+                .search(job, address.try_no)
+                .await
+                .map_err(|error| error.message(&self.reading.api.names())),
             Some(job) => self.read(job, address.try_no, LINES_MAX).await,
             None => Ok(Vec::new()),
         }
@@ -254,6 +258,12 @@ impl Outputs<'_> {
     async fn all(self, tries: &[JobTry], address: &Address) -> Vec<Lines> {
         let tries = ui::tries_with_output(tries, address).into_iter();
         join_all(tries.map(|tried| self.read(&tried.job, Some(tried.try_no), LINES_MAX))).await
+    }
+
+    async fn search(self, job: &str, try_no: Option<u32>) -> Result<Vec<JobOutputLine>, ApiError> {
+        let Ok(job) = job.parse::<JobId>() else { return Ok(Vec::new()) };
+        let Reading { api, view, query, .. } = self.reading;
+        first_lines(api, view, self.request, job, try_no.map(TryNo), &LineFilter::of(query)?, LINES_MAX).await
     }
 
     async fn read(self, job: &str, try_no: Option<u32>, lines_max: usize) -> Lines {

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use capstan_api::{
     ResponseBody,
-    ports::{JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobOutput},
+    ports::{JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobLog, ReadJobOutput},
 };
 use capstan_model::{
     ids::{DiskId, Incarnation, JobId, NodeId, TryNo},
@@ -37,6 +37,9 @@ use crate::node::TestNode;
 #[derive(Clone, Default)]
 pub(crate) struct TestTries(Arc<Mutex<Written>>);
 
+/// The size of a tail, and of a page of a log.
+const TAIL_BYTES: usize = 1_024;
+
 type Written = BTreeMap<(JobId, TryNo), Vec<u8>>;
 
 impl TestTries {
@@ -53,10 +56,28 @@ impl JobOutput for TestTries {
     ) -> BoxFuture<'static, Result<JobOutputRead, OutputError>> {
         let written = self.0.lock().unwrap();
         let all = written.get(&(selection.job, selection.try_no)).map_or(&[][..], Vec::as_slice);
-        let start = selection.after.stdout;
+        let start = selection.after.stdout.max(all.len().saturating_sub(TAIL_BYTES) as u64);
         let bytes = Bytes::copy_from_slice(&all[usize::try_from(start).unwrap()..]);
         let piece = JobOutputPiece { at: Timestamp(1), stream: OutputStream::Stdout, start, bytes };
         Box::pin(future::ready(Ok(JobOutputRead::Written(vec![piece]))))
+    }
+
+    fn read_log(
+        &self,
+        node: NodeId,
+        selection: ReadJobLog,
+    ) -> BoxFuture<'static, Result<Vec<JobOutputPiece>, OutputError>> {
+        let written = self.0.lock().unwrap();
+        let Some(all) = written.get(&(selection.job, selection.try_no)) else {
+            return Box::pin(future::ready(Err(OutputError::Unreachable {
+                node,
+                reason: "it is down".into(),
+            })));
+        };
+        let start = selection.after.stdout;
+        let page = all.get(usize::try_from(start).unwrap()..).and_then(|rest| rest.chunks(TAIL_BYTES).next());
+        let piece = |bytes| JobOutputPiece { at: Timestamp(1), stream: OutputStream::Stdout, start, bytes };
+        Box::pin(future::ready(Ok(Vec::from_iter(page.map(Bytes::copy_from_slice).map(piece)))))
     }
 }
 
@@ -77,7 +98,7 @@ async fn finish(node: &TestNode, id: TryId, end: TryEnd, stdout: &str) {
         end,
         exit: 0,
         error: "".into(),
-        stdout: Output::new(Tail { bytes: stdout.as_bytes(), dropped: 0 }, 1_024),
+        stdout: Output::new(Tail { bytes: stdout.as_bytes(), dropped: 0 }, TAIL_BYTES),
         stderr: Output::default(),
         started_at: Timestamp(1),
         finished_at: Timestamp(2),
@@ -232,4 +253,45 @@ async fn a_cluster_of_the_first_version_shows_the_output_of_other_nodes_later() 
     followed.until(expected[0]).await;
     finish(&node, id, TryEnd::Complete, "all of it\n").await;
     assert_eq!(texts(&followed.into_end().await), [expected[0], "all of it"]);
+}
+
+#[tokio::test]
+async fn a_long_output_is_read_whole_searched_and_downloaded() {
+    let node = TestNode::start().await;
+    node.raise().await;
+    let id = start(&node, node.cluster.incarnation()).await;
+    let numbered: Vec<String> = (0..9_000).map(|number| format!("línea {number}")).collect();
+    let output = format!("{}\n{}\n", "x".repeat(20_000), numbered.join("\n"));
+    let (tries, path) = (&node.output.tries, path(id));
+    tries.write(id, &output[..50]);
+    let followed = Followed::open(&node, &format!("{path}?follow&try=1")).await;
+    tries.write(id, &output[50..]);
+    let with = async |query: &str| lines(&node, &format!("{path}?{query}")).await;
+    for has_ended in [false, true] {
+        if has_ended {
+            finish(&node, id, TryEnd::Complete, &output).await;
+        }
+        assert!(texts(&with("").await)[2..] == numbered[..]);
+        for count in [1, 500] {
+            assert_eq!(texts(&with(&format!("tail={count}")).await), &numbered[9_000 - count..]);
+        }
+        assert_eq!(texts(&with("grep=a%201.$&tail=2").await), ["línea 18", "línea 19"]);
+        let file = get(&node, &format!("{path}?download")).await;
+        assert!(file.body() == output.as_bytes(), "the long line is whole");
+        assert!(file.headers()["content-disposition"].to_str().unwrap().starts_with("attachment; "));
+    }
+    assert!(texts(&followed.into_end().await)[2..] == numbered[..]);
+    for query in ["grep=(", "download&follow", "download=yes"] {
+        assert_eq!(get(&node, &format!("{path}?{query}")).await.status(), StatusCode::BAD_REQUEST, "{query}");
+    }
+
+    // Without its log, a search must not look complete.
+    tries.0.lock().unwrap().clear();
+    for reason in ["does not respond: it is down", "has not kept them"] {
+        let found = with("grep=8999").await;
+        let mark = format!("[{} bytes were cut here]", output.len() - TAIL_BYTES);
+        assert!(found[0].is_note && found[0].text.contains(reason), "{found:?}");
+        assert_eq!(texts(&found[1..]), [&*mark, "línea 8999"]);
+        tries.write(id, "");
+    }
 }

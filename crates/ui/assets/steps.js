@@ -119,8 +119,9 @@ function morphChildren(old, fresh) {
 
 const outputs = () => [...document.querySelectorAll("[data-output]")];
 
+// The matches of a search are read from the first one.
 function showEnd(output) {
-  output.scrollTop = output.scrollHeight;
+  if (!output.id.startsWith("found-")) output.scrollTop = output.scrollHeight;
 }
 
 function update(change) {

@@ -143,6 +143,9 @@ pub struct JobsSettings {
     /// Directory of job plugins: each executable is a job type with its name
     #[arg(id = "jobs.directory", long, visible_alias = "jobs", value_name = "DIR")]
     pub directory: Option<PathBuf>,
+    /// Size of the output of all tries above which the machine deletes the oldest
+    #[arg(id = "jobs.logs_max", long, value_name = "SIZE", default_value_t = ByteSize::gib(5))]
+    pub logs_max: ByteSize,
     /// Token that lrp/... jobs send to the API; other users can see flags [default: the node makes one]
     #[arg(id = "jobs.token", long, hide_env_values = true, value_name = "TOKEN")]
     #[serde(skip_serializing)]

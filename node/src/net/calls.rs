@@ -1,12 +1,13 @@
 //! The calls between nodes that the store passes on without reading them. Each has its numbers and types.
 //! Nodes of different releases must understand each other, so a released number keeps its types.
 
-use std::{fmt::Display, marker::PhantomData, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, marker::PhantomData, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::{
-    ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart, JobOutputRead, MeasuredInstance, OutputPage,
-    ReadJobOutput, ReadOutput, ResolveError, RpcError, SessionKey, TryStatus,
+    ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart, JobOutputPiece, JobOutputRead,
+    MeasuredInstance, OutputPage, ReadJobLog, ReadJobOutput, ReadOutput, ResolveError, RpcError, SessionKey,
+    TryStatus,
 };
 use capstan_model::{
     auth::Author,
@@ -27,6 +28,12 @@ pub const NODE_STATUS: PeerCall<(), Vec<u8>> = PeerCall::new(12, 10);
 /// Reads the output of a try that runs on a node. Only programs that know
 /// [`capstan_model::machine::versions::MEMBERS`] answer it.
 pub const READ_JOB_OUTPUT: PeerCall<ReadJobOutput, JobOutputRead> = PeerCall::new(13, 11);
+/// Reads a page of the log of a try. Nodes know this call and the next one from
+/// [`capstan_model::machine::versions::V5`] on.
+pub const READ_JOB_LOG: PeerCall<ReadJobLog, Result<Vec<JobOutputPiece>, String>> = PeerCall::new(40, 40);
+/// Removes the logs of these requests, and lists the oldest requests that still have one.
+pub const PRUNE_JOB_LOGS: PeerCall<BTreeSet<RequestId>, Result<BTreeSet<RequestId>, String>> =
+    PeerCall::new(41, 41);
 /// Measures instances on a node, by their guids. Nodes know this call from
 /// [`capstan_model::machine::versions::MEMBERS`] on.
 pub const MEASURE_INSTANCES: PeerCall<Vec<u128>, Vec<MeasuredInstance>> = PeerCall::new(14, 12);

@@ -20,8 +20,8 @@ use crate::{
     net::{
         calls::{
             CREATE_EXEC, GET_KEY, HOST_NAME, IMAGE_PULLS, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS,
-            READ_EXEC, READ_JOB_OUTPUT, READ_OUTPUT, READ_TAGGED_OUTPUT, SEARCH_OUTPUT, STORE_KEY,
-            USAGE_HISTORY, WRITE_EXEC,
+            PRUNE_JOB_LOGS, READ_EXEC, READ_JOB_LOG, READ_JOB_OUTPUT, READ_OUTPUT, READ_TAGGED_OUTPUT,
+            SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
         },
         gateway::Gateway,
         keyring::Keyring,
@@ -41,7 +41,7 @@ use crate::{
 pub struct Dispatcher {
     /// `None` on a worker.
     pub server: Option<ServerHandlers>,
-    /// For [`LIVE_STATUS`] and [`READ_JOB_OUTPUT`].
+    /// For [`LIVE_STATUS`], [`READ_JOB_OUTPUT`], [`READ_JOB_LOG`] and [`PRUNE_JOB_LOGS`].
     pub tries: Tries,
     /// For [`IMAGE_PULLS`].
     pub images: Option<Arc<Images>>,
@@ -150,6 +150,24 @@ impl Dispatcher {
         if let Some(selection) = READ_JOB_OUTPUT.read_request(message) {
             let read = job_output::of_this_node(&self.tries, &selection);
             return read.map(|read| READ_JOB_OUTPUT.reply(&read)).boxed();
+        }
+        if let Some(selection) = READ_JOB_LOG.read_request(message) {
+            return self
+                .tries
+                .logs
+                .clone()
+                .read(selection)
+                .map(|page| READ_JOB_LOG.reply_result(page))
+                .boxed();
+        }
+        if let Some(deleted) = PRUNE_JOB_LOGS.read_request(message) {
+            return self
+                .tries
+                .logs
+                .clone()
+                .prune(deleted)
+                .map(|kept| PRUNE_JOB_LOGS.reply_result(kept))
+                .boxed();
         }
         if IMAGE_PULLS.read_request(message).is_some() {
             return ready(node_status::own_pulls(self.images.as_deref())).boxed();

@@ -4,15 +4,21 @@
 use std::time::Duration;
 
 use capstan_api::ports::{
-    JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobOutput,
+    JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobLog, ReadJobOutput,
 };
 use capstan_guardian::output::Stream;
 use capstan_model::ids::NodeId;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt, ready};
 
-use super::tries::{AllTries, Tries, TryList};
+use super::{
+    job_logs::LOG_CALL_MAX,
+    tries::{AllTries, Tries, TryList},
+};
 use crate::{
-    net::{calls::READ_JOB_OUTPUT, link::Link},
+    net::{
+        calls::{READ_JOB_LOG, READ_JOB_OUTPUT},
+        link::Link,
+    },
     work::executor::{OutputPiece, OutputPlace, TryKey},
 };
 
@@ -59,9 +65,28 @@ impl JobOutput for AllTries {
         let call = READ_JOB_OUTPUT.call(&*self.transport, node, &selection, CALL_MAX);
         call.map_err(move |error| error.for_output(node)).boxed()
     }
+
+    fn read_log(
+        &self,
+        node: NodeId,
+        selection: ReadJobLog,
+    ) -> BoxFuture<'static, Result<Vec<JobOutputPiece>, OutputError>> {
+        let unreadable = move |reason: String| OutputError::Unreadable { node, reason };
+        if node == self.me {
+            return self
+                .own
+                .logs
+                .clone()
+                .read(selection)
+                .map_err(move |error| unreadable(error.to_string()))
+                .boxed();
+        }
+        let call = READ_JOB_LOG.call(&*self.transport, node, &selection, LOG_CALL_MAX);
+        call.map(move |reply| reply.map_err(|error| error.for_output(node))?.map_err(unreadable)).boxed()
+    }
 }
 
-fn piece(OutputPiece { at, stream, start, bytes }: OutputPiece) -> JobOutputPiece {
+pub(super) fn piece(OutputPiece { at, stream, start, bytes }: OutputPiece) -> JobOutputPiece {
     let stream = match stream {
         Stream::Stdout => OutputStream::Stdout,
         Stream::Stderr => OutputStream::Stderr,

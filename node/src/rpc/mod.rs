@@ -5,6 +5,7 @@ pub mod exec;
 pub mod image_tags;
 pub mod instance_output;
 pub mod instance_usage;
+pub mod job_logs;
 mod job_output;
 mod live_status;
 pub mod node_status;

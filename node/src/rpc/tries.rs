@@ -5,6 +5,7 @@ use std::sync::Arc;
 use capstan_model::ids::NodeId;
 use capstan_raft_store::{handle::ClusterHandle, peer::Transport};
 
+use super::job_logs::JobLogs;
 use crate::{
     net::worker::connection::WorkerLink,
     work::{executor::Executor, jobs::JobTypes},
@@ -16,6 +17,7 @@ pub struct Tries {
     pub list: TryList,
     pub executor: Arc<dyn Executor>,
     pub jobs: JobTypes,
+    pub logs: JobLogs,
 }
 
 /// Where a node finds its tries.

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use capstan_guardian::Guardian;
+use capstan_guardian::{Guardian, logs::LogDirectory};
 use capstan_model::ids::Incarnation;
 use tokio::{task::spawn_blocking, time::timeout};
 use tracing::{info, warn};
@@ -24,6 +24,7 @@ use crate::{
     net::{dns::DnsServer, tls::NodeKey},
     rpc::{
         dispatch::Dispatcher,
+        job_logs::JobLogs,
         tries::{Tries, TryList},
     },
     work::{
@@ -100,6 +101,7 @@ impl Host {
         // This must receive every event, because the guardian may die while the node starts.
         let guardian_end = guardian_end(executor.events());
         work::isolate(config, &executor).await?;
+        executor.guardian_client().limit_logs(config.settings.jobs.logs_max.as_u64());
         let images = cell::images(config, &executor, dns)?;
         if let Some(directory) = &config.settings.jobs.directory {
             plugin::discover(directory, &(Arc::clone(&executor) as Arc<dyn Executor>), &mut job_types)?;
@@ -144,7 +146,12 @@ impl Host {
             self.executor.work_directory().map_or(folders.clone(), |work| folders.with_work_in(work));
         let sessions = Sessions::new(drivers.clone(), of_work.downloads);
         let (guardian, sampler) = (self.executor.instances(), UsageSampler::default());
-        let tries = Tries { list, executor: Arc::clone(&self.executor) as _, jobs: self.job_types.clone() };
+        let logs = JobLogs {
+            directory: LogDirectory::of(&config.data),
+            guardian: self.executor.guardian_client().clone(),
+        };
+        let tries =
+            Tries { list, logs, executor: Arc::clone(&self.executor) as _, jobs: self.job_types.clone() };
         let images = self.images.clone();
         Dispatcher { server: None, tries, images, folders, guardian, sampler, drivers, sessions }
     }

@@ -18,6 +18,14 @@ async fn the_output_of_a_failed_job_is_one_tap_behind_the_link_to_its_request() 
         reader.tap("#problems a", "start-agent").await;
         reader.has_in_sight("[data-output]", "waiting for agentd 4.1 to end (pid 811)").await;
         reader.looks_right("request-failed-output").await;
+
+        reader.tap("#find-grep", "").await;
+        reader.write("listen.+use").await;
+        reader.press("Enter").await;
+        reader.sees(".output .end a", "Show the last lines").await;
+        reader.no_longer_sees("[data-output]", "waiting for agentd").await;
+        reader.sees("[data-output]", "address already in use").await;
+        reader.looks_right("request-output-search").await;
     }
     world.cluster.end().await;
 }

@@ -13,10 +13,10 @@ use capstan_api::{
     HEARTBEAT_AFTER, Parts,
     ports::{
         Authorities, ClusterStatus, ExecAccepted, ExecError, ExecInput, ExecOutput, ExecResult, ExecSessions,
-        ExecStart, ImageTags, InstanceOutput, InstanceUsage, JobOutput, JobOutputRead, JobTypes, KeyError,
-        LiveStatus, LogLines, MeasuredInstance, MetricsPage, NodeHealth, OtherNodes, OutputError, OutputPage,
-        OutputPlace, ReadJobOutput, ReadOutput, ResolveError, RpcError, SecretKeys, SessionKey, TryStatus,
-        Workflows,
+        ExecStart, ImageTags, InstanceOutput, InstanceUsage, JobOutput, JobOutputPiece, JobOutputRead,
+        JobTypes, KeyError, LiveStatus, LogLines, MeasuredInstance, MetricsPage, NodeHealth, OtherNodes,
+        OutputError, OutputPage, OutputPlace, ReadJobLog, ReadJobOutput, ReadOutput, ResolveError, RpcError,
+        SecretKeys, SessionKey, TryStatus, Workflows,
     },
 };
 use capstan_model::{
@@ -124,6 +124,14 @@ impl InstanceOutput for Idle {
 impl JobOutput for Idle {
     fn read(&self, _: NodeId, _: ReadJobOutput) -> BoxFuture<'static, Result<JobOutputRead, OutputError>> {
         Box::pin(future::ready(Ok(JobOutputRead::Written(Vec::new()))))
+    }
+
+    fn read_log(
+        &self,
+        _: NodeId,
+        _: ReadJobLog,
+    ) -> BoxFuture<'static, Result<Vec<JobOutputPiece>, OutputError>> {
+        Box::pin(future::ready(Ok(Vec::new())))
     }
 }
 

@@ -2,53 +2,82 @@
 //! `follow` continues with new lines and new tries.
 
 mod follow;
+mod last;
 mod wanted;
 
 use bytes::Bytes;
 use capstan_model::ids::{JobId, TryNo};
-use capstan_types::cluster::JobOutputLine;
-use http::StatusCode;
+use capstan_raft_store::handle::View;
+use http::{
+    HeaderValue, StatusCode,
+    header::{CONTENT_DISPOSITION, X_CONTENT_TYPE_OPTIONS},
+};
 
 use self::{follow::Follower, wanted::JobOutputQuery};
 use crate::{
-    context::{Context, read},
+    context::{Context, read, streams::Open},
     http::{
         error::{ApiError, InputError},
+        headers,
         quote::excerpt,
         request::{Head, Params, request_id},
         response::{self, Response, at_index},
     },
-    ops::job_output::{last_lines, reader::Reader, tries},
+    ops::job_output::{
+        reader::{Looked, Reader},
+        tries,
+    },
 };
 
 /// Responds with the lines of one try. With `follow`, the response continues until the try has ended. If the
 /// call names no try, it continues with the next tries until the job has ended.
 pub(crate) async fn get(api: &Context, head: &Head<'_>, [id, job]: Params<'_>) -> Result<Response, ApiError> {
-    let mut wanted = JobOutputQuery::of(head.query)?;
+    let wanted = JobOutputQuery::of(head.query)?;
     let request = request_id(id)?;
     let no_such_job = |_| InputError::NoSuchJobLog { id: excerpt(id), job: excerpt(job) };
     let job: JobId = job.parse().map_err(no_such_job)?;
-    if wanted.follow {
-        let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?.of_requests();
-        open.may_begin()?;
-        let view = read::view(&api.parts.cluster, head).await?;
-        // A job that has not run yet begins with its first try.
-        let try_no = tries::find(&view, request, job, wanted.try_no).await?.max(TryNo(1));
-        let reader = Reader::new(api, request, job, try_no).patient();
-        let pieces = Follower::new(open, reader, wanted).pieces();
-        return Ok(at_index(response::in_pieces(response::LINES, pieces), view.index()));
-    }
+    let open = wanted.follow.then(|| open_stream(api, head)).transpose()?;
+    open.iter().try_for_each(Open::may_begin)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let mut lines = last_lines(api, &view, request, job, wanted.try_no, usize::MAX).await?;
-    wanted.select(&mut lines);
-    Ok(at_index(response::with_body(StatusCode::OK, response::LINES, encode(&lines)), view.index()))
+    let try_no = tries::find(&view, request, job, wanted.try_no).await?;
+    let (is_search, is_download) = (wanted.filter.is_search(), wanted.download);
+    let mut response = if let Some(open) = open {
+        // A job that has not run yet begins with its first try.
+        let reader = Reader::new(api, request, job, try_no.max(TryNo(1)), wanted.reach()).patient();
+        response::in_pieces(response::LINES, Follower::new(open, reader, wanted, Bytes::new()).pieces())
+    } else {
+        so_far(api, head, &view, Reader::new(api, request, job, try_no, wanted.reach()), wanted).await?
+    };
+    if is_search {
+        response.headers_mut().insert(headers::FILTERED, HeaderValue::from_static("grep"));
+    }
+    if is_download {
+        let file = HeaderValue::try_from(format!("attachment; filename=\"{request}-{job}-{try_no}.log\""));
+        response.headers_mut().insert(CONTENT_DISPOSITION, file.expect("ids are alphanumeric"));
+        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    }
+    Ok(at_index(response, view.index()))
 }
 
-fn encode(lines: &[JobOutputLine]) -> Bytes {
-    let mut encoded = Vec::new();
-    for line in lines {
-        serde_json::to_writer(&mut encoded, line).expect("wire types are plain data");
-        encoded.push(b'\n');
+/// Responds with the lines so far. Only a log needs a stream.
+async fn so_far(
+    api: &Context,
+    head: &Head<'_>,
+    view: &View,
+    mut reader: Reader,
+    mut wanted: JobOutputQuery,
+) -> Result<Response, ApiError> {
+    let content_type = if wanted.download { response::TEXT } else { response::LINES };
+    let mut lines = Vec::new();
+    if reader.look_fresh(view, &mut lines).await? == Looked::Behind {
+        let first = wanted.select(lines, false).await?;
+        let follower = Follower::new(open_stream(api, head)?, reader, wanted, first);
+        return Ok(response::in_pieces(content_type, follower.pieces()));
     }
-    encoded.into()
+    reader.finish(&mut lines);
+    Ok(response::with_body(StatusCode::OK, content_type, wanted.select(lines, true).await?))
+}
+
+fn open_stream(api: &Context, head: &Head<'_>) -> Result<Open, InputError> {
+    api.streams.open(&api.parts.cluster, &api.parts.health, head).map(Open::of_requests)
 }

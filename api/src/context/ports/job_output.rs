@@ -1,4 +1,4 @@
-//! The output of running tries, as nodes exchange it. Nodes of several releases read these types, so released
+//! The output of tries, as nodes exchange it. Nodes of several releases read these types, so released
 //! fields and variants never change.
 
 use bytes::Bytes;
@@ -20,6 +20,15 @@ pub struct ReadJobOutput {
     pub after: JobOutputPlace,
     /// The log index at which the caller saw the try run.
     pub index: u64,
+}
+
+/// Selects a page of the log of a try, which may have ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadJobLog {
+    pub request: RequestId,
+    pub job: JobId,
+    pub try_no: TryNo,
+    pub after: JobOutputPlace,
 }
 
 /// A place in the output of a try: the number of bytes of each stream before it.

@@ -44,7 +44,25 @@ impl Lines {
         JobOutputPlace { stdout: self.stdout.place, stderr: self.stderr.place }
     }
 
-    /// Takes output of the running try, and adds the lines that end in it.
+    /// Skips, without a mark, what cannot be among the last `count` lines before `end`.
+    pub(crate) fn skip_to_last(&mut self, count: usize, end: JobOutputPlace) {
+        // The first line after the skip may be a fragment, and a line ending has up to two bytes.
+        let bytes = count.saturating_add(2).saturating_mul(LINE_BYTES_MAX + 2) as u64;
+        self.stdout.place = end.stdout.saturating_sub(bytes);
+        self.stderr.place = end.stderr.saturating_sub(bytes);
+    }
+
+    /// Adds the reason for a gap to each stream that has not reached `end`.
+    pub(crate) fn explain_gap(&mut self, end: JobOutputPlace, reason: &str, to: &mut Vec<JobOutputLine>) {
+        for (lines, end) in [(&mut self.stdout, end.stdout), (&mut self.stderr, end.stderr)] {
+            if lines.place < end {
+                lines.finish(to);
+                to.push(JobOutputLine::note(lines.stream, format!("[lines are missing: {reason}]")));
+            }
+        }
+    }
+
+    /// Takes output from the try's node, and adds the lines that end in it.
     pub(crate) fn take(&mut self, pieces: &[JobOutputPiece], to: &mut Vec<JobOutputLine>) {
         for piece in pieces {
             let lines = match piece.stream {
@@ -79,13 +97,15 @@ impl StreamLines {
 
     /// Takes the bytes after the first `start` ones. A mark stands for bytes that were dropped before them.
     fn take(&mut self, start: u64, bytes: &[u8], at: Option<UtcTime>, to: &mut Vec<JobOutputLine>) {
-        let mut rest = bytes;
+        // The tail overlaps the log.
+        let known = usize::try_from(self.place.saturating_sub(start)).unwrap_or(usize::MAX);
+        let Some(mut rest) = bytes.get(known..) else { return };
         if start > self.place {
             self.finish(to);
             let cut = cut_character_bytes(bytes);
             rest = &bytes[cut..];
             self.at = at;
-            to.push(self.shown(cut_mark(start + cut as u64 - self.place)));
+            to.push(JobOutputLine { is_note: true, ..self.shown(cut_mark(start + cut as u64 - self.place)) });
         }
         self.place = start + bytes.len() as u64;
         self.at = at;
@@ -112,7 +132,7 @@ impl StreamLines {
             let cut = whole_characters(&self.line[..LINE_BYTES_MAX]);
             let rest = self.line.split_off(cut);
             let line = mem::replace(&mut self.line, rest);
-            to.push(self.shown_bytes(&line));
+            to.push(JobOutputLine { is_partial: true, ..self.shown_bytes(&line) });
         }
     }
 
@@ -129,7 +149,7 @@ impl StreamLines {
     }
 
     fn shown(&self, text: String) -> JobOutputLine {
-        JobOutputLine { at: self.at, stream: self.stream, text }
+        JobOutputLine { at: self.at, ..JobOutputLine::new(self.stream, text) }
     }
 }
 

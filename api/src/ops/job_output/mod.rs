@@ -1,25 +1,33 @@
 //! Reads the output of the tries of a job, through any node.
 //!
 //! While a try runs, its node has the last part of both streams in memory, with times. Afterwards the archive
-//! has it as text. [`reader`] reads one try from both places, and [`lines`] splits the bytes into lines.
+//! has it as text. That part is its [`tail`]. If the try wrote more, its machine has a log in files. [`reader`] joins
+//! both by their offsets, and [`lines`] splits the bytes into lines.
 
+pub(crate) mod filter;
 pub(crate) mod lines;
 pub(crate) mod reader;
+mod tail;
 pub(crate) mod tries;
 
+use std::time::Duration;
+
 use capstan_model::ids::{JobId, RequestId, TryNo};
-use capstan_raft_store::handle::{Consistency, View};
-use capstan_types::cluster::JobOutputLine;
+use capstan_raft_store::handle::View;
+use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};
+use tokio::time::Instant;
 
 use crate::{
     context::Context,
     http::error::ApiError,
-    ops::job_output::reader::{Looked, Reader},
+    ops::job_output::{
+        filter::LineFilter,
+        reader::{Looked, Reach, Reader},
+    },
 };
 
-pub(crate) fn keep_last(lines: &mut Vec<JobOutputLine>, count: usize) {
-    lines.drain(..lines.len().saturating_sub(count));
-}
+/// The longest search for a page of the web UI.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The last lines of a try, from the node that runs it or from the archive. Without `try_no`, these are the
 /// lines of the newest try.
@@ -32,13 +40,44 @@ pub(crate) async fn last_lines(
     tail: usize,
 ) -> Result<Vec<JobOutputLine>, ApiError> {
     let try_no = tries::find(view, request, job, try_no).await?;
-    let mut reader = Reader::new(api, request, job, try_no);
+    let mut reader = Reader::new(api, request, job, try_no, Reach::Tail);
     let mut lines = Vec::new();
-    let mut view = view.clone();
-    while let Looked::Outdated { index } = reader.look::<ApiError>(&view, &mut lines).await? {
-        view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
-    }
+    reader.look_fresh(view, &mut lines).await?;
     reader.finish(&mut lines);
-    keep_last(&mut lines, tail);
+    lines.drain(..lines.len().saturating_sub(tail));
     Ok(lines)
+}
+
+/// The first `count` lines of a try's whole output that pass a filter.
+pub(crate) async fn first_lines(
+    api: &Context,
+    view: &View,
+    request: RequestId,
+    job: JobId,
+    try_no: Option<TryNo>,
+    filter: &LineFilter,
+    count: usize,
+) -> Result<Vec<JobOutputLine>, ApiError> {
+    let try_no = tries::find(view, request, job, try_no).await?;
+    let mut reader = Reader::new(api, request, job, try_no, Reach::Whole);
+    let (mut found, begun) = (Vec::new(), Instant::now());
+    loop {
+        let mut page = Vec::new();
+        let is_last = reader.look_fresh(view, &mut page).await? != Looked::Behind;
+        if is_last {
+            reader.finish(&mut page);
+        }
+        let matches = filter.apply(page).await?;
+        found.extend(matches);
+        if is_last || found.len() >= count {
+            found.truncate(count);
+            return Ok(found);
+        }
+        if begun.elapsed() > SEARCH_TIME_MAX {
+            let text =
+                "[the search took too long and stopped here: search for plain text, or download the output]";
+            found.push(JobOutputLine::note(OutputStream::Stdout, text.to_owned()));
+            return Ok(found);
+        }
+    }
 }

@@ -1,30 +1,34 @@
-//! Reads the output of one try: from its node while it runs, and from the archive afterwards.
+//! Reads the output of one try. It fetches the tail first, and fills the gap before it from the log, page by page.
 
-use std::{mem, sync::Arc};
+use std::{mem, sync::Arc, time::Duration};
 
 use capstan_model::{
     ids::{JobId, NodeId, RequestId, TryNo},
     machine::versions,
     requests::archive as model,
 };
-use capstan_raft_store::handle::{ClusterHandle, View};
+use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
 use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};
+use tokio::time::Instant;
 
 use super::{
     lines::Lines,
+    tail::TryTail,
     tries::{self, Stage},
 };
 use crate::{
     context::{
         Context, archive,
-        ports::{JobOutput, JobOutputRead, ReadJobOutput},
+        ports::{JobOutput, JobOutputRead, ReadJobLog, ReadJobOutput},
     },
-    http::error::{ArchiveError, OutputError},
+    http::error::{ApiError, ArchiveError, OutputError},
 };
 
 /// The line in place of the output of a try on another node, while the version of the cluster does not let
 /// nodes read output from each other.
 pub(crate) const APPEARS_LATER: &str = "[the output appears when the try ends]";
+/// A follower waits this long for a machine with a log, which may only restart.
+const LOG_PATIENCE: Duration = Duration::from_secs(15);
 
 pub(crate) struct Reader {
     cluster: ClusterHandle,
@@ -33,9 +37,22 @@ pub(crate) struct Reader {
     job: JobId,
     try_no: TryNo,
     lines: Lines,
+    reach: Reach,
+    /// The tail that follows when the log is read, and the time of the last page.
+    backlog: Option<(TryTail, Instant)>,
     /// Whether [`APPEARS_LATER`] was sent.
     has_noted: bool,
     is_patient: bool,
+}
+
+/// How far back a reader begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// It reads no log.
+    Tail,
+    /// It reads at least this many lines of each stream. The caller must drop those before them.
+    LastLines(usize),
+    Whole,
 }
 
 /// The result of a look at a try.
@@ -43,6 +60,8 @@ pub(crate) struct Reader {
 pub(crate) enum Looked {
     /// More lines may follow.
     Open,
+    /// More lines can be read at once.
+    Behind,
     /// The node that runs the try does not respond.
     Silent,
     /// Nothing was read: the try had ended at this log index, which the view has not reached.
@@ -54,7 +73,7 @@ pub(crate) enum Looked {
 }
 
 impl Reader {
-    pub(crate) fn new(api: &Context, request: RequestId, job: JobId, try_no: TryNo) -> Self {
+    pub(crate) fn new(api: &Context, request: RequestId, job: JobId, try_no: TryNo, reach: Reach) -> Self {
         Self {
             cluster: api.parts.cluster.clone(),
             output: Arc::clone(&api.parts.job_output),
@@ -62,6 +81,8 @@ impl Reader {
             job,
             try_no,
             lines: Lines::default(),
+            reach,
+            backlog: None,
             has_noted: false,
             is_patient: false,
         }
@@ -78,22 +99,47 @@ impl Reader {
         self.has_noted = false;
     }
 
-    /// Adds the lines that were written since the last look.
+    /// Adds the next lines.
     pub(crate) async fn look<E>(&mut self, view: &View, to: &mut Vec<JobOutputLine>) -> Result<Looked, E>
     where
         E: From<ArchiveError> + From<OutputError>,
     {
+        if let Some((tail, read_at)) = self.backlog.take() {
+            return Ok(self.catch_up(tail, read_at, view, to).await);
+        }
         let (request, job, try_no) = (self.request, self.job, self.try_no);
         match tries::stage(view.state(), request, job, try_no) {
-            Stage::ToCome => Ok(Looked::Open),
+            Stage::ToCome => {
+                // All its lines will be new.
+                self.take_line_limit();
+                Ok(Looked::Open)
+            }
             Stage::Running { node, holder } => Ok(self.look_at_node((node, holder), view, to).await?),
             Stage::Ended => {
-                let find = move |view: &View| model::log_of_try(view, request, job, try_no);
-                let Some(log) = archive::read(view.clone(), find).await? else { return Ok(Looked::Never) };
-                self.lines.take_rest(&log.stdout, &log.stderr, to);
-                Ok(Looked::Ended)
+                let found = archive::read(view.clone(), move |view| {
+                    let origin = model::origin_of_try(view, request, job, try_no)?;
+                    Ok(model::log_of_try(view, request, job, try_no)?
+                        .map(|log| TryTail::of_ended(origin, log)))
+                });
+                let Some(tail) = found.await? else { return Ok(Looked::Never) };
+                Ok(self.catch_up(tail, Instant::now(), view, to).await)
             }
             Stage::Never => Ok(Looked::Never),
+        }
+    }
+
+    /// As [`Self::look`], for a reader that does not follow: it waits for a newer view if it needs one.
+    pub(crate) async fn look_fresh(
+        &mut self,
+        view: &View,
+        to: &mut Vec<JobOutputLine>,
+    ) -> Result<Looked, ApiError> {
+        let mut view = view.clone();
+        loop {
+            match self.look::<ApiError>(&view, to).await? {
+                Looked::Outdated { index } => view = self.cluster.read(Consistency::AtLeast(index)).await?,
+                looked => return Ok(looked),
+            }
         }
     }
 
@@ -106,7 +152,7 @@ impl Reader {
         if node != self.cluster.node_id() && !view.state().allows(versions::MEMBERS) {
             if !mem::replace(&mut self.has_noted, true) {
                 let text = APPEARS_LATER.to_owned();
-                to.push(JobOutputLine { at: None, stream: OutputStream::Stdout, text });
+                to.push(JobOutputLine::note(OutputStream::Stdout, text));
             }
             return Ok(Looked::Open);
         }
@@ -119,13 +165,58 @@ impl Reader {
         };
         match self.output.read(node, selection).await {
             Ok(JobOutputRead::Written(pieces)) => {
-                self.lines.take(&pieces, to);
-                Ok(Looked::Open)
+                Ok(self.catch_up(TryTail::of_running((node, holder), pieces), Instant::now(), view, to).await)
             }
             Ok(JobOutputRead::Ended { index }) => Ok(Looked::Outdated { index }),
             Err(OutputError::Unreachable { .. }) if self.is_patient => Ok(Looked::Silent),
             Err(error) => Err(error),
         }
+    }
+
+    /// Adds a page of the log, or the tail if the log has nothing more to add.
+    async fn catch_up(
+        &mut self,
+        tail: TryTail,
+        read_at: Instant,
+        view: &View,
+        to: &mut Vec<JobOutputLine>,
+    ) -> Looked {
+        let has_logs = |node| node == self.cluster.node_id() || view.state().allows_on(node, versions::V5);
+        let origin = tail.origin.filter(|(node, _)| self.reach != Reach::Tail && has_logs(*node));
+        if let Some(count) = self.take_line_limit().filter(|_| origin.is_some()) {
+            self.lines.skip_to_last(count, tail.start);
+        }
+        let after = self.lines.place();
+        if let Some((node, request)) = origin.filter(|_| tail.needs_log(after)) {
+            let may_wait = self.is_patient && tail.is_beyond(after) && read_at.elapsed() < LOG_PATIENCE;
+            let selection = ReadJobLog { request, job: self.job, try_no: self.try_no, after };
+            let reason = match self.output.read_log(node, selection).await {
+                Ok(page) if !page.is_empty() => {
+                    self.lines.take(&page, to);
+                    self.backlog = Some((tail, Instant::now()));
+                    return Looked::Behind;
+                }
+                Err(OutputError::Unreachable { .. }) if may_wait => {
+                    self.backlog = Some((tail, read_at));
+                    return Looked::Silent;
+                }
+                Ok(_) => {
+                    let node = view.state().names().node(node);
+                    format!("node {node} has not kept them; check its free disk space and jobs.logs_max")
+                }
+                Err(error) => error.message(&view.state().names()),
+            };
+            self.lines.explain_gap(tail.start, &reason, to);
+        }
+        tail.add_to(&mut self.lines, to);
+        if tail.has_ended() { Looked::Ended } else { Looked::Open }
+    }
+
+    /// A limit applies only to the lines that exist at the first look.
+    fn take_line_limit(&mut self) -> Option<usize> {
+        let Reach::LastLines(count) = self.reach else { return None };
+        self.reach = Reach::Whole;
+        Some(count)
     }
 
     /// Adds the lines that have no end yet.

@@ -89,6 +89,7 @@ pub(crate) fn log(log: &JobLog) -> wire::JobLogEntry {
         error: log.error.to_string(),
         stdout: log.stdout.text(),
         stderr: log.stderr.text(),
+        truncated: log.stdout.kept().dropped > 0 || log.stderr.kept().dropped > 0,
     }
 }
 

@@ -1,7 +1,7 @@
 //! `capstan request log ID --follow`: the output of the jobs of a request while they run.
 //!
 //! The output of each running try is a stream of its own. If a try ends before its stream opens, the command
-//! shows its output from the log.
+//! reads its output afterwards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,10 +10,9 @@ use std::{
 };
 
 use capstan_client::{
-    CallError, Client, Consistency, JobOutputQuery, JobOutputStream, ReadOptions,
+    CallError, Client, Consistency, JobOutputStream, ReadOptions,
     cluster::JobOutputLine,
-    receptor::OutputStream,
-    spin_cycle::{JobLogEntry, JobStatus, State},
+    spin_cycle::{JobStatus, State},
 };
 use futures::{
     StreamExt,
@@ -24,6 +23,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{
     about_request,
     log::{self, Log},
+    output::{self, SeenLines},
     steps::{self, Steps},
 };
 use crate::{console::Console, failure::Failure, options::Output, text::escape};
@@ -73,21 +73,12 @@ enum Next {
     Broken(CallError),
 }
 
-/// A line as JSON.
-#[derive(serde::Serialize)]
-struct Shown<'a> {
-    job_id: &'a str,
-    name: &'a str,
-    r#try: u64,
-    #[serde(flatten)]
-    line: JobOutputLine,
-}
-
 struct Follower<'a> {
     log: &'a Log,
     client: &'a Client,
     output: Output,
     tries: BTreeMap<Key, Progress>,
+    seen: BTreeMap<Key, SeenLines>,
     streams: SelectAll<BoxStream<'static, (Arc<Followed>, Next)>>,
     /// The try that the last line belongs to.
     last: Option<Key>,
@@ -114,6 +105,7 @@ pub(super) async fn run(
         client,
         output,
         tries: BTreeMap::new(),
+        seen: BTreeMap::new(),
         streams: SelectAll::new(),
         last: None,
         running: (0, Vec::new()),
@@ -219,13 +211,13 @@ impl Follower<'_> {
         if self.tries.contains_key(&key) || self.streams.len() >= STREAMS_MAX {
             return Ok(());
         }
-        let query = JobOutputQuery { try_no: Some(job.try_no), follow: true, ..JobOutputQuery::default() };
-        let opened = match self.client.job_output(&self.log.id, &job.job_id, query).await {
+        let opened = match output::open(self.log, self.client, &job.job_id, job.try_no, true).await {
             // Nodes of an older version do not have this call. Then the log shows the output.
             Err(error) if error.is_not_found() => return Ok(()),
             opened => opened?,
         };
         self.tries.insert(key.clone(), Progress::Open);
+        self.seen.entry(key.clone()).or_default().rewind();
         let followed = Arc::new(Followed { key, name: job.name.clone(), kind: job.kind.clone() });
         self.streams.push(lines_of(followed, opened));
         Ok(())
@@ -244,7 +236,7 @@ impl Follower<'_> {
                 self.tries.remove(&followed.key);
                 self.is_log_old = true;
                 let name = escape::line(&followed.name);
-                self.note_wait(format!("reconnecting to the output of {name}; its lines may repeat"), console)
+                self.note_wait(format!("reconnecting to the output of {name}"), console)
             }
             Next::Broken(error) => {
                 let next = format!("capstan request log {} --follow", self.log.id);
@@ -261,8 +253,14 @@ impl Follower<'_> {
     ) -> Result<(), Failure> {
         let Followed { key, name, kind } = followed;
         let (job_id, try_no) = key;
+        if self.seen.get_mut(key).is_some_and(|seen| !seen.is_new(&line)) {
+            return Ok(());
+        }
+        if self.log.raw {
+            return log::show_raw(&line, console);
+        }
         if self.output == Output::Json {
-            return Ok(console.line(json(&Shown { job_id, name, r#try: *try_no, line }))?);
+            return log::show_json(job_id, name, *try_no, line, console);
         }
         if self.log.is_run {
             return steps::show_line(&self.steps.name(job_id, name), &line.text, console);
@@ -299,13 +297,25 @@ impl Follower<'_> {
             match (self.output, progress) {
                 (_, Some(Progress::Open)) if self.log.is_run => return Ok(false),
                 (_, Some(Progress::Open | Progress::Shown)) => continue,
-                (Output::Json, Some(Progress::Read)) => {}
-                (Output::Json, None) => show_as_json(entry, console)?,
-                (Output::Table, _) if self.log.is_run => {
-                    self.steps.show(entry, progress.is_none(), &entries, console)?;
+                (Output::Table, None) if self.log.is_run => {
+                    let name = self.steps.name(&entry.job_id, &entry.name);
+                    let show = |line: JobOutputLine| steps::show_line(&name, &line.text, console);
+                    output::of_ended(
+                        self.log,
+                        self.client,
+                        entry,
+                        self.seen.entry(key.clone()).or_default(),
+                        show,
+                    )
+                    .await?;
+                    self.steps.show(entry, &entries, console)?;
                 }
-                (Output::Table, Some(Progress::Read)) => log::show_result(entry, console)?,
-                (Output::Table, None) => log::show(entry, console)?,
+                (_, None) => log::show(self.log, self.client, entry, self.output, console).await?,
+                (Output::Table, Some(Progress::Read)) if self.log.is_run => {
+                    self.steps.show(entry, &entries, console)?;
+                }
+                (Output::Table, Some(Progress::Read)) if !self.log.raw => log::show_result(entry, console)?,
+                (_, Some(Progress::Read)) => {}
             }
             self.tries.insert(key, Progress::Shown);
             self.last = None;
@@ -328,20 +338,4 @@ fn lines_of(followed: Arc<Followed>, opened: JobOutputStream) -> BoxStream<'stat
         }
     };
     stream::unfold(Some(opened), next).boxed()
-}
-
-fn show_as_json(entry: &JobLogEntry, console: &mut Console) -> Result<(), Failure> {
-    for (stream, text) in [(OutputStream::Stdout, &entry.stdout), (OutputStream::Stderr, &entry.stderr)] {
-        for text in text.lines() {
-            let line = JobOutputLine { at: None, stream, text: text.to_owned() };
-            let shown = Shown { job_id: &entry.job_id, name: &entry.name, r#try: entry.try_no, line };
-            console.line(json(&shown))?;
-        }
-    }
-    Ok(())
-}
-
-/// One object on a line, so that programs can read it before the output ends.
-fn json(shown: &Shown<'_>) -> String {
-    serde_json::to_string(shown).expect("texts and numbers are serialisable")
 }

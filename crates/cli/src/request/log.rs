@@ -1,14 +1,18 @@
 //! `capstan request log ID`: the output of the jobs of a request.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use capstan_client::{
-    ReadOptions,
+    Client, ReadOptions,
+    cluster::JobOutputLine,
     spin_cycle::{JobLogEntry, State},
 };
 use capstan_model::requests::job::is_child;
 
-use super::{about_request, follow};
+use super::{
+    about_request, follow,
+    output::{self, SeenLines},
+};
 use crate::{
     console::{Console, Shade, shade_of},
     failure::{Exit, Failure},
@@ -28,6 +32,12 @@ pub struct Log {
     /// Follow the output of running jobs until ctrl-C, or until the request ends
     #[arg(short, long)]
     follow: bool,
+    /// Only lines that match this regular expression
+    #[arg(long, value_name = "PATTERN")]
+    pub(super) grep: Option<String>,
+    /// Print only what the jobs wrote, for a file or a pipe
+    #[arg(long)]
+    pub(super) raw: bool,
     /// Also show the jobs that only mark the start or the end of a group
     #[arg(long)]
     all: bool,
@@ -41,11 +51,21 @@ pub struct Log {
 
 impl Log {
     pub(super) fn of_steps(id: &str, flags: String) -> Self {
-        Self { id: id.to_owned(), job: None, job_flag: None, follow: true, all: false, is_run: true, flags }
+        Self {
+            id: id.to_owned(),
+            job: None,
+            job_flag: None,
+            follow: true,
+            all: false,
+            grep: None,
+            raw: false,
+            is_run: true,
+            flags,
+        }
     }
 
     /// The id or the name of the job to show; `None` for all jobs.
-    fn only(&self) -> Option<&str> {
+    pub(super) fn only(&self) -> Option<&str> {
         self.job.as_deref().or(self.job_flag.as_deref())
     }
 
@@ -61,6 +81,9 @@ impl Log {
 }
 
 pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    if log.raw && options.output == Output::Json {
+        return Err(Failure::new(Exit::Usage, "--raw prints text, not JSON", "remove --raw or -o json"));
+    }
     let client = options.client()?;
     if log.follow {
         return follow::run(&log, &client, options.output, console).await;
@@ -76,10 +99,13 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
         }
     }
     sort(&mut entries);
-    if options.output == Output::Json {
+    if options.output == Output::Json && log.grep.is_none() {
         return Ok(console.json(&entries)?);
     }
-    entries.iter().filter(|entry| !log.hides(entry)).try_for_each(|entry| show(entry, console))
+    for entry in entries.iter().filter(|entry| !log.hides(entry)) {
+        show(&log, &client, entry, options.output, console).await?;
+    }
+    Ok(())
 }
 
 /// Sorts tries by the time of their start.
@@ -87,11 +113,29 @@ pub(super) fn sort(entries: &mut [JobLogEntry]) {
     entries.sort_by(|a, b| (a.started_at, &a.job_id, a.try_no).cmp(&(b.started_at, &b.job_id, b.try_no)));
 }
 
-/// Shows an ended try with its output.
-pub(super) fn show(entry: &JobLogEntry, console: &mut Console) -> Result<(), Failure> {
-    show_result(entry, console)?;
-    stream("stdout", &entry.stdout, console)?;
-    stream("stderr", &entry.stderr, console)
+/// Shows an ended try with its output. A search leaves out the tries without a match.
+pub(super) async fn show(
+    log: &Log,
+    client: &Client,
+    entry: &JobLogEntry,
+    format: Output,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let mut needs_head = format == Output::Table && !log.raw;
+    if log.grep.is_none() && mem::take(&mut needs_head) {
+        show_result(entry, console)?;
+    }
+    let show = |line: JobOutputLine| {
+        if mem::take(&mut needs_head) {
+            show_result(entry, console)?;
+        }
+        match format {
+            Output::Json => show_json(&entry.job_id, &entry.name, entry.try_no, line, console),
+            Output::Table if log.raw => show_raw(&line, console),
+            Output::Table => show_line(line.stream.name(), &line.text, console),
+        }
+    };
+    output::of_ended(log, client, entry, &mut SeenLines::default(), show).await
 }
 
 /// Shows how a try ended.
@@ -101,7 +145,7 @@ pub(super) fn show_result(entry: &JobLogEntry, console: &mut Console) -> Result<
     let head = head(&entry.name, &entry.job_id, &entry.kind, entry.try_no, console);
     let state = console.painted(shade_of(entry.state), entry.state.name());
     console.line(format!("{head}: {state}, exit {}, {took}", entry.exit))?;
-    if entry.error.is_empty() { Ok(()) } else { stream("error", &entry.error, console) }
+    entry.error.lines().try_for_each(|line| show_line("error", line, console))
 }
 
 /// The name of a try, as it stands above its output.
@@ -110,9 +154,36 @@ pub(super) fn head(name: &str, job_id: &str, kind: &str, try_no: u64, console: &
     format!("{name} ({}, {}) try {try_no}", escape::line(job_id), escape::line(kind))
 }
 
-/// Prints the output of a job.
-fn stream(name: &str, text: &str, console: &mut Console) -> Result<(), Failure> {
-    text.lines().try_for_each(|line| show_line(name, line, console))
+/// Prints one object on a line, so that programs can read it before the output ends.
+pub(super) fn show_json(
+    job_id: &str,
+    name: &str,
+    r#try: u64,
+    line: JobOutputLine,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    #[derive(serde::Serialize)]
+    struct Shown<'a> {
+        job_id: &'a str,
+        name: &'a str,
+        r#try: u64,
+        #[serde(flatten)]
+        line: JobOutputLine,
+    }
+    let json = serde_json::to_string(&Shown { job_id, name, r#try, line });
+    Ok(console.line(json.expect("texts and numbers are serialisable"))?)
+}
+
+/// Prints only the text. If that goes to a file, standard error also shows each note about a gap.
+pub(super) fn show_raw(line: &JobOutputLine, console: &mut Console) -> Result<(), Failure> {
+    if console.terminal.out {
+        return Ok(console.line(escape::lines(&line.text))?);
+    }
+    if line.is_note {
+        console.note(&line.text)?;
+    }
+    console.bytes(line.text.as_bytes())?;
+    Ok(console.bytes(line.ending().as_bytes())?)
 }
 
 /// Prints a line after the name of its stream. Escapes it only for a terminal.

@@ -10,6 +10,7 @@ mod follow;
 mod log;
 mod ls;
 mod outline;
+mod output;
 mod pause;
 mod plan;
 mod prompt;

@@ -42,21 +42,16 @@ impl Steps {
         self.0.contains_key(job_id)
     }
 
-    /// Shows an ended try: its output unless a stream has shown it, and its result unless it is complete.
-    /// `all` are the tries of the request.
+    /// Shows the result of an ended try, unless it is complete. `all` are the tries of the request.
     pub(super) fn show(
         &self,
         entry: &JobLogEntry,
-        with_output: bool,
         all: &[JobLogEntry],
         console: &mut Console,
     ) -> Result<(), Failure> {
         let name = self.name(&entry.job_id, &entry.name);
         if self.0.get(&entry.job_id).is_some_and(|step| step.is_skipped) {
             return Ok(console.line(format!("{name} SKIPPED"))?);
-        }
-        for line in entry.stdout.lines().chain(entry.stderr.lines()).filter(|_| with_output) {
-            show_line(&name, line, console)?;
         }
         let is_cause = |inner: &JobLogEntry| {
             !is_child(&inner.kind) && inner.state == entry.state && entry.error.ends_with(&inner.error)

@@ -1,5 +1,7 @@
 //! `GET /cluster/v1/requests/{id}/jobs/{job}/output`: the output of a job, line by line.
 
+use capstan_types::FILTERED_HEADER;
+
 use super::{
     Client, ReadOptions,
     call::HttpRequest,
@@ -37,6 +39,27 @@ impl Client {
         job: &str,
         query: JobOutputQuery,
     ) -> Result<JobOutputStream, CallError> {
+        self.open_job_output(id, job, query, None).await
+    }
+
+    /// As [`Self::job_output`], for the lines that match a regular expression. `tail` counts matches.
+    pub async fn search_job_output(
+        &self,
+        id: &str,
+        job: &str,
+        query: JobOutputQuery,
+        pattern: &str,
+    ) -> Result<JobOutputStream, CallError> {
+        self.open_job_output(id, job, query, Some(pattern)).await
+    }
+
+    async fn open_job_output(
+        &self,
+        id: &str,
+        job: &str,
+        query: JobOutputQuery,
+        grep: Option<&str>,
+    ) -> Result<JobOutputStream, CallError> {
         let path = format!("/cluster/v1/requests/{}/jobs/{}/output", segment(id)?, segment(job)?);
         let mut call = HttpRequest::read(path, ReadOptions::default());
         call.query.extend(query.try_no.map(|try_no| ("try", try_no.to_string())));
@@ -45,7 +68,11 @@ impl Client {
         if query.follow {
             call.query.push(("follow", "true".to_owned()));
         }
+        call.query.extend(grep.map(|grep| ("grep", grep.to_owned())));
         let opened = self.open(&call, None).await?;
+        if grep.is_some() && !opened.response.headers().contains_key(FILTERED_HEADER) {
+            return Err(CallError::Unsupported { address: opened.address, parameter: "grep" });
+        }
         Ok(JobOutputStream(Lines::new(opened, OUTPUT_LINE_BYTES_MAX)))
     }
 }

@@ -172,13 +172,36 @@ pub struct JobTry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct JobOutputLine {
-    /// When the line was written, by the clock of the job's node; null once the try has ended, because only
-    /// the text is kept.
+    /// When the line was written, by the clock of the job's node; null once a try with little output has ended,
+    /// because only its text is kept.
     pub at: Option<UtcTime>,
     /// The stream that the job wrote to.
     pub stream: crate::receptor::OutputStream,
     /// The line without its end.
     pub text: String,
+    /// Whether the next line of this stream continues it, because it is too long; absent if not.
+    #[serde(default, rename = "partial", skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
+    /// Whether Capstan wrote it, to say that output is missing here; absent if the job did.
+    #[serde(default, rename = "note", skip_serializing_if = "std::ops::Not::not")]
+    pub is_note: bool,
+}
+
+impl JobOutputLine {
+    /// A whole line of a job, without a time.
+    pub fn new(stream: crate::receptor::OutputStream, text: String) -> Self {
+        Self { at: None, stream, text, is_partial: false, is_note: false }
+    }
+
+    /// A line about missing output.
+    pub fn note(stream: crate::receptor::OutputStream, text: String) -> Self {
+        Self { is_note: true, ..Self::new(stream, text) }
+    }
+
+    /// What follows the text in a file.
+    pub fn ending(&self) -> &'static str {
+        if self.is_partial { "" } else { "\n" }
+    }
 }
 
 impl JobWait {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 
-/// The record of one try of a job. Every field is always present.
+/// The record of one try of a job. Every field but `truncated` is always present.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -35,4 +35,7 @@ pub struct JobLogEntry {
     pub stdout: String,
     /// The last 64 KiB of standard error, with a mark if the beginning is missing.
     pub stderr: String,
+    /// Whether the beginning of a stream is missing; absent if not. The job's `output` under `/cluster/v1` has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
 }

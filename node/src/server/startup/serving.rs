@@ -197,6 +197,7 @@ fn api(node: &OpenNode, own: Dispatcher, server: ServerHandlers, shown: &Shown, 
     let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: node.cluster.clone() });
     let (me, transport) = (node.member.node, || Arc::clone(&transport));
     let tries = Arc::new(AllTries { own: tries, me, transport: transport() });
+    tokio::spawn(Arc::clone(&tries).prune_logs(node.cluster.clone()));
     let cluster = node.cluster.clone();
     let has_tags = Arc::new(move |node| cluster.view().state().allows_on(node, versions::V5));
     let parts = capstan_api::Parts {

@@ -163,6 +163,10 @@ impl HostExecutor {
         }
     }
 
+    pub(crate) fn guardian_client(&self) -> &Client {
+        &self.shared.client
+    }
+
     /// Runs the processes of instances.
     pub fn instances(&self) -> InstanceClient {
         self.shared.client.instances()

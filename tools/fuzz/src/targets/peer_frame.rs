@@ -3,7 +3,8 @@
 use bytes::BytesMut;
 use capstan_node::net::{
     calls::{
-        HOST_NAME, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT, USAGE_HISTORY,
+        HOST_NAME, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, PRUNE_JOB_LOGS, READ_JOB_LOG,
+        READ_JOB_OUTPUT, READ_OUTPUT, USAGE_HISTORY,
     },
     frame::{self, Frames, ReadError},
     gateway::{CALL_WORKER, WORKER_HEARTBEATS},
@@ -46,6 +47,7 @@ fn open(PeerMessage::V1(message): &PeerMessage) {
         Message::Call { request: PeerRequest::Application(call), .. } => {
             drop((LIVE_STATUS.read_request(call), READ_OUTPUT.read_request(call)));
             let _ = (READ_JOB_OUTPUT.read_request(call), NODE_STATUS.read_request(call));
+            drop((READ_JOB_LOG.read_request(call), PRUNE_JOB_LOGS.read_request(call)));
             drop(MEASURE_INSTANCES.read_request(call));
             let _ = USAGE_HISTORY.read_request(call);
             drop((WORKER_HEARTBEATS.read_request(call), CALL_WORKER.read_request(call)));
@@ -53,6 +55,7 @@ fn open(PeerMessage::V1(message): &PeerMessage) {
         Message::Reply { reply, .. } => {
             drop((LIVE_STATUS.read_reply(reply.clone()), READ_OUTPUT.read_reply(reply.clone())));
             drop((READ_JOB_OUTPUT.read_reply(reply.clone()), NODE_STATUS.read_reply(reply.clone())));
+            drop((READ_JOB_LOG.read_reply(reply.clone()), PRUNE_JOB_LOGS.read_reply(reply.clone())));
             drop(MEASURE_INSTANCES.read_reply(reply.clone()));
             drop((USAGE_HISTORY.read_reply(reply.clone()), HOST_NAME.read_reply(reply.clone())));
             drop((WORKER_HEARTBEATS.read_reply(reply.clone()), CALL_WORKER.read_reply(reply.clone())));

@@ -1,31 +1,34 @@
-//! Follows the output of a job: the lines of its tries, while they are written.
+//! Streams the output of a job: a long log, or the lines of its tries while they are written.
+
+use std::mem;
 
 use bytes::Bytes;
-use capstan_types::cluster::JobOutputLine;
+use capstan_model::auth::Operation;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep_until};
 
-use super::{encode, wanted::JobOutputQuery};
+use super::wanted::JobOutputQuery;
 use crate::{
     context::streams::{HEARTBEAT, LOOK_EVERY, Open},
     http::response::{Pieces, StreamError},
     ops::job_output::reader::{Looked, Reader},
 };
 
-/// Looks at a running try at fixed times, however much it writes. So a flood of output costs little, and a
-/// mark in it stands for the bytes that were dropped between two looks.
+/// Reads a log as fast as the client takes it, and then polls a running try at fixed times.
 pub(super) struct Follower {
     open: Open,
     reader: Reader,
     wanted: JobOutputQuery,
     /// The time of the next look.
     look_at: Instant,
+    /// Encoded lines that the client gets next.
+    unsent: Bytes,
     is_over: bool,
 }
 
 impl Follower {
-    pub(super) fn new(open: Open, reader: Reader, wanted: JobOutputQuery) -> Self {
-        Self { open, reader, wanted, look_at: Instant::now(), is_over: false }
+    pub(super) fn new(open: Open, reader: Reader, wanted: JobOutputQuery, unsent: Bytes) -> Self {
+        Self { open, reader, wanted, look_at: Instant::now(), unsent, is_over: false }
     }
 
     pub(super) fn pieces(self) -> Pieces {
@@ -34,38 +37,43 @@ impl Follower {
 
     async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
         let heartbeat_at = self.open.next_heartbeat();
-        while !self.is_over {
+        while self.unsent.is_empty() {
+            if self.is_over {
+                return Ok(None);
+            }
+            if Instant::now() >= heartbeat_at && !self.wanted.download {
+                return Ok(Some((HEARTBEAT, self)));
+            }
             tokio::select! {
                 () = self.open.ended() => return Err(StreamError::Draining),
                 () = sleep_until(self.look_at) => {}
             }
-            let lines = self.look().await?;
-            if !lines.is_empty() {
-                return Ok(Some((encode(&lines), self)));
-            }
-            if Instant::now() >= heartbeat_at {
-                return Ok(Some((HEARTBEAT, self)));
-            }
+            self.unsent = self.look().await?;
         }
-        Ok(None)
+        Ok(Some((mem::take(&mut self.unsent), self)))
     }
 
-    /// The wanted lines that were written since the last look.
-    async fn look(&mut self) -> Result<Vec<JobOutputLine>, StreamError> {
+    /// The next lines that the client wants.
+    async fn look(&mut self) -> Result<Bytes, StreamError> {
         let view = self.open.cluster().view();
-        self.open.may_continue(&view)?;
-        self.look_at = Instant::now() + LOOK_EVERY;
-        let mut lines = Vec::new();
-        match self.reader.look::<StreamError>(&view, &mut lines).await? {
-            Looked::Open => {}
-            Looked::Silent | Looked::Outdated { .. } => return Ok(lines),
-            Looked::Ended if self.wanted.try_no.is_none() => {
-                self.reader.go_to_next_try();
-                self.look_at = Instant::now();
+        if self.wanted.follow {
+            self.open.may_continue(&view)?;
+        } else {
+            self.open.may_finish(Operation::ReadRequests)?;
+        }
+        let (mut lines, begun) = (Vec::new(), Instant::now());
+        let looked = self.reader.look::<StreamError>(&view, &mut lines).await?;
+        match looked {
+            Looked::Behind => {}
+            _ if !self.wanted.follow => {
+                self.reader.finish(&mut lines);
+                self.is_over = true;
             }
+            Looked::Open | Looked::Silent | Looked::Outdated { .. } => self.look_at = begun + LOOK_EVERY,
+            Looked::Ended if self.wanted.try_no.is_none() => self.reader.go_to_next_try(),
             Looked::Ended | Looked::Never => self.is_over = true,
         }
-        self.wanted.select(&mut lines);
-        Ok(lines)
+        let has_caught_up = matches!(looked, Looked::Open | Looked::Ended | Looked::Never);
+        Ok(self.wanted.select(lines, has_caught_up).await?)
     }
 }

@@ -1,45 +1,80 @@
-//! The selection of lines in a query: `?try=&tail=&stream=&follow`.
+//! The selection and the format of lines in a query: `?try=&tail=&stream=&grep=&follow&download`.
 
+use bytes::Bytes;
 use capstan_model::ids::TryNo;
-use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};
+use capstan_types::cluster::JobOutputLine;
 
+use super::last::LastLines;
 use crate::{
     context::output_query,
-    http::{error::InputError, query},
-    ops::job_output::{keep_last, reader::APPEARS_LATER},
+    http::{
+        error::{ArchiveError, InputError},
+        query,
+    },
+    ops::job_output::{filter::LineFilter, reader::Reach},
 };
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct JobOutputQuery {
+#[derive(Debug)]
+pub(super) struct JobOutputQuery {
     /// `None` is the newest try, and with `follow` also the next ones.
-    pub(crate) try_no: Option<TryNo>,
+    pub(super) try_no: Option<TryNo>,
     /// Whether to continue with new lines.
-    pub(crate) follow: bool,
-    stream: Option<OutputStream>,
-    tail: Option<usize>,
+    pub(super) follow: bool,
+    /// Whether to send a text file instead of JSON.
+    pub(super) download: bool,
+    pub(super) filter: LineFilter,
+    tail: Option<LastLines>,
 }
 
 impl JobOutputQuery {
     /// # Errors
     /// [`InputError::Query`].
-    pub(crate) fn of(query: &str) -> Result<Self, InputError> {
+    pub(super) fn of(query: &str) -> Result<Self, InputError> {
         let tail = output_query::tail(query)?.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
-        Ok(Self {
+        let wanted = Self {
             try_no: query::first(query, "try").map(|text| try_no(&text)).transpose()?,
             follow: output_query::follow(query)?,
-            stream: output_query::stream(query)?.map(OutputStream::from),
-            tail,
-        })
+            download: output_query::flag(query, "download")?,
+            filter: LineFilter::of(query)?,
+            tail: tail.map(LastLines::new),
+        };
+        // A text file has no place for heartbeats.
+        if wanted.download && wanted.follow {
+            return Err(query::refused("download", "true", "does not work with follow: remove one of them"));
+        }
+        Ok(wanted)
     }
 
-    /// Removes the lines that the caller does not want. `tail` counts for the first selection only.
-    pub(crate) fn select(&mut self, lines: &mut Vec<JobOutputLine>) {
-        if let Some(stream) = self.stream {
-            lines.retain(|line| line.stream == stream || line.text == APPEARS_LATER);
+    pub(super) fn reach(&self) -> Reach {
+        match &self.tail {
+            Some(tail) if !self.filter.is_search() => Reach::LastLines(tail.count),
+            _ => Reach::Whole,
         }
-        if let Some(tail) = self.tail.take() {
-            keep_last(lines, tail);
+    }
+
+    /// Encodes the lines that the caller wants. `tail` holds them back until the reader has caught up, and has no
+    /// effect afterwards.
+    pub(super) async fn select(
+        &mut self,
+        lines: Vec<JobOutputLine>,
+        has_caught_up: bool,
+    ) -> Result<Bytes, ArchiveError> {
+        let mut lines = self.filter.apply(lines).await?;
+        if let Some(tail) = &mut self.tail {
+            tail.extend(lines);
+            lines = self.tail.take_if(|_| has_caught_up).map(LastLines::finish).unwrap_or_default();
         }
+        let mut encoded = Vec::new();
+        for line in &lines {
+            if self.download {
+                encoded.extend_from_slice(line.text.as_bytes());
+                encoded.extend_from_slice(line.ending().as_bytes());
+            } else {
+                serde_json::to_writer(&mut encoded, line).expect("wire types are plain data");
+                encoded.push(b'\n');
+            }
+        }
+        Ok(encoded.into())
     }
 }
 
@@ -52,22 +87,18 @@ fn try_no(text: &str) -> Result<TryNo, InputError> {
 
 #[cfg(test)]
 mod tests {
+    use capstan_types::receptor::OutputStream::{Stderr, Stdout};
+
     use super::*;
 
-    fn line(stream: OutputStream, text: &str) -> JobOutputLine {
-        JobOutputLine { at: None, stream, text: text.to_owned() }
-    }
-
-    #[test]
-    fn the_last_lines_of_a_stream_are_counted_once() {
-        use OutputStream::{Stderr, Stdout};
-        let all = [line(Stdout, "a"), line(Stderr, "b"), line(Stdout, "c"), line(Stderr, "d")];
-        let mut wanted = JobOutputQuery::of("try=2&stream=stderr&tail=1&follow").unwrap();
-        assert_eq!((wanted.try_no, wanted.follow), (Some(TryNo(2)), true));
-        for expected in [&["d"][..], &["b", "d"]] {
-            let mut lines = all.to_vec();
-            wanted.select(&mut lines);
-            assert_eq!(lines.iter().map(|line| &*line.text).collect::<Vec<_>>(), expected);
+    #[tokio::test]
+    async fn the_last_lines_of_a_stream_are_counted_once() {
+        let all = [(Stdout, "a"), (Stderr, "b"), (Stdout, "c"), (Stderr, "d")];
+        let all = all.map(|(stream, text)| JobOutputLine::new(stream, text.to_owned()));
+        let mut wanted = JobOutputQuery::of("try=2&stream=stderr&tail=3&download").unwrap();
+        assert_eq!(wanted.try_no, Some(TryNo(2)));
+        for (has_caught_up, expected) in [(false, ""), (true, "d\nb\nd\n"), (false, "b\nd\n")] {
+            assert_eq!(wanted.select(all.to_vec(), has_caught_up).await.unwrap(), expected);
         }
     }
 

@@ -5,6 +5,8 @@ use std::{borrow::Cow, collections::BTreeSet, fmt, mem};
 
 use capstan_types::receptor::OutputStream;
 
+use crate::pages::text::encoded;
+
 /// The longest id in an address. Ids of jobs have four characters.
 const ID_BYTES_MAX: usize = 32;
 
@@ -35,6 +37,8 @@ pub struct Address {
     pub try_no: Option<u32>,
     /// The stream of that try; `None` for both.
     pub stream: Option<OutputStream>,
+    /// The pattern of a search in that try's whole output.
+    pub grep: Option<String>,
     /// The group whose steps the page shows one after the other, in parts; an empty text stands for the whole
     /// request. `None` for the usual choice.
     pub within: Option<String>,
@@ -88,6 +92,7 @@ impl Address {
                     let streams = [OutputStream::Stdout, OutputStream::Stderr];
                     address.stream = streams.into_iter().find(|stream| stream.name() == value);
                 }
+                "grep" => address.grep = (!value.is_empty()).then(|| value.to_owned()),
                 "in" if value.is_empty() => address.within = Some(String::new()),
                 "in" => address.within = id(),
                 "from" => address.from = value.parse().unwrap_or(0),
@@ -111,12 +116,12 @@ impl Address {
     /// The same page with this job open, or the timeline if the view has no jobs.
     pub(super) fn to_job(&self, job: &str) -> Self {
         let page = if self.view.has_jobs() { self.clone() } else { self.to_view(View::Timeline) };
-        Self { job: Some(job.to_owned()), try_no: None, stream: None, ..page }
+        Self { job: Some(job.to_owned()), try_no: None, stream: None, grep: None, ..page }
     }
 
     /// The same page without an open job.
     pub(super) fn without_job(&self) -> Self {
-        Self { job: None, try_no: None, stream: None, ..self.clone() }
+        Self { job: None, try_no: None, stream: None, grep: None, ..self.clone() }
     }
 
     /// The usual choice of steps, without an open job.
@@ -129,38 +134,34 @@ impl Address {
         let (view, others) = (self.view, self.others.clone());
         Self { view, within: Some(group.to_owned()), from, others, ..Self::default() }
     }
+
+    /// The parameters of its query, decoded, without [`Self::others`].
+    pub(super) fn parameters(&self) -> impl Iterator<Item = (&'static str, String)> + use<> {
+        let all = [
+            ("view", (self.view != View::default()).then(|| self.view.name().to_owned())),
+            (
+                "open",
+                self.open.as_ref().map(|open| Vec::from_iter(open.iter().map(String::as_str)).join(",")),
+            ),
+            ("job", self.job.clone()),
+            ("try", self.try_no.map(|try_no| try_no.to_string())),
+            ("stream", self.stream.map(|stream| stream.name().to_owned())),
+            ("grep", self.grep.clone()),
+            ("in", self.within.clone()),
+            ("from", (self.from > 0).then(|| self.from.to_string())),
+            ("before", self.before.clone()),
+        ];
+        all.into_iter().filter_map(|(name, value)| Some((name, value?)))
+    }
 }
 
 /// A link from the page to itself.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "?";
-        let mut add = |name: &str, value: &dyn fmt::Display| {
-            write!(f, "{}{name}={value}", mem::replace(&mut separator, "&"))
-        };
-        if self.view != View::default() {
-            add("view", &self.view.name())?;
-        }
-        if let Some(open) = &self.open {
-            add("open", &open.iter().map(String::as_str).collect::<Vec<_>>().join(","))?;
-        }
-        if let Some(job) = &self.job {
-            add("job", job)?;
-        }
-        if let Some(try_no) = &self.try_no {
-            add("try", try_no)?;
-        }
-        if let Some(stream) = self.stream {
-            add("stream", &stream.name())?;
-        }
-        if let Some(within) = &self.within {
-            add("in", within)?;
-        }
-        if self.from > 0 {
-            add("from", &self.from)?;
-        }
-        if let Some(before) = &self.before {
-            add("before", before)?;
+        for (name, value) in self.parameters() {
+            let value = if name == "grep" { encoded(&value) } else { value };
+            write!(f, "{}{name}={value}", mem::replace(&mut separator, "&"))?;
         }
         // Without the question mark, a link would keep the present parameters.
         if separator == "?" || !self.others.is_empty() {
@@ -192,7 +193,7 @@ mod tests {
             "?",
             "?view=graph",
             "?open=",
-            "?open=aB3x,c0De&job=izp2&try=3&stream=stderr",
+            "?open=aB3x,c0De&job=izp2&try=3&stream=stderr&grep=error",
             "?in=&from=50",
             "?in=aB3x&from=100",
             "?view=events&before=4698-2",

@@ -30,6 +30,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod try_output;
 
 use std::collections::BTreeMap;
 
@@ -43,6 +44,7 @@ use serde_json::{Map, Value};
 pub use self::{
     address::{Address, View},
     gone::{Gone, gone},
+    try_output::LINES_MAX,
 };
 use self::{choice::Choice, timeline::Tries};
 use crate::{

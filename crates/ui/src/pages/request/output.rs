@@ -11,9 +11,9 @@ use maud::html;
 use super::{
     Shown,
     address::Address,
-    panel::{first_fitting, line_look},
     problems::reason,
     steps::{is_failure, names, state_word},
+    try_output::{first_fitting, line_look},
 };
 use crate::{
     page::Block,

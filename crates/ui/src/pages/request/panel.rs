@@ -1,8 +1,7 @@
 //! The open job: its tries with their output, its args, who decided about it, and why it does not run.
 
 use capstan_types::{
-    cluster::{ApprovalDecision, JobOutputLine, JobTry},
-    receptor::OutputStream,
+    cluster::{ApprovalDecision, JobTry},
     spin_cycle::UtcTime,
     words::plain,
 };
@@ -17,19 +16,16 @@ use super::{
     problems::{decisions, reason},
     steps::{Found, find, is_failure, look, state_word, wait},
     timeline::Tries,
+    try_output,
 };
 use crate::{
     page::Block,
     pages::text::{node_link, shortened},
-    parts::{Look, OutputLine, at, failure, icon, output, took},
+    parts::{Look, at, failure, icon, took},
 };
 
 /// The most tries that the panel offers at a time.
 const TABS_MAX: usize = 12;
-/// The markup of a line of output beside its text, in bytes.
-const LINE_BYTES: usize = 140;
-/// The longest line of output, in characters.
-const LINE_CHARS_MAX: usize = 2_000;
 /// The most args of a job that the panel shows.
 const ARGS_MAX: usize = 40;
 /// The longest value of an arg, in characters.
@@ -66,7 +62,7 @@ pub(super) fn blocks(shown: &Shown, tries: &Tries<'_>, address: &Address, bytes_
     let mut blocks = vec![Block::new("job", content)];
     // An approval has no output.
     if let Some(opened) = opened.filter(|_| found.job.called != "approval") {
-        blocks.push(lines(shown, opened, address, bytes_max));
+        blocks.push(try_output::block(shown, opened, address, bytes_max));
     }
     blocks
 }
@@ -187,74 +183,6 @@ fn values(id: &str, title: &str, args: &Map<String, Value>, is_open: bool) -> Ma
                 }
             }
             @if args.len() > ARGS_MAX { p.dim { "and " (args.len() - ARGS_MAX) " more" } }
-        }
-    }
-}
-
-fn lines(shown: &Shown, tried: &JobTry, address: &Address, bytes_max: usize) -> Block {
-    let id = format!("out-{}-{}", tried.job, tried.try_no);
-    let read = match &shown.job_output {
-        Ok(lines) => lines,
-        Err(reason) => return Block::new(id, failure(reason)),
-    };
-    let wanted = |line: &&JobOutputLine| address.stream.is_none_or(|stream| line.stream == stream);
-    let chosen: Vec<&JobOutputLine> = read.iter().filter(wanted).collect();
-    let texts: Vec<String> = chosen.iter().map(|line| shortened(&line.text, LINE_CHARS_MAX)).collect();
-    let first = first_fitting(texts.iter().map(String::as_str), bytes_max);
-    let lines: Vec<OutputLine<'_>> = chosen[first..]
-        .iter()
-        .zip(&texts[first..])
-        .map(|(line, text)| OutputLine {
-            at: line.at,
-            instance: None,
-            text,
-            is_stderr: line.stream == OutputStream::Stderr,
-            look: line_look(tried, line),
-        })
-        .collect();
-    let request = &shown.request.id;
-    let raw = format!("/cluster/v1/requests/{request}/jobs/{}/output?try={}", tried.job, tried.try_no);
-    let end = html! {
-        @match (tried.finished_at, lines.is_empty()) {
-            (None, true) => "No output yet.",
-            (None, false) => "New lines follow.",
-            (Some(_), true) => "The try ended without output.",
-            (Some(_), false) => "The try has ended.",
-        }
-        @if first > 0 { " These are the last lines; Raw has all that are kept." }
-    };
-    output(&id, &lines, streams(address), Some(&raw), end)
-}
-
-/// The lines that a failed try has written to stderr are probably its error.
-pub(super) fn line_look(tried: &JobTry, line: &JobOutputLine) -> Option<Look> {
-    (is_failure(tried) && line.stream == OutputStream::Stderr).then_some(Look::Bad)
-}
-
-/// The place of the first line from which on all lines fit into a page.
-pub(super) fn first_fitting<'a>(
-    lines: impl DoubleEndedIterator<Item = &'a str> + ExactSizeIterator,
-    bytes_max: usize,
-) -> usize {
-    let (count, mut bytes) = (lines.len(), 0);
-    let fitting = lines.rev().take_while(|line| {
-        bytes += line.len() + LINE_BYTES;
-        bytes <= bytes_max
-    });
-    count - fitting.count()
-}
-
-/// The choice between the streams of a try.
-fn streams(address: &Address) -> Markup {
-    let choices = [None, Some(OutputStream::Stdout), Some(OutputStream::Stderr)];
-    html! {
-        nav.streams aria-label="Streams" {
-            @for stream in choices {
-                @let link = Address { stream, ..address.clone() };
-                a href=(link) aria-current=[(stream == address.stream).then_some("page")] {
-                    (stream.map_or("stdout + stderr", OutputStream::name))
-                }
-            }
         }
     }
 }

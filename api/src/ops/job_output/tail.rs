@@ -1,0 +1,66 @@
+//! The last part of both streams of a try, and the place of the output before it.
+
+use capstan_model::{
+    ids::{NodeId, RequestId},
+    requests::{archive::JobLog, job::JobState, output::STREAM_BYTES_MAX},
+};
+use capstan_types::cluster::JobOutputLine;
+
+use super::lines::Lines;
+use crate::context::ports::{JobOutputPiece, JobOutputPlace, OutputStream};
+
+pub(super) struct TryTail {
+    /// The machine with the log, and the request with the job. `None` if no log can be found.
+    pub(super) origin: Option<(NodeId, RequestId)>,
+    /// Only the log has the output before this place.
+    pub(super) start: JobOutputPlace,
+    content: Content,
+}
+
+enum Content {
+    Running(Vec<JobOutputPiece>),
+    Ended(Box<JobLog>),
+}
+
+impl TryTail {
+    pub(super) fn of_running(origin: (NodeId, RequestId), pieces: Vec<JobOutputPiece>) -> Self {
+        let start =
+            |stream| pieces.iter().find(|piece| piece.stream == stream).map_or(0, |piece| piece.start);
+        let start =
+            JobOutputPlace { stdout: start(OutputStream::Stdout), stderr: start(OutputStream::Stderr) };
+        Self { origin: Some(origin), start, content: Content::Running(pieces) }
+    }
+
+    pub(super) fn of_ended(origin: Option<(NodeId, RequestId)>, log: JobLog) -> Self {
+        let kept = [log.stdout.kept(), log.stderr.kept()];
+        let start = JobOutputPlace { stdout: kept[0].dropped, stderr: kept[1].dropped };
+        let longest = kept.iter().map(|kept| kept.dropped + kept.text.len() as u64).max().unwrap_or(0);
+        // A try that was lost with its node has reported no output, but the machine may be back.
+        let may_be_lost = longest == 0 && log.state != JobState::Complete;
+        let origin = origin.filter(|_| may_be_lost || longest > STREAM_BYTES_MAX as u64);
+        Self { origin, start, content: Content::Ended(Box::new(log)) }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.content, Content::Ended(_))
+    }
+
+    /// Whether output is missing between a place and this tail.
+    pub(super) fn is_beyond(&self, place: JobOutputPlace) -> bool {
+        place.stdout < self.start.stdout || place.stderr < self.start.stderr
+    }
+
+    /// Whether a reader at this place should ask for the log.
+    pub(super) fn needs_log(&self, place: JobOutputPlace) -> bool {
+        // The archive has neither times nor the order of the streams, so a log is read to its end.
+        self.has_ended() || self.is_beyond(place)
+    }
+
+    /// Adds the lines that were not read yet.
+    pub(super) fn add_to(&self, lines: &mut Lines, to: &mut Vec<JobOutputLine>) {
+        match &self.content {
+            Content::Running(pieces) => lines.take(pieces, to),
+            Content::Ended(log) => lines.take_rest(&log.stdout, &log.stderr, to),
+        }
+    }
+}

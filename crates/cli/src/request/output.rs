@@ -1,0 +1,121 @@
+//! The lines of a try, each once: from its entry in the log of the request, or from a stream that may break.
+
+use capstan_client::{
+    CallError, Client, JobOutputQuery, JobOutputStream,
+    cluster::JobOutputLine,
+    receptor::OutputStream,
+    spin_cycle::{JobLogEntry, State},
+};
+
+use super::log::Log;
+use crate::failure::Failure;
+
+/// How often the output of an ended try is read again after its stream broke.
+const RECONNECTS_MAX: u32 = 3;
+
+/// Counts the lines of a try, so that a second stream does not repeat them. The order of standard output and
+/// standard error may differ between two streams, so each has its own count.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct SeenLines {
+    shown: [u64; 2],
+    read: [u64; 2],
+}
+
+impl SeenLines {
+    pub(super) fn is_new(&mut self, line: &JobOutputLine) -> bool {
+        let stream = usize::from(line.stream == OutputStream::Stderr);
+        let (shown, read) = (&mut self.shown[stream], &mut self.read[stream]);
+        if line.is_note {
+            // A gap has an unknown number of lines. Repeating some is better than skipping new ones.
+            *shown = *read;
+            return true;
+        }
+        *read += 1;
+        let is_new = *read > *shown;
+        *shown = (*shown).max(*read);
+        is_new
+    }
+
+    /// Prepares for a stream that begins at the first line again.
+    pub(super) fn rewind(&mut self) {
+        self.read = [0; 2];
+    }
+}
+
+pub(super) async fn open(
+    log: &Log,
+    client: &Client,
+    job: &str,
+    try_no: u64,
+    follow: bool,
+) -> Result<JobOutputStream, CallError> {
+    let query = JobOutputQuery { try_no: Some(try_no), follow, ..JobOutputQuery::default() };
+    match &log.grep {
+        Some(pattern) => client.search_job_output(&log.id, job, query, pattern).await,
+        None => client.job_output(&log.id, job, query).await,
+    }
+}
+
+/// Passes the lines of an ended try to `show`, except those that were `seen`.
+pub(super) async fn of_ended(
+    log: &Log,
+    client: &Client,
+    entry: &JobLogEntry,
+    seen: &mut SeenLines,
+    mut show: impl FnMut(JobOutputLine) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    if !needs_stream(log, entry) && *seen == SeenLines::default() {
+        for (stream, text) in [(OutputStream::Stdout, &entry.stdout), (OutputStream::Stderr, &entry.stderr)] {
+            text.lines().try_for_each(|text| show(JobOutputLine::new(stream, text.to_owned())))?;
+        }
+        return Ok(());
+    }
+    seen.rewind();
+    let mut opened = open(log, client, &entry.job_id, entry.try_no, false).await?;
+    let mut reconnects = 0;
+    loop {
+        match opened.next().await {
+            Ok(Some(line)) => {
+                if seen.is_new(&line) {
+                    show(line)?;
+                }
+            }
+            Ok(None) => return Ok(()),
+            Err(error) if reconnects == RECONNECTS_MAX => return Err(error.into()),
+            Err(_) => {
+                reconnects += 1;
+                seen.rewind();
+                opened = open(log, client, &entry.job_id, entry.try_no, false).await?;
+            }
+        }
+    }
+}
+
+fn needs_stream(log: &Log, entry: &JobLogEntry) -> bool {
+    let is_empty = entry.stdout.is_empty() && entry.stderr.is_empty();
+    // A try that was lost with its node has reported no output, but the machine may be back.
+    let may_be_lost = is_empty && entry.state != State::Complete;
+    entry.truncated
+        || may_be_lost && (log.raw || log.only().is_some())
+        || log.grep.is_some() && (may_be_lost || !is_empty)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_stream_repeats_no_line_before_a_gap_and_skips_none_after_it() {
+        let mut seen = SeenLines::default();
+        // Digits are lines of standard error, and a dash is a gap.
+        let line = |text: char| match text {
+            '-' => JobOutputLine::note(OutputStream::Stdout, text.into()),
+            '0'..='9' => JobOutputLine::new(OutputStream::Stderr, text.into()),
+            _ => JobOutputLine::new(OutputStream::Stdout, text.into()),
+        };
+        for (stream, new) in [("a1b", "a1b"), ("a", ""), ("abc12", "c2"), ("a-yz123", "-yz3")] {
+            seen.rewind();
+            assert_eq!(stream.chars().filter(|text| seen.is_new(&line(*text))).collect::<String>(), new);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The output of the open try: its last lines, or the first matches of a search in all of it.
+
+use capstan_types::{
+    cluster::{JobOutputLine, JobTry},
+    receptor::OutputStream,
+};
+use maud::{Markup, html};
+
+use super::{Shown, address::Address, steps::is_failure};
+use crate::{
+    page::Block,
+    pages::text::shortened,
+    parts::{Look, OutputLine, failure, output_with_search},
+};
+
+/// The most lines of output that are read for one try.
+pub const LINES_MAX: usize = 400;
+/// The markup of a line of output beside its text, in bytes.
+const LINE_BYTES: usize = 140;
+/// The longest line of output, in characters.
+const LINE_CHARS_MAX: usize = 2_000;
+/// The pattern that matches every line.
+const EVERY_LINE: &str = "^";
+
+/// The lines take at most `bytes_max` of the page.
+pub(super) fn block(shown: &Shown, tried: &JobTry, address: &Address, bytes_max: usize) -> Block {
+    let is_search = address.grep.is_some();
+    let id = format!("{}-{}-{}", if is_search { "found" } else { "out" }, tried.job, tried.try_no);
+    let read = shown.job_output.as_deref().unwrap_or_default();
+    let wanted = |line: &&JobOutputLine| address.stream.is_none_or(|stream| line.stream == stream);
+    let chosen: Vec<_> =
+        read.iter().filter(wanted).map(|line| (line, shortened(&line.text, LINE_CHARS_MAX))).collect();
+    let texts = chosen.iter().map(|(_, text)| text.as_str());
+    let fitting = if is_search {
+        &chosen[..chosen.len() - first_fitting(texts.rev(), bytes_max)]
+    } else {
+        &chosen[first_fitting(texts, bytes_max)..]
+    };
+    let lines: Vec<OutputLine<'_>> = fitting
+        .iter()
+        .map(|(line, text)| OutputLine {
+            at: line.at,
+            instance: None,
+            text,
+            is_stderr: line.stream == OutputStream::Stderr,
+            look: line_look(tried, line),
+        })
+        .collect();
+    let is_cut = !is_search && read.iter().any(|line| line.is_note);
+    let has_more = is_cut || read.len() >= LINES_MAX || fitting.len() < chosen.len();
+    let end = match &shown.job_output {
+        Ok(_) => end(tried, address, lines.is_empty(), has_more),
+        Err(reason) => failure(reason),
+    };
+    output_with_search(&id, &lines, tools(shown, tried, address), None, end)
+}
+
+/// The choice of streams, the search field and the download.
+fn tools(shown: &Shown, tried: &JobTry, address: &Address) -> Markup {
+    let (request, job, try_no) = (&shown.request.id, &tried.job, tried.try_no);
+    let file = format!("/cluster/v1/requests/{request}/jobs/{job}/output?try={try_no}&download");
+    let kept = address.parameters().filter(|(name, _)| *name != "grep");
+    html! {
+        (streams(address))
+        form role="search" aria-label="Output" {
+            @for (name, value) in kept { input type="hidden" name=(name) value=(value); }
+            input type="search" id="find-grep" name="grep" value=[address.grep.as_deref()]
+                placeholder="Search (regex)" aria-label="Search the whole output with a regular expression";
+        }
+        a href=(file) download { "Download" }
+    }
+}
+
+/// Says which lines these are, and leads to the others.
+fn end(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> Markup {
+    let searching = |grep: Option<&str>| Address { grep: grep.map(str::to_owned), ..address.clone() };
+    html! {
+        @if address.grep.is_some() {
+            @if is_empty { "No line matches. " }
+            @if has_more { "More lines follow these; the download has all. " }
+            a href=(searching(None)) { "Show the last lines" }
+        } @else {
+            @match (tried.finished_at, is_empty && !has_more) {
+                (None, true) => "No output yet.",
+                (None, false) => "New lines follow.",
+                (Some(_), true) => "The try ended without output.",
+                (Some(_), false) => "The try has ended.",
+            }
+            @if has_more {
+                " These are the last lines; search and download cover the whole output. "
+                a href=(searching(Some(EVERY_LINE))) { "Show the first lines" }
+            }
+        }
+    }
+}
+
+/// The lines that a failed try has written to stderr are probably its error.
+pub(super) fn line_look(tried: &JobTry, line: &JobOutputLine) -> Option<Look> {
+    if line.is_note {
+        return Some(Look::Idle);
+    }
+    (is_failure(tried) && line.stream == OutputStream::Stderr).then_some(Look::Bad)
+}
+
+/// The place of the first line from which on all lines fit into a page.
+pub(super) fn first_fitting<'a>(
+    lines: impl DoubleEndedIterator<Item = &'a str> + ExactSizeIterator,
+    bytes_max: usize,
+) -> usize {
+    let (count, mut bytes) = (lines.len(), 0);
+    let fitting = lines.rev().take_while(|line| {
+        bytes += line.len() + LINE_BYTES;
+        bytes <= bytes_max
+    });
+    count - fitting.count()
+}
+
+/// The choice between the streams of a try.
+fn streams(address: &Address) -> Markup {
+    let choices = [None, Some(OutputStream::Stdout), Some(OutputStream::Stderr)];
+    html! {
+        nav.streams aria-label="Streams" {
+            @for stream in choices {
+                @let link = Address { stream, ..address.clone() };
+                a href=(link) aria-current=[(stream == address.stream).then_some("page")] {
+                    (stream.map_or("stdout + stderr", OutputStream::name))
+                }
+            }
+        }
+    }
+}
