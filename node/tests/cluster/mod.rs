@@ -25,6 +25,7 @@ mod exec;
 mod followed_events;
 mod freeze;
 mod image_tags;
+mod job_logs;
 mod job_output;
 mod jobs_and_nodes;
 mod launcher;

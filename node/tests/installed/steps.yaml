@@ -15,6 +15,12 @@ steps:
 #$ prints " on $MACHINE" start
 #$ prints 'Shows who runs a step' api "/ui/start/$ID"
 
+--- # long-output
+secrets: {PASSWORD: rows/password}
+steps:
+  build: echo "first $PASSWORD"; seq 200000
+#$ test "$(start | grep -c '^build | [0-9]*$')" = 200000
+
 --- # args
 args:
   version: {pattern: '\d+\.\d+', description: The version}
