@@ -153,6 +153,7 @@ const OF_VOLUMES: &[&str] = &[
     "a cell deletes the directory of a removed volume",
     "a job with an image gets a machine",
     "a pull fails",
+    "a step with services gets a machine",
     "a step of a workspace waits for memory",
     "a volume moves",
     "an instance waits for the end of one with its volume or its port",

@@ -78,9 +78,11 @@ pub(super) fn task(rng: &mut SmallRng, volume: &str) -> Value {
 /// The body of an ad hoc run, in which one step or all have an image.
 pub(super) fn run(rng: &mut SmallRng) -> Value {
     let of_all = if rng.random_bool(0.5) { "image: alpine\n" } else { "" };
+    let with_service = "  s: {run: [work, '300', '0'], needs: [], idempotent: true, services: {db: {image: db, ports: [1]}}}\n";
+    let last = if rng.random_bool(0.5) { with_service } else { "" };
     let steps = "steps:
   a: {run: [work, '300', '0'], idempotent: true}
   b: {run: [work, '900', '0'], idempotent: true, image: busybox}
 ";
-    json!({ "spec": "own.yaml", "files": [{ "path": "own.yaml", "text": format!("{of_all}{steps}") }] })
+    json!({ "spec": "own.yaml", "files": [{ "path": "own.yaml", "text": format!("{of_all}{steps}{last}") }] })
 }

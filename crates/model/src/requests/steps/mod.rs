@@ -331,7 +331,9 @@ impl Step {
     fn needs_images(&self, has_default: bool) -> bool {
         let has_image = has_default || self.environment.image.is_some();
         match &self.action {
-            Action::Script(_) | Action::Program(_) => has_image || !self.services.is_empty(),
+            Action::Script(_) | Action::Program(_) => {
+                has_image || !self.services.is_empty() && !crate::mutant!("services-need-no-images")
+            }
             _ => self.inner().iter().any(|inner| inner.needs_images(has_image)),
         }
     }
