@@ -1,10 +1,19 @@
 # Each file of examples/, unchanged. table.rs describes this file.
 
 --- # specs/build-and-test.yaml
-#$ cp -r node/tests/installed/project "$DIR/"
-#$ on s1 sh -ec "cd $DIR/project; git init -qb main; git add .; git -c user.name=Ann -c user.email=ann@example.com commit -qm Sum; git update-server-info"
-#$ cp "$DIR"/project/.git/info/refs{,'?service=git-upload-pack'}
+#$ serve_project
 #$ prints 'all tests passed' request build-and-test "url=http://10.0.0.1:8000/$ID/project/.git"
+
+--- # ci/ci.yaml
+#$ serve_project
+#$ commit=$(cut -f1 "$DIR/project/.git/info/refs") url=http://10.0.0.1:8000/$ID/project/.git
+#$ body=$(jq -n --arg after "$commit" --arg url "$url" '{ref: "refs/heads/fix/sum", $after, repository: {clone_url: $url}}')
+#$ push() { get --insecure -H 'Authorization: Bearer correct-horse' -d "$body" https://10.0.0.13:8641/cluster/v1/hooks/ci/push | jq -er .id; }
+#$ first=$(push); second=$(push)
+#$ for id in "$first" "$second"; do capstan request wait "$id" || { capstan request log "$id"; false; }; done
+#$ prints "fix/sum ${commit::8}" capstan request ls --type ci
+#$ (cd "$DIR"; capstan request download "$second" test)
+#$ grep -r --include=report.xml 'sum 5' "$DIR"
 
 --- # specs/test.yaml
 #$ request test sleepTime=10

@@ -74,6 +74,24 @@ get() {
   curl --silent --show-error --fail --max-time 10 "$@"
 }
 
+# Serves project/ as a git repository at http://10.0.0.1:8000/$ID/project/.git.
+serve_project() {
+  cp -r node/tests/installed/project "$DIR/"
+  on s1 sh -ec "cd $DIR/project; git init -qb main; git add .; git -c user.name=Ann -c user.email=ann@example.com commit -qm Sum; git update-server-info"
+  cp "$DIR"/project/.git/info/refs{,'?service=git-upload-pack'}
+}
+
+# Prints the ids of the processes on the machine of the row that launch containers for the request $1.
+launchers() {
+  # shellcheck disable=SC2016 # for the shell there
+  on "$MACHINE" sh -c 'for p in $(grep -lx capstan-launch /proc/[0-9]*/comm | cut -d/ -f3); do
+    if grep -qz "^CAPSTAN_REQUEST_ID=$0" "/proc/$p/environ"; then echo "$p"; fi; done 2>/dev/null' "$1"
+}
+
+kill_launchers() {
+  on "$MACHINE" sh -c "kill -KILL $(launchers "$1" | xargs)"
+}
+
 # Reads a path of the API as the admin.
 api() {
   get --insecure --header "Authorization: Bearer $(on s1 cat /var/lib/capstan/admin-token)" "https://10.0.0.11:8641$1"
@@ -114,7 +132,10 @@ end_process() {
 prepare_cluster() {
   restart_as_in_the_manual
   printf correct-horse | capstan secret put rows/password
-  cp -r examples/specs/* node/tests/installed/specs/* "$SPECS"
+  printf correct-horse | capstan secret put ci/hook
+  cp -r examples/{specs,ci}/* node/tests/installed/specs/* "$SPECS"
+  # A host with cgroup v1 has no controllers for its machines.
+  on w1 grep -qw memory /sys/fs/cgroup/cgroup.controllers || sed -i /memory_mb/d "$SPECS/ci.yaml"
   capstan spec push --yes "$SPECS" >/dev/null
   capstan lrp apply - <<<'{name: site, image: web, cell: cell-3, network: {name: rows}, update: {healthy_for: 1s}}'
 }

@@ -84,6 +84,38 @@ steps:
   show: test $KIND = image || test "$(stat -c %a key public team private key.a new.a | xargs)" = '600 644 664 700 600 644'
 #$ start
 
+--- # owners
+workspace: true
+steps:
+  make: touch key script && chmod 600 key && chmod 644 script
+  as_app:
+    image: web
+    run: |
+      test "$(stat -c '%U %a' key script | xargs)" = 'app 600 app 644'
+      chmod 755 script && touch -d 2001-01-01 script
+  # The images have no git, but they have its libraries.
+  git:
+    if: "'$KIND' == 'host'"
+    env: {EMAIL: ann@example.com, GIT_AUTHOR_NAME: Ann, GIT_COMMITTER_NAME: Ann}
+    steps:
+      init: cp /usr/bin/git . && git init -q && git add key && git commit -qm Key
+      not_root: {image: "redis:7", run: ./git add script && ./git commit -qm Script}
+      side_by_side: {each: [a, b], image: "redis:7", run: ./git tag "$item"}
+      on_host: git gc -q && git diff --exit-code a b
+      waiting: {image: busybox, run: "touch waits; until test -e seen; do sleep 0.1; done"}
+      anew: {needs: [on_host], image: "redis:7", run: "until test -e waits; do sleep 0.1; done; rm -rf .git; ./git init -q"}
+      beside: {needs: [anew], run: "trap 'touch seen' EXIT; test ! -O .git; git add script"}
+  killed:
+    image: busybox
+    run: touch left && chmod 600 left && echo hanging >>"$CAPSTAN_STATUS" && sleep 600
+    continue_on_error: true
+  after: chmod 640 left && touch new && echo $(stat -c '%a %y' script)
+#$ id=$(detach "$ID")
+#$ await prints hanging capstan request show "$id"
+#$ kill_launchers "$id"
+#$ capstan request wait "$id"
+#$ prints '755 2001' capstan request log "$id"
+
 --- # group
 steps:
   group:
@@ -196,6 +228,60 @@ steps:
   member: wget -qO- http://site:8080/
   stranger: {network: other, run: "! wget -T 2 -qO- http://site:8080/"}
 #$ prints hello start
+
+--- # services
+secret_files: {key: rows/password}
+env: {GET: "${{ 'curl -fsS' if '$KIND' == 'host' else 'wget -qO-' }}"}
+steps:
+  both:
+    each: [a, b]
+    services:
+      site:
+        image: busybox
+        env: {WORD: "${{ item }}"}
+        command: [sh, -c, 'echo "$WORD" >/www/word; httpd -f -h /www']
+        ports: [80]
+        health: {command: [test, -e, /www/word]}
+      mirror:
+        image: busybox
+        command: [sh, -c, 'httpd -h /www; until wget -O /word site/word; do sleep 0.1; done; mv /word /www; sleep 600']
+        health: {http: /word, port: 80}
+    run: |
+      test "$($GET site/word) $($GET mirror/word)" = "$item $item"
+      test "$($GET 10.0.0.1:8000/$ID/outside) $(cat "$CAPSTAN_SECRETS/key")" = "reached correct-horse"
+      test $KIND = image || { test "$(id -un)" = capstan-work && grep -P '^CapEff:\t0+$' /proc/self/status; }
+  # This network has an LRP with the name of the service, which listens on 8080.
+  member:
+    image: busybox
+    network: rows
+    services: {site: {image: web, command: [-p, 80], health: {tcp: 80}}}
+    run: wget -qO- site && test "$(nslookup -type=a site | grep -c ^Name)" = 1
+#$ echo reached >"$DIR/outside"
+#$ start
+
+--- # bad-services
+args: {image: busybox, script: , within: long}
+secrets: {PASSWORD: rows/password}
+env: {GET: "${{ 'curl -s' if '$KIND' == 'host' else 'wget -qO-' }}"}
+steps:
+  hasty:
+    if: args.within == 'short'
+    services: {db: {image: busybox, command: [sleep, 600], ports: [80], start_timeout: 1s}}
+    run: "true"
+  use:
+    services: {db: {image: "${{ args.image }}", command: [sh, -c, "${{ args.script }}"], ports: [80]}}
+    run: $GET "db/$PASSWORD" || true; echo hanging >>"$CAPSTAN_STATUS"; sleep 600
+#$ fails 'service db was not healthy after 1 s' start script= within=short
+#$ fails 'service db: cannot pull' start script= image=missing
+#$ fails 'service db exited with status 0' start script=true
+#$ fails 'service db: no licence' start script='seq 100000; echo no licence; exit 3'
+#$ fails 'service db: .*url:/\*\*\*' start script='httpd -fvv 2>/log & until grep url: /log; do sleep 0.1; done; exit 4'
+#$ id=$(detach "$ID" script='httpd -f')
+#$ await prints hanging capstan request show "$id"
+#$ prints . launchers "$id"
+#$ capstan request stop "$id"
+#$ fails STOPPED capstan request wait "$id"
+#$ not prints . launchers "$id"
 
 --- # triggers
 args: {cause: }
