@@ -160,7 +160,19 @@ function followLink(event, link) {
   if (isInPage || (!isPage && !ownToken())) return;
   event.preventDefault();
   if (isPage) visit(address, ASKED);
+  else if (link.hasAttribute("download")) download(address).catch(showLost);
   else showText(address);
+}
+
+// Saves a file that the browser cannot fetch itself, because only this tab has the token.
+async function download(address) {
+  const response = await call(address);
+  if (!response.ok) throw new Error(await messageOf(response));
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(new Blob([await response.blob()], { type: "application/octet-stream" }));
+  link.download = response.headers.get("Content-Disposition")?.match(/filename="(.*?)"/)?.[1] ?? "";
+  link.click();
+  URL.revokeObjectURL(link.href);
 }
 
 // Shows the answer of a call, such as a whole output, always as plain text: HTML would run with the rights

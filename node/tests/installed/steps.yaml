@@ -19,7 +19,7 @@ steps:
 secrets: {PASSWORD: rows/password}
 steps:
   build: echo "first $PASSWORD"; seq 200000
-#$ test "$(start | grep -c '^build | [0-9]*$')" = 200000
+#$ id=$(detach "$ID") && capstan request wait "$id" && capstan request log "$id" --raw | cmp - <(echo 'first ***'; seq 200000)
 
 --- # args
 args:
