@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use capstan_model::{
+    blobs::{BlobError, BlobId},
     cluster::members::Authority,
     ids::{JobId, NodeId, RequestId, TryNo},
     requests::{
@@ -21,7 +22,7 @@ use capstan_model::{
 use capstan_raft_store::peer::PeerError;
 pub use capstan_types::cluster::ClusterStatus;
 use capstan_types::cluster::{Diagnosis, ImagePull, UsageHistory};
-use futures::future::BoxFuture;
+use futures::{future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -32,6 +33,12 @@ pub use self::{
     secret_keys::{KeyError, SecretKeys},
 };
 pub use crate::http::error::{ExecError, OutputError, SecretError};
+
+/// Reads blobs from any server that has them.
+pub trait BlobReader: Send + Sync + 'static {
+    /// The last chunk comes only if the whole content matches its id.
+    fn read(&self, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>>;
+}
 
 /// Provides the specs of this node, which are in use until the cluster has its own.
 pub trait Workflows: Send + Sync + 'static {

@@ -47,7 +47,7 @@ async fn run_all(tools: Tools) {
     let changes = StateChanges::of(&tools.cluster);
     let leading = leader::run(tools.clone(), changes);
     let (cluster, keys, entropy) = (tools.cluster.clone(), tools.secret_keys.clone(), tools.entropy.clone());
-    let link = Arc::new(ServerLink::new(cluster, keys, entropy));
+    let link = Arc::new(ServerLink::new(cluster, keys, tools.blobs.clone(), entropy));
     let host = HostTools {
         link: link.clone(),
         executor: tools.executor.clone(),

@@ -15,7 +15,7 @@ use capstan_raft_store::{
 use super::alarm::Alarm;
 use crate::{
     actors::callbacks::Callbacks,
-    net::gateway::Roster,
+    net::{blobs::BlobStore, gateway::Roster},
     work::{cell::CellTools, executor::Executor, jobs::JobTypes},
 };
 
@@ -33,6 +33,7 @@ pub struct Tools {
     /// For child requests and triggers.
     pub specs: Arc<SpecsInUse>,
     pub secret_keys: Arc<dyn SecretKeys>,
+    pub blobs: BlobStore,
     /// For waits, and for the times in reports.
     pub clock: Arc<dyn Clock>,
     /// `None` if this node is not a cell.

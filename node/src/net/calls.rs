@@ -11,6 +11,7 @@ use capstan_api::ports::{
 };
 use capstan_model::{
     auth::Author,
+    blobs::{BlobError, BlobId},
     ids::{NodeId, RequestId},
     secrets::{Key, KeyId},
 };
@@ -83,6 +84,13 @@ pub const INSPECT_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCa
 pub const READ_TAGGED_OUTPUT: PeerCall<TaggedQuery, Result<(OutputPage, Vec<u8>), String>> =
     PeerCall::new(30, 28);
 pub type TaggedQuery = (ReadOutput, Option<String>, Option<u32>);
+
+/// Reads a chunk of a blob at an offset, from the copy of a server. Servers know this call and the next one from
+/// [`capstan_model::machine::versions::V5`] on.
+pub const READ_BLOB: PeerCall<(BlobId, u64), Result<Bytes, BlobError>> = PeerCall::new(46, 46);
+/// Makes a server copy a blob from the caller, once it has reached a log index. The reply says whether the copy is
+/// complete, or needs another call.
+pub const COPY_BLOB: PeerCall<(BlobId, u64), Result<bool, BlobError>> = PeerCall::new(47, 47);
 
 /// A call with a request of type `Q` and a reply of type `A`.
 pub struct PeerCall<Q, A> {

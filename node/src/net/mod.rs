@@ -4,8 +4,10 @@
 //! * [`worker`], [`gateway`]: the two ends of a worker's connection.
 //! * [`link`]: the assignment and the reports of a machine, over either.
 //! * [`calls`]: the numbers and types of RPCs. [`frame`], `exchange`: the bytes of all connections.
+//! * [`blobs`]: large files, which servers keep outside the log.
 //! * [`tls`]: keys and certificates. [`keyring`]: the keys of secrets. [`dns`]: healthy instances by name.
 
+pub mod blobs;
 pub mod calls;
 pub mod dns;
 mod exchange;

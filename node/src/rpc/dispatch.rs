@@ -18,6 +18,7 @@ use tracing::Instrument;
 
 use crate::{
     net::{
+        blobs::BlobStore,
         calls::{
             CREATE_EXEC, GET_KEY, HOST_NAME, IMAGE_PULLS, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS,
             PRUNE_JOB_LOGS, READ_EXEC, READ_JOB_LOG, READ_JOB_OUTPUT, READ_OUTPUT, READ_TAGGED_OUTPUT,
@@ -62,6 +63,7 @@ pub struct Dispatcher {
 pub struct ServerHandlers {
     /// For [`GET_KEY`] and [`STORE_KEY`].
     pub keyring: Keyring,
+    pub blobs: BlobStore,
     /// For the calls of other gateways.
     pub gateway: Gateway,
     /// For [`NODE_STATUS`], once this node serves HTTP.
@@ -129,7 +131,7 @@ impl ServerHandlers {
         if NODE_STATUS.read_request(message).is_some() {
             return Some(ready(node_status::of_this_node(self.api.get())).boxed());
         }
-        self.gateway.serve_call(from, message)
+        self.gateway.serve_call(from, message).or_else(|| self.blobs.serve_call(from, message))
     }
 }
 

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::refusal::PeerRefusal;
 
-/// One of the four connections between two nodes. They are separate so that slow traffic on one does not
+/// One of the connections between two nodes. They are separate so that slow traffic on one does not
 /// delay the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Channel {
@@ -40,10 +40,12 @@ pub enum Channel {
     Forward,
     /// Heartbeats of nodes, and calls before a cluster is founded.
     Heartbeat,
+    /// The content of blobs. Nodes know it from [`capstan_model::machine::versions::V5`] on.
+    Blob,
 }
 
 impl Channel {
-    pub const ALL: [Self; 4] = [Self::Raft, Self::Snapshot, Self::Forward, Self::Heartbeat];
+    pub const ALL: [Self; 5] = [Self::Raft, Self::Snapshot, Self::Forward, Self::Heartbeat, Self::Blob];
 }
 
 /// A call from one node to another. `wire.rs` has its bytes.

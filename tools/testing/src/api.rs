@@ -12,15 +12,16 @@ use bytes::Bytes;
 use capstan_api::{
     HEARTBEAT_AFTER, Parts,
     ports::{
-        Authorities, ClusterStatus, ExecAccepted, ExecError, ExecInput, ExecOutput, ExecResult, ExecSessions,
-        ExecStart, ImageTags, InstanceOutput, InstanceUsage, JobOutput, JobOutputPiece, JobOutputRead,
-        JobTypes, KeyError, LiveStatus, LogLines, MeasuredInstance, MetricsPage, NodeHealth, OtherNodes,
-        OutputError, OutputPage, OutputPlace, ReadJobLog, ReadJobOutput, ReadOutput, ResolveError, RpcError,
-        SecretKeys, SessionKey, TryStatus, Workflows,
+        Authorities, BlobReader, ClusterStatus, ExecAccepted, ExecError, ExecInput, ExecOutput, ExecResult,
+        ExecSessions, ExecStart, ImageTags, InstanceOutput, InstanceUsage, JobOutput, JobOutputPiece,
+        JobOutputRead, JobTypes, KeyError, LiveStatus, LogLines, MeasuredInstance, MetricsPage, NodeHealth,
+        OtherNodes, OutputError, OutputPage, OutputPlace, ReadJobLog, ReadJobOutput, ReadOutput,
+        ResolveError, RpcError, SecretKeys, SessionKey, TryStatus, Workflows,
     },
 };
 use capstan_model::{
     auth::Author,
+    blobs::{BlobError, BlobId},
     cluster::members::{Authority, KeyHash},
     ids::{NodeId, RequestId},
     requests::{
@@ -34,7 +35,10 @@ use capstan_raft_store::{
     handle::ClusterHandle,
     ports::{Clock, Entropy},
 };
-use futures::future::{self, BoxFuture};
+use futures::{
+    future::{self, BoxFuture},
+    stream::{self, BoxStream},
+};
 
 /// The parts of an API for a node that has no specs, creates every job, runs no processes, reaches no other
 /// node, and is always ready. A test can replace some of them: `Parts { workflows, ..parts(…) }`.
@@ -57,6 +61,7 @@ pub fn parts(cluster: &ClusterHandle, clock: Arc<dyn Clock>, entropy: Arc<dyn En
         configuration: Default::default(),
         authorities: idle,
         secret_keys: Arc::new(FixedKeys::default()),
+        blobs: Arc::new(FixedBlobs::default()),
         clock,
         entropy,
         heartbeat_after: HEARTBEAT_AFTER,
@@ -82,6 +87,17 @@ impl SecretKeys for FixedKeys {
 
     fn create(&self) -> BoxFuture<'static, Result<Key, KeyError>> {
         Box::pin(std::future::ready(Ok(Self::key(self.0.fetch_add(1, Ordering::Relaxed)))))
+    }
+}
+
+/// The content of the blobs of a node without a blob store.
+#[derive(Default)]
+pub struct FixedBlobs(pub Vec<Bytes>);
+
+impl BlobReader for FixedBlobs {
+    fn read(&self, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>> {
+        let content = self.0.iter().find(|content| BlobId::of(content) == blob);
+        Box::pin(stream::iter([content.cloned().ok_or(BlobError::Lost)]))
     }
 }
 

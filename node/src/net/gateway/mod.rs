@@ -51,6 +51,7 @@ use self::{
     sessions::Sessions,
     wire::Wire,
 };
+use crate::net::blobs::BlobStore;
 
 /// The most reports of all workers that a gateway proposes at the same time. The others wait in turn.
 const REPORTS_MAX: usize = 1_024;
@@ -78,6 +79,7 @@ pub struct GatewayParts {
     /// Reaches the other servers.
     pub transport: Arc<dyn Transport>,
     pub secret_keys: Arc<dyn SecretKeys>,
+    pub blobs: BlobStore,
     pub clock: Arc<dyn Clock>,
     pub entropy: Arc<dyn Entropy>,
     pub timing: Timing,

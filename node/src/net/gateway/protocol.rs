@@ -12,6 +12,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use capstan_api::ports::SecretError;
 use capstan_model::{
+    blobs::BlobError,
     ids::{DiskId, Incarnation},
     placement::assignment::{Assignment, Difference, Report},
     processes::lrp::endpoints::Table,
@@ -24,7 +25,10 @@ use capstan_raft_store::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::net::link::Reported;
+use crate::net::{
+    blobs::{BlobCall, BlobReply},
+    link::Reported,
+};
 
 /// The most requests of a worker that await their responses.
 pub const REQUESTS_MAX: usize = 32;
@@ -107,6 +111,8 @@ pub enum Request {
     Secret(SecretName),
     /// The endpoints of a name.
     Endpoints(String),
+    /// Since version 5.
+    Blob(BlobCall),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -118,6 +124,7 @@ pub enum Response {
     Endpoints(Table),
     /// Another attempt may succeed. A report may have been committed nevertheless.
     Failed(String),
+    Blob(Result<BlobReply, BlobError>),
 }
 
 /// Why a gateway ends a connection.

@@ -6,9 +6,10 @@
 use std::{future::pending, mem, sync::Arc, time::Duration};
 
 use capstan_model::{
+    blobs::BlobError,
     failpoint,
     ids::Incarnation,
-    machine::rejection::Rejection,
+    machine::{rejection::Rejection, state::State},
     mutant,
     placement::assignment::{Assignment, REPORT_BYTES_MAX, Report},
     requests::command::TryId,
@@ -23,7 +24,10 @@ use super::{
     protocol::{REQUESTS_MAX, Request, Response},
     wire::WireError,
 };
-use crate::net::link::{self, Reported};
+use crate::net::{
+    blobs::BlobCall,
+    link::{self, Reported},
+};
 
 /// A worker may send 100 requests a second.
 const REQUEST_EVERY: Duration = Duration::from_millis(10);
@@ -82,6 +86,8 @@ impl Request {
         match self {
             Self::Report(Report::TryEnded { .. }) | Self::Secret(_) | Self::Endpoints(_) => 1,
             Self::Report(_) => SMALL_REPORT_WEIGHT,
+            // Chunks do not enter the log. The rate of requests bounds a worker to 50 MiB a second.
+            Self::Blob(_) => 0,
         }
     }
 }
@@ -139,6 +145,10 @@ impl Shared {
             Request::Report(report) => self.report(from, report).await,
             Request::Secret(name) => self.secret(from, &sent, &name).await,
             Request::Endpoints(name) => self.endpoints(from, &name),
+            Request::Blob(call) if self.may_call(from, &sent, &call) => {
+                Ok(Response::Blob(self.parts.blobs.serve(call).await))
+            }
+            Request::Blob(_) => Ok(Response::Blob(Err(BlobError::NotAssigned))),
         };
         response.unwrap_or_else(Response::Failed)
     }
@@ -177,7 +187,15 @@ impl Shared {
         (!runs).then(|| (Reported::Rejected(Rejection::TryOver { job, try_no }), view.index()))
     }
 
-    /// The newest state decides, because a worker that does not read could keep an old assignment.
+    /// A worker reads only the inputs of its tries, and uploads only for tries with artifacts.
+    fn may_call(&self, from: Incarnation, sent: &Assignment, call: &BlobCall) -> bool {
+        let assigned = trusted_with(self.parts.cluster.view().state(), from, sent);
+        assigned.tries.values().any(|given| match call {
+            BlobCall::Put { request, .. } => given.id.request == *request && given.job.has_artifacts(),
+            BlobCall::Read { blob, .. } => given.job.inputs().any(|input| input == *blob),
+        }) || mutant!("any-blob-served")
+    }
+
     async fn secret(
         &self,
         from: Incarnation,
@@ -186,8 +204,7 @@ impl Shared {
     ) -> Result<Response, String> {
         let view = self.parts.cluster.view();
         let state = view.state();
-        let is_trusted = state.workers.get(from.node).is_some_and(|worker| !worker.is_revoked);
-        if !is_trusted || !sent.refreshed(state, from).has_secret(name) {
+        if !trusted_with(state, from, sent).has_secret(name) {
             return Err(format!("no work of worker {} uses the secret {name}", from.node));
         }
         Ok(Response::Secret(self.parts.secret_keys.reveal(state, name).await))
@@ -200,4 +217,11 @@ impl Shared {
         let seed = xxhash_rust::xxh3::xxh3_64(&from.node.0.to_le_bytes());
         Ok(Response::Endpoints(table.window(name, seed, WINDOW_MAX)))
     }
+}
+
+/// The work whose secrets and blobs a worker may use. The newest state decides, because a worker that does not read
+/// could keep an old assignment.
+fn trusted_with(state: &State, worker: Incarnation, sent: &Assignment) -> Assignment {
+    let is_trusted = state.workers.get(worker.node).is_some_and(|worker| !worker.is_revoked);
+    if is_trusted { sent.refreshed(state, worker) } else { Assignment::default() }
 }

@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_api::ports::SecretError;
 use capstan_model::{
+    blobs::BlobError,
     ids::Incarnation,
     machine::rejection::Rejection,
     placement::assignment::{Assignment, ForeignReport, Networks, Report},
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::server::{ServerLink, propose};
+use crate::net::blobs::{BlobCall, BlobReply};
 
 pub trait Link: Send + Sync {
     fn incarnation(&self) -> Incarnation;
@@ -41,6 +43,9 @@ pub trait Link: Send + Sync {
 
     /// The value of a secret. A worker gets only those that its assignment names, and keeps none.
     fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>>;
+
+    /// One attempt at a call to the blob store. A worker may use only the blobs of its assignment.
+    fn blob(&self, call: BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>>;
 }
 
 /// The final result of a report.

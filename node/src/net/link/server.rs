@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use capstan_api::ports::{SecretError, SecretKeys};
 use capstan_model::{
+    blobs::BlobError,
     ids::Incarnation,
     machine::state::State,
     placement::assignment::{Assignment, Networks, Report},
@@ -21,12 +22,14 @@ use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::watch;
 
 use super::{Link, LinkError, Reported};
+use crate::net::blobs::{BlobCall, BlobReply, BlobStore};
 
 /// Computes the assignment when an actor asks for it. So it is always as new as the state, and log entries about
 /// variables or other requests cost nothing.
 pub struct ServerLink {
     cluster: ClusterHandle,
     secret_keys: Arc<dyn SecretKeys>,
+    blobs: BlobStore,
     entropy: Arc<dyn Entropy>,
     newest: Mutex<Newest>,
     changes: watch::Sender<u64>,
@@ -41,8 +44,20 @@ struct Newest {
 }
 
 impl ServerLink {
-    pub fn new(cluster: ClusterHandle, secret_keys: Arc<dyn SecretKeys>, entropy: Arc<dyn Entropy>) -> Self {
-        Self { cluster, secret_keys, entropy, newest: Mutex::default(), changes: watch::Sender::new(0) }
+    pub fn new(
+        cluster: ClusterHandle,
+        secret_keys: Arc<dyn SecretKeys>,
+        blobs: BlobStore,
+        entropy: Arc<dyn Entropy>,
+    ) -> Self {
+        Self {
+            cluster,
+            secret_keys,
+            blobs,
+            entropy,
+            newest: Mutex::default(),
+            changes: watch::Sender::new(0),
+        }
     }
 
     /// Announces all changes but those of requests, until the store has ended.
@@ -114,6 +129,10 @@ impl Link for ServerLink {
     fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>> {
         let (view, keys) = (self.cluster.view(), Arc::clone(&self.secret_keys));
         async move { keys.reveal(view.state(), &name).await }.boxed()
+    }
+
+    fn blob(&self, call: BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> {
+        self.blobs.serve(call)
     }
 }
 

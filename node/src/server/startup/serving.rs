@@ -15,12 +15,13 @@ use super::{
     bootstrap::Founding,
     descriptors::Shares,
     preparing::{Prepared, Shown},
-    work,
+    storage, work,
 };
 use crate::{
     actors::{self, Alarm, BackupFirst, Tools, callbacks::HttpCallbacks, leader::liveness, traces},
     config::{Config, Start, telemetry::Metrics},
     net::{
+        blobs::{BlobStore, CHUNK_BYTES},
         gateway::{Gateway, GatewayParts},
         keyring::{KeyFile, Keyring},
         link::ServerLink,
@@ -78,9 +79,16 @@ impl Prepared {
             Keyring::open(keys, cluster.clone(), Arc::new(node.net.clone()), Arc::new(SystemEntropy));
         let keyring = keyring.map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
         tokio::spawn(keyring.clone().follow());
-        let gateway = start_gateway(&node, keyring.clone());
-        let handlers =
-            ServerHandlers { keyring: keyring.clone(), gateway: gateway.clone(), api: Arc::default() };
+        let disk = Arc::new(storage::data_directory(config, shares)?);
+        let blobs = BlobStore::new(cluster.clone(), Arc::new(node.net.clone()), disk, CHUNK_BYTES);
+        tokio::spawn(blobs.clone().follow(Arc::new(SystemClock)));
+        let gateway = start_gateway(&node, keyring.clone(), blobs.clone());
+        let handlers = ServerHandlers {
+            keyring: keyring.clone(),
+            blobs: blobs.clone(),
+            gateway: gateway.clone(),
+            api: Arc::default(),
+        };
         let mut dispatcher = node.host.dispatcher(config, cell.as_ref(), TryList::State(cluster.clone()));
         dispatcher.server = Some(handlers.clone());
         sample_usage(&dispatcher, cluster.clone());
@@ -91,7 +99,7 @@ impl Prepared {
         let surface = JobsSurface::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
         tokio::spawn(surface.follow());
         let backups = Backups::new(&config.settings.backup);
-        let tools = tools(&node, cell.clone(), backups.clone(), keyring.clone(), &gateway);
+        let tools = tools(&node, cell.clone(), backups.clone(), &handlers);
         let actors = ActorThread::start(async || actors::run(tools).await);
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
         let (data, pulse) = (config.data.clone(), actors.pulse());
@@ -114,8 +122,12 @@ impl Prepared {
         let options = HttpOptions { connections_max: shares.callers, drain_max: HTTP_DRAIN, tls };
         let (stop_http, stopped) = watch::channel(false);
         let http = tokio::spawn(doors.serve(api, opening(&node), options, stopped, systemd)).fuse();
-        let link =
-            Arc::new(ServerLink::new(cluster.clone(), Arc::new(keyring.clone()), Arc::new(SystemEntropy)));
+        let link = Arc::new(ServerLink::new(
+            cluster.clone(),
+            Arc::new(keyring.clone()),
+            blobs,
+            Arc::new(SystemEntropy),
+        ));
         start_helpers(&node, shown, machine, backups, keyring, hangup);
         let executor = Arc::clone(&node.host.executor);
         Ok(Running {
@@ -129,11 +141,12 @@ impl Prepared {
     }
 }
 
-fn start_gateway(node: &OpenNode, keyring: Keyring) -> Gateway {
+fn start_gateway(node: &OpenNode, keyring: Keyring, blobs: BlobStore) -> Gateway {
     Gateway::start(GatewayParts {
         cluster: node.cluster.clone(),
         transport: Arc::new(node.net.clone()),
         secret_keys: Arc::new(keyring),
+        blobs,
         clock: Arc::new(SystemClock),
         entropy: Arc::new(SystemEntropy),
         timing: node.config.timing.clone(),
@@ -157,8 +170,7 @@ fn tools(
     node: &OpenNode,
     cell: Option<CellTools>,
     backups: Option<Backups>,
-    keyring: Keyring,
-    gateway: &Gateway,
+    server: &ServerHandlers,
 ) -> Tools {
     let config = &node.config;
     Tools {
@@ -167,7 +179,8 @@ fn tools(
         executor: Arc::clone(&node.host.executor) as _,
         jobs: node.host.job_types.clone(),
         specs: Arc::default(),
-        secret_keys: Arc::new(keyring),
+        secret_keys: Arc::new(server.keyring.clone()),
+        blobs: server.blobs.clone(),
         clock: Arc::new(SystemClock),
         cell,
         callbacks: Arc::new(HttpCallbacks::default()),
@@ -182,7 +195,7 @@ fn tools(
         },
         backup_first: backups.map(|backups| Arc::new(backups) as Arc<dyn BackupFirst>),
         name: config.name(),
-        workers: gateway.roster(),
+        workers: server.gateway.roster(),
         state_bytes_max: capstan_model::machine::budget::of_memory(
             crate::work::cell::capacity::own_memory_bytes(),
         ),
@@ -217,6 +230,7 @@ fn api(node: &OpenNode, own: Dispatcher, server: ServerHandlers, shown: &Shown, 
         configuration: config.settings.without_secrets(),
         authorities: Arc::new(RealAuthorities),
         secret_keys: Arc::new(server.keyring),
+        blobs: Arc::new(server.blobs),
         clock: Arc::new(SystemClock),
         entropy: Arc::new(SystemEntropy),
         heartbeat_after: capstan_api::HEARTBEAT_AFTER,

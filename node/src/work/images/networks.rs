@@ -160,6 +160,7 @@ fn file_of(members: &Members) -> NetworkFile {
 #[cfg(test)]
 mod tests {
     use capstan_api::ports::SecretError;
+    use capstan_model::blobs::BlobError;
     use capstan_model::{
         ids::Incarnation,
         placement::assignment::{AssignedInstance, Assignment, Report, Standing},
@@ -170,7 +171,10 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::net::link::{LinkError, Reported};
+    use crate::net::{
+        blobs::{BlobCall, BlobReply},
+        link::{LinkError, Reported},
+    };
 
     struct Fixed(Assignment);
 
@@ -188,6 +192,10 @@ mod tests {
         }
 
         fn report(&self, _: Report) -> BoxFuture<'static, Result<Reported, LinkError>> {
+            unreachable!()
+        }
+
+        fn blob(&self, _: BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> {
             unreachable!()
         }
 

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
     auth::token::SecretHash,
+    blobs::BlobId,
     cluster::{
         members::{InvitationId, KeyHash},
         workers::{AdmitWorker, InviteWorkers, WorkersCommand},
@@ -20,9 +21,12 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use capstan_node::net::gateway::{
-    Gateway, GatewayParts,
-    protocol::{FromWorker, Heartbeat, Hello, Request},
+use capstan_node::net::{
+    blobs::{BlobCall, BlobStore, CHUNK_BYTES},
+    gateway::{
+        Gateway, GatewayParts,
+        protocol::{FromWorker, Heartbeat, Hello, Request},
+    },
 };
 use capstan_raft_store::{
     handle::{ClusterHandle, ProposeOptions},
@@ -54,6 +58,12 @@ fn run(input: &[u8]) -> Verdict {
             cluster: cluster.clone(),
             transport: Arc::new(NoPeers),
             secret_keys: Arc::new(FixedKeys::default()),
+            blobs: BlobStore::new(
+                cluster.clone(),
+                Arc::new(NoPeers),
+                Arc::new(VolatileDisk::default()),
+                CHUNK_BYTES,
+            ),
             clock,
             entropy: Arc::new(FixedEntropy::default()),
             timing: Timing::default(),
@@ -123,6 +133,10 @@ fn seeds() -> Vec<Seed> {
         Report::Away,
         Report::Leaving,
     ];
-    let reads = vec![Request::Secret("db".parse().expect("a name")), Request::Endpoints("web".into())];
+    let reads = vec![
+        Request::Secret("db".parse().expect("a name")),
+        Request::Endpoints("web".into()),
+        Request::Blob(BlobCall::Read { blob: BlobId::of(b"a"), offset: 0 }),
+    ];
     vec![session("reports", reports.map(Request::Report).into()), session("reads", reads)]
 }

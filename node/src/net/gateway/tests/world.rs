@@ -45,6 +45,7 @@ use tokio::{
 };
 
 use crate::net::{
+    blobs::{BlobStore, CHUNK_BYTES},
     gateway::{
         Gateway, GatewayParts, Stream,
         protocol::{FromWorker, Heartbeat, Hello, ToWorker},
@@ -156,6 +157,12 @@ impl World {
             cluster: cluster.clone(),
             transport: Arc::new(NoPeers),
             secret_keys: Arc::clone(&keys),
+            blobs: BlobStore::new(
+                cluster.clone(),
+                Arc::new(NoPeers),
+                Arc::new(VolatileDisk::default()),
+                CHUNK_BYTES,
+            ),
             clock: Arc::clone(&clock),
             entropy: Arc::new(FixedEntropy::default()),
             timing: Timing::default(),

@@ -20,6 +20,7 @@ use std::{
 
 use capstan_api::ports::SecretError;
 use capstan_model::{
+    blobs::BlobError,
     cluster::members::KeyHash,
     ids::{DiskId, Incarnation},
     placement::assignment::{Assignment, Report},
@@ -32,12 +33,13 @@ use capstan_raft_store::{
 };
 use futures::future::{BoxFuture, FutureExt};
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{Semaphore, mpsc, oneshot, watch},
     time::timeout,
 };
 
 use self::endpoints::Cache;
 use crate::net::{
+    blobs::{BlobCall, BlobReply},
     gateway::{
         Stream,
         protocol::{Request, Response},
@@ -47,6 +49,8 @@ use crate::net::{
 
 /// The time limit of a request, including the wait for a connection. A gateway proposes for 10 s.
 const REQUEST_MAX: Duration = Duration::from_secs(15);
+/// The calls about blobs in flight. Reports wait behind their chunks; heartbeats overtake them.
+const BLOB_CALLS: usize = 3;
 
 /// A connection, and the key that its other end has proved.
 pub type Dialled = (Box<dyn Stream>, KeyHash);
@@ -104,6 +108,7 @@ struct Shared {
     has_alarm: AtomicBool,
     requests: mpsc::Sender<(Box<Request>, Responder)>,
     endpoints: Cache,
+    blob_calls: Semaphore,
 }
 
 type Responder = oneshot::Sender<Box<Response>>;
@@ -133,6 +138,7 @@ impl WorkerLink {
             has_alarm: AtomicBool::new(false),
             requests,
             endpoints: Cache::default(),
+            blob_calls: Semaphore::new(BLOB_CALLS),
         });
         let (link, timing) = (Self(Arc::clone(&shared)), parts.timing.workers());
         (link, Connection { shared, parts, requests: requested, timing, workers: 0, has_skew: false })
@@ -206,5 +212,17 @@ impl Link for WorkerLink {
             other => Err(SecretError::NoKey(other.err().unwrap_or(LinkError::Unexpected).to_string())),
         };
         self.clone().request(Request::Secret(name)).map(read).boxed()
+    }
+
+    fn blob(&self, call: BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> {
+        let link = self.clone();
+        async move {
+            let _turn = link.0.blob_calls.acquire().await;
+            match link.clone().request(Request::Blob(call)).await {
+                Ok(Response::Blob(reply)) => reply,
+                other => Err(BlobError::unavailable(other.err().unwrap_or(LinkError::Unexpected))),
+            }
+        }
+        .boxed()
     }
 }

@@ -1,0 +1,154 @@
+//! Uploads and downloads through the [`Link`] of any machine. Both retry while the store is unavailable, so their
+//! errors are final. Drop a transfer to cancel it.
+
+use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use capstan_model::{
+    blobs::{BLOB_BYTES_MAX, BlobError, BlobHasher, BlobId},
+    ids::RequestId,
+    sometimes,
+};
+use capstan_raft_store::runtime;
+use futures::{
+    StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
+use tokio::time::{Instant, sleep};
+
+use super::{BlobCall, BlobReply, CHUNK_BYTES};
+use crate::net::link::{Link, LinkError};
+
+/// A transfer fails if the store is unavailable for so long.
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(300);
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+
+/// Makes one attempt at a call.
+type Caller = Arc<dyn Fn(BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> + Send + Sync>;
+
+/// The content of an upload, which may be read several times. Both functions may block.
+pub trait BlobSource: Send + Sync + 'static {
+    fn size(&self) -> io::Result<u64>;
+
+    fn read_range(&self, range: Range<u64>) -> io::Result<Bytes>;
+}
+
+impl BlobSource for File {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+
+    fn read_range(&self, range: Range<u64>) -> io::Result<Bytes> {
+        let mut chunk = vec![0; (range.end - range.start) as usize];
+        self.read_exact_at(&mut chunk, range.start)?;
+        Ok(chunk.into())
+    }
+}
+
+impl BlobSource for Bytes {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.len() as u64)
+    }
+
+    fn read_range(&self, range: Range<u64>) -> io::Result<Bytes> {
+        Ok(self.slice(range.start as usize..range.end as usize))
+    }
+}
+
+/// Stores a blob for a live request. Returns once a majority of the voters has it.
+///
+/// # Errors
+/// See [`BlobError`].
+pub async fn put(
+    link: Arc<dyn Link>,
+    request: RequestId,
+    source: Arc<dyn BlobSource>,
+) -> Result<BlobId, BlobError> {
+    let blob = hash(&source).await?;
+    let (caller, mut wanted) = (through(link), 0..0);
+    loop {
+        let offset = wanted.start;
+        let chunk = with_source(&source, move |source| source.read_range(wanted)).await?;
+        match retried(&caller, BlobCall::Put { blob, request, offset, chunk }, UNAVAILABLE_MAX).await? {
+            BlobReply::Committed => return Ok(blob),
+            BlobReply::Wanted(next) if next.start <= next.end && next.end <= blob.bytes => wanted = next,
+            BlobReply::Wanted(_) | BlobReply::Chunk(_) => {
+                return Err(BlobError::unavailable(LinkError::Unexpected));
+            }
+        }
+    }
+}
+
+/// Reads a blob. The last chunk comes only if the whole content matches its id.
+pub fn get(link: Arc<dyn Link>, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>> {
+    download(through(link), blob, UNAVAILABLE_MAX)
+}
+
+pub(super) fn download(
+    caller: Caller,
+    blob: BlobId,
+    patience: Duration,
+) -> BoxStream<'static, Result<Bytes, BlobError>> {
+    let next = move |(caller, mut read): (Caller, BlobHasher)| async move {
+        if read.bytes() >= blob.bytes {
+            return Ok(None);
+        }
+        let chunk = match retried(&caller, BlobCall::Read { blob, offset: read.bytes() }, patience).await? {
+            BlobReply::Chunk(chunk) if !chunk.is_empty() => chunk,
+            _ => return Err(BlobError::unavailable(LinkError::Unexpected)),
+        };
+        read.update(&chunk);
+        if read.bytes() >= blob.bytes && read.id() != blob {
+            return Err(BlobError::Mismatch);
+        }
+        Ok(Some((chunk, (caller, read))))
+    };
+    stream::try_unfold((caller, BlobHasher::default()), next).boxed()
+}
+
+fn through(link: Arc<dyn Link>) -> Caller {
+    Arc::new(move |call| link.blob(call))
+}
+
+async fn retried(caller: &Caller, call: BlobCall, patience: Duration) -> Result<BlobReply, BlobError> {
+    let until = Instant::now() + patience;
+    loop {
+        match caller(call.clone()).await {
+            Err(BlobError::Unavailable(reason)) if Instant::now() < until => {
+                sometimes!("the transfer of a blob is interrupted");
+                tracing::debug!(reason, "the blob store is unavailable: retrying");
+            }
+            result => return result,
+        }
+        sleep(RETRY_EVERY).await;
+    }
+}
+
+async fn hash(source: &Arc<dyn BlobSource>) -> Result<BlobId, BlobError> {
+    let bytes = with_source(source, BlobSource::size).await?;
+    if bytes > BLOB_BYTES_MAX {
+        return Err(BlobError::TooLarge { bytes });
+    }
+    let mut hasher = BlobHasher::default();
+    while hasher.bytes() < bytes {
+        let range = hasher.bytes()..bytes.min(hasher.bytes() + CHUNK_BYTES);
+        let next = with_source(source, move |source| {
+            hasher.update(&source.read_range(range)?);
+            Ok(hasher)
+        });
+        hasher = next.await?;
+    }
+    Ok(hasher.id())
+}
+
+fn with_source<T: Send + 'static>(
+    source: &Arc<dyn BlobSource>,
+    read: impl FnOnce(&dyn BlobSource) -> io::Result<T> + Send + 'static,
+) -> BoxFuture<'static, Result<T, BlobError>> {
+    let source = Arc::clone(source);
+    let read = runtime::spawn_blocking(move || read(&*source));
+    Box::pin(async {
+        read.await.flatten().map_err(|error| BlobError::Io(format!("cannot read it: {error}")))
+    })
+}

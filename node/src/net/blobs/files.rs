@@ -1,0 +1,211 @@
+//! The blobs of one server. All functions block.
+//!
+//! `blobs/ID/data` has the content, and `blobs/ID/sums` an XXH3 of each chunk. So a server notices damage before it
+//! sends a chunk, and the reader continues with another copy. The directory is `ID.part` until it is verified and
+//! synced, and while it is deleted.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use bytes::Bytes;
+use capstan_model::{
+    blobs::{BlobHasher, BlobId},
+    mutant, sometimes,
+};
+use capstan_raft_store::engine::Disk;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// In the data directory.
+pub const FOLDER: &str = "blobs";
+const PART: &str = ".part";
+/// One sync of a whole large file would stall the syncs of the Raft log.
+const SYNC_EVERY_BYTES: u64 = 4 * 1024 * 1024;
+/// Blobs leave so many times the reserve free, below which the cluster refuses writes.
+const RESERVES_FREE: u64 = 2;
+
+#[derive(Debug)]
+pub(super) enum FileError {
+    /// There is no copy, or it was damaged and is deleted.
+    Missing,
+    Full {
+        missing_bytes: u64,
+    },
+    Mismatch,
+    Io(io::Error),
+}
+
+impl From<io::Error> for FileError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct BlobListing {
+    pub(super) complete: BTreeSet<BlobId>,
+    pub(super) partial: BTreeSet<BlobId>,
+}
+
+pub(super) struct BlobFiles {
+    disk: Arc<dyn Disk>,
+    chunk_bytes: u64,
+    /// The blobs that are arriving. After a restart they begin again. Locked during each change of the directory.
+    partial: Mutex<BTreeMap<BlobId, BlobHasher>>,
+}
+
+impl BlobFiles {
+    pub(super) fn new(disk: Arc<dyn Disk>, chunk_bytes: u64) -> Self {
+        Self { disk, chunk_bytes, partial: Mutex::default() }
+    }
+
+    /// Ignores other files. The names are durable only after [`Self::sync_names`].
+    pub(super) fn list(&self) -> Result<BlobListing, FileError> {
+        let (_changing, mut listing) = (self.lock(), BlobListing::default());
+        for name in if self.disk.exists(FOLDER)? { self.disk.list(FOLDER)? } else { Vec::new() } {
+            match name.strip_suffix(PART) {
+                Some(name) => listing.partial.extend(name.parse::<BlobId>().ok()),
+                None => listing.complete.extend(name.parse::<BlobId>().ok()),
+            }
+        }
+        Ok(listing)
+    }
+
+    pub(super) fn sync_names(&self) -> Result<(), FileError> {
+        self.disk.sync_dir(FOLDER)?;
+        Ok(self.disk.sync_dir("")?)
+    }
+
+    /// Reads from an offset to the end of its chunk. Deletes a damaged copy, so that the repair replaces it.
+    pub(super) fn read(&self, blob: BlobId, offset: u64) -> Result<Bytes, FileError> {
+        let (path, number) = (path(blob), offset / self.chunk_bytes);
+        if offset >= blob.bytes {
+            return Ok(Bytes::new());
+        }
+        if !self.disk.exists(&path)? {
+            return Err(FileError::Missing);
+        }
+        let read = |file: &str, bytes: u64| match self.disk.read(
+            &format!("{path}/{file}"),
+            number * bytes,
+            bytes as usize,
+        ) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),
+            read => read,
+        };
+        let (chunk, sum) = (read("data", self.chunk_bytes)?, read("sums", 8)?);
+        let skipped = (offset % self.chunk_bytes) as usize;
+        if skipped < chunk.len() && (sum[..] == checksum(&chunk) || mutant!("damaged-blob-served")) {
+            return Ok(chunk.slice(skipped..));
+        }
+        sometimes!("a server finds a damaged blob");
+        tracing::warn!(%blob, offset, "a blob is damaged: deleting the copy of this server");
+        self.remove_if(blob, || true)?;
+        Err(FileError::Missing)
+    }
+
+    /// Appends a chunk if it is the next one. Returns the bytes to send next; `None` once the blob is durable.
+    /// After an error it begins again.
+    pub(super) fn write(
+        &self,
+        blob: BlobId,
+        offset: u64,
+        chunk: &[u8],
+    ) -> Result<Option<Range<u64>>, FileError> {
+        let (mut partial, part) = (self.lock(), path(blob) + PART);
+        if !self.disk.exists(&path(blob))? {
+            let appended = self.append(blob, partial.remove(&blob), offset, chunk);
+            // The first error says more, and a remainder goes with the row of its blob.
+            let written = appended.inspect_err(|_| _ = self.disk.remove_dir_all(&part))?;
+            if written.bytes() < blob.bytes {
+                let wanted = self.chunk_at(blob, written.bytes());
+                // Without a directory, nothing would remove the entry.
+                partial.extend((written.bytes() > 0).then_some((blob, written)));
+                return Ok(Some(wanted));
+            }
+            self.disk.rename(&part, &path(blob))?;
+        }
+        self.sync_names().map(|()| None)
+    }
+
+    fn append(
+        &self,
+        blob: BlobId,
+        written: Option<BlobHasher>,
+        offset: u64,
+        chunk: &[u8],
+    ) -> Result<BlobHasher, FileError> {
+        let (disk, part) = (&self.disk, path(blob) + PART);
+        let (data, sums) = (format!("{part}/data"), format!("{part}/sums"));
+        let mut written = written.unwrap_or_default();
+        self.check_room(blob.bytes - written.bytes())?;
+        if self.chunk_at(blob, written.bytes()) != (offset..offset.saturating_add(chunk.len() as u64)) {
+            return Ok(written);
+        }
+        if offset == 0 {
+            disk.create_dir(FOLDER)?;
+            disk.remove_dir_all(&part)?;
+            disk.create_dir(&part)?;
+        }
+        disk.append(&data, chunk)?;
+        disk.append(&sums, &checksum(chunk))?;
+        written.update(chunk);
+        let is_complete = written.bytes() == blob.bytes;
+        if is_complete && written.id() != blob {
+            return Err(FileError::Mismatch);
+        }
+        if is_complete && !mutant!("blob-not-synced") || written.bytes().is_multiple_of(SYNC_EVERY_BYTES) {
+            disk.sync_file(&data)?;
+        }
+        if is_complete {
+            disk.sync_file(&sums)?;
+            disk.sync_dir(&part)?;
+        }
+        Ok(written)
+    }
+
+    /// Removes a copy, complete or not. No upload finds the copy between the check and the removal.
+    pub(super) fn remove_if(&self, blob: BlobId, is_garbage: impl FnOnce() -> bool) -> Result<(), FileError> {
+        let (mut partial, part) = (self.lock(), path(blob) + PART);
+        if !is_garbage() {
+            return Ok(());
+        }
+        partial.remove(&blob);
+        self.disk.remove_dir_all(&part)?;
+        if self.disk.exists(&path(blob))? {
+            self.disk.rename(&path(blob), &part)?;
+            self.disk.sync_dir(FOLDER)?;
+            self.disk.remove_dir_all(&part)?;
+        }
+        Ok(())
+    }
+
+    fn check_room(&self, bytes: u64) -> Result<(), FileError> {
+        let space = self.disk.space()?;
+        let missing_bytes = (bytes + RESERVES_FREE * space.reserve()).saturating_sub(space.free);
+        if missing_bytes == 0 || mutant!("blobs-fill-the-disk") {
+            return Ok(());
+        }
+        sometimes!("a disk has no room for a blob");
+        Err(FileError::Full { missing_bytes })
+    }
+
+    fn chunk_at(&self, blob: BlobId, offset: u64) -> Range<u64> {
+        offset..blob.bytes.min(offset + self.chunk_bytes)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<BlobId, BlobHasher>> {
+        self.partial.lock().expect("no holder panics")
+    }
+}
+
+fn path(blob: BlobId) -> String {
+    format!("{FOLDER}/{blob}")
+}
+
+fn checksum(chunk: &[u8]) -> [u8; 8] {
+    xxh3_64(chunk).to_be_bytes()
+}

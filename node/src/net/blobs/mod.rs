@@ -1,0 +1,196 @@
+//! The blob store: the files behind the rows of [`capstan_model::blobs`].
+//!
+//! * `client`: [`put`] and [`get`], on any machine. `upload`: the server that takes a blob, and commits it.
+//! * `files`: the directory of one server. `repair`: keeps it equal to the state.
+//!
+//! Content moves one chunk per call, so a transfer needs constant memory. Calls carry their offset and may be
+//! repeated. So there are no sessions, and a transfer continues after a broken connection.
+
+mod client;
+mod files;
+mod repair;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use capstan_api::ports::BlobReader;
+use capstan_model::{
+    blobs::{BlobCommand, BlobError, BlobId},
+    ids::{NodeId, RequestId},
+    machine::{command::Command, rejection::Rejection},
+};
+use capstan_raft_store::{
+    engine::Disk,
+    handle::{ClusterHandle, ProposeOptions},
+    peer::{Channel, Opaque, PeerReply, Transport},
+    runtime,
+};
+use futures::{FutureExt, future::BoxFuture, stream::BoxStream};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use self::files::{BlobFiles, FileError};
+pub use self::{
+    client::{BlobSource, get, put},
+    files::FOLDER,
+};
+use crate::net::calls::{COPY_BLOB, PeerCall, READ_BLOB};
+
+/// A part of the format on disk, which has a checksum for each chunk.
+pub const CHUNK_BYTES: u64 = 512 * 1024;
+/// The time limit for reading a chunk from another server.
+const READ_MAX: Duration = Duration::from_secs(5);
+
+/// A request of a machine to the store. Workers send these, so new variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BlobCall {
+    /// Continues an upload. The server ignores any chunk but the one that it wants next.
+    Put { blob: BlobId, request: RequestId, offset: u64, chunk: Bytes },
+    /// Reads from an offset to the end of its chunk.
+    Read { blob: BlobId, offset: u64 },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BlobReply {
+    /// The bytes for the next [`BlobCall::Put`]; none while other servers copy the blob.
+    Wanted(Range<u64>),
+    Committed,
+    Chunk(Bytes),
+}
+
+/// The store on one server. Cheap to clone.
+#[derive(Clone)]
+pub struct BlobStore {
+    cluster: ClusterHandle,
+    transport: Arc<dyn Transport>,
+    files: Arc<BlobFiles>,
+}
+
+impl BlobStore {
+    /// `chunk_bytes` is [`CHUNK_BYTES`], except in tests.
+    pub fn new(
+        cluster: ClusterHandle,
+        transport: Arc<dyn Transport>,
+        data: Arc<dyn Disk>,
+        chunk_bytes: u64,
+    ) -> Self {
+        Self { cluster, transport, files: Arc::new(BlobFiles::new(data, chunk_bytes)) }
+    }
+
+    /// Serves this server, or a worker whose right to the blob the gateway has checked.
+    pub fn serve(&self, call: BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> {
+        let store = self.clone();
+        async move {
+            match call {
+                BlobCall::Put { blob, request, offset, chunk } => {
+                    store.upload(blob, request, offset, chunk).await
+                }
+                BlobCall::Read { blob, offset } => store.read_any(blob, offset).await.map(BlobReply::Chunk),
+            }
+        }
+        .boxed()
+    }
+
+    /// Serves another server; `None` if the call is not about blobs.
+    pub fn serve_call(&self, from: NodeId, message: &Opaque) -> Option<BoxFuture<'static, PeerReply>> {
+        if let Some((blob, offset)) = READ_BLOB.read_request(message) {
+            let store = self.clone();
+            return Some(async move { READ_BLOB.reply(&store.read_own(blob, offset).await) }.boxed());
+        }
+        let ((blob, index), store) = (COPY_BLOB.read_request(message)?, self.clone());
+        Some(async move { COPY_BLOB.reply(&store.copy_upload(blob, index, from).await) }.boxed())
+    }
+
+    async fn read_own(&self, blob: BlobId, offset: u64) -> Result<Bytes, BlobError> {
+        self.with_files(move |files| files.read(blob, offset)).await
+    }
+
+    async fn read_any(&self, blob: BlobId, offset: u64) -> Result<Bytes, BlobError> {
+        let sources = self.sources(blob)?;
+        match self.read_own(blob, offset).await {
+            Err(_) if !sources.is_empty() => self.read_from(&sources, blob, offset).await,
+            read => read,
+        }
+    }
+
+    /// Tries these servers in turn.
+    async fn read_from(&self, sources: &[NodeId], blob: BlobId, offset: u64) -> Result<Bytes, BlobError> {
+        let mut failure = BlobError::Lost;
+        for source in sources {
+            match self.call(*source, &READ_BLOB, (blob, offset), READ_MAX).await {
+                Ok(chunk) => return Ok(chunk),
+                // The server that did not respond may have a sound copy.
+                Err(_) if matches!(failure, BlobError::Unavailable(_)) => {}
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    /// The other servers with a copy, the lost ones last.
+    fn sources(&self, blob: BlobId) -> Result<Vec<NodeId>, BlobError> {
+        let (view, me) = (self.cluster.view(), self.cluster.node_id());
+        let holders = view.state().blobs.stored(blob)?.holders.iter().copied();
+        let mut sources: Vec<NodeId> = holders.filter(|node| *node != me).collect();
+        sources.sort_by_key(|node| view.state().record(*node).is_none_or(|record| record.lost));
+        Ok(sources)
+    }
+
+    fn voters(&self) -> BTreeSet<NodeId> {
+        self.cluster.status().voters.into_iter().collect()
+    }
+
+    fn name(&self, server: NodeId) -> String {
+        self.cluster.view().state().names().node(server)
+    }
+
+    async fn call<A: Serialize + DeserializeOwned>(
+        &self,
+        server: NodeId,
+        call: &PeerCall<(BlobId, u64), Result<A, BlobError>>,
+        request: (BlobId, u64),
+        time_max: Duration,
+    ) -> Result<A, BlobError> {
+        let reply = self.transport.call(server, Channel::Blob, call.request(&request), time_max).await;
+        let reply = reply.map_err(Into::into).and_then(|reply| call.read_reply(reply));
+        reply.map_err(|error| BlobError::Unavailable(format!("server {}: {error}", self.name(server))))?
+    }
+
+    async fn propose(&self, command: BlobCommand) -> Result<(), BlobError> {
+        let committed = self.cluster.propose(Command::Blobs(command), ProposeOptions::progress()).await;
+        match committed.map_err(BlobError::unavailable)?.reply {
+            Ok(_) => Ok(()),
+            Err(Rejection::TooLarge { bytes, bytes_max, .. }) => Err(BlobError::Quota { bytes, bytes_max }),
+            Err(rejection) => Err(BlobError::Refused(rejection.to_string())),
+        }
+    }
+
+    async fn with_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&BlobFiles) -> Result<T, FileError> + Send + 'static,
+    ) -> Result<T, BlobError> {
+        let files = Arc::clone(&self.files);
+        let done = runtime::spawn_blocking(move || work(&files)).await.map_err(BlobError::unavailable)?;
+        done.map_err(|error| {
+            let server = self.name(self.cluster.node_id());
+            match error {
+                FileError::Missing => BlobError::Unavailable(format!("server {server} has no sound copy")),
+                FileError::Full { missing_bytes } => BlobError::DiskFull { server, missing_bytes },
+                FileError::Mismatch => BlobError::Mismatch,
+                FileError::Io(error) => {
+                    BlobError::Io(format!("server {server} cannot use its directory {FOLDER}: {error}"))
+                }
+            }
+        })
+    }
+}
+
+impl BlobReader for BlobStore {
+    fn read(&self, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>> {
+        let store = self.clone();
+        // A person waits for it.
+        client::download(Arc::new(move |call| store.serve(call)), blob, Duration::from_secs(2))
+    }
+}

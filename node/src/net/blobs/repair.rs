@@ -1,0 +1,130 @@
+//! Keeps the files of a server and the rows of the state equal. Each round compares both from scratch, so it also
+//! corrects a late report, a restore, and files that an operator has deleted or brought back.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use capstan_model::{
+    blobs::{self, BATCH_BLOBS, BlobCommand, BlobError, BlobId},
+    machine::state::State,
+    mutant, sometimes,
+};
+use capstan_raft_store::{handle::Consistency, ports::Clock};
+use futures::{FutureExt, future::BoxFuture};
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    BlobStore,
+    files::{BlobFiles, BlobListing},
+};
+
+const ROUND: Duration = Duration::from_secs(5);
+
+impl BlobStore {
+    /// Repairs until the node stops.
+    pub fn follow(self, clock: Arc<dyn Clock>) -> BoxFuture<'static, ()> {
+        async move {
+            let mut has_failed = false;
+            loop {
+                let until = Instant::now() + ROUND;
+                let repaired = self.repair(&*clock, until).await;
+                if let (Err(error), false) = (&repaired, has_failed) {
+                    tracing::warn!(%error, "cannot bring the blobs of this server up to date: retrying");
+                }
+                has_failed = repaired.is_err();
+                sleep_until(until).await;
+            }
+        }
+        .boxed()
+    }
+
+    /// One round. A part that fails does not stop the others: a full disk needs the deletions most.
+    async fn repair(&self, clock: &dyn Clock, until: Instant) -> Result<(), BlobError> {
+        let state = self.cluster.view().state().clone();
+        let expired = self.expire(&state, clock).await;
+        let listing = self.with_files(BlobFiles::list).await?;
+        let deleted = self.delete_garbage(&state, &listing).await;
+        let reported = self.report(&state, &listing.complete).await;
+        let fetched = self.fetch_missing(&state, &listing.complete, until).await;
+        expired.and(deleted).and(reported).and(fetched)
+    }
+
+    /// Log time does not move in an idle cluster, so the wall clock decides. Apply checks again.
+    async fn expire(&self, state: &State, clock: &dyn Clock) -> Result<(), BlobError> {
+        let leads = self.cluster.leadership().borrow().is_some();
+        let now = clock.wall().max(state.log_time());
+        let is_due = leads && blobs::expired(state, now).next().is_some();
+        if is_due { self.propose(BlobCommand::Expire).await } else { Ok(()) }
+    }
+
+    async fn delete_garbage(&self, state: &State, listing: &BlobListing) -> Result<(), BlobError> {
+        let all = listing.complete.union(&listing.partial).copied();
+        let garbage: Vec<BlobId> = all.filter(|blob| is_garbage(state, *blob)).collect();
+        if !garbage.is_empty() && !mutant!("lagging-server-deletes-blobs") {
+            // After a restart, the state may be older than the files.
+            self.cluster.read(Consistency::Linearizable).await.map_err(BlobError::unavailable)?;
+        }
+        let mut deleted = Ok(());
+        for blob in garbage {
+            let cluster = self.cluster.clone();
+            let is_still_garbage = move || is_garbage(cluster.view().state(), blob);
+            let result = self.with_files(move |files| files.remove_if(blob, is_still_garbage)).await;
+            deleted = deleted.and(result);
+        }
+        deleted
+    }
+
+    /// `complete` was listed after `state` was taken.
+    async fn report(&self, state: &State, complete: &BTreeSet<BlobId>) -> Result<(), BlobError> {
+        let node = self.cluster.node_id();
+        let (held, missing): (Vec<BlobId>, Vec<BlobId>) = state
+            .blobs
+            .iter()
+            .filter(|(id, blob)| blob.is_committed && blob.holders.contains(&node) != complete.contains(id))
+            .map(|(id, _)| id)
+            .take(BATCH_BLOBS)
+            .partition(|id| complete.contains(id));
+        if !held.is_empty() {
+            self.with_files(BlobFiles::sync_names).await?;
+        } else if missing.is_empty() {
+            return Ok(());
+        }
+        self.propose(BlobCommand::Report { node, seen: state.index(), held, missing }).await
+    }
+
+    /// The blobs with the fewest copies come first. Those that only lost servers have would hold up the others.
+    async fn fetch_missing(
+        &self,
+        state: &State,
+        complete: &BTreeSet<BlobId>,
+        until: Instant,
+    ) -> Result<(), BlobError> {
+        if state.is_leaving(self.cluster.node_id()) || mutant!("blobs-not-repaired") {
+            return Ok(());
+        }
+        let missing: BTreeSet<(usize, BlobId)> = state
+            .blobs
+            .iter()
+            .filter(|(id, _)| !complete.contains(id))
+            .filter(|(_, blob)| {
+                blob.holders.iter().filter_map(|node| state.record(*node)).any(|record| !record.lost)
+            })
+            .map(|(id, blob)| (blob.holders.len(), id))
+            .collect();
+        let mut fetched = Ok(());
+        for (_, blob) in missing {
+            let Ok(sources) = self.sources(blob) else { continue };
+            let copied = self.copy(blob, &sources, until).await;
+            sometimes!("a server fetches a blob that it lacks", copied == Ok(true));
+            fetched = fetched.and(copied.map(drop));
+            if Instant::now() >= until {
+                break;
+            }
+        }
+        fetched
+    }
+}
+
+/// A restored cluster deletes nothing before its release, because the operator may still choose a newer backup.
+fn is_garbage(state: &State, blob: BlobId) -> bool {
+    state.blobs.get(blob).is_none() && !state.is_held()
+}

@@ -1,0 +1,123 @@
+//! The server that takes an upload. It reserves the blob, writes its own copy, has the other voters copy that, and
+//! commits. The calls of the client drive all of it, so an abandoned upload leaves no task.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use capstan_model::{
+    blobs::{BlobCommand, BlobError, BlobId, is_majority},
+    ids::{NodeId, RequestId},
+    mutant,
+};
+use capstan_raft_store::handle::Consistency;
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::time::Instant;
+
+use super::{BlobReply, BlobStore, READ_MAX};
+use crate::net::calls::COPY_BLOB;
+
+/// A voter copies for this time, and then replies that it needs more.
+const COPY_TURN: Duration = Duration::from_secs(2);
+
+impl BlobStore {
+    pub(super) async fn upload(
+        &self,
+        blob: BlobId,
+        request: RequestId,
+        offset: u64,
+        chunk: Bytes,
+    ) -> Result<BlobReply, BlobError> {
+        if !self.is_reserved(blob, request) {
+            self.propose(BlobCommand::Reserve { blob, request }).await?;
+        }
+        if self.is_on_majority(blob) {
+            return Ok(BlobReply::Committed);
+        }
+        let seen = self.cluster.view().index();
+        if let Some(wanted) = self.with_files(move |files| files.write(blob, offset, &chunk)).await? {
+            return Ok(BlobReply::Wanted(wanted));
+        }
+        let Some(holders) = self.replicate(blob, seen).await? else { return Ok(BlobReply::Wanted(0..0)) };
+        self.propose(BlobCommand::Commit { blob, seen, holders }).await?;
+        let committed = self.is_on_majority(blob).then_some(BlobReply::Committed);
+        committed.ok_or_else(|| BlobError::unavailable("the voters are changing"))
+    }
+
+    fn is_reserved(&self, blob: BlobId, request: RequestId) -> bool {
+        let view = self.cluster.view();
+        let found = view.state().blobs.get(blob).zip(view.state().requests.get(&request));
+        found.is_some_and(|(row, live)| row.requests.contains(&live.root()) && !row.is_lost())
+    }
+
+    fn is_on_majority(&self, blob: BlobId) -> bool {
+        self.cluster
+            .view()
+            .state()
+            .blobs
+            .get(blob)
+            .is_some_and(|row| is_majority(&row.holders, &self.voters()))
+    }
+
+    /// Returns the servers with a copy as soon as they are a majority; `None` if one needs another turn.
+    async fn replicate(&self, blob: BlobId, seen: u64) -> Result<Option<BTreeSet<NodeId>>, BlobError> {
+        let (me, voters) = (self.cluster.node_id(), self.voters());
+        let stays = |node: &NodeId| {
+            let view = self.cluster.view();
+            !view.state().is_leaving(*node) && !view.state().is_gone(*node)
+        };
+        let mut holders: BTreeSet<NodeId> = [me].into_iter().filter(stays).collect();
+        let mut copies = FuturesUnordered::new();
+        for voter in voters.iter().copied().filter(|voter| *voter != me && stays(voter)) {
+            copies.push(async move {
+                (voter, self.call(voter, &COPY_BLOB, (blob, seen), COPY_TURN + READ_MAX).await)
+            });
+        }
+        let (mut able, mut failure) = (voters.clone(), BlobError::unavailable("the voters are changing"));
+        while !is_majority(&holders, &voters) {
+            match copies.next().await {
+                None => return Err(failure),
+                Some((voter, Ok(true))) => _ = holders.insert(voter),
+                Some((_, Ok(false))) => return Ok(None),
+                Some((voter, Err(_))) if mutant!("failed-copy-counted") => _ = holders.insert(voter),
+                Some((_, Err(error @ BlobError::Unavailable(_)))) => failure = error,
+                Some((voter, Err(error))) => {
+                    able.remove(&voter);
+                    if !is_majority(&able, &voters) {
+                        return Err(error);
+                    }
+                }
+            }
+        }
+        Ok(Some(holders))
+    }
+
+    /// One turn of a voter. It must know the reservation first, or it would take the file for garbage.
+    pub(super) async fn copy_upload(
+        &self,
+        blob: BlobId,
+        index: u64,
+        from: NodeId,
+    ) -> Result<bool, BlobError> {
+        let until = Instant::now() + COPY_TURN;
+        self.cluster.read(Consistency::AtLeast(index)).await.map_err(BlobError::unavailable)?;
+        self.copy(blob, &[from], until).await
+    }
+
+    /// Continues the copy of this server until a deadline. Returns whether it is complete and durable.
+    pub(super) async fn copy(
+        &self,
+        blob: BlobId,
+        sources: &[NodeId],
+        until: Instant,
+    ) -> Result<bool, BlobError> {
+        let mut next = self.with_files(move |files| files.write(blob, 0, &[])).await?;
+        while let Some(offset) = next.map(|wanted| wanted.start) {
+            let chunk = self.read_from(sources, blob, offset).await?;
+            next = self.with_files(move |files| files.write(blob, offset, &chunk)).await?;
+            if Instant::now() >= until {
+                return Ok(next.is_none());
+            }
+        }
+        Ok(true)
+    }
+}
