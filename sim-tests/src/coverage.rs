@@ -84,12 +84,14 @@ impl Coverage {
         let with_pipelines = self.reached[HAS_PIPELINES].seeds;
         let with_volumes = self.reached[HAS_VOLUMES].seeds;
         let with_workers = self.reached[HAS_WORKERS].seeds;
+        let with_blobs = self.reached[HAS_BLOBS].seeds;
         let is_due = |name: &str| match name {
             _ if RARE.contains(&name) && seeds < RARE_JUDGED_FROM => false,
             _ if of_pipelines().any(|known| known == name) => with_pipelines >= JUDGED_FROM / 2,
+            _ if OF_BLOBS.contains(&name) => with_blobs >= JUDGED_FROM / 4,
             _ if OF_VOLUMES.contains(&name) => with_volumes >= JUDGED_FROM / 4,
             _ if of_workers().any(|known| known == name) => with_workers >= JUDGED_FROM / 2,
-            _ => with_workers.max(with_pipelines + with_volumes) < seeds,
+            _ => with_workers.max(with_pipelines + with_volumes + with_blobs) < seeds,
         };
         self.iter()
             .filter(|(name, reached)| reached.times == 0 && is_due(name))
@@ -107,7 +109,7 @@ impl Coverage {
 
 fn expected() -> impl Iterator<Item = &'static str> {
     let of_all = EXPECTED.iter().copied().chain(faults::names());
-    of_all.chain(of_pipelines()).chain(OF_VOLUMES.iter().copied()).chain(of_workers())
+    of_all.chain(of_pipelines()).chain(OF_VOLUMES.iter().chain(OF_BLOBS).copied()).chain(of_workers())
 }
 
 fn of_workers() -> impl Iterator<Item = &'static str> {
@@ -159,6 +161,20 @@ const OF_VOLUMES: &[&str] = &[
     "an instance waits for the end of one with its volume or its port",
     "the directory of a used volume is missing",
     "the usual address of an index is taken",
+];
+
+const HAS_BLOBS: &str = "a run has blobs";
+/// Runs with the clients of the blob store reach these.
+const OF_BLOBS: &[&str] = &[
+    HAS_BLOBS,
+    "a blob is stored",
+    "the transfer of a blob is interrupted",
+    "the quota refuses a blob",
+    "a disk has no room for a blob",
+    "a server finds a damaged blob",
+    "a server fetches a blob that it lacks",
+    "a server with blobs leaves",
+    "a gateway refuses a foreign blob",
 ];
 
 const HAS_WORKERS: &str = "a run has workers";

@@ -269,6 +269,7 @@ fn end_all(world: &World) {
     world.machines.net.heal();
     for node in world.machines.all() {
         world.machines.disk(node).heal();
+        world.machines.machine(node).blob_disk.heal();
         world.machines.set_clock(node, 0);
         world.machines.set_scarcity(node, 0);
         world.set_still(node, false);

@@ -5,6 +5,7 @@ mod acknowledged_are_kept;
 mod applied_grows;
 mod approvals_are_decided;
 mod assignments_are_true;
+mod blobs_are_kept;
 mod budget_is_kept;
 mod cells_report_truly;
 mod chain;
@@ -193,6 +194,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<newest_apply_wins::NewestApplyWins>::default(),
         Box::<updates_keep_copies::UpdatesKeepCopies>::default(),
         Box::<updates_end::UpdatesEnd>::default(),
+        Box::<blobs_are_kept::BlobsAreKept>::default(),
         Box::<budget_is_kept::BudgetIsKept>::default(),
         Box::<nothing_before_its_version::NothingBeforeItsVersion>::default(),
         Box::<old_programs_stop::OldProgramsStop>::default(),

@@ -17,6 +17,7 @@
 
 pub mod auth_load;
 pub mod backup_load;
+pub mod blob_load;
 pub mod budget_load;
 mod calls;
 mod console;

@@ -13,7 +13,7 @@ use rand::{SeedableRng, rngs::SmallRng, seq::index};
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::plan::{PIPELINE_SEEDS, VOLUME_SEEDS, WORKER_SEEDS};
+use crate::plan::{BLOB_SEEDS, PIPELINE_SEEDS, VOLUME_SEEDS, WORKER_SEEDS};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mutant {
@@ -121,12 +121,15 @@ pub enum Area {
     Container,
     /// Workers, labels and placed jobs
     Workers,
+    /// The blob store
+    Blob,
 }
 
 impl Area {
     /// A hunt adds this to its seeds, because only runs with pipelines, volumes or workers reach the last areas.
     pub fn seed_offset(self) -> u64 {
         match self {
+            Self::Blob => BLOB_SEEDS.start,
             Self::Workers => WORKER_SEEDS.start,
             Self::Container => VOLUME_SEEDS.start,
             _ if self >= Self::Step => PIPELINE_SEEDS.start,
@@ -480,6 +483,18 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("take-over-ends-placed-tries", "The loss of an owner ends the tries of its request on other machines."),
         ("gateway-loss-counts-as-silence", "The workers of a failed gateway get no extra time to reconnect."),
         ("system-index-not-retired", "A system LRP keeps its index for a cell that is gone or no longer matches."),
+    ]),
+    (Area::Blob, &[
+        ("blob-not-synced", "A copy of a blob counts before its content is durable."),
+        ("failed-copy-counted", "A voter that could not copy a blob counts for its majority."),
+        ("blobs-not-repaired", "A server never fetches the blobs that it lacks."),
+        ("damaged-blob-served", "A server sends a chunk without checking it."),
+        ("used-blob-expires", "A blob expires while its request is live."),
+        ("lagging-server-deletes-blobs", "A restarted server deletes the blobs that its old state does not list."),
+        ("server-leaves-with-blobs", "A server is removed before a majority of the others has its blobs."),
+        ("blob-quota-ignored", "A full blob store accepts further blobs."),
+        ("blobs-fill-the-disk", "Blobs take the room that the log needs."),
+        ("any-blob-served", "A gateway serves blobs that no try of the worker uses."),
     ]),
 ];
 

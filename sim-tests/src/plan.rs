@@ -1,6 +1,7 @@
 //! Plans: everything that decides a run. A plan is drawn from the seed before the start, and can be saved as
 //! a file.
 
+mod blobs;
 mod durations;
 mod narrow;
 mod pipelines;
@@ -14,10 +15,11 @@ use anyhow::Context;
 use capstan_raft_store::timing::Timing;
 use serde::{Deserialize, Serialize};
 
-pub use self::{pipelines::PIPELINE_SEEDS, volumes::VOLUME_SEEDS, workers::WORKER_SEEDS};
+pub use self::{blobs::BLOB_SEEDS, pipelines::PIPELINE_SEEDS, volumes::VOLUME_SEEDS, workers::WORKER_SEEDS};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
+    blob_load::BlobLoad,
     budget_load::BudgetLoad,
     events::TailLoad,
     faults::Planned,
@@ -103,6 +105,9 @@ pub struct Plan {
     /// The workers, and the load of the clients that place work by labels.
     #[serde(default)]
     pub workers: WorkerLoad,
+    /// The load of the clients of the blob store.
+    #[serde(default)]
+    pub blobs: BlobLoad,
     /// The seed of the random specs.
     pub specs_seed: u64,
     /// The periods of the nodes.
@@ -126,6 +131,9 @@ pub enum Heal {
 impl Plan {
     /// The plan of a seed. More than half of the plans are about one moment; the others combine everything.
     pub fn from_seed(seed: u64) -> Self {
+        if blobs::has_blobs(seed) {
+            return blobs::draw(seed);
+        }
         if pipelines::has_pipelines(seed) {
             return workers::add(pipelines::draw(seed));
         }

@@ -12,11 +12,13 @@ use capstan_model::{
 };
 use capstan_node::{
     actors::{self, Alarm, Tools, callbacks::HttpCallbacks, leader::liveness},
+    net::blobs::{BlobStore, CHUNK_BYTES},
     work::jobs::JobTypes,
 };
 use capstan_raft_store::{ports::Entropy, timing::Timing};
 use capstan_testing::{
-    alone::FixedEntropy,
+    VolatileDisk,
+    alone::{FixedEntropy, NoPeers},
     api::{self, FixedSpecs},
     three_nodes::{Cluster, until},
 };
@@ -128,6 +130,12 @@ fn tools(parts: &Parts, jobs: &JobTypes) -> Tools {
         jobs: jobs.clone(),
         specs: Arc::default(),
         secret_keys: Arc::clone(&parts.secret_keys),
+        blobs: BlobStore::new(
+            parts.cluster.clone(),
+            Arc::new(NoPeers),
+            Arc::new(VolatileDisk::default()),
+            CHUNK_BYTES,
+        ),
         clock: Arc::clone(&parts.clock),
         cell: None,
         callbacks: Arc::new(HttpCallbacks::default()),

@@ -46,6 +46,14 @@ impl SimDisk {
         }
     }
 
+    /// Flips one bit of a file in a directory, if it has any.
+    pub(crate) fn flip_below(&self, folder: &str, rng: &mut SmallRng) {
+        let files = &mut self.lock().files;
+        if let Some(path) = pick(&files.files_below(folder), rng) {
+            files.flip(path, rng);
+        }
+    }
+
     /// Whether a flipped bit is still somewhere in the state or in a snapshot.
     pub fn is_damaged(&self) -> bool {
         self.lock().files.is_damaged()

@@ -132,6 +132,7 @@ fn since(command: &Command) -> u32 {
         Command::Members(_)
         | Command::Release
         | Command::Auth(AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_)) => MEMBERS,
+        Command::SetSetting(setting) if matches!(setting.name(), "artifact_days" | "blob_quota_mb") => V5,
         Command::SetSetting(setting) if FIRST_SETTINGS.iter().all(|(name, _)| *name != setting.name()) => {
             MEMBERS
         }

@@ -169,7 +169,7 @@ impl Post {
                 *newest = at.max(*newest);
                 *newest
             }
-            Some(Channel::Forward | Channel::Heartbeat) | None => at,
+            Some(Channel::Forward | Channel::Heartbeat | Channel::Blob) | None => at,
         };
         self.insert(at, Some(*way), parcel);
     }

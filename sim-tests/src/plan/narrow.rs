@@ -12,6 +12,7 @@ use super::{
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
+    blob_load::BlobLoad,
     budget_load::BudgetLoad,
     events::TailLoad,
     faults::{Moment, Swarm},
@@ -117,6 +118,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         pipelines: PipelineLoad::default(),
         volumes: VolumeLoad::default(),
         workers: WorkerLoad::default(),
+        blobs: BlobLoad::default(),
         specs_seed: rng.random(),
         timing,
         buggify: if is_calm || rng.random_bool(0.5) { Buggify::Off } else { Buggify::Seeded(rng.random()) },

@@ -10,6 +10,7 @@ use super::{Heal, Plan};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
+    blob_load::BlobLoad,
     budget_load::BudgetLoad,
     events::TailLoad,
     faults::{self, Moment, Swarm},
@@ -119,6 +120,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         pipelines: PipelineLoad::default(),
         volumes: VolumeLoad::default(),
         workers: WorkerLoad::default(),
+        blobs: BlobLoad::default(),
         specs_seed: rng.random(),
         lrps: lrps(&mut rng, nodes),
         rollouts: RolloutLoad::draw(seed ^ ROLLOUTS),

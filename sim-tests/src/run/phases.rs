@@ -13,7 +13,7 @@ use crate::trigger_load;
 use crate::{
     auth_load::{self, AuthClients},
     backup_load::Backups,
-    budget_load,
+    blob_load, budget_load,
     events::{self, Tailers},
     faults,
     history::{self, Call, Outcome, linearizable},
@@ -60,6 +60,8 @@ const PIPELINES: u64 = 0x919f;
 const VOLUMES: u64 = 0x701f;
 /// The same for workers, and for their clients.
 const WORKERS: u64 = 0x3013;
+/// The same for the clients of the blob store.
+const BLOBS: u64 = 0xb10b;
 /// Every request of a healed cluster must end within this time. The longest has three jobs in a row with
 /// eight retries, and may wait for slots behind many others.
 const SETTLED_WITHIN: Duration = Duration::from_secs(600);
@@ -197,6 +199,7 @@ impl Participants<'_> {
         trigger_load::settle(&mut self.pipelines.client(plan.seed)).await;
         secret_load::settle(world).await;
         settle(world).await;
+        blob_load::settle(world).await;
         deciding.abort();
         tailing.tailers.settle(world.serving()).await;
         drop(tailing);
@@ -245,6 +248,7 @@ impl Participants<'_> {
             let seed = (plan.seed ^ VOLUMES).wrapping_add(number << 32);
             operators.spawn_local(volume_load::operate(world.clone(), plan.volumes, seed));
         }
+        blob_load::operate(&mut operators, world, plan, plan.seed ^ BLOBS);
         worker_load::operate(&mut operators, world, plan.workers, plan.seed ^ WORKERS);
         for number in 0..plan.restarts.operators {
             let seed = plan.seed ^ RESTARTERS ^ number;

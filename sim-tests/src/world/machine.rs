@@ -7,7 +7,7 @@ use std::sync::{
 
 use capstan_model::cluster::members::KeyHash;
 use capstan_model::secrets::Key;
-use capstan_node::config::worker_identity::WorkerIdentity;
+use capstan_node::{config::worker_identity::WorkerIdentity, net::link::Link};
 use rand::{RngExt, rngs::SmallRng};
 use tokio::time::Instant;
 
@@ -17,11 +17,13 @@ use crate::{disk::SimDisk, net::Endpoint};
 /// A machine, as its operator has set it up.
 pub(crate) struct Machine {
     pub(crate) disk: Arc<SimDisk>,
+    pub(crate) blob_disk: Arc<SimDisk>,
     pub(crate) clock: Arc<MachineClock>,
     /// This many of a thousand processes cannot be started, guardians included.
     pub(crate) scarcity: Arc<AtomicU32>,
     setup: Mutex<Setup>,
     keys: Mutex<Vec<Key>>,
+    server_link: Mutex<Option<Arc<dyn Link>>>,
     /// The only file of a worker. A write is atomic and durable.
     identity: Mutex<Option<WorkerIdentity>>,
     was_copied: AtomicBool,
@@ -40,8 +42,11 @@ impl Machine {
     /// A machine with an empty disk, a new key and a right clock.
     pub(super) fn new(rng: &mut SmallRng, start: Instant, address: Arc<str>, newest: u32) -> Arc<Self> {
         let endpoint = Endpoint { address, key: KeyHash(rng.random()), newest };
+        let seed: u64 = rng.random();
         Arc::new(Self {
-            disk: SimDisk::new(rng.random()),
+            disk: SimDisk::new(seed),
+            blob_disk: SimDisk::new(!seed),
+            server_link: Mutex::default(),
             clock: Arc::new(MachineClock::new(start)),
             scarcity: Arc::default(),
             setup: Mutex::new(Setup { endpoint, seeds: Vec::new() }),
@@ -63,6 +68,7 @@ impl Machine {
     /// Removes all data, and with it the node's key. The node must be down.
     pub(crate) fn wipe(&self, rng: &mut SmallRng) {
         self.disk.wipe();
+        self.blob_disk.wipe();
         self.keys().clear();
         self.lock().endpoint.key = KeyHash(rng.random());
     }
@@ -70,6 +76,11 @@ impl Machine {
     /// The file with the keys of secrets.
     pub(crate) fn keys(&self) -> MutexGuard<'_, Vec<Key>> {
         self.keys.lock().expect("nothing panics while holding it")
+    }
+
+    /// The link of its server, while that runs.
+    pub(crate) fn server_link(&self) -> MutexGuard<'_, Option<Arc<dyn Link>>> {
+        self.server_link.lock().expect("nothing panics while holding it")
     }
 
     /// Call it before the machine gets its place.

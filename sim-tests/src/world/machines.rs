@@ -32,6 +32,8 @@ impl Machines {
             }
             self.net.disconnect(node, loss);
             self.disk(node).crash(loss);
+            self.machine(node).blob_disk.crash(loss);
+            *self.machine(node).server_link() = None;
             self.handles.lock().expect("nothing panics while holding it").remove(&node);
             self.links.lock().expect("nothing panics while holding it").remove(&node);
         }

@@ -27,8 +27,10 @@ use capstan_model::{
 use capstan_node::{
     actors::{self, Alarm, Tools, callbacks::Callbacks, leader::liveness},
     net::{
+        blobs::BlobStore,
         gateway::{Gateway, GatewayParts},
         keyring::Keyring,
+        link::ServerLink,
     },
     server::{shutdown::lost, specs::seed},
     work::{
@@ -57,6 +59,7 @@ use super::{
     peers::PeerServices,
 };
 use crate::{
+    blob_load,
     disk::Loss,
     guardian::{SimContainers, SimDrivers, SimExecutor},
     invariants::ready_nodes_replicate,
@@ -75,6 +78,7 @@ pub(crate) struct NodeParts {
     pub(super) incarnation_no: u64,
     pub(super) machines: Arc<Machines>,
     pub(super) disk: Arc<dyn Disk>,
+    pub(super) blob_disk: Arc<dyn Disk>,
     pub(super) setup: Setup,
     pub(super) clock: Arc<MachineClock>,
     pub(super) executor: SimExecutor,
@@ -152,16 +156,34 @@ impl NodeParts {
             Keyring::open(keys, handle.clone(), Arc::clone(&self.transport), Arc::clone(&entropy) as _);
         let keyring = keyring.expect("the simulated file can be read");
         runtime::spawn(keyring.clone().follow());
-        let api_parts = ApiParts { secret_keys: Arc::new(keyring.clone()), ..api_parts };
+        let machine = self.machines.machine(self.node);
+        let blobs = BlobStore::new(
+            handle.clone(),
+            Arc::clone(&self.transport),
+            self.blob_disk,
+            blob_load::CHUNK_BYTES,
+        );
+        runtime::spawn(blobs.clone().follow(Arc::clone(&self.clock) as _));
+        let link = ServerLink::new(
+            handle.clone(),
+            Arc::new(keyring.clone()),
+            blobs.clone(),
+            Arc::clone(&entropy) as _,
+        );
+        *machine.server_link() = Some(Arc::new(link));
+        let api_parts =
+            ApiParts { secret_keys: Arc::new(keyring.clone()), blobs: Arc::new(blobs.clone()), ..api_parts };
         let gateway = Gateway::start(GatewayParts {
             cluster: handle.clone(),
             transport: self.transport,
             secret_keys: Arc::clone(&api_parts.secret_keys),
+            blobs: blobs.clone(),
             clock: Arc::clone(&self.clock) as _,
             entropy: Arc::clone(&entropy) as _,
             timing: self.ground.timing.clone(),
         });
-        let peers = Arc::new(PeerServices { store: peers, keyring, gateway: gateway.clone() });
+        let peers =
+            Arc::new(PeerServices { store: peers, keyring, blobs: blobs.clone(), gateway: gateway.clone() });
         let tools = Tools {
             alarm: Alarm::default(),
             cluster: handle.clone(),
@@ -169,6 +191,7 @@ impl NodeParts {
             jobs: job_types.clone(),
             specs: Arc::default(),
             secret_keys: Arc::clone(&api_parts.secret_keys),
+            blobs: blobs.clone(),
             clock: Arc::clone(&self.clock) as _,
             cell: Some(cell),
             callbacks: Arc::new(Owners { entropy: Arc::clone(&entropy) }),

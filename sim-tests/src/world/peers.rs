@@ -8,6 +8,7 @@ use capstan_model::{
     ids::NodeId,
 };
 use capstan_node::net::{
+    blobs::BlobStore,
     calls::{GET_KEY, STORE_KEY},
     gateway::Gateway,
     keyring::Keyring,
@@ -18,17 +19,20 @@ use capstan_raft_store::peer::{
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 
-/// The service of the store, and the calls about keys and workers.
+/// The service of the store, and the calls about keys, blobs and workers.
 pub(super) struct PeerServices {
     pub(super) store: Arc<dyn PeerService>,
     pub(super) keyring: Keyring,
+    pub(super) blobs: BlobStore,
     pub(super) gateway: Gateway,
 }
 
 impl PeerService for PeerServices {
     fn handle(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerReply> {
         if let PeerRequest::Application(message) = &request {
-            if let Some(reply) = self.gateway.serve_call(from, message) {
+            if let Some(reply) =
+                self.gateway.serve_call(from, message).or_else(|| self.blobs.serve_call(from, message))
+            {
                 return reply;
             }
             if let Some(id) = GET_KEY.read_request(message) {

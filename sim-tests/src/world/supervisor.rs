@@ -80,6 +80,7 @@ impl World {
             incarnation_no,
             machines: Arc::clone(&self.machines),
             disk: machine.disk.handle(),
+            blob_disk: machine.blob_disk.handle(),
             setup,
             clock: Arc::clone(&machine.clock),
             executor,

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use capstan_api::ports::SecretError;
 use capstan_model::{
+    blobs::BlobError,
     ids::{Incarnation, NodeId},
     placement::assignment::{Assignment, Report},
     secrets::SecretName,
@@ -13,6 +14,7 @@ use capstan_node::{
     actors::{self, Alarm, host::HostTools},
     config::worker_identity::WorkerIdentity,
     net::{
+        blobs::{BlobCall, BlobReply},
         link::{Link, LinkError, Reported},
         worker::connection::{CallHandler, Connection, Ended, WorkerLink, WorkerParts},
     },
@@ -188,6 +190,10 @@ impl Link for WatchedLink {
 
     fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>> {
         self.link.secret(name)
+    }
+
+    fn blob(&self, call: BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> {
+        self.link.blob(call)
     }
 }
 

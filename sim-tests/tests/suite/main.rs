@@ -2,6 +2,7 @@
 //! takes longer than most of them.
 
 mod backups;
+mod blobs;
 mod corpus;
 mod damage;
 mod determinism;

@@ -4,7 +4,10 @@ use capstan_sim_tests::mutants::{Mutant, hunt::violated};
 
 /// The seeds that caught bugs after a long search. They only save time: if one no longer does, the others follow.
 const FIRST_TRIES: &[(&str, u64)] = &[
+    ("any-blob-served", 6_000_002),
+    ("blob-not-synced", 6_000_001),
     ("empty-volume-made", 2_000_005),
+    ("failed-copy-counted", 6_000_001),
     ("gateway-acknowledges-alone", 3_000_017),
     ("pending-trigger-lost", 1_000_002),
     ("relabelled-not-evacuated", 3_000_002),

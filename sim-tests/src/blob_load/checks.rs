@@ -1,0 +1,135 @@
+//! Compares the files of blobs with the committed state.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use capstan_model::{
+    blobs::BlobId,
+    cluster::{members::Member, settings::Setting},
+    ids::{NodeId, RequestId},
+    machine::state::State,
+    sometimes,
+};
+use capstan_node::net::blobs::FOLDER;
+use capstan_raft_store::engine::Disk;
+use tokio::time::{Instant, sleep};
+
+use super::{Damaged, read, set};
+use crate::{disk::SimDisk, net::Place, world::World};
+
+/// Shorter than the time between two changes of members.
+const POLL_EVERY: Duration = Duration::from_millis(400);
+/// A healed cluster repairs or deletes all blobs within this time.
+const SETTLED_WITHIN: Duration = Duration::from_secs(180);
+
+/// The files that a power cut would leave.
+fn durable(world: &World, node: Place) -> Arc<dyn Disk> {
+    let disk = SimDisk::new(0);
+    disk.restore(world.machines.machine(node).blob_disk.copy());
+    disk.handle()
+}
+
+fn has(disk: &dyn Disk, blob: BlobId) -> bool {
+    disk.read(&format!("{FOLDER}/{blob}/data"), 0, usize::MAX)
+        .is_ok_and(|content| BlobId::of(&content) == blob)
+}
+
+fn is_majority(voters: &BTreeSet<Place>, holds: impl Fn(Place) -> bool) -> bool {
+    2 * voters.iter().filter(|voter| holds(**voter)).count() > voters.len()
+}
+
+/// Call it when an upload has succeeded.
+pub(super) fn check_majority(world: &World, blob: BlobId, request: RequestId) {
+    let oracle = &world.machines.oracle;
+    let holds = |node: Place| !world.machines.is_sound(node) || has(&*durable(world, node), blob);
+    let is_used = oracle.committed_state().requests.get(&request).is_some();
+    if is_used && !oracle.voters().iter().any(|voters| is_majority(voters, holds)) {
+        oracle.violated("an uploaded blob is durable on a majority", blob.to_string());
+    }
+}
+
+/// Checks the holders of blobs, and the servers that the leader removes.
+pub(super) async fn watch(world: World, damaged: Damaged) {
+    let oracle = &world.machines.oracle;
+    loop {
+        let (before, mut voters) = (oracle.committed_state(), oracle.voters());
+        sleep(POLL_EVERY).await;
+        let (state, damaged) = (oracle.committed_state(), damaged.borrow().clone());
+        let held = |state: &State, node: NodeId| -> Vec<BlobId> {
+            let held =
+                state.blobs.iter().filter(|(id, blob)| blob.holders.contains(&node) && !damaged.contains(id));
+            held.map(|(id, _)| id).collect()
+        };
+        for node in world.serving() {
+            let disk = durable(&world, node);
+            if let Some(blob) = held(&state, NodeId(node)).into_iter().find(|blob| !has(&*disk, *blob)) {
+                return oracle.violated(
+                    "each holder of a blob has a durable copy",
+                    format!("node {node} lacks {blob}"),
+                );
+            }
+        }
+        voters.extend(oracle.voters());
+        let has_left = |node: &NodeId| matches!(state.members.get(*node), Some(Member::Removed(removed)) if removed.by.is_empty());
+        for node in before.members.present().map(|(node, _)| node).filter(has_left) {
+            for blob in held(&before, node).into_iter().filter_map(|id| state.blobs.get(id)) {
+                sometimes!("a server with blobs leaves");
+                let holds = |voter: Place| blob.holders.contains(&NodeId(voter));
+                if blob.is_committed && !voters.iter().any(|voters| is_majority(voters, holds)) {
+                    let found = format!("node {node} has left {blob:?} to {voters:?}");
+                    return oracle.violated("a server leaves only blobs that a majority has", found);
+                }
+            }
+        }
+    }
+}
+
+/// In a healed cluster whose requests have ended, every server gets every blob that is not lost. Without retention,
+/// no row and no file remains.
+pub(crate) async fn settle(world: &World) {
+    let (machines, servers) = (&world.machines, world.serving());
+    let oracle = &machines.oracle;
+    if servers.len() < machines.net.nodes().len() || !oracle.violations().is_empty() {
+        return;
+    }
+    let start = Instant::now();
+    while let Some((node, blob)) = unrepaired(world, &servers).await {
+        if start.elapsed() > SETTLED_WITHIN {
+            return oracle.violated(
+                "every server of a healed cluster gets every blob",
+                format!("node {node} lacks {blob}"),
+            );
+        }
+        sleep(POLL_EVERY).await;
+    }
+    let start = Instant::now();
+    loop {
+        let list = |node: &Place| machines.machine(*node).blob_disk.handle().list(FOLDER).unwrap_or_default();
+        let (state, files) = (oracle.committed_state(), Vec::from_iter(servers.iter().flat_map(list)));
+        if state.blobs.count() == 0 && files.is_empty() {
+            return;
+        }
+        if start.elapsed() > SETTLED_WITHIN {
+            return oracle
+                .violated("expired blobs leave nothing", format!("{files:?} and {:?}", state.blobs));
+        }
+        if !state.settings.artifact_age_max().is_zero() {
+            set(world, servers[0], Setting::ArtifactDays(0)).await;
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
+
+/// A server that lacks a sound copy of a blob. It reads the blob, so that it notices damage.
+async fn unrepaired(world: &World, servers: &[Place]) -> Option<(Place, BlobId)> {
+    let (state, mut found) = (world.machines.oracle.committed_state(), None);
+    for (id, blob) in state.blobs.iter().filter(|(_, blob)| !blob.holders.is_empty()) {
+        for node in servers.iter().copied() {
+            let is_listed = blob.holders.contains(&NodeId(node));
+            let disk = world.machines.machine(node).blob_disk.handle();
+            if !(is_listed && read(world, node, id).await && has(&*disk, id)) {
+                found = Some((node, id));
+            }
+        }
+    }
+    found
+}

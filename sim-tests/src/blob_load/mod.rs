@@ -1,0 +1,136 @@
+//! Clients that store and read blobs through any server, while disks fill, fail and rot, and an operator changes
+//! quota and retention. Steps with artifacts are in `steps_load`.
+//!
+//! `checks` compares the disks with the state. The invariant of the log is `blobs_are_kept.rs`.
+
+mod checks;
+mod faults;
+
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use capstan_model::{
+    blobs::{BlobError, BlobId},
+    cluster::settings::Setting,
+    ids::RequestId,
+    machine::{command::Command, versions},
+    requests::request::LiveRequest,
+    sometimes,
+};
+use capstan_node::net::{
+    blobs::{self, BlobCall},
+    link::Link,
+};
+use futures::TryStreamExt;
+use http::Method;
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::task::JoinSet;
+
+pub(crate) use self::checks::settle;
+use crate::{calls::Call, console, net::Place, pipelines::Pipelines, plan::Plan, world::World};
+
+/// So small blobs have several chunks.
+pub(crate) const CHUNK_BYTES: u64 = 64;
+/// With few different contents, requests share blobs, and expired ones return.
+const CONTENTS: u64 = 40;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BlobLoad {
+    pub clients: u64,
+}
+
+/// The blobs of which the simulator has damaged a copy.
+type Damaged = Rc<RefCell<BTreeSet<BlobId>>>;
+
+pub(crate) fn operate(operators: &mut JoinSet<()>, world: &World, plan: &Plan, seed: u64) {
+    let (damaged, mut rng) = (Damaged::default(), SmallRng::seed_from_u64(seed));
+    for _ in 0..plan.blobs.clients {
+        operators.spawn_local(call(world.clone(), Rc::clone(&damaged), rng.random()));
+        if !plan.is_faultless() {
+            operators.spawn_local(faults::strike(world.clone(), Rc::clone(&damaged), rng.random()));
+        }
+    }
+    if plan.blobs.clients > 0 {
+        sometimes!("a run has blobs");
+        operators.spawn_local(checks::watch(world.clone(), damaged));
+    }
+}
+
+async fn call(world: World, damaged: Damaged, seed: u64) {
+    let mut client = Pipelines::idle(world.clone()).client(seed);
+    loop {
+        tokio::time::sleep(Duration::from_millis(client.rng.random_range(0..700))).await;
+        let state = client.state();
+        let live: Vec<RequestId> = state.requests.iter().map(LiveRequest::id).collect();
+        let known: Vec<BlobId> = state.blobs.iter().map(|(id, _)| id).collect();
+        let rng = &mut client.rng;
+        let server = world.machines.net.any(rng);
+        match (rng.random_range(0..24), live.choose(rng), known.choose(rng)) {
+            _ if !state.allows(versions::V5) => {}
+            (0, ..) | (_, None, _) => {
+                let text = format!("steps: {{only: {{sleep: {}s}}}}", rng.random_range(2..20));
+                let files = [json!({ "path": "own.yaml", "text": text })];
+                let body = json!({ "spec": "own.yaml", "files": files }).to_string();
+                client.send(&Call::new(Method::POST, "/cluster/v1/runs").with_body(body)).await;
+            }
+            (1, ..) => set(&world, server, Setting::ArtifactDays(rng.random_range(0..2))).await,
+            (2..4, ..) => set(&world, server, Setting::BlobQuotaMb(rng.random_range(0..5))).await,
+            (4, _, Some(blob)) => read_on_workers(&world, *blob).await,
+            (5..13, _, Some(blob)) => _ = read(&world, server, *blob).await,
+            (_, Some(request), _) => {
+                put(&world, server, *request, rng.random_range(0..CONTENTS), &damaged).await;
+            }
+        }
+    }
+}
+
+async fn set(world: &World, server: Place, setting: Setting) {
+    console::propose(world, server, Command::SetSetting(setting)).await;
+}
+
+async fn put(world: &World, server: Place, request: RequestId, number: u64, damaged: &Damaged) {
+    let Some(link) = world.machines.machine(server).server_link().clone() else { return };
+    let content: Bytes = (0..8 + number * 8).map(|at| (at ^ number) as u8).collect();
+    let voters = world.machines.oracle.voters();
+    let stored = console::at(world, server, move |_| blobs::put(link, request, Arc::new(content))).await;
+    if let Some(Ok(blob)) = stored {
+        sometimes!("a blob is stored");
+        let are_voters_known = !world.are_members_changing() && voters == world.machines.oracle.voters();
+        if are_voters_known && !damaged.borrow().contains(&blob) {
+            checks::check_majority(world, blob, request);
+        }
+    }
+}
+
+/// Returns whether the server has delivered the blob.
+async fn read(world: &World, server: Place, blob: BlobId) -> bool {
+    let Some(link) = world.machines.machine(server).server_link().clone() else { return false };
+    let chunks =
+        console::at(world, server, move |_| blobs::get(link, blob).try_collect::<Vec<Bytes>>()).await;
+    match chunks {
+        Some(Ok(chunks)) if BlobId::of(&chunks.concat()) == blob => return true,
+        Some(read @ (Ok(_) | Err(BlobError::Mismatch))) => {
+            let found = format!("{blob} through node {server}: {read:?}");
+            world.machines.oracle.violated("no server sends a damaged chunk", found);
+        }
+        Some(Err(_)) | None => {}
+    }
+    false
+}
+
+/// No step has these blobs as inputs.
+async fn read_on_workers(world: &World, blob: BlobId) {
+    let machines = &world.machines;
+    let Some(link) = machines.workers().into_iter().find_map(|worker| machines.link(worker)) else { return };
+    let reply = link.blob(BlobCall::Read { blob, offset: 0 }).await;
+    sometimes!("a gateway refuses a foreign blob", reply == Err(BlobError::NotAssigned));
+    if reply.is_ok() {
+        machines.oracle.violated(
+            "a worker gets only the blobs of its tries",
+            format!("{} read {blob}", link.incarnation()),
+        );
+    }
+}
