@@ -156,6 +156,7 @@ const OF_VOLUMES: &[&str] = &[
     "a job with an image gets a machine",
     "a pull fails",
     "a step with services gets a machine",
+    "a step mounts a volume",
     "a step of a workspace waits for memory",
     "a volume moves",
     "an instance waits for the end of one with its volume or its port",

@@ -50,6 +50,7 @@ mod schedules_fire_once;
 mod secrets_stay_secret;
 mod sound_disks_read_true;
 mod sound_state;
+mod steps_get_their_resources;
 mod steps_see_their_inputs;
 mod stop_is_final;
 mod stopped_are_not_complete;
@@ -207,6 +208,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<secrets_stay_secret::SecretsStaySecret>::default(),
         Box::<schedules_fire_once::SchedulesFireOnce>::default(),
         Box::<ends_fire_once::EndsFireOnce>::default(),
+        Box::<steps_get_their_resources::StepsGetTheirResources>::default(),
         Box::<volumes_have_one_writer::VolumesHaveOneWriter>::default(),
         Box::<volumes_keep_their_data::VolumesKeepTheirData>::default(),
         Box::<indexes_keep_their_past::IndexesKeepTheirPast>::default(),

@@ -11,13 +11,14 @@ use std::{
     time::Duration,
 };
 
+use capstan_container::request::{Bind, BindSource};
 use capstan_model::processes::{
     lrp::{
         action::{Download, Upload},
         actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
         bindings::Bindings,
         definition::Definition,
-        sandbox::Sandbox,
+        sandbox::{Mount, Sandbox, Source},
         version::Health,
     },
     task::Task,
@@ -210,6 +211,16 @@ impl Drivers for SimDrivers {
     fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
         let (directories, node, name) = (Arc::clone(&self.directories), self.node, name.to_owned());
         sleep(DIRECTORY_TIME).map(move |()| Ok(directories.has(node, &name))).boxed()
+    }
+
+    fn bind(
+        &self,
+        Mount { source, path, read_only }: Mount,
+    ) -> BoxFuture<'static, Result<Bind, DriverError>> {
+        let Source::Volume(name) = source else { unreachable!("host paths are not simulated") };
+        let bind =
+            Bind { source: BindSource::Volume(name.as_str().into()), path: path.to_string(), read_only };
+        sleep(DIRECTORY_TIME).map(move |()| Ok(bind)).boxed()
     }
 
     fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>> {

@@ -86,3 +86,17 @@ pub(super) fn run(rng: &mut SmallRng) -> Value {
 ";
     json!({ "spec": "own.yaml", "files": [{ "path": "own.yaml", "text": format!("{of_all}{steps}{last}") }] })
 }
+
+/// The body of an ad hoc run whose steps mount a volume, and compete for the memory of a cell.
+pub(super) fn backup(rng: &mut SmallRng, volume: &str, free_mb: u64) -> Value {
+    let (workspace, memory_mb) = (rng.random_bool(0.5), (free_mb / rng.random_range(1..=2)).max(16));
+    let text = format!(
+        "title: of {volume}
+workspace: {workspace}
+steps:
+  dump: {{run: [work, '1500', '0'], idempotent: true, volumes: [{{name: {volume}, path: data}}]}}
+  pack: {{each: [1, 2, 3], run: [work, '600', '0'], idempotent: true, memory_mb: {memory_mb}}}
+"
+    );
+    json!({ "spec": "own.yaml", "files": [{ "path": "own.yaml", "text": text }] })
+}

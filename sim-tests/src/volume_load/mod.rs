@@ -1,8 +1,8 @@
 //! Clients that run LRPs, tasks and steps with images, volumes, pins and fixed ports. They update these LRPs,
 //! and create, move and remove the volumes.
 //!
-//! The invariants are `volumes_have_one_writer.rs`, `volumes_keep_their_data.rs`, `indexes_keep_their_past.rs`
-//! and `jobs_find_images.rs`,
+//! The invariants are `volumes_have_one_writer.rs`, `volumes_keep_their_data.rs`, `indexes_keep_their_past.rs`,
+//! `jobs_find_images.rs` and `steps_get_their_resources.rs`,
 //! and in `model` `pinned_stay.rs`. `endpoint_lists.rs` checks that fixed ports are listed.
 
 pub mod directories;
@@ -14,6 +14,7 @@ use capstan_model::{
     ids::NodeId,
     machine::{state::State, versions},
     processes::{lrp::cell::cell_id, volumes},
+    requests::{job::Phase, request::LiveRequest},
     sometimes,
 };
 use http::{Method, StatusCode};
@@ -66,6 +67,20 @@ impl VolumeLoad {
     pub(crate) fn lacks_images(self, node: Place) -> bool {
         self.are_images_uneven && node == 2
     }
+}
+
+/// Whether a step waits for a volume that is gone, or for memory that instances may never free.
+pub(crate) fn is_stuck(state: &State, live: &LiveRequest) -> bool {
+    live.chain().places().filter(|job| live.job_at(*job).phase == Phase::Ready).any(|job| {
+        let Some(needs) = live.terms.part(job).map(|part| &part.needs) else { return false };
+        let mut cells = state.records().filter_map(|record| state.lrps.cell_of(record.incarnation));
+        let is_full = cells.any(|cell| {
+            state.lrps.used(cell.incarnation).memory_mb + u64::from(needs.peak_mb())
+                > u64::from(cell.capacity.memory_mb)
+        });
+        needs.demand.as_ref().is_some_and(|demand| demand.needs_cell)
+            && (is_full || state.why_no_host(needs).is_some())
+    })
 }
 
 struct VolumeClient {
@@ -123,7 +138,8 @@ impl VolumeClient {
                 self.vacate(volume).await;
                 self.send(Method::DELETE, &format!("/cluster/v1/volumes/{volume}"), &Value::Null).await;
             }
-            31..35 => self.send(Method::GET, "/cluster/v1/volumes", &Value::Null).await,
+            31..34 => self.back_up(volume).await,
+            34 => self.send(Method::GET, "/cluster/v1/volumes", &Value::Null).await,
             35..39 if kind == Kind::FixedPort => self.look_at_endpoints(guid).await,
             _ => self.send(Method::GET, &format!("{lrp}/explain"), &Value::Null).await,
         }
@@ -135,6 +151,19 @@ impl VolumeClient {
         let kind = if is_early { Kind::Cell } else { kind };
         let manifest = manifests::lrp(&mut self.rng, guid, kind, volume, &cell);
         self.send(Method::PUT, &format!("/cluster/v1/lrps/{guid}"), &manifest).await;
+    }
+
+    async fn back_up(&mut self, volume: &str) {
+        let state = self.state();
+        let cell = state.volumes.get(volume).and_then(|volume| state.lrps.cell_on(volume.node));
+        let Some(cell) = cell.filter(|_| state.requests.len() < 8) else { return };
+        let free_mb =
+            u64::from(cell.capacity.memory_mb).saturating_sub(state.used(cell.incarnation).memory_mb);
+        let run = manifests::backup(&mut self.rng, volume, free_mb);
+        self.send(Method::POST, "/cluster/v1/runs", &run).await;
+        if self.rng.random_bool(0.3) {
+            self.relocate(volume).await;
+        }
     }
 
     async fn look_at_endpoints(&mut self, guid: &str) {

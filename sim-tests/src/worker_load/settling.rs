@@ -104,7 +104,9 @@ pub(crate) async fn stop_unmatched(world: World) {
         let (state, machines) = (world.machines.oracle.committed_state(), world.machines.all());
         for live in state.requests.iter() {
             let mut awaited = live.chain().places().filter_map(|job| live.awaited_host(job));
-            if awaited.any(|needs| state.matching(&needs.selector).all(|node| !machines.contains(&node.0))) {
+            if awaited.any(|needs| state.matching(&needs.selector).all(|node| !machines.contains(&node.0)))
+                || crate::volume_load::is_stuck(&state, live)
+            {
                 sometimes!("no machine matches a part");
                 call(&world, Method::PUT, &format!("/cluster/v1/requests/{}/force-stop", live.root())).await;
             }
