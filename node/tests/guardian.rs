@@ -2,7 +2,11 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, sync::Arc, time::Duration};
 
-use capstan_guardian::{captured::STREAM_BYTES_MAX, output::Stream, protocol::frame::FRAME_BYTES_MAX};
+use capstan_guardian::{
+    captured::STREAM_BYTES_MAX,
+    output::Stream,
+    protocol::{frame::FRAME_BYTES_MAX, instance::Resources},
+};
 use capstan_model::{
     ids::Epoch,
     requests::{command::TryEnd, json::JsonText},
@@ -65,6 +69,22 @@ async fn a_program_that_cannot_be_executed_fails_with_the_reason() {
     }
     let elsewhere = StartSpec { directory: Some("/no/such".into()), ..StartSpec::new(key(9), "true") };
     assert_eq!(&*world.run(elsewhere).await.error, "chdir /no/such: no such file or directory");
+}
+
+#[tokio::test]
+async fn a_job_fails_beyond_its_memory_and_never_runs_without_its_limit() {
+    let mut world = World::new().await;
+    let resources = Some(Resources { memory_bytes: 32 << 20, cpu_weight: 0, cpu_millis: 900 });
+    let is_enforced = world.executor.instances().unlimited().await.unwrap().is_empty();
+    for (number, (size, error)) in (1..).zip([("100M", "ran out of memory; raise its memory_mb"), ("1M", "")])
+    {
+        let spec = script(number, &format!("dd if=/dev/zero of=/dev/null bs={size} count=1 || true"));
+        let outcome = world.run(StartSpec { limits: Limits { open_files: None, resources }, ..spec }).await;
+        assert!(
+            if is_enforced { *outcome.error == *error } else { outcome.error.starts_with("limiting ") },
+            "{outcome:?}"
+        );
+    }
 }
 
 #[tokio::test]

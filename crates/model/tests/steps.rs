@@ -8,9 +8,11 @@ mod large_outputs;
 mod locks;
 mod parts;
 mod previews;
+mod resources;
 mod runner;
 mod schedules;
 mod secrets;
+mod titles;
 mod values;
 
 #[test]

@@ -33,6 +33,53 @@ steps:
 #$ fails version start version=one
 #$ fails stage start version=1.2 stage=other
 
+--- # title
+title: $ID <b>${{ args.branch }}
+args: {branch: main}
+steps: {work: "true"}
+#$ id=$(detach "$ID" branch=$'two\nlines')
+#$ capstan request wait "$id"
+#$ prints "^title +$ID <b>two lines" capstan request show "$id"
+#$ prints "$ID <b>two lines" capstan request ls --type "$ID"
+#$ for page in "?type=$ID" "/$id"; do prints "$ID &lt;b&gt;two lines" api "/ui/requests$page"; done
+#$ prints "was created: $ID <b>two lines" capstan event ls --request "$id"
+
+--- # resources
+args: {size: 1M}
+steps:
+  fill:
+    memory_mb: 200
+    cpu_millis: 900
+    run: dd if=/dev/zero of=/dev/null bs="$size" count=1 || true
+#$ # A host with cgroup v1 has no controllers for its machines. There the step must not run.
+#$ if api "/cluster/v1/cells/$CELL" | jq --exit-status '[.. | .unlimited? // empty | .[]] != []'; then
+#$   id=$(detach "$ID")
+#$   await prints "$MACHINE cannot limit" capstan request show "$id"
+#$   exec capstan request stop "$id"
+#$ fi
+#$ start size=100M
+#$ fails 'ran out of memory' start size=300M
+
+--- # mounts
+steps:
+  count:
+    volumes: [{name: $ID, path: $TOPdata}, {host: /run/shared/$ID, path: $TOPhost}]
+    run: |
+      echo start >>$TOPdata/starts
+      cp $TOPdata/starts $TOPhost/
+      until [ -e $TOPhost/go ]; do sleep 1; done
+#$ fails "volume.* $ID" start
+#$ capstan volume create "$ID" --cell "$MACHINE"
+#$ id=$(detach "$ID")
+#$ await test -s "$DIR/starts"
+#$ prints "request $id" capstan volume ls
+#$ fails "request $id" capstan volume rm "$ID" --yes
+#$ touch "$DIR/go"
+#$ capstan request wait "$id"
+#$ start
+#$ prints 2 grep -c start "$DIR/starts"
+#$ capstan volume rm "$ID" --yes
+
 --- # surroundings
 files: [tools]
 env: {WORD: outer}

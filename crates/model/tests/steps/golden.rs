@@ -208,6 +208,19 @@ fn stored_bytes_of_version_5_are_as_shipped() {
 }
 
 #[test]
+fn stored_bytes_of_titles_limits_and_volumes_are_as_shipped() {
+    let (mut world, mut lines) = (World::new(), Lines::default());
+    world.raise(versions::V5);
+    world.join(2, 9);
+    let file = "title: t\nworkspace: true\nsteps: {a: {run: x, memory_mb: 64, cpu_millis: 500, volumes: [{name: v, path: d}]}}";
+    world.push(&[("r.yaml".into(), file.into())].into()).unwrap();
+    world.apply(world.build("r", &JsonMap::new()).unwrap().into_command(request(1), "".into())).unwrap();
+    world.commands.retain(|command| command.since() == versions::V5);
+    lines.add(&mut world, &[Table::FinishedRequest]);
+    compare("resources_v5.txt", &(lines.lines.join("\n") + "\n"));
+}
+
+#[test]
 fn stored_bytes_of_offers_and_impaired_machines_are_as_shipped() {
     let (mut world, mut lines) = (World::new(), Lines::default());
     world.raise(versions::V5);

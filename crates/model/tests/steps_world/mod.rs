@@ -19,6 +19,11 @@ use capstan_model::{
         state::State,
     },
     placement::auction::parts,
+    processes::lrp::{
+        cell::{Announcement, Capacity, RootfsProviders},
+        command::LrpCommand,
+        isolation::{Isolation, Limit, Unlimited},
+    },
     requests::{
         archive,
         build::graph::{Builder, Built},
@@ -130,6 +135,19 @@ impl World {
         node.job_types.sort();
         node.slots = slots;
         self.apply(Command::NodeJoined(node)).unwrap();
+    }
+
+    /// Makes a node a cell, which may be unable to enforce a limit.
+    pub(crate) fn announce(&mut self, node: u64, memory_mb: u32, unlimited: Option<Limit>) {
+        let unlimited = unlimited.into_iter().map(|limit| Unlimited { limit, reason: "".into() }).collect();
+        let cell = Announcement {
+            incarnation: self.state().record(NodeId(node)).unwrap().incarnation,
+            zone: "z".into(),
+            capacity: Capacity { memory_mb, disk_mb: 1, containers: 9 },
+            rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
+            isolation: Isolation { own_network: false, unlimited },
+        };
+        self.apply(Command::Lrp(LrpCommand::AnnounceCell(Box::new(cell)))).unwrap();
     }
 
     /// The next incarnation of a node joins.

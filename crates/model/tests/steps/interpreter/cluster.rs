@@ -51,6 +51,7 @@ impl Cluster {
         world.is_unchecked = !is_checked;
         for (node, name) in (2..).zip(MACHINES) {
             world.join_with(node, 999, Some(CONTAINER));
+            world.announce(node, 1 << 20, None);
             let (node, name) = (NodeId(node), Some(name.into()));
             let set = SetLabels { node, name, is_reserved: None, values: BTreeMap::new() };
             world.apply(Command::Workers(WorkersCommand::SetLabels(Box::new(set)))).unwrap();
@@ -188,7 +189,17 @@ fn environment(world: &World, running: &RunningTry<'_>, process: Process) -> BTr
     assert_eq!(id, running.live.root().to_string(), "a step sees the id of a child request");
     let selector = StepTry::of(world.state(), running.live, running.place).unwrap().environment.selector;
     let name = |image: String| MACHINES.into_iter().find(|name| image.contains(name)).map(str::to_owned);
+    let resources = StepTry::of(world.state(), running.live, running.place)
+        .unwrap()
+        .into_run()
+        .step
+        .resources
+        .unwrap_or_default();
+    let limit = |limit: u32| (limit > 0).then(|| limit.to_string());
     let options = [
+        ("memory_mb", limit(resources.memory_mb)),
+        ("cpu_millis", limit(resources.cpu_millis)),
+        ("volumes", resources.volumes.first().map(|mount| mount.path.to_string())),
         ("dir", dir),
         ("workspace", workspace.map(|_| String::new())),
         ("image", image.as_ref().and_then(|of| name(of.image.to_string()))),

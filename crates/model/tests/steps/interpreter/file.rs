@@ -119,6 +119,7 @@ impl Options {
         lines.extend(self.env.iter().map(|(name, value)| format!("env: {{{name}: \"{}\"}}", as_json(value))));
         lines.extend(self.defaults.iter().map(|(key, value)| match *key {
             "services" => format!("services: {{db: {{image: {value}, ports: [1]}}}}"),
+            "volumes" => format!("volumes: [{{host: /srv, path: {value}}}]"),
             "where" => format!("where: {{name: {value}}}"),
             _ => format!("{key}: {value}"),
         }));

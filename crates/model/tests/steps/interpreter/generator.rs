@@ -50,6 +50,7 @@ impl Generator<'_> {
         let mut visible = Visible { values: vec![Expression::Arg], conditions, depth, has_workspace: false };
         let mut options = self.options(&Action::Group(Vec::new()), &mut visible);
         options.neutral.extend(self.dice.pick(&["limit: 999", "priority: 7", "description: d"]));
+        options.neutral.extend((!self.is_calm).then_some("title: of ${{ args.a }}"));
         let steps = self.steps(&visible);
         steps.iter().for_each(|step| visible.add(step));
         visible.values.extend([Expression::RequestState, Expression::HasError]);
@@ -151,6 +152,10 @@ impl Generator<'_> {
                 };
                 options.defaults.extend(dice.percent(chance).then(|| (key, dice.pick(&MACHINES).unwrap())));
             }
+        }
+        if matches!(action, Action::Run) && !self.is_calm && dice.percent(20) {
+            options.defaults.extend(dice.pick(&[("memory_mb", "64"), ("cpu_millis", "500")]));
+            options.defaults.extend(options.defaults.contains_key("image").then_some(("volumes", "/data")));
         }
         visible.has_workspace |= options.has_workspace;
         options
