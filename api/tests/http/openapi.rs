@@ -153,6 +153,7 @@ async fn answers_about_requests_are_as_described() {
         "/cluster/v1/requests/{request_id}",
         "/cluster/v1/requests/{request_id}/outline",
         "/cluster/v1/requests/{request_id}/tries",
+        "/cluster/v1/requests/{request_id}/artifacts",
     ] {
         node.call("GET", &pattern.replace("{request_id}", id), pattern, &nothing, 200).await;
         let unknown = pattern.replace("{request_id}", "9m4e2mr0ui3e8a215n4g");

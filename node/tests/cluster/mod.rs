@@ -10,6 +10,7 @@
 //!     cargo test -p capstan-node --test suite -- --nocapture a_killed_leader
 //! ```
 
+mod artifacts;
 mod backups;
 mod blue_green;
 mod callers;

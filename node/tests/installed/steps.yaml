@@ -80,6 +80,31 @@ steps:
 #$ prints 2 grep -c start "$DIR/starts"
 #$ capstan volume rm "$ID" --yes
 
+--- # artifacts
+steps:
+  build:
+    run: |
+      umask 077
+      mkdir -p dist/cache
+      printf '#!/bin/sh\necho built\n' >dist/app
+      chmod +x dist/app
+      ln -s app dist/link
+    artifacts: [dist, "!**/cache"]
+  test:
+    where: {name: s2}
+    inputs: [build]
+    run: test ! -e dist/cache && dist/link >dist/report.xml && exit 3
+    artifacts: "**/*.xml"
+finally:
+  publish: {inputs: [test], run: "echo published >>dist/report.xml; echo $(cat dist/report.xml)"}
+#$ id=$(detach "$ID")
+#$ not capstan request wait "$id"
+#$ prints 'built published' capstan request log "$id"
+#$ capstan request download "$id" --dir "$DIR"
+#$ prints built cat "$DIR/test/dist/report.xml"
+#$ api "/cluster/v1/requests/$id/artifacts/build" | prints dist/link tar -tz
+#$ fails 401 get --insecure "https://10.0.0.11:8641/cluster/v1/requests/$id/artifacts/build"
+
 --- # surroundings
 files: [tools]
 env: {WORD: outer}

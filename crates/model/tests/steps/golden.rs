@@ -221,6 +221,23 @@ fn stored_bytes_of_titles_limits_and_volumes_are_as_shipped() {
 }
 
 #[test]
+fn stored_bytes_of_artifacts_are_as_shipped() {
+    let (mut world, mut lines) = (World::new(), Lines::default());
+    world.raise(versions::V5);
+    world.join(2, 9);
+    let file = "steps: {a: {run: x, artifacts: [d, '!e']}, b: {run: x, inputs: a}}";
+    world.push(&[("r.yaml".into(), file.into())].into()).unwrap();
+    world.apply(world.build("r", &JsonMap::new()).unwrap().into_command(request(1), "".into())).unwrap();
+    world.prepare_tries();
+    world.commands.clear();
+    let id = world.running().next().unwrap().id;
+    world.end(id, TryEnd::Complete, &JsonMap::new()).unwrap();
+    assert_eq!(world.commands[0].since(), versions::V5);
+    lines.add(&mut world, &[Table::Terms, Table::Job, Table::Try]);
+    compare("artifacts_v5.txt", &(lines.lines.join("\n") + "\n"));
+}
+
+#[test]
 fn stored_bytes_of_offers_and_impaired_machines_are_as_shipped() {
     let (mut world, mut lines) = (World::new(), Lines::default());
     world.raise(versions::V5);

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_formats::spec::{JobTypes, lint};
 use capstan_model::{
+    blobs::BlobId,
     cluster::{
         members::{KeyHash, Raise},
         settings::PlainHttp,
@@ -205,10 +206,16 @@ impl World {
 
     /// Ends a try. Only the outputs that other steps read are reported.
     pub(crate) fn end(&mut self, id: TryId, end: TryEnd, outputs: &JsonMap) -> Reply {
+        self.end_with(id, end, outputs, BlobId::of(b"files"))
+    }
+
+    /// Only a step with `artifacts` reports the blob.
+    pub(crate) fn end_with(&mut self, id: TryId, end: TryEnd, outputs: &JsonMap, blob: BlobId) -> Reply {
         let running = self.running().find(|running| running.id == id).unwrap();
         let mut report = report(end, self.now().after(Duration::from_secs(1)));
         report.error = if end == TryEnd::Failed { "exit 1" } else { "" }.into();
         if let Some(step) = running.live.step(running.place) {
+            report.artifact = (!step.artifacts().is_empty()).then(|| Box::new(blob));
             let read = outputs.iter().filter(|(name, _)| step.outputs.contains(*name));
             report.job_data = read.map(|(name, value)| (step.output_key(name), value.clone())).collect();
         }

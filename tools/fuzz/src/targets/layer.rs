@@ -1,4 +1,4 @@
-//! Unpacks a layer of an image.
+//! Unpacks an archive as a layer of an image, and as the artifacts of a step.
 //!
 //! The unpacker runs in a thread whose root is a temporary directory. So every path that leaves the layer ends
 //! where this target looks, and a bug cannot damage the machine.
@@ -11,6 +11,8 @@ use std::{
 };
 
 use capstan_container::image::unpack;
+use capstan_os::archive::Unpacker;
+use flate2::{Compression, read::GzEncoder};
 use nix::sched::{CloneFlags, unshare};
 
 use crate::{Seed, Target, Verdict};
@@ -37,6 +39,7 @@ fn unpack_below(top: &Path, blob: &[u8]) -> io::Result<Verdict> {
     chroot(top)?;
     std::env::set_current_dir("/")?;
     fs::create_dir("/layer")?;
+    fs::create_dir("/artifacts")?;
     fs::create_dir("/outside")?;
     fs::write("/outside/file", "unchanged")?;
     let outside = || ["/", "/outside", "/outside/file"].map(|path| describe(path).ok());
@@ -51,6 +54,8 @@ fn unpack_below(top: &Path, blob: &[u8]) -> io::Result<Verdict> {
     // A refused layer must change nothing outside either.
     let _ = unpack(blob, Path::new("/layer"), &mut charge);
     assert_eq!(outside(), before, "the layer has changed something outside its directory");
+    let _ = Unpacker::new(Path::new("/artifacts"))?.unpack(&mut GzEncoder::new(blob, Compression::none()));
+    assert_eq!(outside(), before, "the artifacts have changed something outside their directory");
     Ok(Verdict::of(fs::read_dir("/layer")?.next().is_some()))
 }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use capstan_model::{
+    blobs::BlobId,
     cluster::{labels::SetLabels, workers::WorkersCommand},
     ids::{JobId, NodeId, RequestId, TryNo},
     machine::command::Command,
@@ -21,7 +22,7 @@ use serde_json::json;
 
 use super::{
     file::{File, MACHINES},
-    scenario::{NEVER, Outcome, Scenario, StartedTry},
+    scenario::{Behaviour, NEVER, Outcome, Scenario, StartedTry},
 };
 use crate::{
     log_invariants,
@@ -38,7 +39,7 @@ pub(super) struct Cluster {
 }
 
 enum Due {
-    End(TryId, TryEnd, Vec<u32>),
+    End(TryId, TryEnd, Behaviour),
     Decision(DecideApproval),
     User,
     Timer,
@@ -83,8 +84,11 @@ impl Cluster {
             };
             self.world.advance(at.saturating_sub(self.now()));
             match due {
-                Due::End(id, end, output) => {
-                    self.world.end(id, end, &[("v".into(), JsonText::from(&json!(output)))].into()).unwrap();
+                Due::End(id, end, behaviour) => {
+                    let outputs = [("v".into(), JsonText::from(&json!(behaviour.output)))].into();
+                    self.world
+                        .end_with(id, end, &outputs, BlobId { sha256: [0; 32], bytes: behaviour.artifact() })
+                        .unwrap();
                 }
                 Due::Decision(decision) => drop(self.world.apply(Command::DecideApproval(decision)).unwrap()),
                 // A request that is being stopped refuses a pause.
@@ -96,7 +100,11 @@ impl Cluster {
         let mut tries: Vec<_> = std::mem::take(&mut self.tries).into_values().collect();
         tries.sort();
         preview.sort();
-        Outcome { preview, tries, state: ended.summary.state.name(), ended_at: self.now() }
+        let listed = archive::artifacts(self.world.state(), &self.world.rows(), id).unwrap().unwrap();
+        let mut artifacts: Vec<_> =
+            listed.iter().filter(|it| !it.is_superseded).map(|it| it.blob.bytes).collect();
+        artifacts.sort_unstable();
+        Outcome { preview, tries, artifacts, state: ended.summary.state.name(), ended_at: self.now() }
     }
 
     /// Returns the preview.
@@ -142,7 +150,7 @@ impl Cluster {
                     if behaviour.fails { TryEnd::Failed } else { TryEnd::Complete },
                 )
             };
-            (at, Due::End(running.id, end, behaviour.output))
+            (at, Due::End(running.id, end, behaviour))
         };
         self.world.running().map(end).collect()
     }
@@ -207,6 +215,13 @@ fn environment(world: &World, running: &RunningTry<'_>, process: Process) -> BTr
         ("network", image.and_then(|of| of.network)),
         ("where", selector.map(|_| format!("m{}", running.id.incarnation.node))),
     ];
+    for (step, blobs) in StepTry::of(world.state(), running.live, running.place).unwrap().into_run().inputs()
+    {
+        env.insert(
+            format!("input {step}"),
+            format!("{:?}", Vec::from_iter(blobs.iter().map(|blob| blob.bytes))),
+        );
+    }
     env.extend(options.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
     env
 }

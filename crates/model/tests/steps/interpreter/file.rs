@@ -21,6 +21,8 @@ pub(super) struct Options {
     pub(super) env: Option<(&'static str, Expression)>,
     /// `dir`, `image`, `network`, `services` and `where`.
     pub(super) defaults: BTreeMap<&'static str, &'static str>,
+    pub(super) has_artifacts: bool,
+    pub(super) inputs: Vec<String>,
     /// YAML of keys that must not change the outcome.
     pub(super) neutral: Vec<&'static str>,
 }
@@ -115,6 +117,8 @@ impl Options {
     fn lines(&self) -> Vec<String> {
         let mut lines: Vec<String> = self.neutral.iter().map(ToString::to_string).collect();
         lines.extend(self.timeout.map(|timeout| format!("timeout: {}ns", timeout.as_nanos())));
+        lines.extend(self.has_artifacts.then(|| "artifacts: x".to_owned()));
+        lines.extend((!self.inputs.is_empty()).then(|| format!("inputs: {:?}", self.inputs)));
         lines.extend(self.has_workspace.then(|| "workspace: true".to_owned()));
         lines.extend(self.env.iter().map(|(name, value)| format!("env: {{{name}: \"{}\"}}", as_json(value))));
         lines.extend(self.defaults.iter().map(|(key, value)| match *key {

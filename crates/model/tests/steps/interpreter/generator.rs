@@ -26,6 +26,7 @@ struct Generator<'a> {
 struct Visible {
     values: Vec<Expression>,
     conditions: Vec<Expression>,
+    with_artifacts: Vec<String>,
     has_workspace: bool,
     /// The levels of groups and requests that are left.
     depth: u32,
@@ -33,7 +34,8 @@ struct Visible {
 
 impl Visible {
     fn add(&mut self, ended: &Step) {
-        for Step { name, action, .. } in ended.with_inner() {
+        for Step { name, action, options, .. } in ended.with_inner() {
+            self.with_artifacts.extend(options.has_artifacts.then(|| name.clone()));
             self.conditions.push(Expression::IsComplete(name.clone()));
             self.values.push(Expression::State(name.clone()));
             self.values.extend(
@@ -47,7 +49,7 @@ impl Generator<'_> {
     fn file(&mut self, depth: u32) -> File {
         let name = format!("r{}", self.count);
         let conditions = vec![Expression::ArgIs(ARG), Expression::ArgIs("(")];
-        let mut visible = Visible { values: vec![Expression::Arg], conditions, depth, has_workspace: false };
+        let mut visible = Visible { values: vec![Expression::Arg], conditions, depth, ..Visible::default() };
         let mut options = self.options(&Action::Group(Vec::new()), &mut visible);
         options.neutral.extend(self.dice.pick(&["limit: 999", "priority: 7", "description: d"]));
         options.neutral.extend((!self.is_calm).then_some("title: of ${{ args.a }}"));
@@ -156,6 +158,10 @@ impl Generator<'_> {
         if matches!(action, Action::Run) && !self.is_calm && dice.percent(20) {
             options.defaults.extend(dice.pick(&[("memory_mb", "64"), ("cpu_millis", "500")]));
             options.defaults.extend(options.defaults.contains_key("image").then_some(("volumes", "/data")));
+        }
+        if matches!(action, Action::Run) && !self.is_calm {
+            options.has_artifacts = dice.percent(60);
+            options.inputs.extend(visible.with_artifacts.iter().filter(|_| dice.percent(50)).cloned());
         }
         visible.has_workspace |= options.has_workspace;
         options

@@ -34,6 +34,8 @@ struct Ended {
     at: Duration,
     /// By `STEP.OUTPUT`.
     outputs: BTreeMap<String, Value>,
+    /// Those of the last tries in it.
+    artifacts: Vec<u64>,
     /// It has failed because a person said no.
     is_rejected: bool,
 }
@@ -64,10 +66,18 @@ pub(super) fn run(file: &File, scenario: &Scenario, memory: &mut Memory) -> Opti
     let stop = scenario.stop.min(scenario.forced_stop);
     let context = Context { arg: ARG.to_owned(), pause: scenario.pause.clone(), stop, ..Context::default() };
     let mut interpreter = Interpreter { scenario, tries: Vec::new(), has_race: false };
-    let Ended { state, at, .. } = interpreter.file(file, &context, Duration::ZERO, NEVER, memory);
+    let Ended { state, at, mut artifacts, .. } =
+        interpreter.file(file, &context, Duration::ZERO, NEVER, memory);
     preview.sort();
+    artifacts.sort_unstable();
     interpreter.tries.sort();
-    (!interpreter.has_race).then_some(Outcome { preview, tries: interpreter.tries, state, ended_at: at })
+    (!interpreter.has_race).then_some(Outcome {
+        preview,
+        tries: interpreter.tries,
+        artifacts,
+        state,
+        ended_at: at,
+    })
 }
 
 impl Interpreter<'_> {
@@ -98,9 +108,14 @@ impl Interpreter<'_> {
             (self.scenario.forced_stop, Some(main.state), main.outputs);
         let last = self.steps(&file.finally, &context, main.at, true, &mut Memory::default());
         let state = if last.state == COMPLETE { main.state } else { last.state };
+        let artifacts = [main.artifacts, last.artifacts].concat();
         match context.start(last.at) {
-            Ok(at) => Ended { is_rejected: main.is_rejected || last.is_rejected, ..Ended::new(state, at) },
-            Err(at) => Ended::new(STOPPED, at),
+            Ok(at) => Ended {
+                is_rejected: main.is_rejected || last.is_rejected,
+                artifacts,
+                ..Ended::new(state, at)
+            },
+            Err(at) => Ended { artifacts, ..Ended::new(STOPPED, at) },
         }
     }
 
@@ -196,7 +211,7 @@ impl Interpreter<'_> {
             all.state = STOPPED;
         }
         for Step { name, .. } in step.with_inner() {
-            for key in [format!("{name}.v"), format!("{name}.state")] {
+            for key in [format!("{name}.v"), format!("{name}.state"), format!("{name}.artifact")] {
                 let list = ends.iter().map(|ended| ended.outputs.get(&key).cloned()).collect();
                 all.outputs.insert(key, list);
             }
@@ -223,7 +238,7 @@ impl Interpreter<'_> {
             start = match context.start(ended.at + step.wait.unwrap_or_default() * 2_u32.pow(failures).min(3))
             {
                 Ok(start) => start,
-                Err(_) => return Ended::new(STOPPED, context.stop),
+                Err(_) => return Ended { artifacts: ended.artifacts, ..Ended::new(STOPPED, context.stop) },
             };
             (*memory, failures) = (Memory::default(), failures + 1);
         }
@@ -261,8 +276,13 @@ impl Interpreter<'_> {
         start: Duration,
         deadline: Duration,
     ) -> Ended {
-        let environment =
+        let mut environment =
             if matches!(step.action, Action::Run) { context.exported() } else { BTreeMap::new() };
+        for input in &step.options.inputs {
+            let artifacts =
+                context.outputs.get(&format!("{input}.artifact")).map(numbers).unwrap_or_default();
+            environment.insert(format!("input {input}"), format!("{artifacts:?}"));
+        }
         let started =
             StartedTry { at: start, step: step.name.clone(), values: values.replace('\\', ""), environment };
         let (behaviour, is_approval) =
@@ -281,6 +301,10 @@ impl Interpreter<'_> {
             let state = if at < context.stop { FAIL } else { STOPPED };
             Ended::new(if is_complete { COMPLETE } else { state }, at)
         };
+        if step.options.has_artifacts {
+            ended.artifacts.push(behaviour.artifact());
+            ended.outputs.insert(format!("{}.artifact", step.name), json!(behaviour.artifact()));
+        }
         if ended.state == COMPLETE {
             ended.outputs.insert(format!("{}.v", step.name), json!(behaviour.output));
         }
@@ -355,7 +379,7 @@ impl Context {
 
 impl Ended {
     fn new(state: &'static str, at: Duration) -> Self {
-        Self { state, at, outputs: BTreeMap::new(), is_rejected: false }
+        Self { state, at, outputs: BTreeMap::new(), artifacts: Vec::new(), is_rejected: false }
     }
 
     fn is_good(&self) -> bool {
@@ -365,6 +389,7 @@ impl Ended {
     /// Adds a step to its group, or an item to its list. A stop does not hide a failure.
     fn include(&mut self, part: &Self, is_done: bool) {
         self.at = self.at.max(part.at);
+        self.artifacts.extend(&part.artifacts);
         if !is_done {
             self.state = if self.state == FAIL || part.state == FAIL { FAIL } else { STOPPED };
             self.is_rejected |= part.state == FAIL && part.is_rejected;
@@ -409,6 +434,10 @@ fn preview_steps(steps: &[Step], suffix: &str, outer: &Memory, is_kept: bool) ->
         }
     };
     steps.iter().flat_map(of_step).collect()
+}
+
+fn numbers(value: &Value) -> Vec<u64> {
+    value.as_array().into_iter().flatten().flat_map(numbers).chain(value.as_u64()).collect()
 }
 
 fn plain(value: &Value) -> String {

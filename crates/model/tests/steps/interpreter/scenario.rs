@@ -67,6 +67,8 @@ pub(super) struct Outcome {
     /// Of the dry run or the retry: each row, and whether it is kept. Sorted, as the tries are.
     pub(super) preview: Vec<(String, bool)>,
     pub(super) tries: Vec<StartedTry>,
+    /// Those that a user downloads, sorted.
+    pub(super) artifacts: Vec<u64>,
     pub(super) state: &'static str,
     pub(super) ended_at: Duration,
 }
@@ -92,12 +94,19 @@ impl Scenario {
     }
 }
 
+impl Behaviour {
+    /// A number that stands for its files.
+    pub(super) fn artifact(&self) -> u64 {
+        self.takes.subsec_nanos().into()
+    }
+}
+
 impl Outcome {
     pub(super) fn lines(&self) -> Vec<String> {
         let tries = self.tries.iter().map(|StartedTry { at, step, values, environment }| {
             format!("  {at:.3?} {step} {values} {environment:?}")
         });
-        let end = format!("  {:.3?} {}", self.ended_at, self.state);
+        let end = format!("  {:.3?} {} {:?}", self.ended_at, self.state, self.artifacts);
         [format!("  kept: {:?}", self.preview)].into_iter().chain(tries).chain([end]).collect()
     }
 }
