@@ -21,6 +21,7 @@ mod archive;
 mod assignment;
 mod auction;
 mod auth;
+mod blobs;
 mod containers;
 mod extras;
 mod golden;

@@ -60,6 +60,8 @@ const VERSIONS: [(u32, &[Table]); 4] = [
         ],
     ),
 ];
+/// The tables of the version that is not released yet.
+const UNRELEASED: &[Table] = &[Table::Blob];
 /// The directory of the worker, from version 4 on.
 pub(crate) const WORKER: &str = "worker";
 /// The admin token in the data of version 1. It is valid only there.
@@ -406,7 +408,7 @@ fn the_stored_directories_have_rows_in_every_table() {
     }
     for (version, _) in VERSIONS {
         let later = VERSIONS.iter().filter(|(other, _)| *other > version);
-        let newer: Vec<&Table> = later.flat_map(|(_, added)| *added).collect();
+        let newer: Vec<&Table> = later.flat_map(|(_, added)| *added).chain(UNRELEASED).collect();
         let folder = tempfile::tempdir().unwrap();
         unpack(version, folder.path());
         let mut filled = BTreeSet::new();

@@ -12,6 +12,7 @@
 
 mod artifacts;
 mod backups;
+mod blobs;
 mod blue_green;
 mod callers;
 mod compat;
