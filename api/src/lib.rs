@@ -47,6 +47,7 @@ pub use self::{
     openapi::manifest_schema,
     ops::{
         requests::create::{build as build_request, generate_request_id},
+        status::diagnosis::blob_store,
         volumes::{lost_volumes, stranded_lrps},
     },
     routes::{Route, routes},

@@ -273,6 +273,24 @@ groups:
         annotations:
           summary: The node of a volume was removed. Run capstan cluster doctor.
 
+      - alert: CapstanBlobStoreFills
+        expr: max(capstan_blob_bytes) > 0.8 * max(capstan_blob_quota_bytes)
+        for: 15m
+        labels:
+          severity: warning
+          problem: disk_fills
+        annotations:
+          summary: The blob store is nearly full. Run capstan cluster doctor.
+
+      - alert: CapstanBlobsLackCopies
+        expr: max(capstan_blobs{copies="too_few"}) > 0 or max(capstan_blobs{copies="none"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+          problem: alarm
+        annotations:
+          summary: Artifacts have too few copies, or none. Run capstan cluster doctor.
+
       - alert: CapstanPullFails
         expr: capstan_image_pulls_failing > 0
         for: 5m

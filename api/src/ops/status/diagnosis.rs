@@ -3,7 +3,9 @@
 use std::{cell::LazyCell, collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
+    blobs::BLOBS_MAX,
     cluster::{members::SERVERS_MAX, nodes::Nodes, settings::Settings},
+    ids::NodeId,
     machine::state::State,
     processes::lrp::{cell::cell_id, guid::ProcessGuid},
     requests::request::{LiveRequest, RequestState},
@@ -11,7 +13,7 @@ use capstan_model::{
 };
 use capstan_types::{
     Image,
-    cluster::{Diagnosis, StateBudget, Waiting},
+    cluster::{BlobStoreStatus, Diagnosis, StateBudget, Waiting},
 };
 
 use crate::{
@@ -57,6 +59,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         missed_schedules: counted(state.triggers.missing().map(|(name, missed)| (name, &missed.reason))),
         unmatched_requests: counted(unmatched.into_iter()),
         servers_max: Some(SERVERS_MAX as u64),
+        blobs: (state.blobs.count() > 0).then(|| blob_store(state, &cluster.status().voters)),
         fsync_ms,
         state_budget: state_budget(state),
         unconfined_tokens: state.auth.unconfined_tokens().count() as u64,
@@ -65,6 +68,16 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         plain_http: api.plain_callers.recent().iter().map(ToString::to_string).collect(),
         ..api.parts.health.machine()
     }
+}
+
+/// For the status and the metrics.
+pub fn blob_store(state: &State, voters: &[NodeId]) -> BlobStoreStatus {
+    let (blobs, mut status) = (&state.blobs, BlobStoreStatus::default());
+    (status.used_bytes, status.quota_bytes) = (blobs.bytes(), state.settings.blob_quota_bytes());
+    (status.count, status.count_max) = (blobs.count() as u64, BLOBS_MAX as u64);
+    status.underreplicated = blobs.underreplicated(&voters.iter().copied().collect()).count() as u64;
+    status.lost = blobs.iter().filter(|(_, blob)| blob.is_lost()).count() as u64;
+    status
 }
 
 fn state_budget(state: &State) -> Option<StateBudget> {

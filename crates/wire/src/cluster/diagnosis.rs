@@ -73,6 +73,29 @@ pub struct Diagnosis {
     /// The most servers that the cluster admits; absent from nodes of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub servers_max: Option<u64>,
+    /// The blob store, which keeps artifacts; absent while it is empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blobs: Option<BlobStoreStatus>,
+}
+
+/// The size and the health of the blob store.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BlobStoreStatus {
+    /// The size of all blobs, with running uploads.
+    pub used_bytes: u64,
+    /// The setting `blob_quota_mb`, in bytes.
+    pub quota_bytes: u64,
+    /// The number of blobs.
+    pub count: u64,
+    /// The most blobs.
+    pub count_max: u64,
+    /// The number of blobs that some servers have, but no majority of the voters.
+    pub underreplicated: u64,
+    /// The number of blobs that no server has.
+    pub lost: u64,
 }
 
 /// An image that a cell is pulling.

@@ -37,8 +37,8 @@ pub use causes::{CrashCause, PlacementError, PlacementErrorKind, UpdateFailure};
 pub use cells::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited};
 pub use course::Course;
 pub use diagnosis::{
-    AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, ImagePull, StateBudget,
-    Waiting,
+    AlarmStatus, BackupStatus, BlobStoreStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode,
+    ImagePull, StateBudget, Waiting,
 };
 pub use endpoints::{Endpoint, EndpointList, EndpointLists};
 pub use events::{

@@ -8,10 +8,11 @@
 //! * `members`: the leader, the voters and silent nodes. `machines`: clocks, disks and software.
 //! * `access`: encryption and authentication. `work`: backups, and work that waits.
 //! * `containers`: images, volumes and pins. `workers`: their heartbeats, and the limit of servers.
-//! * `alarms`: what nodes report themselves.
+//! * `alarms`: what nodes report themselves. `blobs`: the blob store.
 
 mod access;
 mod alarms;
+mod blobs;
 mod containers;
 mod machines;
 mod members;
@@ -212,6 +213,8 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     let all = [members::find, workers::find, machines::find, access::find, work::find];
     let mut found: Vec<Finding> = all.into_iter().flat_map(|find| find(&seen)).collect();
     found.extend(alarms::unexplained(&seen, &found));
+    // These share their codes with alarms, but explain none.
+    found.extend(blobs::find(&seen));
     found
 }
 

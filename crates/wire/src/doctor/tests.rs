@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::cluster::{
-    AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, ImagePull, MemberRole,
-    NextVersion, Role, StateBudget, Waiting, WorkerCount, WorkerHealth,
+    AlarmStatus, BackupStatus, BlobStoreStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode,
+    ImagePull, MemberRole, NextVersion, Role, StateBudget, Waiting, WorkerCount, WorkerHealth,
 };
 
 const NOW: &str = "2026-11-20T14:17:00Z";
@@ -339,6 +339,26 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         "capstan lrp explain db",
     ),
     (
+        |all| facts(&mut all[0]).blobs = Some(BlobStoreStatus { used_bytes: 8 * GIB, ..blob_store() }),
+        Problem::DiskFills,
+        "capstan settings set blob_quota_mb 16384",
+    ),
+    (
+        |all| facts(&mut all[0]).blobs = Some(BlobStoreStatus { count: 80, ..blob_store() }),
+        Problem::DiskFills,
+        "artifact_days",
+    ),
+    (
+        |all| facts(&mut all[0]).blobs = Some(BlobStoreStatus { underreplicated: 1, ..blob_store() }),
+        Problem::Alarm,
+        "free disk space",
+    ),
+    (
+        |all| facts(&mut all[0]).blobs = Some(BlobStoreStatus { lost: 1, ..blob_store() }),
+        Problem::Alarm,
+        "copy the directory blobs",
+    ),
+    (
         |all| facts(&mut all[0]).lost_volumes = Some(waiting("data", "it was on cell-4")),
         Problem::LostVolume,
         "capstan volume move data --cell",
@@ -354,6 +374,16 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         "journalctl -u capstan on node 3",
     ),
 ];
+
+fn blob_store() -> BlobStoreStatus {
+    BlobStoreStatus {
+        used_bytes: 7 * GIB,
+        quota_bytes: 10 * GIB,
+        count: 79,
+        count_max: 100,
+        ..Default::default()
+    }
+}
 
 fn alarm(code: Problem, text: &str) -> AlarmStatus {
     AlarmStatus { code, text: text.to_owned() }

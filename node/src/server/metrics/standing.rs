@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use capstan_api::{lost_volumes, metrics::Metric, ports::NodeHealth, stranded_lrps};
+use capstan_api::{blob_store, lost_volumes, metrics::Metric, ports::NodeHealth, stranded_lrps};
 use capstan_client::cluster::WorkerHealth;
 use capstan_model::{
     cluster::members::SERVERS_MAX,
@@ -36,6 +36,12 @@ const STRANDED: Metric = Metric::gauge(
     "LRPs that are pinned to a cell that is unreachable, lost or drained",
 );
 const LOST_VOLUMES: Metric = Metric::gauge("capstan_volumes_lost", &[], "Volumes whose node was removed");
+const BLOBS: Metric =
+    Metric::gauge("capstan_blobs", &["copies"], "Blobs by their copies: enough, too_few, none");
+const BLOB_BYTES: Metric =
+    Metric::gauge("capstan_blob_bytes", &[], "Size of all blobs, with running uploads");
+const BLOB_QUOTA: Metric =
+    Metric::gauge("capstan_blob_quota_bytes", &[], "Size from which the blob store refuses uploads");
 const BLOCKERS: Metric = Metric::gauge(
     "capstan_version_blockers",
     &["reason"],
@@ -68,6 +74,9 @@ pub(super) const OF_CLUSTER: &[Metric] = &[
     MISSED,
     STRANDED,
     LOST_VOLUMES,
+    BLOBS,
+    BLOB_BYTES,
+    BLOB_QUOTA,
     BLOCKERS,
     STATE,
     BUDGET,
@@ -182,6 +191,13 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     MISSED.as_gauge(&[]).set(state.triggers.missing().count() as f64);
     STRANDED.as_gauge(&[]).set(stranded_lrps(state).len() as f64);
     LOST_VOLUMES.as_gauge(&[]).set(lost_volumes(state).count() as f64);
+    let blobs = blob_store(state, &raft.voters);
+    let enough = blobs.count - blobs.underreplicated - blobs.lost;
+    for (copies, count) in [("enough", enough), ("too_few", blobs.underreplicated), ("none", blobs.lost)] {
+        BLOBS.as_gauge(&[copies]).set(count as f64);
+    }
+    BLOB_BYTES.as_gauge(&[]).set(blobs.used_bytes as f64);
+    BLOB_QUOTA.as_gauge(&[]).set(blobs.quota_bytes as f64);
     let next = cluster.upgrade().filter(|next| next.to > state.version());
     let blockers = next.map_or((0, 0), |next| (next.missing.len(), next.held_by.len()));
     for (reason, count) in [("unsupported", blockers.0), ("held", blockers.1)] {
