@@ -19,6 +19,11 @@ pub struct ClusterId(pub u128);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DiskId(pub u128);
 
+/// Identifies a guardian service for as long as it remembers the tries that it has started. It is the first
+/// incarnation that the guardian has served in that time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuardianId(pub Incarnation);
+
 /// One start of a node: the node, the boot count of its data directory, and random bits.
 ///
 /// Ordered by node, then `boot`: only an incarnation with a higher boot count ends another of the same node.

@@ -113,6 +113,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::FailUnmatched(_)
         | Command::Blobs(_)
         | Command::AcceptTry(_)
+        | Command::Adoption(_)
         | Command::SetImpaired { .. }
         | Command::Secrets(_)
         | Command::Trigger(_)

@@ -88,7 +88,10 @@ fn to_wire(
     let mut whole = RequestOutline::default();
     for (at, step) in outline.steps.iter().enumerate().rev() {
         let (own, wait) = (std::mem::take(&mut inside[at]), waits[at].take());
-        let item = items.item(step, own, wait);
+        let mut item = items.item(step, own, wait);
+        if let Some(reason) = live.and_then(|live| state.why_detached(live, step.first)) {
+            item.waits = Some(JobWait { detail: Some(reason), ..JobWait::new(WaitReason::Machine) });
+        }
         let around = match step.group {
             Some(group) => &mut inside[group],
             None => &mut whole,

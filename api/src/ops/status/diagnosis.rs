@@ -158,6 +158,7 @@ mod tests {
             leaving: false,
             state_bytes_max: None,
             is_impaired: false,
+            guardian: None,
         };
         (NodeId(id), Arc::new(record))
     }

@@ -153,6 +153,7 @@ impl Operation {
             | Command::FailUnmatched(_)
             | Command::Blobs(_)
             | Command::AcceptTry(_)
+            | Command::Adoption(_)
             | Command::SetImpaired { .. }
             | Command::Expire(_)
             | Command::TrimEvents { .. }

@@ -81,6 +81,7 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         | Command::FailUnmatched(_)
         | Command::Blobs(_)
         | Command::AcceptTry(_)
+        | Command::Adoption(_)
         | Command::SetImpaired { .. }
         | Command::Expire(_)
         | Command::TrimEvents { .. }

@@ -42,7 +42,8 @@ pub struct Unreleased {
 /// One part of the change. Its events follow from the state after the parts before it.
 pub(crate) type Part = fn(&State, Timestamp, &NewCluster) -> Vec<Event>;
 
-static PARTS: [Part; 7] = [found, end_nodes, undrain, replace_members, take_over, renew_lrps, fail_tasks];
+static PARTS: [Part; 8] =
+    [found, end_nodes, forget_guardians, undrain, replace_members, take_over, renew_lrps, fail_tasks];
 
 /// The parts of the change in their order. None if the id or the key of the only member belongs to another or
 /// a removed node, or if there was no cluster.
@@ -75,6 +76,13 @@ fn end_nodes(state: &State, _: Timestamp, new: &NewCluster) -> Vec<Event> {
         }
     });
     cells.chain(restart::end_all(&state.lrps)).map(Event::Lrp).chain(ended).collect()
+}
+
+/// A try that runs according to this content may have ended since, and its guardian would start it again. So no
+/// try is adopted, and all expire.
+fn forget_guardians(state: &State, _: Timestamp, _: &NewCluster) -> Vec<Event> {
+    let known = state.records().filter(|record| record.guardian.is_some());
+    known.map(|record| Event::GuardianChanged { node: record.incarnation.node, now: None }).collect()
 }
 
 /// Whether a worker, whose assignment has this index, still runs the incarnation that a recovery has marked as

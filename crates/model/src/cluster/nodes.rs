@@ -16,7 +16,9 @@ use crate::{
         rejection::Rejection,
         rows::{self, Key, KeyReader, LoadError, RowSink, Table},
         state::State,
+        versions,
     },
+    requests::placement::adoption::NodeGuardian,
 };
 
 /// Every server that ever joined, by id.
@@ -50,6 +52,9 @@ pub struct NodeRecord {
     /// across restarts.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub is_impaired: bool,
+    /// `None` unless its guardian is a service; kept across restarts.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub guardian: Option<NodeGuardian>,
 }
 
 impl NodeRecord {
@@ -205,6 +210,15 @@ pub(crate) fn evolve_impaired(state: &mut State, node: NodeId, is_impaired: bool
     change(state, node, sink, |record| record.is_impaired = is_impaired);
 }
 
+pub(crate) fn evolve_guardian(
+    state: &mut State,
+    node: NodeId,
+    now: Option<NodeGuardian>,
+    sink: &mut RowSink,
+) {
+    change(state, node, sink, |record| record.guardian = now);
+}
+
 fn change(state: &mut State, node: NodeId, sink: &mut RowSink, change: impl FnOnce(&mut NodeRecord)) {
     let mut record = state.record(node).expect("only a known node changes").clone();
     change(&mut record);
@@ -223,6 +237,9 @@ fn store(state: &mut State, record: NodeRecord, sink: &mut RowSink) {
 
 pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut RowSink) {
     let known = state.record(joined.node());
+    // A worker that has gone back to an older binary would never report its guardian.
+    let guardian =
+        known.and_then(|known| known.guardian).filter(|_| state.allows_on(joined.node(), versions::V5));
     let mut record = NodeRecord {
         incarnation: joined.incarnation,
         disk: joined.disk,
@@ -235,6 +252,7 @@ pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut R
         draining: drains_joining(state, joined.node()) || known.is_some_and(|known| known.draining),
         state_bytes_max: known.and_then(|known| known.state_bytes_max),
         is_impaired: known.is_some_and(|known| known.is_impaired),
+        guardian: guardian.map(|known| NodeGuardian { restarts: false, ..known }),
     };
     if mutant!("leave-kept-over-restart") {
         record.leaving = known.is_some_and(|known| known.leaving);

@@ -224,6 +224,7 @@ impl PublicEvent {
 | Event::Blob(_)
             | Event::ClusterFounded(_)
             | Event::BudgetReported { .. } | Event::NodeImpaired { .. }
+            | Event::GuardianChanged { .. }
             | Event::SessionEnded { .. }
             | Event::SettingChanged(_)
             | Event::HistoryTrimmed { .. }

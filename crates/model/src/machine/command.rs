@@ -25,6 +25,7 @@ use crate::{
             CreateRequest, CreateWithTerms, DecideApproval, Expire, FailUnmatched, FinishTry, PartPlacement,
             PauseRequest, ResumeRequest, StartChild, StartRetry, StopRequest, TryId,
         },
+        placement::adoption::AdoptionCommand,
         spec_store::{PushSpecs, RevertSpecs},
         triggers::TriggerCommand,
     },
@@ -156,6 +157,7 @@ pub enum Command {
         is_impaired: bool,
     },
     Blobs(BlobCommand),
+    Adoption(AdoptionCommand),
 }
 
 /// A condition that a variable must meet for a write.
@@ -366,6 +368,7 @@ impl Command {
             | Self::PlaceParts(_)
             | Self::FailUnmatched(_)
             | Self::AcceptTry(_)
+            | Self::Adoption(_)
             | Self::SetImpaired { .. }
             | Self::Blobs(_)
             | Self::Expire(_) => true,
@@ -448,7 +451,7 @@ impl Command {
             | Self::Secrets(_)
             | Self::Workers(_)
             | Self::Volume(_) => versions::V4,
-            Self::AcceptTry(_) | Self::SetImpaired { .. } => versions::V5,
+            Self::AcceptTry(_) | Self::Adoption(_) | Self::SetImpaired { .. } => versions::V5,
         }
     }
 }

@@ -20,6 +20,7 @@ use crate::{
     requests::{
         archive::TrimRequests,
         event::WorkflowEvent,
+        placement::adoption::NodeGuardian,
         spec_store::{TextHash, VersionNumber, VersionRecord},
         triggers::TriggerEvent,
     },
@@ -44,6 +45,10 @@ pub enum Event {
     NodeDrained {
         node: NodeId,
         draining: bool,
+    },
+    GuardianChanged {
+        node: NodeId,
+        now: Option<NodeGuardian>,
     },
     NodeImpaired {
         node: NodeId,

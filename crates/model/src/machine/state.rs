@@ -36,7 +36,8 @@ use crate::{
         volumes::Volumes,
     },
     requests::{
-        LiveRequests, archive::Archive, event::WorkflowEvent, spec_store::SpecStore, triggers::Triggers,
+        LiveRequests, archive::Archive, event::WorkflowEvent, placement::adoption::Adoption,
+        spec_store::SpecStore, triggers::Triggers,
     },
     secrets::Secrets,
     time::Timestamp,
@@ -243,6 +244,7 @@ impl State {
         let cell = self.lrps.cell_on(incarnation.node).map(|cell| cell.incarnation);
         self.requests.owned_count(incarnation) > 0
             || self.requests.is_host(incarnation)
+            || self.adoption(incarnation) == Some(Adoption::Required)
             || self.workspaces_of(incarnation).next().is_some()
             || is_host(incarnation)
             || cell.is_some_and(is_host)
@@ -365,6 +367,7 @@ impl State {
             }
             Event::NodeLost { incarnation } => nodes::evolve_lost(self, *incarnation, sink),
             Event::NodeLeaving { incarnation } => nodes::evolve_leaving(self, *incarnation, sink),
+            Event::GuardianChanged { node, now } => nodes::evolve_guardian(self, *node, *now, sink),
             Event::NodeImpaired { node, is_impaired } => {
                 nodes::evolve_impaired(self, *node, *is_impaired, sink);
             }

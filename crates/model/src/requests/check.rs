@@ -28,7 +28,8 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
     }
     for record in state.records() {
         let (incarnation, taken) = (record.incarnation, requests.slots_taken(record.incarnation));
-        if taken > record.slots {
+        // It may have adopted the tries of an incarnation with more slots.
+        if taken > record.slots && record.guardian.is_none() {
             return Err(format!("incarnation {incarnation} runs {taken} jobs in {} slots", record.slots));
         }
         let waits = requests.ready(incarnation).next().is_some()
@@ -122,12 +123,15 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
     Ok(())
 }
 
-/// A job has a host only while it runs on a current incarnation, or waits on one that may start it.
+/// A job has a host only while it runs on a current incarnation, or waits on one that may start it, or waits
+/// for an adoption.
 fn check_hosts(live: &LiveRequest, state: &State) -> Result<(), String> {
     for (of, host) in &live.hosts {
         let HostOf::Job(job) = *of else { continue };
         let is_legal = match live.job_at(job).phase {
+            Phase::Ready if host.survives && state.awaits_successor(host.incarnation) => true,
             Phase::Ready => ownership::may_run(state, live, host.incarnation),
+            phase if !live.grace(job).is_zero() => phase.runs(),
             phase => phase.runs() && ownership::is_current(state, host.incarnation),
         };
         if !is_legal || !live.is_placed(job) {

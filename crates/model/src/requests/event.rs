@@ -153,6 +153,7 @@ pub enum WorkflowEvent {
         job: JobPlace,
     },
     /// A part got a host, or a job that does not run got one or lost it. The host of a job ends with its try.
+    /// A running try gets another one only by [adoption](super::placement::adoption).
     HostChanged {
         request: RequestId,
         of: HostOf,

@@ -260,6 +260,9 @@ impl State {
         let (spec, row) = (live.chain().job(place), live.job_at(place));
         let may_end =
             || (live.has_workspace() || live.is_unrepeatable(place)) && ownership::lingers(self, owner);
+        let survives = || {
+            self.awaits_successor(owner) && !live.grace(place).is_zero() && !mutant!("restart-stops-steps")
+        };
         RunningTry {
             live,
             place,
@@ -267,7 +270,7 @@ impl State {
             is_placed: live.is_placed(place),
             spec,
             job: row,
-            stop_requested: hands_over && !may_end() || live.has_to_stop(row),
+            stop_requested: hands_over && !may_end() && !survives() || live.has_to_stop(row),
             stream_bytes_max: output::stream_bytes_max(live.tally().output_bytes),
             trace_parent: live.created.trace_parent,
         }

@@ -131,7 +131,8 @@ pub enum WaitReason {
     Limit,
     /// Its request starts later.
     Start,
-    /// No available machine matches its `where` and has its job type. It fails after ten minutes.
+    /// No available machine matches its `where` and has its job type, so it fails after ten minutes. Or the
+    /// machine with its running try or its workspace is restarting or unreachable.
     Machine,
     /// A reason that this version of the client does not know.
     #[serde(other)]

@@ -4,6 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use capstan_model::requests::{
     job::runs_process,
+    placement::adoption::GRACE_MAX,
+    spec::Wait,
     steps::{
         Action, Data, Each, Environment, Expression, FINALLY, GUARDED, JobImage, Retry, Scope, Step,
         StepError, Template, check_network,
@@ -28,7 +30,7 @@ const GROUP_DEPTH_MAX: usize = 8;
 const RETRIES_MAX: u32 = 10_000;
 
 /// The keys of a step beside its action.
-pub const OPTION_KEYS: [&str; 28] = [
+pub const OPTION_KEYS: [&str; 29] = [
     "with",
     "needs",
     "inputs",
@@ -42,6 +44,7 @@ pub const OPTION_KEYS: [&str; 28] = [
     "lock",
     "continue_on_error",
     "idempotent",
+    "grace",
     "env",
     "secrets",
     "secret_files",
@@ -199,6 +202,7 @@ impl StepsReader<'_> {
             lock: fields.get("lock").and_then(|lock| self.reader.lock(lock, &names)),
             continue_on_error: self.reader.flag(fields.get("continue_on_error"), "continue_on_error"),
             idempotent: self.reader.flag(fields.get("idempotent"), "idempotent") || is_idempotent(&action),
+            grace: fields.get("grace").and_then(|grace| self.grace(grace)).map(Box::new),
             resources: super::resources::read(self.reader, &fields, visible.has_image),
             environment,
             ..Step::new(own, action)
@@ -207,6 +211,17 @@ impl StepsReader<'_> {
         self.check_machines(&step, &fields, &visible);
         let ended = ended(&step, inner);
         (step, ended)
+    }
+
+    fn grace(&mut self, tree: &Tree) -> Option<Wait> {
+        if matches!(tree.literal(), Some("0" | "0s")) {
+            return Some(Wait::zero());
+        }
+        let grace = self.reader.duration(tree, "grace")?;
+        if grace.duration() > GRACE_MAX {
+            self.reader.unexpected(tree, "grace", &format!("at most {}h", GRACE_MAX.as_secs() / 3_600));
+        }
+        Some(grace)
     }
 
     /// An option without an effect is a mistake.
@@ -233,6 +248,7 @@ impl StepsReader<'_> {
                 "image" | "network" if !is_script && !is_program && !is_group => "'run'",
                 "volumes" | "memory_mb" | "cpu_millis" if !is_script && !is_program => "a step with 'run'",
                 "lock" | "idempotent" if !is_process => "a step that runs a process",
+                "grace" if !has_secrets || is_group => "'run', 'http' and plugins",
                 "secrets" if !has_secrets => "'run', 'http' and plugins",
                 "env" | "dir" | "secret_files" if !has_secrets || job_type == "http-request" => {
                     "'run' and plugins"

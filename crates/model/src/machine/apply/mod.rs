@@ -29,7 +29,7 @@ use crate::{
         versions,
     },
     processes::{lrp, task, volumes},
-    requests::{self, archive, spec_store, triggers},
+    requests::{self, archive, placement::adoption, spec_store, triggers},
     secrets,
     time::Timestamp,
     variables,
@@ -119,6 +119,7 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         Command::FailUnmatched(fail) => {
             requests::placement::placing::fail_unmatched(state, at, fail).map(of_workflow)
         }
+        Command::Adoption(command) => Ok((CommandOutput::Done, adoption::handle(state, at, *command))),
         Command::AcceptTry(id) => requests::placement::offers::accept_try(state, at, id).map(of_workflow),
         Command::StartChild(start) => requests::run::children::start_child(state, at, start).map(of_workflow),
         Command::Secrets(command) => done(
@@ -174,6 +175,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         Event::Lrp(lrp::event::LrpEvent::CellChanged(cell)) if cell.silent && state.allows(versions::V5) => {
             follow(cell.incarnation.node)
         }
+        Event::GuardianChanged { node, .. } => adoption::follow(state, at, *node),
         Event::Released { .. } => {
             requests::run::handle::take_over(state, at).into_iter().map(Event::Workflow).collect()
         }

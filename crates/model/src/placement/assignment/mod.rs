@@ -41,6 +41,7 @@ use crate::{
         task::Task,
         volumes::{Volume, VolumeName},
     },
+    requests::placement::adoption::Adoption,
     secrets::SecretName,
 };
 
@@ -82,6 +83,8 @@ pub struct Standing {
     pub is_cell: bool,
     /// It has left its instances and tasks to the next incarnation.
     pub is_away: bool,
+    #[serde(default, skip_serializing_if = "encoding::added::is_unset", with = "encoding::added")]
+    pub adoption: Option<Adoption>,
 }
 
 impl Standing {
@@ -92,6 +95,7 @@ impl Standing {
             is_lost: record.is_some_and(|record| record.lost),
             is_cell: state.lrps.cell_of(me).is_some(),
             is_away: state.lrps.is_away(me),
+            adoption: state.adoption(me),
         }
     }
 }

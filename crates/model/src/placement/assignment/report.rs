@@ -9,7 +9,7 @@ use capstan_types::{cluster::CrashCause, legacy};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
+    ids::{Epoch, GuardianId, Incarnation, JobId, RequestId, TryNo},
     machine::{command::Command, encoding, state::State, versions},
     processes::{
         lrp::{
@@ -28,6 +28,7 @@ use crate::{
         command::{FinishTry, TryId, TryReport},
         job::{ERROR_BYTES_MAX, Job},
         json, output,
+        placement::adoption::AdoptionCommand,
     },
     time::Timestamp,
 };
@@ -110,6 +111,10 @@ pub enum Report {
         instance_guid: u128,
         attach: Box<Attach>,
     },
+    /// The guardian of this incarnation, for [adoption](crate::requests::placement::adoption); `None` if it is no service.
+    Guardian(Option<GuardianId>),
+    /// The node restarts, and its guardian keeps the steps and workspaces.
+    Restarting,
 }
 
 /// A report that must not enter the log. An honest machine may send one too: the repeat of a
@@ -202,6 +207,10 @@ impl Report {
             Self::VolumeRemoved { name, revision } => {
                 Command::Volume(VolumeCommand::Removed { name: volume(&name)?, revision })
             }
+            Self::Guardian(guardian) => {
+                Command::Adoption(AdoptionCommand::Adopt { incarnation: from, guardian })
+            }
+            Self::Restarting => Command::Adoption(AdoptionCommand::Restart { incarnation: from }),
             Self::Away => Command::Lrp(LrpCommand::CellAway { incarnation: from }),
             Self::Leaving => Command::NodeLeaving { incarnation: from },
         })

@@ -1,6 +1,6 @@
 //! The tries in an assignment. Each has only the values that it reads, and nothing of other jobs.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,9 @@ pub struct AssignedJob {
     /// Whether the machine has to [accept](crate::requests::placement::offers) the try first.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub is_offer: bool,
+    /// How long it may run without the cluster.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub grace: Duration,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +95,7 @@ impl AssignedJob {
             network: network.filter(|name| check_network(name).is_ok()).map(Arc::from),
             input,
             is_offer: running.live.host(running.place).is_some_and(|host| host.offer.is_some()),
+            grace: running.live.grace(running.place),
         }
     }
 

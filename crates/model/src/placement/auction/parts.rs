@@ -130,8 +130,8 @@ impl<'a> Bidders<'a> {
             })
         };
         let bids = self.by_needs.entry(needs).or_insert_with(|| {
-            let bids =
-                candidates(state, needs).filter_map(|record| bid(planned, record.incarnation, record.slots));
+            let bids = candidates(state, needs)
+                .filter_map(|record| bid(planned, record.incarnation, record.usable_slots()));
             let (late, punctual): (Vec<_>, Vec<_>) =
                 bids.partition(|Reverse((_, _, host, _))| is_late(*host));
             self.undecided.extend(late.first().map(|_| needs));

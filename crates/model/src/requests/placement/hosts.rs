@@ -35,6 +35,9 @@ pub struct Host {
     /// `None` if the host starts without an acceptance.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub offer: Option<Offer>,
+    /// Whether its guardian keeps steps and workspaces for [adoption](super::adoption).
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub survives: bool,
 }
 
 /// The key of a [`Host`] in its request.
@@ -52,6 +55,8 @@ pub(super) enum Binding {
     /// Any machine that fits.
     Free,
     To(Host),
+    /// It needs a workspace that waits for its adoption.
+    Awaited(Host),
     /// It needs a workspace that is gone.
     Lost,
 }
@@ -185,6 +190,9 @@ impl Draft<'_> {
         {
             return Binding::To(host);
         }
+        if host.survives && self.machines.awaits_successor(host.incarnation) {
+            return Binding::Awaited(host);
+        }
         let is_optional =
             live.terms.frame.as_ref().is_none_or(|frame| matches!(frame.workspace, Workspace::IfAlive(_)));
         if is_optional || mutant!("workspace-continued-elsewhere") { Binding::Free } else { Binding::Lost }
@@ -203,13 +211,14 @@ impl Draft<'_> {
         }
     }
 
-    /// After a change of a node: ends the placed tries of its ended incarnations, and finds other hosts for
-    /// the jobs that may no longer wait there.
+    /// After a change of a node: ends the placed tries of its ended incarnations unless they have a grace period,
+    /// and finds other hosts for the jobs that may no longer wait there.
     pub(crate) fn vacate(&mut self, node: NodeId) {
         let mut changed = BTreeSet::from_iter(self.withdraw_offers(node));
-        for (_, request, job) in self.live.assigned_to(node).collect::<Vec<_>>() {
+        for (at, request, job) in self.live.assigned_to(node).collect::<Vec<_>>() {
             let job = self.place_of(request, job);
-            if !matches!(self.binding(request, job), Binding::To(host) if host.incarnation.node == node) {
+            if !matches!(self.binding(request, job), Binding::To(host) | Binding::Awaited(host) if host.incarnation == at)
+            {
                 sometimes!("a waiting job loses its host");
                 self.assign(request, job, None);
                 self.make_runnable(request, job);
@@ -219,8 +228,12 @@ impl Draft<'_> {
         let lost =
             self.live.placed_on(node).filter(|(host, ..)| !ownership::is_current(self.machines, *host));
         for (_, request, job) in lost.collect::<Vec<_>>() {
+            let job = self.place_of(request, job);
+            if !self.request(request).grace(job).is_zero() && !mutant!("detached-try-lost-at-once") {
+                continue;
+            }
             sometimes!("a placed try is lost with its host");
-            self.lose_try(request, self.place_of(request, job), node);
+            self.lose_try(request, job, node);
             changed.insert(request);
         }
         changed.into_iter().for_each(|request| self.settle(request));

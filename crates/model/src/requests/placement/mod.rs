@@ -1,5 +1,6 @@
 //! Where and when jobs may run: owners, hosts, locks and limits.
 
+pub mod adoption;
 pub mod demand;
 pub mod hosts;
 pub mod locks;

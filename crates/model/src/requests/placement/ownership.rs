@@ -64,7 +64,7 @@ pub(crate) fn free_slots(machines: &State, live: &LiveRequests, owner: Incarnati
 /// The slots of an incarnation that no try takes.
 pub(crate) fn slots_left(machines: &State, live: &LiveRequests, owner: Incarnation) -> u32 {
     let surplus = u32::from(mutant!("slots-off-by-one"));
-    let slots = machines.record(owner.node).map_or(0, |record| record.slots + surplus);
+    let slots = machines.record(owner.node).map_or(0, |record| record.usable_slots() + surplus);
     slots.saturating_sub(live.slots_taken(owner))
 }
 

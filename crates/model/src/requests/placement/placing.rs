@@ -192,6 +192,10 @@ impl Draft<'_> {
                     "the workspace was lost with its node; a retry of its group starts with the first step";
                 return self.refuse(request, job, reason);
             }
+            Binding::Awaited(host) => {
+                sometimes!("a step waits for the adoption of its workspace");
+                self.assign(request, job, Some(host));
+            }
             Binding::Free => {
                 if let Some(Err(rejection)) = live.terms.part(job).map(|part| part.needs.pin(self.machines)) {
                     return self.refuse(request, job, &rejection.message(&self.machines.names_to_store()));
@@ -292,14 +296,20 @@ impl Draft<'_> {
         let moves = earlier.is_none_or(|host| !host.has_workspace);
         let shared = live.shared_host(job).filter(|(holder, _)| moves && self.live.get(holder).is_some());
         let offer = self.new_offer(request, incarnation);
+        let survives = live.terms.frame.is_some()
+            && self.machines.record(incarnation.node).is_some_and(|it| it.guardian.is_some());
         let Some((holder, of)) = shared else {
             let epoch = Epoch((live.job_at(job).try_no.0 + 1).into());
-            self.assign(request, job, Some(Host { incarnation, epoch, has_workspace: false, offer }));
+            self.assign(
+                request,
+                job,
+                Some(Host { incarnation, epoch, has_workspace: false, offer, survives }),
+            );
             return self.start(request, job);
         };
         sometimes!("a part continues on another host", earlier.is_some());
         let epoch = Epoch(earlier.map_or(0, |host| host.epoch.0) + 1);
-        let host = Some(Host { incarnation, epoch, has_workspace: of == HostOf::Workspace, offer });
+        let host = Some(Host { incarnation, epoch, has_workspace: of == HostOf::Workspace, offer, survives });
         self.record(WorkflowEvent::HostChanged { request: holder, of, host });
         self.assign(request, job, host);
         self.start(request, job);

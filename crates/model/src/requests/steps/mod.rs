@@ -166,6 +166,9 @@ pub struct Step {
     /// `inputs` and `artifacts`.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub transfers: Option<Box<Transfers>>,
+    /// How long a try may run without the cluster; `None` is the default.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub grace: Option<Box<Wait>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -305,6 +308,7 @@ impl Step {
             lock: None,
             continue_on_error: false,
             idempotent: false,
+            grace: None,
             resources: None,
             environment: Environment::default(),
             services: Box::default(),

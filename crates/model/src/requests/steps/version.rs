@@ -27,9 +27,13 @@ impl Frame {
 impl Step {
     /// Without those of inner steps.
     pub(super) fn v5_key(&self) -> Option<&'static str> {
-        first_set([("artifacts", self.transfers.is_some()), ("services", !self.services.is_empty())])
-            .or_else(|| self.environment.v5_key())
-            .or_else(|| Some(self.resources.as_ref()?.key()))
+        first_set([
+            ("grace", self.grace.is_some()),
+            ("artifacts", self.transfers.is_some()),
+            ("services", !self.services.is_empty()),
+        ])
+        .or_else(|| self.environment.v5_key())
+        .or_else(|| Some(self.resources.as_ref()?.key()))
     }
 }
 

@@ -137,6 +137,7 @@ fn reason(job: &OutlineItem) -> Option<&'static str> {
         WaitReason::Slot => Some("waits for a free slot"),
         WaitReason::Parallel => Some("waits for its turn"),
         WaitReason::Node => Some("waits for a node"),
+        WaitReason::Machine => Some("waits for a machine"),
         WaitReason::Pause => Some("paused"),
         WaitReason::Lock => Some("waits for a lock"),
         _ => None,

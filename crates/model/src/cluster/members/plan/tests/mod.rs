@@ -69,6 +69,7 @@ impl World {
             leaving: false,
             state_bytes_max: None,
             is_impaired: false,
+            guardian: None,
         };
         self.state.nodes.insert(node, Arc::new(record));
         let member = Present {

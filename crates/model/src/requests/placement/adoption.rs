@@ -1,0 +1,229 @@
+//! Tries and workspaces that outlive the incarnation of their host (`docs/design/adr/0051-steps-survive.md`).
+//!
+//! When a host with a guardian service ends, they are *detached*: they stay as they are, with their locks. The next
+//! incarnation *adopts* them if it has the same guardian, because that one starts no try twice. Otherwise the
+//! leader lets them *expire*, once the guardian must have killed them. The log orders both.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use capstan_types::words;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    hosts::{Host, HostOf},
+    ownership,
+};
+use crate::{
+    cluster::nodes::NodeRecord,
+    ids::{GuardianId, Incarnation, NodeId, RequestId},
+    machine::{event::Event, state::State, versions},
+    requests::{
+        build::chain::JobPlace, event::WorkflowEvent, request::LiveRequest, run::draft::Draft, spec::Wait,
+    },
+    time::Timestamp,
+};
+
+/// The grace period of a workspace, and of a step that is not idempotent. Apply reads it, so it never changes.
+pub const GRACE_DEFAULT: Duration = Duration::from_secs(60);
+/// The longest `grace`. No command shortens the wait for a dead machine.
+pub const GRACE_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// The guardian service of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeGuardian {
+    pub id: GuardianId,
+    /// The last incarnation that has reported it. Only its work can be adopted.
+    pub served: Incarnation,
+    /// Whether the newest incarnation leaves its steps to the next one when it shuts down.
+    pub restarts: bool,
+}
+
+/// Whether an incarnation has to report its guardian.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Adoption {
+    /// Only if that is a service. There is nothing to adopt.
+    Optional,
+    /// It gets no job until then.
+    Required,
+    Done,
+}
+
+/// Repeats change nothing. New variants go at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AdoptionCommand {
+    /// An incarnation reports its guardian; `None` if that ends with it.
+    Adopt { incarnation: Incarnation, guardian: Option<GuardianId> },
+    /// An incarnation is about to shut down, and the next one follows at once.
+    Restart { incarnation: Incarnation },
+    /// Proposed by the leader.
+    Expire(Detached),
+}
+
+/// The work of an ended incarnation whose grace period is at most this long.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Detached {
+    pub host: Incarnation,
+    pub grace: Duration,
+}
+
+impl NodeRecord {
+    pub fn awaits_adoption(&self) -> bool {
+        self.guardian.is_some_and(|guardian| guardian.served != self.incarnation)
+    }
+
+    /// It has none before its adoption, which may fill them.
+    pub fn usable_slots(&self) -> u32 {
+        if self.awaits_adoption() { 0 } else { self.slots }
+    }
+}
+
+impl LiveRequest {
+    /// How long the try of a job may run after its host has ended, or has lost its lease.
+    pub fn grace(&self, job: JobPlace) -> Duration {
+        let step = self.host(job).filter(|host| host.survives).and_then(|_| self.step(job));
+        step.map_or(Duration::ZERO, |step| {
+            let default = if step.idempotent { Duration::ZERO } else { GRACE_DEFAULT };
+            step.grace.as_deref().map_or(default, Wait::duration)
+        })
+    }
+}
+
+impl State {
+    /// `None` if the cluster takes no such report from this incarnation.
+    pub fn adoption(&self, me: Incarnation) -> Option<Adoption> {
+        let record = self.record(me.node).filter(|record| record.incarnation == me && !record.lost)?;
+        match record.guardian {
+            Some(_) if record.awaits_adoption() => Some(Adoption::Required),
+            Some(_) => Some(Adoption::Done),
+            // After a recovery, its guardian may have forgotten tries whose ends this cluster lacks.
+            None if record.leaving => None,
+            None => self.allows_on(me.node, versions::V5).then_some(Adoption::Optional),
+        }
+    }
+
+    /// Whether a host restarts or has ended, and the next incarnation may adopt its work.
+    pub(crate) fn awaits_successor(&self, host: Incarnation) -> bool {
+        self.record(host.node).is_some_and(|record| {
+            record.guardian.filter(|guardian| guardian.served == host).is_some_and(|guardian| {
+                record.incarnation != host || if record.leaving { guardian.restarts } else { record.lost }
+            })
+        })
+    }
+
+    /// The work that expires unless it is adopted.
+    pub fn detached(&self) -> BTreeSet<Detached> {
+        let indexes = &self.requests.indexes;
+        let hosts = indexes.placed.keys().map(|job| job.0).chain(indexes.workspaces.iter().map(|it| it.0));
+        let ended: BTreeSet<_> = hosts.filter(|host| !ownership::is_current(self, *host)).collect();
+        let of_host = |host| self.survivors(host).into_values().map(move |grace| Detached { host, grace });
+        ended.into_iter().flat_map(of_host).collect()
+    }
+
+    /// Why a job waits for the return of its machine; `None` if it does not.
+    pub fn why_detached(&self, live: &LiveRequest, job: JobPlace) -> Option<String> {
+        let host = live.host(job).filter(|host| host.survives)?.incarnation;
+        if ownership::is_current(self, host) && !self.awaits_successor(host) {
+            return None;
+        }
+        let name = self.name(host.node);
+        if !live.job_at(job).phase.runs() {
+            return Some(format!("{name} has the workspace, and is restarting or unreachable"));
+        }
+        let grace = words::duration(Some(live.grace(job)).filter(|grace| !grace.is_zero())?);
+        Some(format!(
+            "{name} is restarting or unreachable, and may still run the step for its grace of {grace}"
+        ))
+    }
+
+    /// The tries and workspaces of an ended host, with their grace periods. A workspace outlasts its tries.
+    fn survivors(&self, host: Incarnation) -> BTreeMap<(RequestId, HostOf), Duration> {
+        let survives = |request: &RequestId| {
+            let row = self.requests.get(request).and_then(|live| live.hosts.get(&HostOf::Workspace));
+            row.is_some_and(|row| row.survives)
+        };
+        let workspaces = self.workspaces_of(host).filter(survives);
+        let mut all: BTreeMap<_, _> = workspaces.map(|id| ((id, HostOf::Workspace), GRACE_DEFAULT)).collect();
+        for running in self.placed_under(host) {
+            let grace = running.live.grace(running.place);
+            if let Some(longest) = running.live.shared_host(running.place).and_then(|key| all.get_mut(&key)) {
+                *longest = grace.max(*longest);
+            }
+            all.insert((running.id.request, HostOf::Job(running.place)), grace);
+        }
+        all
+    }
+}
+
+pub(crate) fn handle(state: &State, at: Timestamp, command: AdoptionCommand) -> Vec<Event> {
+    match command {
+        AdoptionCommand::Adopt { incarnation, guardian } => adopt(state, at, incarnation, guardian),
+        AdoptionCommand::Restart { incarnation } => {
+            let record =
+                state.record(incarnation.node).filter(|it| it.incarnation == incarnation && !it.leaving);
+            let known = record.and_then(|record| record.guardian).filter(|known| !known.restarts);
+            let now = known.map(|known| NodeGuardian { restarts: true, ..known });
+            Vec::from_iter(now.is_some().then_some(Event::GuardianChanged { node: incarnation.node, now }))
+        }
+        AdoptionCommand::Expire(detached) => expire(state, at, detached),
+    }
+}
+
+/// Another guardian has killed everything that the earlier one left, so those tries are lost at once.
+fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Option<GuardianId>) -> Vec<Event> {
+    if matches!(state.adoption(incarnation), None | Some(Adoption::Done)) {
+        return vec![];
+    }
+    let (mut draft, node) = (Draft::new(state, at), incarnation.node);
+    let known = state.record(node).and_then(|record| record.guardian);
+    if let Some(known) = known {
+        let is_same = guardian == Some(known.id) || guardian.is_some() && mutant!("any-guardian-adopts");
+        for part in state.survivors(known.served).into_keys() {
+            sometimes!("a workspace is adopted", is_same && part.1 == HostOf::Workspace);
+            sometimes!("detached work is lost with its guardian", !is_same);
+            draft.reattach(part, is_same.then_some(incarnation));
+        }
+    }
+    let restarts = known.is_some_and(|known| known.restarts);
+    let now = guardian.map(|id| NodeGuardian { id, served: incarnation, restarts });
+    let changed = (now != known).then_some(Event::GuardianChanged { node, now });
+    draft.into_events().into_iter().map(Event::Workflow).chain(changed).collect()
+}
+
+fn expire(state: &State, at: Timestamp, Detached { host, grace }: Detached) -> Vec<Event> {
+    if ownership::is_current(state, host) {
+        return vec![];
+    }
+    let mut draft = Draft::new(state, at);
+    for (part, own) in state.survivors(host) {
+        if own <= grace || mutant!("shortest-grace-expires-all") {
+            sometimes!("detached work expires");
+            draft.reattach(part, None);
+        }
+    }
+    draft.vacate(host.node);
+    draft.into_events().into_iter().map(Event::Workflow).collect()
+}
+
+/// After an adoption: ends the work that is left over, and starts the jobs that have waited.
+pub(crate) fn follow(state: &State, at: Timestamp, node: NodeId) -> Vec<Event> {
+    let mut draft = Draft::new(state, at);
+    draft.vacate(node);
+    if let Some(record) = state.record(node) {
+        draft.hand_out_slots(record.incarnation, false);
+    }
+    draft.into_events().into_iter().map(Event::Workflow).collect()
+}
+
+impl Draft<'_> {
+    /// Gives detached work to a successor, under the same epoch. Without one, [`Self::vacate`] ends it.
+    fn reattach(&mut self, (request, of): (RequestId, HostOf), successor: Option<Incarnation>) {
+        let host = self.request(request).hosts.get(&of).map(|host| match successor {
+            Some(incarnation) => Host { incarnation, ..*host },
+            None => Host { survives: false, ..*host },
+        });
+        self.record(WorkflowEvent::HostChanged { request, of, host });
+    }
+}
