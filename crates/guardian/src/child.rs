@@ -1,5 +1,7 @@
 //! One job's process: its pipes, its signals and its end.
 
+pub(crate) mod saved;
+
 use std::{
     ffi::OsString,
     fs::File,
@@ -10,6 +12,7 @@ use std::{
 
 use capstan_base::{ids::Incarnation, time::Timestamp};
 use nix::{errno::Errno, poll::PollFlags, unistd::Pid};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     captured::{Captured, Tail},
@@ -53,11 +56,15 @@ pub(crate) struct Child {
     kill_keeper_at: Option<BootTime>,
     exit: Option<Exit>,
     keeper_end: Option<KeeperEnd>,
+    /// Whether a purge kills it, keeper included.
+    pub(crate) is_condemned: bool,
+    /// Whether its keeper runs an earlier binary, and so cannot read another task.
+    is_restored: bool,
     cgroup: Option<Cgroup>,
 }
 
 /// The end of a keeper's work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum KeeperEnd {
     /// Nothing was left below it.
     Done,
@@ -82,7 +89,7 @@ struct Input {
 }
 
 /// The end of the process itself. Processes that it started may be alive.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Exit {
     ending: Ending,
     seen_at: Timestamp,
@@ -125,6 +132,8 @@ impl Child {
             kill_keeper_at: None,
             exit: None,
             keeper_end: None,
+            is_condemned: false,
+            is_restored: false,
             cgroup: cgroup.cloned(),
         })
     }
@@ -248,6 +257,13 @@ impl Child {
         }
     }
 
+    /// Kills the process, and leaves the rest to a purge.
+    pub(crate) fn condemn(&mut self) {
+        if !std::mem::replace(&mut self.is_condemned, true) {
+            self.kill(Cut::LeaseOver);
+        }
+    }
+
     /// Reaps the keeper if it has ended.
     ///
     /// # Errors
@@ -272,7 +288,8 @@ impl Child {
 
     /// Its keeper, if that can serve another job. An order may still be on its way to any other one.
     pub(crate) fn take_idle_keeper(&mut self) -> Option<Keeper> {
-        self.keeper.take_if(|_| self.keeper_end == Some(KeeperEnd::Done) && self.cut.is_none())
+        self.keeper
+            .take_if(|_| self.keeper_end == Some(KeeperEnd::Done) && self.cut.is_none() && !self.is_restored)
     }
 
     /// Whether its end can be reported: nothing below its keeper is alive and its output is read, or that

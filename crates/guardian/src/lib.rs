@@ -10,7 +10,7 @@
 //! * **As a child of its node** ([`Guardian::launch`]), on a socket pair. It ends with the node, and so does
 //!   everything else.
 //! * **As a service** ([`serve`]), at a socket in the data directory. It serves one node after the other.
-//!   Instances continue while a node restarts.
+//!   Instances and steps continue while a node restarts.
 //!
 //! The guardian promises:
 //!
@@ -19,7 +19,7 @@
 //! * **No escape.** Everything that a process starts stays below its keeper, daemons too.
 //! * **No orphans.** When the lease of the node ends, all jobs get SIGKILL. When its socket closes, they do
 //!   too, and all instances with them. A service spares the instances for 60 seconds, until the next node
-//!   begins.
+//!   begins. It also spares a try for its grace period, and the next node may adopt that.
 //! * **Complete ends.** The guardian reports the end of a job when nothing of the job is alive and its output
 //!   is read. The report has the last 64 KiB of each stream. While the job runs, the node can read its output
 //!   with the times. A try that writes more has all its output in [files](logs).
@@ -40,7 +40,7 @@
 //! | the node's side | [`client`], [`cleanup`] |
 //! | both sides | [`protocol`], [`socket`], [`clock`], [`scratch`], [`environment`] |
 //! | the guardian | [`command`], [`event_loop`], [`link`], [`lock`], [`lease`], [`log`] |
-//! | its jobs | [`register`], [`child`], [`captured`], [`timed`], [`logs`], [`drain`], [`defaults`] |
+//! | its jobs | [`register`], [`kept_tries`], [`child`], [`captured`], [`timed`], [`logs`], [`drain`], [`defaults`] |
 //! | its instances | [`instances`], [`instance`], [`network`], [`recorder`], [`output`] |
 //! | the limits of its instances, and the resources in use | [`cgroup`], [`usage`] |
 //! | work as another user | [`work`], [`capabilities`] |
@@ -68,6 +68,7 @@ mod event_loop;
 mod instance;
 mod instances;
 pub mod keeper;
+pub mod kept_tries;
 pub mod lease;
 mod link;
 mod lock;

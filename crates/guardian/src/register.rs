@@ -3,7 +3,7 @@
 //!
 //! A key is entered in the same turn in which its process is made. It stays until its end is acknowledged,
 //! and then becomes a tombstone. The register does not keep the reports of ends: the node has them, and
-//! exists as long as the socket.
+//! [`crate::kept_tries`] has those that must outlast it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -101,6 +101,18 @@ impl<P> Register<P> {
         {
             self.tombstones.remove(&oldest);
         }
+    }
+
+    /// Frees the key of an ended process.
+    pub fn remove(&mut self, key: &ProcessKey) {
+        self.entries.remove(key);
+    }
+
+    /// Frees all other keys than these, for the next incarnation.
+    pub fn keep_only(&mut self, is_kept: impl Fn(&ProcessKey) -> bool) {
+        self.entries.retain(|key, _| is_kept(key));
+        self.tombstones.clear();
+        self.buried.clear();
     }
 
     /// Every key with its stage, in order.

@@ -188,6 +188,11 @@ impl Client {
         self.order(&ToGuardian::Forget { key });
     }
 
+    /// See [`ToGuardian::Adopt`].
+    pub fn adopt(&self, keys: Vec<ProcessKey>) {
+        self.order(&ToGuardian::Adopt { keys });
+    }
+
     /// Lets jobs run until this moment.
     pub fn renew_lease(&self, until: BootTime) {
         self.order(&ToGuardian::ValidUntil(until));
@@ -249,7 +254,8 @@ impl Client {
     }
 
     /// Closes the socket once all orders are sent. The guardian then kills every process and exits. If it is
-    /// a service, it kills only the jobs. In both cases [`Reports`] ends when nothing of them is left.
+    /// a service, it kills only the jobs without a grace period.
+    /// In both cases [`Reports`] ends when nothing of them is left.
     pub fn hang_up(&self) {
         self.0.outgoing.lock().expect("no holder panics").take();
     }

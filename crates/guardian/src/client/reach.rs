@@ -11,7 +11,7 @@ use std::{
 use super::launch::Guardian;
 use crate::{
     protocol::hello::{HelloReply, ProgramId},
-    scratch, socket,
+    socket,
 };
 
 /// The longest wait for a response. The guardian first ends the jobs of an earlier node, and may have to
@@ -41,7 +41,7 @@ pub enum ServiceError {
 
 impl Guardian {
     /// Connects to the service of a data directory; `None` if there is none. When this returns, the jobs of
-    /// earlier nodes have ended, and their files are gone. Blocks for up to 30 seconds, usually for
+    /// earlier nodes have ended, unless they have a grace period. Blocks for up to 30 seconds, usually for
     /// milliseconds.
     ///
     /// # Errors
@@ -70,10 +70,7 @@ impl Guardian {
         let mut is_known = false;
         while Instant::now() < deadline {
             match greet(&data, program, deadline, &mut is_known) {
-                Ok((socket, HelloReply::Ready)) => {
-                    scratch::remove_all(&data).map_err(failed)?;
-                    return Ok(Some(Self { socket, process: None, data }));
-                }
+                Ok((socket, HelloReply::Ready)) => return Ok(Some(Self { socket, process: None, data })),
                 Ok((_, HelloReply::Refused(reason))) => return Err(ServiceError::Refused { path, reason }),
                 Err(error) => match error.kind() {
                     io::ErrorKind::NotFound if !is_known => return Ok(None),

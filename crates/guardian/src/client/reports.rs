@@ -6,7 +6,7 @@ use tokio::{io::AsyncReadExt, net::unix::OwnedReadHalf};
 
 use super::{Client, GuardianReply};
 use crate::protocol::{
-    EndReport, QuestionId, ToNode,
+    EndReport, Inheritance, QuestionId, ToNode,
     frame::{FrameError, Inbox},
     key::ProcessKey,
 };
@@ -29,8 +29,8 @@ pub struct Reports {
 /// Something that happened to jobs.
 #[derive(Debug)]
 pub enum Report {
-    /// An incarnation has begun. Nothing of an earlier one is alive, and its keys are forgotten.
-    Begun,
+    /// An incarnation has begun. All other jobs of earlier ones are dead, and their keys are forgotten.
+    Begun(Inheritance),
     /// A process has ended, and nothing of it is left.
     Ended { key: ProcessKey, report: EndReport },
 }
@@ -84,10 +84,10 @@ impl Reports {
     /// Delivers a response, or returns a report.
     fn handle(&mut self, message: ToNode) -> Option<Report> {
         match message {
-            ToNode::Begun { id } => {
+            ToNode::Begun { id, inheritance } => {
                 self.client.waiting().in_instances.clear();
                 self.begun = Some(id);
-                return Some(Report::Begun);
+                return Some(Report::Begun(inheritance));
             }
             ToNode::Ended { key, report } => return Some(Report::Ended { key, report }),
             ToNode::Start { id, answer } => self.answer(id, GuardianReply::Start(answer)),

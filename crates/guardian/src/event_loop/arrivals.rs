@@ -10,17 +10,18 @@ use std::{
 
 use super::{Ending, EventLoop, purge::Spared};
 use crate::{
+    child::Child,
     clock::BootTime,
     defaults::ProcessDefaults,
     instances::Instances,
     link::Link,
     lock::Lock,
     log::log_line,
-    protocol::hello::HelloReply,
+    protocol::{Stage, hello::HelloReply},
     service::{
         self, Arrival, Service,
         handover::Handed,
-        state::State,
+        state::{SavedTries, State},
         upgrade::{self, Failure},
     },
 };
@@ -39,6 +40,13 @@ impl EventLoop {
         let service = Service::restore(&data, state.service, &mut files)?;
         let instances = Instances::restore(&defaults, state.instances, &mut files)?;
         let mut event_loop = Self::new(defaults, lock, instances, None, Some(service))?;
+        if let Some(SavedTries { kept, kept_in, running, ended }) = state.tries {
+            (event_loop.kept, event_loop.kept_in) = (kept, kept_in);
+            for (key, child) in running {
+                event_loop.register.enter(key, Child::restore(child, &mut files)?);
+            }
+            ended.into_iter().for_each(|key| event_loop.register.enter_ended(key));
+        }
         event_loop.serve(UnixStream::from(files.take(state.node)?));
         log_line(format_args!("continuing with a new binary"));
         Ok(event_loop)
@@ -92,6 +100,7 @@ impl EventLoop {
         program: &File,
     ) -> Result<Infallible, Failure> {
         let mut files = Handed::default();
+        let ended = self.register.list().into_iter().filter(|(_, stage)| *stage == Stage::Ended);
         let state = State {
             data: self.defaults.data.clone().into(),
             open_files: self.defaults.open_files,
@@ -99,6 +108,12 @@ impl EventLoop {
             service: service.save(&mut files),
             node: files.add(node.as_fd()),
             instances: self.instances.save(&mut files)?,
+            tries: Some(SavedTries {
+                kept: self.kept.clone(),
+                kept_in: self.kept_in.clone(),
+                running: self.register.running().map(|(key, child)| (key, child.save(&mut files))).collect(),
+                ended: ended.map(|(key, _)| key).collect(),
+            }),
         };
         self.spool.flush();
         upgrade::replace(program, &state, &files)

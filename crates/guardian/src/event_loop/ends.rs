@@ -11,7 +11,7 @@ use super::EventLoop;
 use crate::{
     clock::BootTime,
     processes,
-    protocol::{ToNode, key::ProcessKey},
+    protocol::{EndReport, ToNode, key::ProcessKey},
 };
 
 impl EventLoop {
@@ -54,10 +54,16 @@ impl EventLoop {
                 self.keepers.put_back(keeper, now);
             }
             if let Some(report) = child.into_report() {
-                self.send(&ToNode::Ended { key, report });
+                self.report_end(key, report);
             }
         }
         Ok(())
+    }
+
+    pub(super) fn report_end(&mut self, key: ProcessKey, report: EndReport) {
+        if let Some(report) = self.kept.note_end(&key, report) {
+            self.send(&ToNode::Ended { key, report });
+        }
     }
 
     /// Reports the instances that have ended.

@@ -14,7 +14,7 @@ mod ends;
 mod orders;
 mod purge;
 
-use std::{io, os::fd::AsFd, time::Duration};
+use std::{ffi::OsString, io, os::fd::AsFd, time::Duration};
 
 use capstan_base::ids::Incarnation;
 use nix::{
@@ -36,12 +36,13 @@ use crate::{
     instance::Slot,
     instances::Instances,
     keeper::KeeperPool,
+    kept_tries::KeptTries,
     lease::Lease,
     link::Link,
     lock::Lock,
     log::log_line,
     logs::{LogDirectory, spool::Spool},
-    protocol::{ToNode, instance::InstanceId, key::ProcessKey},
+    protocol::{EndReport, ToNode, instance::InstanceId, key::ProcessKey},
     register::Register,
     service::{Service, upgrade::Restart},
     signals,
@@ -61,6 +62,9 @@ pub(crate) struct EventLoop {
     signals: SignalFd,
     timer: TimerFd,
     register: Register<Child>,
+    kept: KeptTries<EndReport>,
+    /// The directory with the files of those tries, and with the workspaces.
+    kept_in: Option<OsString>,
     instances: Instances,
     keepers: KeeperPool,
     spool: Spool,
@@ -129,6 +133,8 @@ impl EventLoop {
             signals: SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,
             timer: timer?,
             register: Register::default(),
+            kept: KeptTries::default(),
+            kept_in: None,
             instances,
             keepers: KeeperPool::default(),
             lease: Lease::default(),
@@ -260,6 +266,7 @@ impl EventLoop {
             .running()
             .filter_map(|(_, child)| child.due_at())
             .chain(lease_end)
+            .chain(self.next_deadline(BootTime::now()))
             .chain(sweep)
             .chain(self.instances.due_at())
             .chain(self.keepers.due_at())

@@ -12,6 +12,7 @@ use crate::{
     cgroup::Cgroup,
     child::{self, Child},
     clock::BootTime,
+    kept_tries::KeptTries,
     log::log_line,
     protocol::{StartAnswer, StartSpec, StartStep, ToGuardian, ToNode, instance::InstanceSpec},
     work::Work,
@@ -34,7 +35,12 @@ impl EventLoop {
                     service.note_node_begun(BootTime::now());
                 }
                 self.after_purge.push(AfterPurge::Begin { id, incarnation });
-                self.start_purge(if keeps { Spared::Steps } else { Spared::Nothing });
+                // With another work directory, the node would not find the files of earlier tries.
+                let directory = self.defaults.jobs_in().as_os_str();
+                if self.kept_in.replace(directory.to_owned()).is_some_and(|earlier| earlier != directory) {
+                    self.kept = KeptTries::default();
+                }
+                self.start_purge(if keeps { Spared::Steps } else { Spared::Tries });
             }
             ToGuardian::Start { id, spec } => {
                 let answer = self.start(spec);
@@ -45,7 +51,15 @@ impl EventLoop {
                     child.stop(BootTime::now(), grace);
                 }
             }
-            ToGuardian::Forget { key } => self.register.forget(&key),
+            ToGuardian::Forget { key } => match self.kept.forget(&key) {
+                true => self.register.remove(&key),
+                false => self.register.forget(&key),
+            },
+            ToGuardian::Adopt { keys } => {
+                for (key, report) in self.kept.adopt(&keys) {
+                    self.send(&ToNode::Ended { key, report });
+                }
+            }
             ToGuardian::List { id } => {
                 let entries = self.register.list();
                 self.send(&ToNode::Register { id, entries });
@@ -123,13 +137,14 @@ impl EventLoop {
         if !self.has_lock() {
             return StartAnswer::EarlierProcessesAlive;
         }
+        self.kept.enter(&spec);
         match self.spawn(&incarnation, spec) {
             Ok(child) => {
                 self.register.enter(key, child);
             }
             Err((step, error)) => {
                 self.register.enter_ended(key);
-                self.send(&ToNode::Ended { key, report: child::not_made(step, &error) });
+                self.report_end(key, child::not_made(step, &error));
             }
         }
         StartAnswer::Started

@@ -9,10 +9,10 @@ use super::{Ending, EventLoop};
 use crate::{
     clock::BootTime,
     keeper::KeeperPool,
+    kept_tries::KeptTries,
     lease::Lease,
     processes,
-    protocol::{Cut, QuestionId, ToNode},
-    register::Register,
+    protocol::{QuestionId, ToNode},
 };
 
 /// The time between two rounds of killing while processes are left that have to end.
@@ -27,11 +27,13 @@ pub(super) struct Purge {
 /// The processes that a purge spares. A later variant spares fewer, and replaces an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Spared {
-    /// The lease ended. Jobs can start again once it is extended.
+    /// The lease or a grace period ended. Only the jobs that depend on it end.
     Instances,
     /// The node is gone, or another incarnation begins. Of the processes of instances, only those with a step
     /// can continue.
     Steps,
+    /// Only the tries within their grace period.
+    Tries,
     Nothing,
 }
 
@@ -67,28 +69,49 @@ impl EventLoop {
                     self.start_purge(Spared::Nothing);
                 }
             }
-        } else if self.lock.is_held() && !self.lease.permits(now) && !self.jobs_are_gone()? {
+        } else if self.lock.is_held() && !self.lease.permits(now) && self.has_orphans()? {
+            self.start_purge(Spared::Instances);
+        }
+        if self.next_deadline(now).is_some_and(|at| at <= now) {
+            for (key, child) in self.register.all_running_mut() {
+                if self.kept.deadline(&key, &self.lease).is_some_and(|at| at <= now) {
+                    child.condemn();
+                }
+            }
             self.start_purge(Spared::Instances);
         }
         if self.service.as_mut().is_some_and(|service| service.tick(now)) {
-            self.start_purge(Spared::Nothing);
+            self.start_purge(Spared::Tries);
         }
         Ok(())
     }
 
-    /// Kills every job now. [`EventLoop::sweep`] kills the rest, again and again until nothing is left.
+    /// The first deadline of a job. While all jobs have a valid lease, none comes before its end, and this saves
+    /// the search.
+    pub(super) fn next_deadline(&self, now: BootTime) -> Option<BootTime> {
+        if self.lease.permits(now) && !self.kept.has_unattached() {
+            return None;
+        }
+        let spared = self.register.running().filter(|(_, child)| !child.is_condemned);
+        spared.filter_map(|(key, _)| self.kept.deadline(&key, &self.lease)).min()
+    }
+
+    /// Kills the jobs that end with their incarnation. [`EventLoop::sweep`] kills the rest, again and again until
+    /// nothing is left.
     pub(super) fn start_purge(&mut self, spared: Spared) {
+        if spared == Spared::Nothing {
+            self.kept = KeptTries::default();
+        }
         if spared > Spared::Instances {
             self.incarnation = None;
             self.keepers = KeeperPool::default();
+            self.kept.detach(&self.lease, BootTime::now());
+            let ended = self.register.all_running_mut().filter(|(key, _)| !self.kept.contains(key));
+            ended.for_each(|(_, child)| child.condemn());
         }
-        if self.purge.is_some_and(|purge| purge.spared >= spared) {
-            return;
+        if self.purge.is_none_or(|purge| purge.spared < spared) {
+            self.purge = Some(Purge { spared, next_sweep: BootTime(0) });
         }
-        for (_, child) in self.register.all_running_mut() {
-            child.kill(Cut::LeaseOver);
-        }
-        self.purge = Some(Purge { spared, next_sweep: BootTime(0) });
     }
 
     /// Kills everything that has to end and is left, keepers included.
@@ -101,8 +124,11 @@ impl EventLoop {
         let mut spared = match purge.spared {
             Spared::Instances => self.instances.keepers(),
             Spared::Steps => self.instances.kept_keepers(),
-            Spared::Nothing => BTreeSet::new(),
+            Spared::Tries | Spared::Nothing => BTreeSet::new(),
         };
+        spared.extend(
+            self.register.running().filter_map(|(_, child)| child.pid().filter(|_| !child.is_condemned)),
+        );
         spared.extend(self.keepers.pids());
         let all = processes::all()?;
         let mut condemned = processes::descendants([Pid::this()], &all);
@@ -115,7 +141,11 @@ impl EventLoop {
     /// Releases the lock when nothing is left, and ends a purge when everything that had to end is gone.
     pub(super) fn settle_purge(&mut self) -> io::Result<()> {
         let may_release = self.lock.is_held() && self.service.is_none();
-        if may_release && !self.instances.have_keepers() && self.jobs_are_gone()? {
+        if may_release
+            && !self.instances.have_keepers()
+            && self.register.running().next().is_none()
+            && self.jobs_are_gone()?
+        {
             self.lock.release()?;
         }
         if let Some(Purge { spared, .. }) = self.purge
@@ -134,18 +164,19 @@ impl EventLoop {
                 let are_kept = self.instances.keepers() == self.instances.kept_keepers();
                 Ok(are_kept && self.jobs_are_gone()?)
             }
+            Spared::Tries => Ok(!self.instances.have_keepers() && self.jobs_are_gone()?),
             Spared::Nothing => Ok(processes::has_no_children()),
         }
     }
 
-    /// Whether no process is left that belongs to a job, or may belong to one.
+    /// Whether no process is left that belongs to a condemned job, or may belong to one.
     fn jobs_are_gone(&self) -> io::Result<bool> {
-        Ok(self.register.running().next().is_none() && !self.has_orphans()?)
+        Ok(self.register.running().all(|(_, child)| !child.is_condemned) && !self.has_orphans()?)
     }
 
     fn finish_purge(&mut self, spared: Spared) {
         self.purge = None;
-        if spared == Spared::Nothing {
+        if spared >= Spared::Tries {
             for answer in self.instances.clear() {
                 self.send(&answer);
             }
@@ -153,15 +184,16 @@ impl EventLoop {
         for next in mem::take(&mut self.after_purge) {
             match next {
                 AfterPurge::Begin { id, incarnation } => {
-                    self.register = Register::default();
+                    self.register.keep_only(|key| self.kept.contains(key));
                     self.incarnation = Some(incarnation);
-                    self.send(&ToNode::Begun { id });
+                    let inheritance = self.service.is_some().then(|| self.kept.begin(incarnation));
+                    self.send(&ToNode::Begun { id, inheritance: inheritance.unwrap_or_default() });
                 }
                 AfterPurge::AllEnded { id } => self.send(&ToNode::AllEnded { id }),
                 AfterPurge::DropNode => {
                     self.link = None;
                     self.defaults.work = None;
-                    self.register = Register::default();
+                    self.register.keep_only(|key| self.kept.contains(key));
                     self.lease = Lease::default();
                 }
             }

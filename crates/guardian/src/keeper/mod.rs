@@ -52,7 +52,7 @@ pub(crate) const ENDED_WITH_KEEPER: End = End::Signalled(Signal::SIGKILL as i32)
 #[derive(Debug)]
 pub(crate) struct Keeper {
     pub(crate) pid: Pid,
-    socket: UnixStream,
+    pub(crate) socket: UnixStream,
 }
 
 /// The end of a program, as its keeper reports it.

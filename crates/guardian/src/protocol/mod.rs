@@ -2,7 +2,7 @@
 //!
 //! Both ends are the same program, from the same file: a guardian that runs as a service checks this in the
 //! greeting ([`hello`]). The version byte of each frame shows other mistakes. The socket is ordered and
-//! reliable, so the end of a process is reported exactly once.
+//! reliable, so the end of a process is reported once to a node.
 
 pub mod frame;
 pub(crate) mod hello;
@@ -16,7 +16,8 @@ use capstan_base::{ids::Incarnation, isolation::Unlimited};
 use serde::{Deserialize, Serialize};
 
 pub use self::process::{
-    Cut, End, EndReport, Limits, OutputPiece, OutputPlace, StartFailure, StartSpec, StartStep,
+    Cut, End, EndReport, Inheritance, Limits, Origin, OutputPiece, OutputPlace, StartFailure, StartSpec,
+    StartStep,
 };
 use self::{
     instance::{
@@ -38,7 +39,7 @@ pub type QuestionId = u64;
 pub enum ToGuardian {
     /// Begins an incarnation. The guardian kills everything of an earlier one, forgets its keys, and answers
     /// with [`ToNode::Begun`]. It starts nothing before the first of these. `keeps` spares the instances of
-    /// earlier incarnations, with all processes that have a step.
+    /// earlier incarnations, with all processes that have a step. A service always spares tries with a grace period.
     Begin { id: QuestionId, incarnation: Incarnation, keeps: bool },
     /// Starts a process unless its key is registered. [`ToNode::Start`] is the reply.
     Start { id: QuestionId, spec: StartSpec },
@@ -88,14 +89,18 @@ pub enum ToGuardian {
     LimitLogs { bytes_max: u64 },
     /// Waits until the logs have the output that was read so far. [`ToNode::LogsFlushed`] is the reply.
     FlushLogs { id: QuestionId },
+    /// Lets the lease count for these inherited tries, and kills the others. From then on, the guardian reports the
+    /// ends of both. Send it only after the cluster has committed the adoption.
+    Adopt { keys: Vec<ProcessKey> },
 }
 
 /// From the guardian. New variants go at the end. An `id` is that of the question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToNode {
-    /// The incarnation has begun, and nothing of an earlier one is alive.
+    /// The incarnation has begun, and only the spared processes of earlier ones are alive.
     Begun {
         id: QuestionId,
+        inheritance: Inheritance,
     },
     Start {
         id: QuestionId,

@@ -1,11 +1,14 @@
 //! A process of a job, from its description to its end.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use capstan_base::time::Timestamp;
+use capstan_base::{ids::GuardianId, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{instance::Resources, key::ProcessKey};
+use super::{
+    instance::Resources,
+    key::{ProcessKey, TryKey},
+};
 use crate::{captured::Captured, output::Stream};
 
 /// A process to start.
@@ -25,6 +28,8 @@ pub struct StartSpec {
     pub limits: Limits,
     /// The time after which the process gets SIGKILL.
     pub deadline: Option<Duration>,
+    /// How long a service [keeps](crate::kept_tries) it after the end of its node or its lease.
+    pub grace: Duration,
     /// Whether it keeps the user of the node while other work is isolated. Only for Capstan's own code that
     /// holds a secret, which other processes of the work user could read.
     pub is_trusted: bool,
@@ -45,9 +50,41 @@ impl StartSpec {
             directory: None,
             limits: Limits::default(),
             deadline: None,
+            grace: Duration::ZERO,
             is_trusted: false,
             serves_containers: false,
         }
+    }
+
+    pub fn origin(&self) -> Origin {
+        Origin { program: self.program.clone(), directory: self.directory.clone().unwrap_or_default() }
+    }
+}
+
+/// The words for the error of a process that cannot start. It belongs to the saved state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    pub program: String,
+    pub directory: String,
+}
+
+/// What a guardian has kept of the jobs of earlier incarnations.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inheritance {
+    /// `None` if the guardian ends with its node.
+    pub guardian: Option<GuardianId>,
+    /// Whether an earlier incarnation had the same id. Only then are its workspaces still of use.
+    pub is_continued: bool,
+    /// They may have ended.
+    pub tries: BTreeMap<ProcessKey, Origin>,
+}
+
+impl Inheritance {
+    pub fn try_keys(&self) -> impl Iterator<Item = TryKey> {
+        self.tries.keys().filter_map(|key| match key {
+            ProcessKey::Try(key) => Some(*key),
+            ProcessKey::Call(_) => None,
+        })
     }
 }
 
@@ -78,7 +115,8 @@ pub struct OutputPiece {
     pub bytes: Vec<u8>,
 }
 
-/// The end of a process, with its output. The times are those of this machine's wall clock.
+/// The end of a process, with its output. The times are those of this machine's wall clock. It belongs to the saved
+/// state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndReport {
     pub end: End,

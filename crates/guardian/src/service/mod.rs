@@ -1,7 +1,7 @@
 //! A guardian that outlives its nodes: `capstan guardian`.
 //!
 //! It listens at a socket in the data directory and serves one node after the other. When a node is gone, its
-//! jobs end at once. Its instances wait for the next node, for up to [`NODE_WAIT`].
+//! jobs end, at once or after their grace period. Its instances wait for the next node, for up to [`NODE_WAIT`].
 //!
 //! | module | does |
 //! |---|---|

@@ -4,6 +4,9 @@
 //! never change. To store more, append a variant that only a later cluster version uses, or write the next
 //! version and keep the types of this one for reading. The types that say so in their comments belong to
 //! the state.
+//!
+//! The tries follow the rest, with a version of their own. A binary that does not know it ignores them, as 0.3.0
+//! does. It keeps the instances, kills the tries as orphans, and has another guardian id.
 
 use std::{
     ffi::OsString,
@@ -14,12 +17,19 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{SavedService, handover::Handle};
-use crate::instances::SavedInstances;
+use crate::{
+    child::saved::SavedChild,
+    instances::SavedInstances,
+    kept_tries::KeptTries,
+    protocol::{EndReport, key::ProcessKey},
+};
 
 /// The version of the state that this binary writes.
 const VERSION: u32 = 1;
+/// The same for [`SavedTries`].
+const TRIES_VERSION: u32 = 1;
 
-/// The jobs are missing: a service replaces its program only between two nodes.
+/// A service replaces its program only between two nodes.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) data: OsString,
@@ -30,11 +40,26 @@ pub(crate) struct State {
     /// The next node. It waits for a response to its greeting.
     pub(crate) node: Handle,
     pub(crate) instances: SavedInstances,
+    #[serde(skip)]
+    pub(crate) tries: Option<SavedTries>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedTries {
+    pub(crate) kept: KeptTries<EndReport>,
+    /// The directory with their files.
+    pub(crate) kept_in: Option<OsString>,
+    pub(crate) running: Vec<(ProcessKey, SavedChild)>,
+    pub(crate) ended: Vec<ProcessKey>,
 }
 
 impl State {
     pub(super) fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(&(VERSION, self)).expect("states are serialisable")
+        let encoded = match &self.tries {
+            Some(tries) => postcard::to_stdvec(&(VERSION, self, TRIES_VERSION, tries)),
+            None => postcard::to_stdvec(&(VERSION, self)),
+        };
+        encoded.expect("states are serialisable")
     }
 
     /// # Errors
@@ -49,7 +74,16 @@ impl State {
     fn decode(bytes: &[u8]) -> io::Result<Self> {
         let (version, state) = postcard::take_from_bytes::<u32>(bytes).map_err(io::Error::other)?;
         match version {
-            VERSION => postcard::from_bytes(state).map_err(io::Error::other),
+            VERSION => {
+                let (state, rest) = postcard::take_from_bytes::<Self>(state).map_err(io::Error::other)?;
+                let tries = match postcard::take_from_bytes::<u32>(rest) {
+                    Ok((TRIES_VERSION, tries)) => {
+                        Some(postcard::from_bytes(tries).map_err(io::Error::other)?)
+                    }
+                    _ => None,
+                };
+                Ok(Self { tries, ..state })
+            }
             other => Err(io::Error::other(format!(
                 "the state of the guardian has version {other}; this binary reads version {VERSION}"
             ))),
@@ -88,6 +122,29 @@ mod tests {
         let state = State::decode(&FIRST.concat()).unwrap();
         assert_eq!((state.data.to_str(), state.open_files), (Some("/data"), (1_024, 4_096)));
         assert_eq!(state.encode(), FIRST.concat());
+    }
+
+    /// The same for the tries.
+    #[rustfmt::skip]
+    const FIRST_TRIES: &[&[u8]] = &[
+        // The version and the guardian's id. One kept process: its key, its origin, 60 s of grace, detached until 9 ns.
+        &[1], &[1, 2, 3, 4], &[1], &[1, 7], b"\x02sh", &[0], &[60, 0], &[9], &[1],
+        // It has exited with 3 after a stop. Its times and streams; its directory exists.
+        &[1], &[0, 6], &[1, 0], &[5, 6], b"\x02hi", &[0], &[0, 0], &[0],
+        // The work directory. One running process, with its keeper and the rest of its input.
+        &[1], b"\0\x05/work", &[1], &[1, 8], &[1, 0xd8, 0x04, 5], &[1, 6], b"\x02in",
+        // Its stdout with one read and a log, its closed stderr, and the report of its keeper.
+        &[1, 7], b"\x02hi", &[0], &[1, 5, 2], &[1, 0], &[0], &[0, 0, 0, 0], &[1, 8], &[1, 0, 0],
+        // Its start, a stop with its deadlines, its exit, the end of its keeper, and no cgroup. The ended key.
+        &[5], &[1, 0], &[1, 9, 1], &[1, 9], &[1, 0, 6, 1, 6, 7], &[1, 0], &[0], &[1, 1, 7],
+    ];
+
+    #[test]
+    fn tries_of_the_first_version_stay_readable_and_later_ones_are_ignored() {
+        let bytes = [FIRST, FIRST_TRIES].concat().concat();
+        assert_eq!(State::decode(&bytes).unwrap().encode(), bytes);
+        let later = [FIRST.concat(), vec![2, 0]].concat();
+        assert_eq!(State::decode(&later).unwrap().encode(), FIRST.concat());
     }
 
     #[test]

@@ -131,7 +131,7 @@ fn seeds() -> Vec<Seed> {
         ToGuardian::EndAll { id: 12 },
     ];
     let to_node = [
-        ToNode::Begun { id: 1 },
+        ToNode::Begun { id: 1, inheritance: Default::default() },
         ToNode::Start { id: 2, answer: StartAnswer::Registered(Stage::Ended) },
         ToNode::Register { id: 3, entries: vec![(key, Stage::Running)] },
         ToNode::Ended { key, report: report(End::Exited(3), None) },

@@ -1,0 +1,102 @@
+//! A running try as another version of this binary gets it (`service/state.rs`).
+
+use std::{io, os::fd::AsFd};
+
+use capstan_base::time::Timestamp;
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+
+use super::{Child, Exit, Input, KeeperEnd};
+use crate::{
+    captured::Tail,
+    cgroup::Cgroup,
+    clock::BootTime,
+    drain::{Drain, Sink},
+    keeper::Keeper,
+    protocol::Cut,
+    service::handover::{Handed, Handle, Received},
+    timed::TimedTail,
+};
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedChild {
+    /// Its process id and its socket.
+    keeper: Option<(i32, Handle)>,
+    /// With the bytes that are not written yet.
+    stdin: Option<(Handle, Vec<u8>)>,
+    stdout: SavedDrain<TimedTail>,
+    stderr: SavedDrain<TimedTail>,
+    report: SavedDrain<Tail>,
+    started_at: Timestamp,
+    cut: Option<Cut>,
+    kill_at: Option<(BootTime, Cut)>,
+    kill_keeper_at: Option<BootTime>,
+    exit: Option<Exit>,
+    keeper_end: Option<KeeperEnd>,
+    cgroup: Option<Cgroup>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedDrain<S> {
+    pipe: Option<Handle>,
+    sink: S,
+}
+
+impl Child {
+    pub(crate) fn save<'a>(&'a self, files: &mut Handed<'a>) -> SavedChild {
+        SavedChild {
+            keeper: self.keeper.as_ref().map(|it| (it.pid.as_raw(), files.add(it.socket.as_fd()))),
+            stdin: self
+                .stdin
+                .as_ref()
+                .map(|it| (files.add(it.pipe.as_fd()), it.bytes[it.written..].to_vec())),
+            stdout: SavedDrain::of(&self.stdout, files),
+            stderr: SavedDrain::of(&self.stderr, files),
+            report: SavedDrain::of(&self.report, files),
+            started_at: self.started_at,
+            cut: self.cut,
+            kill_at: self.kill_at,
+            kill_keeper_at: self.kill_keeper_at,
+            exit: self.exit.clone(),
+            keeper_end: self.keeper_end,
+            cgroup: self.cgroup.clone(),
+        }
+    }
+
+    /// # Errors
+    /// A file was not handed over.
+    pub(crate) fn restore(saved: SavedChild, files: &mut Received) -> io::Result<Self> {
+        let keeper = saved.keeper.map(|(pid, socket)| {
+            files.take(socket).map(|socket| Keeper { pid: Pid::from_raw(pid), socket: socket.into() })
+        });
+        let stdin = saved
+            .stdin
+            .map(|(pipe, bytes)| files.take(pipe).map(|pipe| Input { pipe: pipe.into(), bytes, written: 0 }));
+        Ok(Self {
+            keeper: keeper.transpose()?,
+            stdin: stdin.transpose()?,
+            stdout: saved.stdout.restore(files)?,
+            stderr: saved.stderr.restore(files)?,
+            report: saved.report.restore(files)?,
+            started_at: saved.started_at,
+            cut: saved.cut,
+            kill_at: saved.kill_at,
+            kill_keeper_at: saved.kill_keeper_at,
+            exit: saved.exit,
+            keeper_end: saved.keeper_end,
+            cgroup: saved.cgroup,
+            is_condemned: false,
+            is_restored: true,
+        })
+    }
+}
+
+impl<S: Sink + Clone> SavedDrain<S> {
+    fn of<'a>(drain: &'a Drain<S>, files: &mut Handed<'a>) -> Self {
+        Self { pipe: drain.pipe().map(|pipe| files.add(pipe)), sink: drain.sink().clone() }
+    }
+
+    fn restore(self, files: &mut Received) -> io::Result<Drain<S>> {
+        Ok(Drain::resume(self.pipe.map(|pipe| files.take(pipe)).transpose()?, self.sink))
+    }
+}
