@@ -169,9 +169,8 @@ async fn jobs_and_health_checks_end_with_their_node_and_instances_stay() {
     node.leave().await;
     assert_eq!(pids.iter().map(|pid| is_alive(*pid)).collect::<Vec<_>>(), [false, false, true]);
 
-    // The next incarnation has a register of its own, and no files of the earlier jobs.
+    // The next incarnation has a register of its own.
     let node = service.node(2, true).await;
-    assert!(!service.file("jobs").exists());
     let started = node.client.start(job(1, "true")).unwrap().await.unwrap();
     assert_eq!(started, StartAnswer::Started);
     assert!(is_alive(pids[2]));

@@ -43,6 +43,8 @@ pub struct Tools {
     pub entropy: Arc<dyn Entropy>,
     /// Silence after which a node's requests go to other nodes; see `Timing::owner_lost_after`.
     pub owner_lost_after: Duration,
+    /// The time that a guardian takes to kill a job; see `Timing::kill`.
+    pub kill: Duration,
     /// Silence after which the instances of a cell are placed elsewhere; see
     /// [`super::leader::liveness::cell_silent_after`].
     pub cell_silent_after: Duration,

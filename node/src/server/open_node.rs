@@ -61,9 +61,9 @@ impl OpenNode {
         matches!(config.start, Start::Found | Start::Restore(_)) || is_first && self.is_new
     }
 
-    /// Whether the next incarnation of this node takes over the instances and tasks of this one.
+    /// Whether the next incarnation of this node takes over the steps, instances and tasks of this one.
     pub(super) fn keeps_instances(&self) -> bool {
-        self.host.can_keep(&self.config) && self.cluster.view().state().allows(versions::UPDATES)
+        self.host.executor.is_service() && self.cluster.view().state().allows(versions::UPDATES)
     }
 
     pub(super) fn log_opened(&self) {

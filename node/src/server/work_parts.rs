@@ -113,11 +113,6 @@ impl Host {
         Ok((Self { job_types, executor, images }, guardian_end))
     }
 
-    /// Whether the guardian can keep instances and tasks for the next incarnation.
-    pub(super) fn can_keep(&self, config: &Config) -> bool {
-        self.executor.is_service() && config.settings.cell.enabled
-    }
-
     /// Ends the processes of earlier incarnations, and makes the machine ready for those of this one. Returns
     /// the tools of the cell, if the node is one. With `keeps`, the cell gets the instances that a guardian
     /// service has kept. Other machines reach this one at `host`.
@@ -131,7 +126,7 @@ impl Host {
         if !self.executor.is_service() {
             end_earlier_processes(config).await?;
         }
-        self.executor.begin_with(incarnation, keeps).await?;
+        self.executor.begin_with(incarnation, keeps && config.settings.cell.enabled).await?;
         if !config.settings.cell.enabled {
             return Ok(None);
         }

@@ -3,6 +3,7 @@
 //!
 //! Without changes nothing here wakes up, so one process can hold thousands of hosts.
 
+mod adoption;
 pub(super) mod cell;
 pub(super) mod placed;
 

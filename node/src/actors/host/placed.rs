@@ -10,7 +10,7 @@ use capstan_model::{
 };
 use tracing::error_span;
 
-use super::HostTools;
+use super::{HostTools, adoption::Adopter};
 use crate::{
     actors::{
         mailbox::deliver,
@@ -24,17 +24,21 @@ pub(super) struct Placed {
     /// The sequences read this one, not that of the link. So none starts a try whose end this could not route.
     known: Rc<RefCell<Arc<Assignment>>>,
     sequences: BTreeMap<RequestId, Addr<Sequence>>,
+    adopter: Adopter,
 }
 
 impl Placed {
     pub(crate) fn new(host: HostTools) -> Self {
         let known = Rc::<RefCell<Arc<Assignment>>>::default();
         let tools = Rc::new(TryTools::new(host, Source::Host(Rc::clone(&known))));
-        Self { tools, known, sequences: BTreeMap::new() }
+        Self { adopter: Adopter::new(&*tools.host.executor), tools, known, sequences: BTreeMap::new() }
     }
 
     /// Takes a newer assignment. The sequences look only at the tries that have changed.
     pub(crate) fn reconcile(&mut self, now: Arc<Assignment>) {
+        if !self.adopter.settle(&self.tools, &now) {
+            return;
+        }
         let before = self.known.replace(Arc::clone(&now));
         let mut changed = BTreeMap::<RequestId, Vec<JobId>>::new();
         for (request, job) in before.changed_tries(&now) {
@@ -59,12 +63,18 @@ impl Placed {
         self.tools.host.executor.keep_inputs(&|key| has_try(&now, key));
     }
 
-    /// Passes the end of a try to the sequence of its request. Returns whether the try is placed here.
+    /// Passes the end of a try to the sequence of its request. Returns whether the try is or was placed here.
     pub(super) fn take_end(&self, key: TryKey, outcome: &Arc<Outcome>) -> bool {
-        let Some(sequence) = self.sequences.get(&key.request) else { return false };
         // It may also hold a try that the cluster has taken away.
-        deliver(sequence, SequenceMessage::Ended(key, Arc::clone(outcome)));
-        has_try(&self.known.borrow(), key)
+        if let Some(sequence) = self.sequences.get(&key.request) {
+            deliver(sequence, SequenceMessage::Ended(key, Arc::clone(outcome)));
+        }
+        let is_wanted = has_try(&self.known.borrow(), key);
+        let is_rejected = !is_wanted && self.adopter.unadopted.contains(&key);
+        if is_rejected {
+            self.tools.host.executor.forget(key.into());
+        }
+        is_wanted || is_rejected
     }
 }
 

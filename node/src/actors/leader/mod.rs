@@ -4,6 +4,7 @@
 
 pub mod auctioneer;
 pub mod converger;
+mod expirer;
 pub mod liveness;
 mod placer;
 pub(super) mod proposals;
@@ -31,6 +32,7 @@ struct LeaderActors {
     auctioneer: Addr<Auctioneer>,
     converger: Addr<Converger>,
     placer: JoinHandle<()>,
+    expirer: JoinHandle<()>,
     resolver: Addr<Resolver>,
     scheduler: Addr<Scheduler>,
     steward: Addr<Steward>,
@@ -45,6 +47,7 @@ impl LeaderActors {
             auctioneer: Auctioneer::new(tools.clone(), changes.clone()).start(),
             converger: Converger::new(tools.clone(), changes.clone()).start(),
             placer: actix::spawn(placer::run(tools.clone())),
+            expirer: actix::spawn(expirer::run(tools.clone())),
             resolver: Resolver::new(tools.clone(), changes.clone()).start(),
             scheduler: Scheduler::new(tools.clone()).start(),
             steward: Steward::new(term, tools.clone()).start(),
@@ -57,6 +60,7 @@ impl LeaderActors {
         self.auctioneer.do_send(AuctioneerMessage::TermEnded);
         self.converger.do_send(ConvergerMessage::TermEnded);
         self.placer.abort();
+        self.expirer.abort();
         self.resolver.do_send(ResolverMessage::TermEnded);
         self.scheduler.do_send(scheduler::TermEnded);
         self.steward.do_send(StewardMessage::TermEnded);

@@ -107,6 +107,7 @@ struct Held {
     stream_bytes_max: usize,
     trace_parent: Option<TraceParent>,
     has_artifacts: bool,
+    grace: Duration,
     stage: Stage,
 }
 
@@ -178,8 +179,14 @@ impl Sequence {
             stream_bytes_max,
             trace_parent: job.trace_parent,
             has_artifacts: job.has_artifacts(),
+            grace: job.grace,
             stage,
         };
+
+        if tools.adopted.borrow().contains(&key) && !capstan_model::mutant!("adopted-try-prepared-again") {
+            self.held.insert(key, hold(Stage::Process { stopping: false }));
+            return self.resume(key, stop_requested, ctx);
+        }
         let Some(job_type) = tools.host.jobs.get(&job.job_type) else {
             let node = words::machine(id.incarnation.node, Some(&tools.host.link.assignment().name));
             let reason = format!("no job type {} on node {node}", job.job_type);
@@ -218,6 +225,22 @@ impl Sequence {
         }
     }
 
+    /// Follows an adopted try. The event of its end may have come before this actor held it.
+    fn resume(&mut self, key: TryKey, stop_requested: bool, ctx: &mut Context<Self>) {
+        sometimes!("a try is adopted");
+        if stop_requested {
+            self.stop(key, ctx);
+        }
+        let (register, actor) = (self.tools.host.executor.register(), ctx.address());
+        actix::spawn(async move {
+            let entry = register.await.into_iter().flatten().find(|entry| entry.key == ProcessKey::Try(key));
+            if let Some(Standing::Ended(outcome)) = entry.map(|entry| entry.standing) {
+                sometimes!("a try has ended before its adoption");
+                actor.do_send(SequenceMessage::Ended(key, outcome));
+            }
+        });
+    }
+
     fn prepared(&mut self, key: TryKey, prepared: Option<Prepared>, ctx: &mut Context<Self>) {
         // A stop may have come first.
         if !matches!(self.held.get(&key), Some(Held { stage: Stage::Preparing, .. })) {
@@ -241,6 +264,7 @@ impl Sequence {
                 if let Source::Host(assignment) = &self.tools.source {
                     spec.env.push((MACHINE_NAME.to_owned(), assignment.borrow().name.to_string()));
                 }
+                spec.grace = held.grace;
                 held.stage = Stage::Process { stopping: false };
                 self.start_process(key, spec, ctx);
             }

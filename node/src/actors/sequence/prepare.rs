@@ -33,7 +33,8 @@ use crate::{
     },
 };
 
-/// The longest wait for a key, a plugin or a workspace. Then the try fails, and its retries apply.
+/// The longest wait for a key, a plugin or a workspace. A longer grace period replaces it. Then the try fails, and
+/// its retries apply.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -78,7 +79,7 @@ pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJo
         match prepared {
             Ok(prepared) => return Some(prepared),
             Err(Obstacle::Lasting(reason)) => break Outcome::refused(reason),
-            Err(Obstacle::Passing(reason)) if began.elapsed() > PATIENCE => {
+            Err(Obstacle::Passing(reason)) if began.elapsed() > PATIENCE.max(job.grace) => {
                 break Outcome {
                     started_at: began_at,
                     finished_at: tools.host.clock.wall(),

@@ -1,6 +1,12 @@
 //! The place where a sequence reads its tries: State for the owner of a request, the assignment for a host.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use capstan_model::{
     ids::{JobId, RequestId},
@@ -22,6 +28,8 @@ pub(in crate::actors) struct TryTools {
     pub(in crate::actors) source: Source,
     /// Held while the expensive expressions of a step are evaluated.
     pub(super) evaluating: Mutex<()>,
+    /// The tries that an earlier incarnation has started.
+    pub(in crate::actors) adopted: RefCell<BTreeSet<TryKey>>,
 }
 
 pub(in crate::actors) enum Source {
@@ -48,7 +56,7 @@ pub(super) struct Wanted {
 
 impl TryTools {
     pub(in crate::actors) fn new(host: HostTools, source: Source) -> Self {
-        Self { host, source, evaluating: Mutex::new(()) }
+        Self { host, source, evaluating: Mutex::new(()), adopted: RefCell::default() }
     }
 
     /// Only an owner has retries and children.

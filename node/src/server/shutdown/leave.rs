@@ -26,8 +26,8 @@ pub async fn hand_everything_over(cluster: &ClusterHandle) {
     as_server(cluster, false).await;
 }
 
-/// Does the same for a server that starts again at once, but leaves its instances and tasks with the guardian.
-/// The next incarnation of the node takes them over.
+/// Does the same for a server that starts again at once, but leaves its steps, instances and tasks with the
+/// guardian. The next incarnation of the node takes them over.
 pub async fn for_restart(cluster: &ClusterHandle) {
     as_server(cluster, true).await;
 }
@@ -37,9 +37,11 @@ async fn as_server(cluster: &ClusterHandle, restarts: bool) {
     let send = |report| link::propose(cluster, report, me, 0).map_ok(|(reported, _)| reported);
     let has_work = || {
         let view = cluster.view();
-        has_jobs(view.state(), me) || !restarts && has_movable_units(view.state(), me)
+        has_jobs(view.state(), me, restarts) || !restarts && has_movable_units(view.state(), me)
     };
-    hand_over(restarts, send, while_busy(cluster.watch(), has_work), unacknowledged(cluster)).await;
+    let may_keep_steps = || cluster.view().state().adoption(me).is_some();
+    hand_over(restarts, may_keep_steps, send, while_busy(cluster.watch(), has_work), unacknowledged(cluster))
+        .await;
     cluster.hand_leadership_over().await;
 }
 
@@ -49,15 +51,17 @@ pub async fn as_worker(link: &dyn Link, restarts: bool, unacknowledged: impl Fut
     let has_work = || {
         let given = link.assignment();
         let has_units = !given.tasks.is_empty() || given.instances.values().any(|it| !it.is_pinned());
-        !given.tries.is_empty() || !restarts && has_units
+        given.tries.values().any(|it| !restarts || it.job.grace.is_zero()) || !restarts && has_units
     };
-    hand_over(restarts, |report| link.report(report), while_busy(link.changes(), has_work), unacknowledged)
-        .await;
+    let (send, may_keep_steps) =
+        (|report| link.report(report), || link.assignment().standing.adoption.is_some());
+    hand_over(restarts, may_keep_steps, send, while_busy(link.changes(), has_work), unacknowledged).await;
 }
 
 /// Announces that this node leaves, and waits until its work is `handed_over`.
 async fn hand_over<F: Future<Output = Result<Reported, LinkError>>>(
     restarts: bool,
+    may_keep_steps: impl Fn() -> bool,
     send: impl Fn(Report) -> F,
     handed_over: impl Future<Output = ()>,
     unacknowledged: impl Future<Output = ()>,
@@ -73,6 +77,11 @@ async fn hand_over<F: Future<Output = Result<Reported, LinkError>>>(
             }
             // The next incarnation takes over the instances that the cluster has not replaced by then.
             Err(error) => return info!(%error, "cannot announce that this node restarts"),
+        }
+        if may_keep_steps()
+            && let Err(error) = timeout(ANNOUNCEMENT, send(Report::Restarting)).await.map_err(late).flatten()
+        {
+            return info!(%error, "cannot announce that this node keeps its steps");
         }
         failpoint!("restart: away, not left");
     }
@@ -91,7 +100,7 @@ async fn hand_over<F: Future<Output = Result<Reported, LinkError>>>(
     }
 }
 
-/// Waits until no leader has acknowledged this node within its lease. Its jobs have ended by then.
+/// Waits until no leader has acknowledged this node within its lease.
 async fn unacknowledged(cluster: &ClusterHandle) {
     let mut lease = cluster.lease();
     while cluster.is_acknowledged() {
@@ -112,7 +121,8 @@ fn has_movable_units(state: &State, me: Incarnation) -> bool {
         || state.lrps.on_cell(me).any(|record| !record.actual.is_pinned()) && is_other_cell()
 }
 
-/// Whether this incarnation owns requests, or runs placed tries.
-fn has_jobs(state: &State, me: Incarnation) -> bool {
-    state.requests.owned_by(me).next().is_some() || state.placed_under(me).next().is_some()
+/// Whether this incarnation owns requests, or runs placed tries that have to end with it.
+fn has_jobs(state: &State, me: Incarnation, restarts: bool) -> bool {
+    state.requests.owned_by(me).next().is_some()
+        || state.placed_under(me).any(|it| !restarts || it.live.grace(it.place).is_zero())
 }

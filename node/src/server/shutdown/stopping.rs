@@ -49,7 +49,7 @@ pub(crate) trait Role {
     /// Waits until the cluster, or a part that only this kind of node has, ends the node.
     async fn ended(&mut self) -> Result<End, ServerError>;
 
-    /// Whether the next incarnation of this node takes over the instances and tasks of this one.
+    /// Whether the next incarnation of this node takes over the steps, instances and tasks of this one.
     fn keeps_instances(&self) -> bool;
 
     /// Lets other nodes take the work. If the node `restarts`, its instances and tasks stay.

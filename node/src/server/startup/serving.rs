@@ -186,6 +186,7 @@ fn tools(
         callbacks: Arc::new(HttpCallbacks::default()),
         entropy: Arc::new(SystemEntropy),
         owner_lost_after: config.timing.owner_lost_after,
+        kill: config.timing.kill,
         cell_silent_after: liveness::cell_silent_after(&config.timing),
         authorities: Arc::new(RealAuthorities),
         // Clients of a cluster with configured voters may know only plain HTTP.

@@ -105,7 +105,7 @@ impl WorkerStart {
         };
         let (identity, address) = identified?;
         let (link, connection) = link_of(&config, &host, &identity, &address, dialer);
-        let keeps_instances = host.can_keep(&config);
+        let keeps_instances = host.executor.is_service();
         let cell = host.begin_incarnation(&config, link.incarnation(), &address, keeps_instances).await?;
         if let Some(dns) = dns {
             dns.serve(Lists::Fetched(link.clone())).map_err(ServerError::system("serve DNS"))?;

@@ -24,7 +24,7 @@ use capstan_guardian::{
     client::{Client, InstanceClient, Report, Reports},
     kill_marked,
     output::Stream,
-    protocol::{EndReport, NotIsolated, Stage, StartAnswer},
+    protocol::{EndReport, Inheritance, NotIsolated, Origin, Stage, StartAnswer},
     scratch,
 };
 use capstan_model::{
@@ -51,6 +51,8 @@ use crate::{net::blobs::BlobSource, work::images::Images};
 
 /// The name of a workspace in its scratch directory.
 const WORKSPACE: &str = "workspace";
+/// With the id of its request, this is the name of that directory once the workspace exists.
+const WORKSPACE_PREFIX: &str = "workspace-";
 /// A receiver that is further behind gets an error, and reads the register instead.
 const EVENTS_MAX: usize = 1_024;
 
@@ -97,14 +99,9 @@ struct Known {
     staged: BTreeSet<TryKey>,
     /// The ended tries whose scratch directories are gone.
     removed: BTreeSet<ProcessKey>,
-    /// A workspace is in the scratch directory of a call that has ended.
-    workspaces: BTreeMap<RequestId, Arc<OnceCell<ProcessKey>>>,
-}
-
-#[derive(Debug, Clone, Default)]
-struct Origin {
-    program: String,
-    directory: String,
+    /// The directory around each workspace.
+    workspaces: BTreeMap<RequestId, Arc<OnceCell<PathBuf>>>,
+    inheritance: Inheritance,
 }
 
 impl HostExecutor {
@@ -202,7 +199,7 @@ impl HostExecutor {
         spawn_blocking(move || process.wait().map(Some)).await.map_err(io::Error::other)?
     }
 
-    /// Closes the socket. A guardian service then ends the jobs, and keeps the instances for the next
+    /// Closes the socket. A guardian service then keeps the steps and instances for the next
     /// incarnation of this node. Any other guardian ends everything.
     pub fn let_go(&self) {
         self.shared.hang_up();
@@ -229,6 +226,14 @@ impl Executor for HostExecutor {
     fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>> {
         let shared = Arc::clone(&self.shared);
         async move { shared.begin(incarnation, false).await }.boxed()
+    }
+
+    fn inheritance(&self) -> Inheritance {
+        self.shared.known().inheritance.clone()
+    }
+
+    fn adopt(&self, keys: Vec<ProcessKey>) {
+        self.shared.client.adopt(keys);
     }
 
     fn is_traced(&self) -> bool {
@@ -293,26 +298,10 @@ impl Executor for HostExecutor {
         let shared = Arc::clone(&self.shared);
         let cell = Arc::clone(shared.known().workspaces.entry(request).or_default());
         async move {
-            // Only a process can make a directory that belongs to the user of the work.
-            let make = async || {
-                let args = ["-m", "700", WORKSPACE].map(str::to_owned).into();
-                let spec = StartSpec { args, ..StartSpec::new(ProcessKey::Call(0), "mkdir") };
-                let call = Arc::clone(&shared).call(spec, Duration::from_secs(10), true);
-                let (key, outcome) = call.await.map_err(io::Error::other)?;
-                // The directory of an ended call belongs to the node again, and work has to pass through it.
-                let folder = scratch::folder(shared.jobs_in(), &key);
-                let opened = match outcome.end {
-                    TryEnd::Complete => {
-                        tokio::fs::set_permissions(folder, Permissions::from_mode(0o711)).await
-                    }
-                    _ => Err(io::Error::other(outcome.error.to_string())),
-                };
-                opened.map(|()| key).map_err(|error| {
-                    shared.discard(key);
-                    io::Error::new(error.kind(), format!("cannot make the workspace: {error}"))
-                })
-            };
-            let folder = scratch::folder(shared.jobs_in(), cell.get_or_try_init(make).await?);
+            let folder = cell.get_or_try_init(|| shared.make_workspace(request)).await;
+            let folder = folder.map_err(|error| {
+                io::Error::new(error.kind(), format!("cannot make the workspace: {error}"))
+            })?;
             std::path::absolute(folder.join(WORKSPACE)).map(|path| path.display().to_string())
         }
         .boxed()
@@ -323,7 +312,10 @@ impl Executor for HostExecutor {
         let is_over =
             |request: &RequestId, cell: &mut Arc<_>| !is_kept(*request) && Arc::strong_count(cell) == 1;
         let ended: Vec<_> = self.shared.known().workspaces.extract_if(.., is_over).collect();
-        ended.iter().filter_map(|(_, cell)| cell.get()).for_each(|key| self.shared.discard(*key));
+        for folder in ended.iter().filter_map(|(_, cell)| cell.get().cloned()) {
+            let shared = Arc::clone(&self.shared);
+            spawn_blocking(move || shared.remove_folder(&folder));
+        }
     }
 
     fn stage_input(
@@ -388,6 +380,28 @@ impl Shared {
         })
     }
 
+    /// Only a process can make a directory that belongs to the user of the work. So a workspace begins in the scratch
+    /// directory of a call. This gets its final name last, and the next incarnation finds no half-made workspace.
+    async fn make_workspace(self: Arc<Self>, request: RequestId) -> io::Result<PathBuf> {
+        let args = ["-m", "700", WORKSPACE].map(str::to_owned).into();
+        let spec = StartSpec { args, ..StartSpec::new(ProcessKey::Call(0), "mkdir") };
+        let call = Arc::clone(&self).call(spec, Duration::from_secs(10), true);
+        let (key, outcome) = call.await.map_err(io::Error::other)?;
+        let draft = scratch::folder(self.jobs_in(), &key);
+        let made = spawn_blocking(move || {
+            if outcome.end != TryEnd::Complete {
+                return Err(io::Error::other(outcome.error.to_string()));
+            }
+            // The directory of an ended call belongs to the node again, and work has to pass through it.
+            fs::set_permissions(&draft, Permissions::from_mode(0o711))?;
+            let folder = draft.with_file_name(format!("{WORKSPACE_PREFIX}{request}"));
+            fs::rename(draft, &folder).map(|()| folder)
+        });
+        let made = made.await;
+        self.discard(key);
+        made.map_err(io::Error::other)?
+    }
+
     /// The directory that holds the scratch directories.
     fn jobs_in(&self) -> &Path {
         self.work.get().unwrap_or(&self.data)
@@ -404,9 +418,7 @@ impl Shared {
     }
 
     async fn start(self: Arc<Self>, spec: StartSpec) -> Result<Started, StartRefused> {
-        let key = spec.key;
-        let origin =
-            Origin { program: spec.program.clone(), directory: spec.directory.clone().unwrap_or_default() };
+        let (key, origin) = (spec.key, spec.origin());
         let answer = self.client.start(spec)?;
         // Before the response: the end may come first.
         self.known().started.entry(key).or_insert(origin);
@@ -422,7 +434,7 @@ impl Shared {
     async fn follow(self: Arc<Self>, mut reports: Reports) {
         loop {
             match reports.next().await {
-                Ok(Some(Report::Begun)) => self.forget_all().await,
+                Ok(Some(Report::Begun(inheritance))) => self.inherit(inheritance).await,
                 Ok(Some(Report::Ended { key, report })) => self.note_end(key, report).await,
                 Ok(None) => break,
                 Err(error) => {
@@ -434,27 +446,35 @@ impl Shared {
         self.guardian_gone(reports).await;
     }
 
-    /// Forgets the jobs of earlier incarnations, which the guardian has killed, and removes their directories.
-    /// Jobs of this incarnation start after that.
-    async fn forget_all(self: &Arc<Self>) {
+    /// Forgets the jobs of earlier incarnations that the guardian has killed, and removes their directories. Jobs of
+    /// this incarnation start after that.
+    async fn inherit(self: &Arc<Self>, inheritance: Inheritance) {
+        let tries: BTreeSet<String> = inheritance.tries.keys().map(ProcessKey::to_string).collect();
+        let is_continued = inheritance.is_continued;
         {
             let mut known = self.known();
-            known.calls.clear();
-            known.started.clear();
-            known.ended.clear();
-            known.removed.clear();
-            known.workspaces.clear();
+            let (node, has_begun, started) = (known.node, known.has_begun, inheritance.tries.clone());
+            let staged = inheritance.try_keys().collect();
+            *known = Known { node, staged, has_begun, started, inheritance, ..Known::default() };
         }
         let (root, shared) = (scratch::root(self.jobs_in()), Arc::clone(self));
-        let removed = spawn_blocking(move || {
+        let sorted = spawn_blocking(move || {
             // Listed first, because a removal may rename a directory.
-            let folders: Vec<_> = fs::read_dir(root).into_iter().flatten().flatten().collect();
-            for folder in folders {
-                shared.remove_folder(&folder.path());
+            let paths: Vec<_> =
+                fs::read_dir(root).into_iter().flatten().flatten().map(|it| it.path()).collect();
+            for path in paths {
+                let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
+                match name.strip_prefix(WORKSPACE_PREFIX).and_then(|id| id.parse().ok()) {
+                    Some(request) if is_continued => {
+                        shared.known().workspaces.insert(request, Arc::new(OnceCell::from(path)));
+                    }
+                    _ if tries.contains(name) => {}
+                    _ => shared.remove_folder(&path),
+                }
             }
         });
         // Removing a directory does not panic.
-        let _ = removed.await;
+        let _ = sorted.await;
     }
 
     async fn note_end(self: &Arc<Self>, key: ProcessKey, report: EndReport) {

@@ -15,7 +15,7 @@ use std::{io, path::PathBuf, sync::Arc, time::Duration};
 pub use capstan_guardian::{
     BootTime, ProcessKey, TryKey,
     client::{GuardianGone, StartRefused},
-    protocol::{Limits, OutputPiece, OutputPlace, StartSpec},
+    protocol::{Inheritance, Limits, OutputPiece, OutputPlace, StartSpec},
 };
 use capstan_model::{
     blobs::BlobId,
@@ -33,9 +33,18 @@ pub(crate) const DISK_POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts, stops and remembers processes. Every call is safe to repeat.
 pub trait Executor: Send + Sync {
-    /// Begins an incarnation. When this returns, every process of an earlier one is dead, and the register is
-    /// empty. Nothing can start before.
+    /// Begins an incarnation. When this returns, every process of an earlier one is dead and forgotten,
+    /// except for the [`Executor::inheritance`]. Nothing can start before.
     fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>>;
+
+    /// What the guardian had kept when this incarnation began.
+    fn inheritance(&self) -> Inheritance {
+        Inheritance::default()
+    }
+
+    /// Lets the lease count for these inherited tries, and kills the others. Only then do the ends of both come as
+    /// events. Call it after the cluster has committed the adoption.
+    fn adopt(&self, _keys: Vec<ProcessKey>) {}
 
     /// Whether this node exports traces, so that jobs get the variable `TRACEPARENT`.
     fn is_traced(&self) -> bool {
@@ -78,7 +87,7 @@ pub trait Executor: Send + Sync {
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Arc<Outcome>, StartRefused>>;
 
-    /// The directory that the steps of a request share. The first call makes it. It ends with the incarnation.
+    /// The directory that the steps of a request share. The first call makes it. It ends with the guardian.
     fn workspace(&self, request: RequestId) -> BoxFuture<'static, io::Result<String>>;
 
     /// Removes the workspaces of other requests than these.
@@ -99,8 +108,8 @@ pub trait Executor: Send + Sync {
     fn packed_artifacts(&self, key: TryKey)
     -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>>;
 
-    /// Allows jobs to run until this moment. When the lease ends, all of them get SIGKILL. Before the first
-    /// call, jobs need no lease. An earlier moment than the known one has no effect.
+    /// Allows jobs to run until this moment. When the lease ends, each gets SIGKILL after its grace period.
+    /// Before the first call, jobs need no lease. The lease never becomes shorter.
     fn renew_lease(&self, until: BootTime);
 
     /// The events from now on. A receiver that falls behind gets an error, and has to read the register.

@@ -17,6 +17,7 @@ use capstan_container::request::{Door, Instance, NetworkFile};
 use capstan_model::{
     placement::assignment::{Address, DesiredState, Networks},
     processes::lrp::network::{self, Host, Members, Peer},
+    requests::placement::adoption::Adoption,
 };
 use capstan_os::Draft;
 use capstan_raft_store::ports::Entropy;
@@ -116,7 +117,9 @@ fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Resu
         }
     }
     // A worker's assignment lacks the networks of instances that stop, or that wait for the announcement of the cell.
+    // The same holds for steps before their adoption.
     if assignment.standing.is_cell
+        && assignment.standing.adoption != Some(Adoption::Required)
         && assignment.instances.values().all(|given| given.wish != DesiredState::End)
     {
         *written = networks;

@@ -129,7 +129,8 @@ fn is_owner_reporting(silence: &Silence<'_>, state: &State, expire: &Expire) -> 
         return live.starts_at().is_none() || !misses_server(state, silence.seen);
     };
     let Some(job) = live.chain().place(job).filter(|job| live.job_at(*job).phase.runs()) else { return true };
-    live.runs_on(job).is_some_and(|owner| silence.has_report_of(owner))
+    // A try with a grace period outlasts that loss, and is stopped at its adoption.
+    !live.grace(job).is_zero() || live.runs_on(job).is_some_and(|owner| silence.has_report_of(owner))
 }
 
 #[cfg(test)]

@@ -1,0 +1,79 @@
+//! Reports the guardian of this incarnation, and takes over the tries that the cluster then gives to it
+//! ([`capstan_model::requests::placement::adoption`]).
+
+use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+
+use capstan_model::{
+    failpoint,
+    ids::GuardianId,
+    mutant,
+    placement::assignment::{Assignment, Report},
+    requests::placement::adoption::Adoption,
+};
+use tokio::time::sleep;
+
+use crate::{
+    actors::sequence::TryTools,
+    net::link::{Link, Reported},
+    work::executor::{Executor, ProcessKey, TryKey},
+};
+
+/// The wait before another attempt, after a report found no leader.
+const TRY_AGAIN: Duration = Duration::from_millis(200);
+
+pub(super) struct Adopter {
+    guardian: Option<GuardianId>,
+    /// The inherited tries that this incarnation has not adopted.
+    pub(super) unadopted: BTreeSet<TryKey>,
+    has_reported: bool,
+    /// Whether the cluster knew the guardian of an earlier incarnation. If not, all inherited work is stale.
+    is_successor: bool,
+    is_settled: bool,
+}
+
+impl Adopter {
+    pub(super) fn new(executor: &dyn Executor) -> Self {
+        let inheritance = executor.inheritance();
+        if mutant!("adopted-before-commit") {
+            executor.adopt(inheritance.tries.keys().copied().collect());
+        }
+        let (guardian, unadopted) = (inheritance.guardian, inheritance.try_keys().collect());
+        Self { guardian, unadopted, has_reported: false, is_successor: false, is_settled: false }
+    }
+
+    /// Takes each new assignment. Returns `false` as long as that may lack inherited tries and workspaces.
+    pub(super) fn settle(&mut self, tools: &TryTools, now: &Assignment) -> bool {
+        let is_required = now.standing.adoption == Some(Adoption::Required);
+        let is_useful = now.standing.adoption == Some(Adoption::Optional) && self.guardian.is_some();
+        if (is_required || is_useful) && !mem::replace(&mut self.has_reported, true) {
+            actix::spawn(report(Arc::clone(&tools.host.link), self.guardian));
+        }
+        self.is_successor |= is_required;
+        if now.standing.is_admitted && !is_required && !mem::replace(&mut self.is_settled, true) {
+            self.adopt(tools, now);
+        }
+        self.is_settled || mutant!("workspaces-removed-before-adoption")
+    }
+
+    fn adopt(&mut self, tools: &TryTools, now: &Assignment) {
+        let mut adopted = tools.adopted.borrow_mut();
+        if self.is_successor {
+            failpoint!("adoption: committed");
+            let assigned = now.tries.values().map(|given| TryKey::from(&given.id));
+            adopted.extend(assigned.filter(|key| self.unadopted.remove(key)));
+            tracing::info!(tries = adopted.len(), workspaces = now.workspaces.len(), "adopted");
+        } else {
+            tools.host.executor.keep_workspaces(&|_| false);
+        }
+        if self.guardian.is_some() {
+            tools.host.executor.adopt(adopted.iter().copied().map(ProcessKey::Try).collect());
+        }
+    }
+}
+
+async fn report(link: Arc<dyn Link>, guardian: Option<GuardianId>) {
+    failpoint!("adoption: not reported");
+    while link.report(Report::Guardian(guardian)).await != Ok(Reported::Accepted) {
+        sleep(TRY_AGAIN).await;
+    }
+}

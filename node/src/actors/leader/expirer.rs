@@ -1,0 +1,38 @@
+//! Ends the tries and workspaces that no incarnation has [adopted](capstan_model::requests::placement::adoption).
+//!
+//! When State shows a host as ended, the grace periods of its tries have begun: its lease is over, or its guardian
+//! has seen it go. No ended incarnation returns. So any wait that begins later is safe, also that of a deposed leader.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use capstan_model::{
+    machine::command::Command,
+    mutant,
+    requests::placement::adoption::{AdoptionCommand, Detached},
+};
+use tokio::time::sleep;
+
+use super::proposals;
+use crate::actors::Tools;
+
+const POLL_EVERY: Duration = Duration::from_secs(1);
+
+/// Runs for one term. A new leader counts from the start.
+pub(super) async fn run(tools: Tools) {
+    let mut seen_at = BTreeMap::<Detached, Duration>::new();
+    loop {
+        sleep(POLL_EVERY).await;
+        let detached = tools.cluster.view().state().detached();
+        let now = tools.clock.monotonic();
+        seen_at =
+            detached.into_iter().map(|work| (work, seen_at.get(&work).copied().unwrap_or(now))).collect();
+        let due = seen_at.iter().filter(|(work, since)| **since + wait(work.grace, tools.kill) <= now);
+        let commands = due.map(|(work, _)| Command::Adoption(AdoptionCommand::Expire(*work))).collect();
+        proposals::commit(&tools.cluster, commands, "the expiry of detached steps").await;
+    }
+}
+
+/// The guardian's clock may be 10 % slow, and this one 10 % fast (ADR 5).
+fn wait(grace: Duration, kill: Duration) -> Duration {
+    if mutant!("expired-too-soon") { grace / 4 } else { (grace + kill) * 11 / 9 }
+}
