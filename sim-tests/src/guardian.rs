@@ -1,7 +1,7 @@
 //! The simulated guardian of a machine. It starts the processes of the node, and outlives it.
 //!
 //! On some machines the guardian ends soon after its node, once all processes are dead. On the others it is a
-//! service of its own: it keeps instances and tasks, and serves one incarnation of the node after the other.
+//! service of its own: it keeps steps, instances and tasks, and serves one incarnation after the other.
 //!
 //! Register, lease and the meaning of an end are the real code. [`program`] decides in advance what each
 //! process does, and the world's tables record its start and end. A guardian belongs to a machine, so it runs
@@ -25,9 +25,9 @@ use std::{
     time::Duration,
 };
 
-use capstan_guardian::{NODE_WAIT, lease::Lease, protocol::Cut, register::Register};
+use capstan_guardian::{NODE_WAIT, kept_tries::KeptTries, lease::Lease, protocol::Cut, register::Register};
 use capstan_model::{mutant, sometimes};
-use capstan_node::work::executor::{BootTime, ProcessKey};
+use capstan_node::work::executor::{BootTime, Outcome, ProcessKey};
 use capstan_raft_store::ports::Clock;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{
@@ -158,8 +158,7 @@ pub(crate) struct Guardian {
     register: Register<Child>,
     lease: Lease,
     units: Units,
-    /// Whether it is killing all jobs. Until they have ended, it starts none.
-    purges: bool,
+    kept: KeptTries<Outcome>,
 }
 
 impl Guardian {
@@ -189,7 +188,7 @@ impl Guardian {
             register: Register::default(),
             lease: Lease::default(),
             units: Units::default(),
-            purges: false,
+            kept: KeptTries::default(),
         };
         (guardian, watch)
     }
@@ -244,10 +243,12 @@ impl Guardian {
     /// The time of the next step.
     fn due(&self) -> Option<Instant> {
         let children = self.register.running().map(|(_, child)| child.due());
-        let has_use = self.runs_any() && !self.purges && self.alone_since.is_none();
-        // Ignores a lease that has ended already. If a planted bug ignores that end, the loop would otherwise
-        // never wait.
-        let lease = self.lease.ends_at().filter(|_| has_use && self.lease.permits(self.now()));
+        let spared = self.register.running().filter(|(_, child)| !child.is_condemned());
+        // Ignores a deadline that has passed. If a planted bug ignores it, the loop would otherwise never wait.
+        let lease = spared
+            .filter_map(|(key, _)| self.kept.deadline(&key, &self.lease))
+            .filter(|at| *at > self.now())
+            .min();
         let looks = self.begins.as_ref().map(|_| Instant::now() + LOOK_EVERY);
         let lease_over = lease.and_then(|at| self.post.clock.when(at.since_boot()));
         children.chain(lease_over).chain(looks).chain(self.units.due()).chain(self.gives_up_at()).min()
@@ -262,7 +263,7 @@ impl Guardian {
         match message {
             Message::NodeStarts(incarnation_no) => self.incarnation_no = incarnation_no,
             Message::Begin(beginning) => {
-                self.purge(Cut::LeaseOver);
+                self.purge(true);
                 if !beginning.keeps {
                     self.units.kill_all(&mut self.rng);
                 }
@@ -275,7 +276,15 @@ impl Guardian {
                 drop(answer.send(started));
             }
             Message::Stop(key, grace) => self.stop(&key, grace),
-            Message::Forget(key) => self.register.forget(&key),
+            Message::Forget(key) => match self.kept.forget(&key) {
+                true => self.register.remove(&key),
+                false => self.register.forget(&key),
+            },
+            Message::Adopt(keys) => {
+                for (key, outcome) in self.kept.adopt(&keys) {
+                    self.reports.ended(key, outcome);
+                }
+            }
             Message::List(answer) => drop(answer.send(self.register.list())),
             Message::ValidUntil(until) => self.lease.extend(until),
             // The guardian drops the orders of an incarnation that has not begun, and the callers get an
@@ -286,14 +295,19 @@ impl Guardian {
                 }
             }
             Message::Kept(answer) => drop(answer.send(self.units.kept())),
-            Message::EndUnits => self.units.kill_all(&mut self.rng),
+            Message::EndUnits => {
+                self.kept = KeptTries::default();
+                self.purge(true);
+                self.units.kill_all(&mut self.rng);
+            }
             // The loop then computes the time of its next step again.
             Message::ClockChanged => {}
             Message::NodeGone => {
                 sometimes!("a node is gone while its processes run", self.runs_any());
                 self.alone_since.get_or_insert_with(Instant::now);
+                self.kept.detach(&self.lease, self.now());
                 if !keeps_leftovers() {
-                    self.purge(Cut::LeaseOver);
+                    self.purge(true);
                     match self.post.is_service {
                         true => self.units.kill_stepless(&mut self.rng),
                         false => self.units.kill_all(&mut self.rng),
@@ -330,18 +344,16 @@ impl Guardian {
             sometimes!("a guardian ends the instances of a node that stays away");
             self.units.kill_all(&mut self.rng);
         }
-        if !self.has_lease() {
-            sometimes!("a lease ends while processes run", !self.purges && self.runs_any());
-            self.purge(Cut::LeaseOver);
-        }
-        if self.purges && !self.runs_any() {
-            self.purges = false;
-        }
+        self.purge(false);
         if self.may_begin()
             && let Some(Beginning { incarnation, reports, begun, .. }) = self.begins.take()
         {
             self.owner = Some(Owner { incarnation_no: self.incarnation_no, incarnation });
-            (self.register, self.lease, self.reports) = (Register::default(), Lease::default(), reports);
+            if self.post.is_service {
+                reports.inherit(self.kept.begin(incarnation), &self.reports);
+            }
+            self.register.keep_only(|key| self.kept.contains(key));
+            (self.lease, self.reports) = (Lease::default(), reports);
             // The caller may be gone.
             let _ = begun.send(());
         }
@@ -356,7 +368,7 @@ impl Guardian {
         let has_leftovers = processes.has_leftovers(*node, self.incarnation_no)
             || !is_service && instances.has_leftovers(*node, self.incarnation_no);
         sometimes!("a new incarnation waits for processes of an earlier one", has_leftovers);
-        !self.purges && !self.units.has_doomed() && (!has_leftovers || keeps_leftovers())
+        !self.purges() && !self.units.has_doomed() && (!has_leftovers || keeps_leftovers())
     }
 
     fn runs_any(&self) -> bool {

@@ -52,6 +52,7 @@ mod sound_disks_read_true;
 mod sound_state;
 mod steps_get_their_resources;
 mod steps_see_their_inputs;
+mod steps_survive;
 mod stop_is_final;
 mod stopped_are_not_complete;
 mod stops_are_told;
@@ -203,6 +204,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<finally_runs_once::FinallyRunsOnce>::default(),
         Box::<steps_see_their_inputs::StepsSeeTheirInputs>::default(),
         Box::<workspaces_stay::WorkspacesStay>::default(),
+        Box::<steps_survive::StepsSurvive>::default(),
         Box::<locks_are_fair::LocksAreFair>::default(),
         Box::<locks_exclude::LocksExclude>::default(),
         Box::<secrets_stay_secret::SecretsStaySecret>::default(),

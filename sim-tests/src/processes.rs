@@ -33,6 +33,8 @@ pub struct Process {
     pub foreseen_us: u64,
     /// Whether it obeys SIGTERM.
     pub heeds: bool,
+    /// How long it may outlive its node and its lease.
+    pub grace: Duration,
     /// Whether it got SIGTERM.
     pub is_stopped: bool,
     pub given: Arc<Given>,
@@ -127,9 +129,11 @@ impl Processes {
         Some((longest, Duration::from_micros(left_us)))
     }
 
-    /// Whether a process of another incarnation still runs on this machine.
+    /// Whether a process of another incarnation still runs on this machine, without a grace period.
     pub(crate) fn has_leftovers(&self, node: Place, incarnation_no: u64) -> bool {
-        self.lock().values().any(|process| process.node == node && process.incarnation_no != incarnation_no)
+        self.lock().values().any(|process| {
+            process.node == node && process.incarnation_no != incarnation_no && process.grace.is_zero()
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Process>> {

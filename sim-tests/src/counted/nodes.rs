@@ -141,6 +141,7 @@ fn tools(parts: &Parts, jobs: &JobTypes) -> Tools {
         callbacks: Arc::new(HttpCallbacks::default()),
         entropy: Arc::clone(&parts.entropy),
         owner_lost_after: timing.owner_lost_after,
+        kill: timing.kill,
         cell_silent_after: liveness::cell_silent_after(&timing),
         authorities: Arc::clone(&parts.authorities),
         plain_http: PlainHttp::Anywhere,

@@ -216,6 +216,7 @@ impl EventLog {
             | Event::NewCluster { .. }
             | Event::BudgetReported { .. }
             | Event::NodeImpaired { .. }
+            | Event::GuardianChanged { .. }
             | Event::Released { .. }
             | Event::WorkerChanged { .. }
             | Event::LabelsChanged { .. }

@@ -54,7 +54,12 @@ const NAMES: &[&str] = &[
 ];
 
 /// The places that only runs with pipelines reach. Random schedules leave them out.
-pub(crate) const OF_PIPELINES: &[&str] = &["child: built, not started", "trigger: built, not fired"];
+pub(crate) const OF_PIPELINES: &[&str] = &[
+    "child: built, not started",
+    "trigger: built, not fired",
+    "adoption: not reported",
+    "adoption: committed",
+];
 
 /// The same for runs with workers.
 pub(super) const OF_WORKERS: &[&str] = &["gateway: report committed"];

@@ -4,12 +4,12 @@ use std::{
     collections::BTreeMap,
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
 
 use bytes::Bytes;
-use capstan_guardian::protocol::{Stage, StartAnswer};
+use capstan_guardian::protocol::{Inheritance, Stage, StartAnswer};
 use capstan_model::{
     blobs::BlobId,
     ids::{Incarnation, RequestId},
@@ -34,15 +34,33 @@ use crate::processes::artifact_of;
 /// A receiver that is further behind misses events. The number is small, so that this happens.
 const EVENTS_MAX: usize = 1;
 
-/// Ends that the guardian has reported and the node has not acknowledged.
+/// Ends that the guardian has reported and the node has not acknowledged, and the files of the machine.
 pub(crate) struct Reports {
     ended: Mutex<BTreeMap<ProcessKey, Arc<Outcome>>>,
     events: broadcast::Sender<ExecEvent>,
+    inheritance: OnceLock<Inheritance>,
+    /// The number of workspaces so far, and the paths of those that exist. No path is used again.
+    workspaces: Mutex<(u64, BTreeMap<RequestId, String>)>,
 }
 
 impl Reports {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { ended: Mutex::default(), events: broadcast::Sender::new(EVENTS_MAX) })
+        Arc::new(Self {
+            ended: Mutex::default(),
+            events: broadcast::Sender::new(EVENTS_MAX),
+            inheritance: OnceLock::new(),
+            workspaces: Mutex::default(),
+        })
+    }
+
+    pub(super) fn inherit(&self, inheritance: Inheritance, earlier: &Self) {
+        if self.inheritance.get_or_init(|| inheritance).is_continued {
+            self.workspaces().clone_from(&earlier.workspaces());
+        }
+    }
+
+    fn workspaces(&self) -> MutexGuard<'_, (u64, BTreeMap<RequestId, String>)> {
+        self.workspaces.lock().expect("nothing panics while holding it")
     }
 
     pub(super) fn ended(&self, key: ProcessKey, outcome: Outcome) {
@@ -62,13 +80,11 @@ pub(crate) struct SimExecutor {
     line: Line,
     reports: Arc<Reports>,
     keeps: bool,
-    /// The number of workspaces so far, and the paths of those that exist. No path is used again.
-    workspaces: Mutex<(u64, BTreeMap<RequestId, String>)>,
 }
 
 impl SimExecutor {
     pub(super) fn new(line: Line) -> Self {
-        Self { line, reports: Reports::new(), keeps: false, workspaces: Mutex::default() }
+        Self { line, reports: Reports::new(), keeps: false }
     }
 
     /// The executor of a node without a guardian, which starts no process.
@@ -87,6 +103,14 @@ impl Executor for SimExecutor {
     fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>> {
         let (keeps, reports) = (self.keeps, Arc::clone(&self.reports));
         self.line.ask(|begun| Message::Begin(Beginning { incarnation, keeps, reports, begun }))
+    }
+
+    fn inheritance(&self) -> Inheritance {
+        self.reports.inheritance.get().cloned().unwrap_or_default()
+    }
+
+    fn adopt(&self, keys: Vec<ProcessKey>) {
+        self.line.tell(Message::Adopt(keys));
     }
 
     fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>> {
@@ -156,7 +180,7 @@ impl Executor for SimExecutor {
     }
 
     fn workspace(&self, request: RequestId) -> BoxFuture<'static, io::Result<String>> {
-        let (made, paths) = &mut *self.workspaces.lock().expect("nothing panics while holding it");
+        let (made, paths) = &mut *self.reports.workspaces();
         let path = paths.entry(request).or_insert_with(|| {
             *made += 1;
             format!("/workspaces/{}-{made}", self.line.incarnation_no)
@@ -165,7 +189,7 @@ impl Executor for SimExecutor {
     }
 
     fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool) {
-        let (_, paths) = &mut *self.workspaces.lock().expect("nothing panics while holding it");
+        let (_, paths) = &mut *self.reports.workspaces();
         paths.retain(|request, _| is_kept(*request));
     }
 

@@ -1,4 +1,4 @@
-//! The processes of jobs. All of them end with the lease, and with their node.
+//! The processes of jobs. They end with the lease and with their node, or their grace period later.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -6,7 +6,7 @@ use capstan_guardian::{
     captured::Captured,
     protocol::{Cut, End, EndReport, StartAnswer},
 };
-use capstan_model::{ids::NodeId, requests::json::JsonMap, sometimes, time::Timestamp};
+use capstan_model::{ids::NodeId, mutant, requests::json::JsonMap, sometimes, time::Timestamp};
 use capstan_node::work::executor::{
     Outcome, ProcessKey, StartSpec, outcome::Context, result_file::ResultFile,
 };
@@ -42,10 +42,12 @@ impl Guardian {
             return answer;
         }
         let Some(owner) = self.owner else { return StartAnswer::NotBegun };
-        if self.purges || !self.has_lease() {
+        if self.purges() || !self.has_lease() {
             sometimes!("a process start is refused without a lease");
             return StartAnswer::LeaseOver;
         }
+        self.kept.enter(spec);
+        let grace = spec.grace;
         let Post { node, processes, clock, scarcity, .. } = &self.post;
         let (spec, launch) = &launcher::unwrap(spec);
         let is_made = !self.rng.random_ratio(scarcity.load(Ordering::Relaxed), 1_000);
@@ -67,6 +69,7 @@ impl Guardian {
             started_us,
             foreseen_us,
             heeds: !is_deaf,
+            grace,
             is_stopped: false,
             given: launcher::given(spec, launch),
         });
@@ -104,19 +107,28 @@ impl Guardian {
         child.kill_at = Some(child.kill_at.map_or(now + grace, |known| known.min(now + grace)));
     }
 
-    /// Kills all processes of jobs.
-    pub(super) fn purge(&mut self, cut: Cut) {
-        if self.purges {
-            return;
-        }
-        self.purges = true;
-        let now = Instant::now();
-        for (_, child) in self.register.all_running_mut() {
-            child.kill(cut, now + self.rng.random_range(Duration::ZERO..KILLED_MAX));
+    /// Kills the processes of jobs whose deadlines have passed. With `is_over`, also all without a grace period.
+    pub(super) fn purge(&mut self, is_over: bool) {
+        let now = self.now();
+        for (key, child) in self.register.all_running_mut().filter(|(_, child)| !child.is_condemned()) {
+            let is_kept = self.kept.contains(&key);
+            let is_ignored = if is_kept { mutant!("grace-never-ends") } else { mutant!("lease-ignored") };
+            let is_late = self.kept.deadline(&key, &self.lease).is_some_and(|at| at <= now) && !is_ignored;
+            sometimes!("a lease ends while processes run", is_late && !is_kept);
+            sometimes!("a guardian kills a step at the end of its grace period", is_late && is_kept);
+            if is_late || is_over && !is_kept {
+                child
+                    .kill(Cut::LeaseOver, Instant::now() + self.rng.random_range(Duration::ZERO..KILLED_MAX));
+            }
         }
     }
 
-    pub(super) fn report(&self, key: ProcessKey, child: Child) {
+    /// Whether it is killing jobs. Until they have ended, it starts none.
+    pub(super) fn purges(&self) -> bool {
+        self.register.running().any(|(_, child)| child.is_condemned())
+    }
+
+    pub(super) fn report(&mut self, key: ProcessKey, child: Child) {
         self.post.processes.ended(child.number, child.end);
         // A process writes its result as it exits.
         let has_said = matches!(child.end, End::Exited(_));
@@ -131,11 +143,17 @@ impl Guardian {
             is_scratch_removed: false,
         };
         let context = Context { node: NodeId(self.post.node), program: &child.program, directory: "" };
-        self.reports.ended(key, Outcome::decide(&context, report, Ok(result)));
+        if let Some(outcome) = self.kept.note_end(&key, Outcome::decide(&context, report, Ok(result))) {
+            self.reports.ended(key, outcome);
+        }
     }
 }
 
 impl Child {
+    pub(super) fn is_condemned(&self) -> bool {
+        self.cut == Some(Cut::LeaseOver)
+    }
+
     pub(super) fn due(&self) -> Instant {
         self.kill_at.map_or(self.ends_at, |at| at.min(self.ends_at))
     }

@@ -41,6 +41,8 @@ pub(super) enum Message {
     Stop(ProcessKey, Duration),
     /// The node has taken note of an end.
     Forget(ProcessKey),
+    /// The node takes over these tries of earlier incarnations.
+    Adopt(Vec<ProcessKey>),
     /// Asks for the register.
     List(oneshot::Sender<Vec<(ProcessKey, Stage)>>),
     /// Extends the lease.
@@ -53,7 +55,7 @@ pub(super) enum Message {
     NodeStarts(u64),
     /// The process of the node has ended.
     NodeGone,
-    /// Ends all instances and tasks.
+    /// Ends all steps, instances and tasks.
     EndUnits,
     /// The machine's clock runs at another rate.
     ClockChanged,

@@ -1,6 +1,6 @@
 //! When the cluster regards an incarnation as over, none of its processes runs. It declares an incarnation
 //! lost only after the lease must have ended everything. A node joins again only after its guardian has done
-//! so. Only instances and tasks may stay, if the guardian outlives its node.
+//! so. Only instances, tasks and tries with a grace period may stay, if the guardian outlives its node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,9 @@ impl Invariant for FormerLivesRunNothing {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::ProcessStarted { process } => {
-                self.running.insert(name(process), (*process).clone());
+                if process.grace.is_zero() {
+                    self.running.insert(name(process), (*process).clone());
+                }
                 if self.over.contains(&process.incarnation) {
                     return Err(format!("{process:?} starts after its incarnation was over"));
                 }

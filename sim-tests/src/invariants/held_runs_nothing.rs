@@ -59,6 +59,7 @@ mod tests {
             leaving: false,
             state_bytes_max: None,
             is_impaired: false,
+            guardian: None,
             draining,
         };
         let mut after = State::default();

@@ -21,7 +21,10 @@ impl Invariant for ImpairedAreAvoided {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        if committed.commands.iter().any(|(command, _)| matches!(command, Command::PlaceParts(_)))
+        if committed
+            .commands
+            .iter()
+            .any(|(command, _)| matches!(command, Command::PlaceParts(_) | Command::Adoption(_)))
             || committed.events.iter().any(|event| matches!(event, Event::NodeImpaired { .. }))
         {
             return Ok(());

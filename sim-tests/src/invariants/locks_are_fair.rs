@@ -184,7 +184,7 @@ fn has_slot(state: &State, runner: Option<Incarnation>) -> bool {
         .iter()
         .map(|live| live.chain().places().filter(|job| takes_one(live, *job)).count())
         .sum();
-    state
-        .records()
-        .any(|node| Some(node.incarnation) == runner && node.is_available() && taken < node.slots as usize)
+    state.records().any(|node| {
+        Some(node.incarnation) == runner && node.is_available() && taken < node.usable_slots() as usize
+    })
 }

@@ -152,7 +152,10 @@ fn since(command: &Command) -> u32 {
         Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => V4,
         Command::Blobs(_) => V5,
         Command::Lrp(LrpCommand::Rebalance { .. }) => V4,
-        Command::Lrp(LrpCommand::Attach { .. }) | Command::AcceptTry(_) | Command::SetImpaired { .. } => V5,
+        Command::Lrp(LrpCommand::Attach { .. })
+        | Command::AcceptTry(_)
+        | Command::Adoption(_)
+        | Command::SetImpaired { .. } => V5,
         _ => FIRST,
     }
 }

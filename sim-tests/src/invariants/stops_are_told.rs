@@ -33,6 +33,8 @@ pub(crate) struct StopsAreTold {
     /// The index of each node that is up.
     applied: BTreeMap<u64, u64>,
     standing_still: BTreeSet<u64>,
+    /// The processes that have their first node, which can stop them without an adoption.
+    attached: BTreeSet<(u64, TryKey)>,
 }
 
 /// A request, or one try of one of its jobs.
@@ -80,7 +82,11 @@ impl Invariant for StopsAreTold {
                 let of_node = |((of, _), _): &(&(u64, Stopped), &mut u64)| of == node;
                 self.known.iter_mut().filter(of_node).for_each(|(_, known_us)| *known_us = *at_us);
             }
+            Observation::ProcessStarted { process } => {
+                self.attached.insert((process.node, process.key));
+            }
             Observation::Crashed { node, .. } => {
+                self.attached.retain(|(of, _)| of != node);
                 self.standing_still.remove(node);
                 self.applied.remove(node);
                 self.known.retain(|(of, _), _| of != node);
@@ -90,7 +96,9 @@ impl Invariant for StopsAreTold {
                 let whole = self.known.get(&(process.node, (request, None)));
                 let of_try = self.known.get(&(process.node, (request, Some((job, try_no)))));
                 let Some(known_us) = whole.into_iter().chain(of_try).min() else { return Ok(()) };
-                if self.standing_still.contains(&process.node) {
+                if self.standing_still.contains(&process.node)
+                    || !self.attached.contains(&(process.node, process.key))
+                {
                     return Ok(());
                 }
                 let went_on = Duration::from_micros(at_us - known_us.max(&process.started_us));

@@ -11,6 +11,7 @@ use crate::{
     backup_load::BackupLoad,
     faults::{self, Moment, Swarm},
     pipelines::PipelineLoad,
+    restart_load::RestartLoad,
     specs_load::SpecLoad,
     trigger_load,
     versions_load::VersionsLoad,
@@ -58,7 +59,11 @@ pub(super) fn draw(seed: u64) -> Plan {
         _ => {}
     }
     let auth = AuthLoad { clients: rng.random_ratio(1, 3).into(), think_max: Duration::from_secs(1) };
+    // Steps have to survive the restarts of an operator.
+    let has_operator = is_narrow && !schedule.is_empty() && rng.random_bool(0.4);
+    let restarts = RestartLoad { services: u64::MAX, operators: 1, think_max: Duration::from_secs(8) };
     Plan {
+        restarts: if has_operator { restarts } else { plan.restarts },
         // A node with an old binary may not belong to the healed majority.
         heal: if versions.is_on() { Heal::All } else { plan.heal },
         safety,

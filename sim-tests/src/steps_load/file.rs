@@ -40,6 +40,21 @@ pub(super) fn draw(rng: &mut SmallRng, callable: &[&str], is_v5: bool) -> String
     keys.join("\n") + "\n"
 }
 
+/// Steps that outlast a fault, and often their grace periods.
+pub(super) fn long(rng: &mut SmallRng) -> String {
+    let [a, b] = [(); 2].map(|()| {
+        let (ms, grace) = (rng.random_range(3_000..25_000), [0, 1, 1, 3, 8, 30][rng.random_range(0..6)]);
+        let (retry, timeout) = (rng.random_range(0..2), rng.random_range(2..40));
+        format!(
+            "{{run: [work, '{ms}', '0'], needs: [], grace: {grace}s, retry: {retry}, timeout: {timeout}s}}"
+        )
+    });
+    format!(
+        "args: {{flag: true}}\nworkspace: {}\nsteps: {{a: {a}, b: {b}}}\nfinally: {{c: {{run: [work, '50', '0']}}}}\n",
+        rng.random_bool(0.5)
+    )
+}
+
 impl Generator<'_> {
     /// A mapping of steps, and the sources in it. Its steps may read those of `outer`.
     fn group(&mut self, depth: usize, outer: &[Source]) -> (String, Vec<Source>) {

@@ -36,8 +36,11 @@ pub(crate) async fn act(client: &mut PipelineClient) {
         }
         _ => {
             let is_v5 = client.state().allows(versions::V5);
-            let files =
-                [json!({ "path": "own.yaml", "text": file::draw(&mut client.rng, &PUSHED[..1], is_v5) })];
+            let text = match is_v5 && client.rng.random_bool(0.15) {
+                true => file::long(&mut client.rng),
+                false => file::draw(&mut client.rng, &PUSHED[..1], is_v5),
+            };
+            let files = [json!({ "path": "own.yaml", "text": text })];
             client
                 .start("/cluster/v1/runs", &json!({ "spec": "own.yaml", "files": files, "args": args }))
                 .await;

@@ -197,6 +197,7 @@ impl NodeParts {
             callbacks: Arc::new(Owners { entropy: Arc::clone(&entropy) }),
             entropy: Arc::clone(&entropy) as _,
             owner_lost_after: self.ground.timing.owner_lost_after,
+            kill: self.ground.timing.kill,
             cell_silent_after: liveness::cell_silent_after(&self.ground.timing),
             authorities: Arc::clone(&authorities) as _,
             // These are the values for clusters of one founder, and of several.

@@ -97,6 +97,7 @@ impl Claims {
                 if let Some(running) =
                     newest.and_then(|name| self.tries.get_mut(&name)).filter(|it| it.ended.is_none())
                 {
+                    running.owner = host.map_or(running.owner, |host| host.incarnation);
                     running.is_offered = host.is_some_and(|host| host.has_open_offer());
                 }
             }

@@ -7,8 +7,11 @@ use capstan_model::{
     ids::{Incarnation, RequestId},
     machine::{command::Command, event::Event, state::State},
     requests::{
-        build::chain::JobPlace, command::TryEnd, event::WorkflowEvent, job::takes_slot,
-        placement::hosts::HostOf,
+        build::chain::JobPlace,
+        command::TryEnd,
+        event::WorkflowEvent,
+        job::takes_slot,
+        placement::hosts::{Host, HostOf},
     },
 };
 
@@ -24,7 +27,7 @@ pub(crate) struct PartsStayOnHosts {
     /// The running tries that take a slot.
     slots: BTreeMap<Incarnation, BTreeSet<(RequestId, JobPlace)>>,
     /// The requests whose workspace has a host, and not just an open offer.
-    workspaces: BTreeSet<RequestId>,
+    workspaces: BTreeMap<RequestId, Host>,
 }
 
 impl Invariant for PartsStayOnHosts {
@@ -49,9 +52,21 @@ impl PartsStayOnHosts {
     fn record(&mut self, committed: &Committed, event: &WorkflowEvent) -> Result<(), &'static str> {
         match *event {
             WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host } => {
-                let has_moved = self.workspaces.contains(&request);
-                self.workspaces.extend(host.filter(|host| !host.has_open_offer()).map(|_| request));
+                let has_moved = self.workspaces.get(&request).is_some_and(|known| {
+                    host.is_none_or(|host| {
+                        (host.incarnation.node, host.epoch) != (known.incarnation.node, known.epoch)
+                    })
+                });
+                self.workspaces
+                    .extend(host.filter(|host| !host.has_open_offer()).map(|host| (request, host)));
                 if has_moved { Err("a workspace has moved") } else { Ok(()) }
+            }
+            // An adopted try takes a slot of its new host.
+            WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host: Some(host) } => {
+                if self.slots.values_mut().any(|running| running.remove(&(request, job))) {
+                    self.slots.entry(host.incarnation).or_default().insert((request, job));
+                }
+                Ok(())
             }
             WorkflowEvent::TryStarted { request, job, try_no, .. } => {
                 let claim = self.claims.of(&self.claims.name(request, job, try_no));

@@ -6,11 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_model::{
     ids::{Incarnation, NodeId, RequestId},
     machine::event::Event,
-    requests::{
-        event::WorkflowEvent,
-        placement::{hosts::HostOf, offers::Offer},
-        steps::Workspace,
-    },
+    requests::{event::WorkflowEvent, placement::hosts::HostOf, steps::Workspace},
 };
 
 use crate::{Committed, Invariant, claims::Claims};
@@ -21,6 +17,7 @@ pub(crate) struct UnavailableGetNothing {
     nodes: BTreeMap<NodeId, Availability>,
     owners: BTreeMap<RequestId, Incarnation>,
     in_workspace: BTreeSet<RequestId>,
+    workspaces: BTreeMap<RequestId, Option<NodeId>>,
     /// New children in the workspace of their parent, each with that parent.
     sharing: BTreeMap<RequestId, RequestId>,
 }
@@ -80,15 +77,24 @@ impl Invariant for UnavailableGetNothing {
                     if self.claims.terms(*request).part(*job).is_none() {
                         self.given(committed.index, *request, self.owners.get(request), is_bound)?;
                     } else if let Some(host) = self.claims.host(*request, *job) {
-                        self.given(committed.index, *request, Some(&host.incarnation), host.has_workspace)?;
+                        // A step may wait for the adoption of its workspace.
+                        let waits = matches!(event, Event::Workflow(WorkflowEvent::JobReady { .. }));
+                        if !(waits && host.survives && host.has_workspace) {
+                            self.given(
+                                committed.index,
+                                *request,
+                                Some(&host.incarnation),
+                                host.has_workspace,
+                            )?;
+                        }
                     }
                 }
-                Event::Workflow(WorkflowEvent::HostChanged {
-                    request,
-                    of: HostOf::Workspace,
-                    host: Some(host),
-                }) if host.offer != Some(Offer::Accepted) => {
-                    self.given(committed.index, *request, Some(&host.incarnation), false)?;
+                Event::Workflow(WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host }) => {
+                    let before =
+                        self.workspaces.insert(*request, host.map(|host| host.incarnation.node)).flatten();
+                    if let Some(host) = host.filter(|host| before != Some(host.incarnation.node)) {
+                        self.given(committed.index, *request, Some(&host.incarnation), false)?;
+                    }
                 }
                 _ => {}
             }

@@ -131,6 +131,8 @@ fn seeds() -> Vec<Seed> {
         Report::Crashed { key, instance_guid: 5, reason: "exit 1".into(), cause: None },
         Report::TaskEnded { guid, created_at: Timestamp(1), outcome: Default::default() },
         Report::Away,
+        Report::Guardian(None),
+        Report::Restarting,
         Report::Leaving,
     ];
     let reads = vec![
