@@ -15,7 +15,7 @@ use capstan_guardian::{
     client::InstanceRefused,
     output::Stream,
     protocol::{
-        End, StartAnswer, StartFailure, StartStep, ToGuardian, frame,
+        End, Stage, StartAnswer, StartFailure, StartSpec, StartStep, ToGuardian, frame,
         instance::{
             InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, KeptInstance, Output, OwnLines,
             ProcessPlacement, StepId,
@@ -237,6 +237,33 @@ async fn instances_end_if_no_node_returns_in_time() {
     until("the instance to end", || !is_alive(pid)).await;
     assert!(left.elapsed() >= wait, "{:?}", left.elapsed());
     assert_eq!(service.node(2, true).await.instances.kept().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn a_try_outlives_its_node_for_its_grace_period_and_starts_once() {
+    let service = Service::start(Duration::ZERO);
+    let spec =
+        |number, grace| StartSpec { grace, ..job(number, "echo $$ > ../../pid-$CAPSTAN_TRY; sleep 1000") };
+    let specs = [spec(1, Duration::from_millis(1)), spec(2, PATIENCE * 9), spec(3, PATIENCE * 9)];
+    let node = service.node(1, true).await;
+    let mut pids = Vec::new();
+    for (number, spec) in (1..).zip(&specs) {
+        node.client.start(spec.clone()).unwrap().await.unwrap();
+        pids.push(pid_in(&service.file(&format!("pid-{number}"))).await);
+    }
+    node.leave().await;
+    until("the end of the short grace period", || !is_alive(pids[0])).await;
+
+    service.replace_program(Path::new(PROGRAM));
+    let node = service.node(2, false).await;
+    for (spec, stage) in specs.iter().zip([Stage::Ended, Stage::Running, Stage::Running]) {
+        assert_eq!(node.client.start(spec.clone()).unwrap().await.unwrap(), StartAnswer::Registered(stage));
+    }
+    node.client.adopt(vec![specs[2].key]);
+    until("the end of the try that is not adopted", || !is_alive(pids[1])).await;
+    assert!(is_alive(pids[2]));
+    node.client.end_all().await.unwrap();
+    assert!(!is_alive(pids[2]));
 }
 
 #[tokio::test]

@@ -66,6 +66,7 @@ mod stack;
 mod starters;
 mod strangers;
 mod support_bundle;
+mod surviving_steps;
 mod traces;
 mod upgrade;
 mod volumes;

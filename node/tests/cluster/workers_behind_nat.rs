@@ -131,7 +131,6 @@ async fn kill_worker(cluster: &mut Cluster, client: &Client, callers: &Callers) 
     println!("the instances of a killed worker ran elsewhere after {:.1?}", killed.elapsed());
     callers.served(true).await;
     callers.may_fail.set(false);
-    fs::remove_file(cluster.worker(id).config.with_extension("notify")).unwrap();
     cluster.worker(id).start_guardian().await;
     cluster.worker(id).start();
     cluster.worker_is_up(id).await;

@@ -43,6 +43,7 @@ impl Guardian {
         let length =
             timeout(PATIENCE, systemd.recv(&mut notice)).await.expect("the guardian listens").unwrap();
         assert_eq!(&notice[..length], b"READY=1");
+        std::fs::remove_file(notices).unwrap();
         guardian
     }
 }

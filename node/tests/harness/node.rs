@@ -31,7 +31,7 @@ pub(super) const SCRIPTS: &str = "bin";
 /// A node: its addresses and files, and its process if it was started.
 pub(crate) struct Node {
     pub(crate) id: u64,
-    pub(super) name: String,
+    pub(crate) name: String,
     pub(crate) http: SocketAddr,
     pub(crate) peer: SocketAddr,
     pub(crate) data: PathBuf,

@@ -3,6 +3,7 @@
 //! * `table` reads the rows of `steps.yaml`, `manifests.yaml` and `examples.yaml`.
 //! * `keys` checks that no key and no example lacks a row.
 //! * `files` is a web server for the rows.
+//! * `outage.sh` comes last, as the row `outage`, because it restarts all nodes.
 //!
 //! `ROWS=workspace` runs only the rows with this string in their names. In the shell of `script/cluster` the test
 //! uses that cluster, so you can look around afterwards.
@@ -71,7 +72,8 @@ fn run_tables() {
     fs::create_dir_all(SPECS).unwrap();
     let mut lanes: Vec<Vec<Trial>> = PLACES.iter().map(|place| trials_at(*place).collect()).collect();
     lanes.push(rows(Table::Examples).map(|row| Trial::new(&row, PLACES[0])).collect());
-    assert!(lanes.iter().any(|lane| !lane.is_empty()), "no row has {wanted} in its name");
+    let has_outage = "outage".contains(&wanted);
+    assert!(has_outage || lanes.iter().any(|lane| !lane.is_empty()), "no row has {wanted} in its name");
 
     let whole =
         |function: &str| Trial { id: function.into(), variables: Vec::new(), script: function.into() };
@@ -83,6 +85,7 @@ fn run_tables() {
     });
     assert!(failed.is_empty(), "these rows failed: {}", failed.join(", "));
     assert!(whole("check_cluster").passes());
+    assert!(!has_outage || whole("source node/tests/installed/outage.sh").passes());
     println!("{DONE}");
 }
 

@@ -225,6 +225,7 @@ steps:
     run: test "$CAPSTAN_TRY" = 3
     retry: {times: 2, wait: 10ms, backoff: 2, wait_max: 15ms}
     idempotent: true
+    grace: 10m
   slow: {run: sleep 600, timeout: 2s}
 finally:
   report: [echo, "${{ steps.flaky.state }} ${{ steps.slow.state }}"]

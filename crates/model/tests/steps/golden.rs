@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    ids::{JobId, TryNo},
+    ids::{GuardianId, JobId, TryNo},
     machine::{
         command::{Command, Stored},
         encoding,
@@ -16,6 +16,7 @@ use capstan_model::{
         archive,
         command::{FailUnmatched, PartPlacement, PauseRequest, StopRequest, TryEnd, WaitingTry},
         json::{JsonMap, JsonText},
+        placement::adoption::AdoptionCommand,
         steps::Scope,
         triggers::{Cause, TriggerCommand},
     },
@@ -218,6 +219,27 @@ fn stored_bytes_of_titles_limits_and_volumes_are_as_shipped() {
     world.commands.retain(|command| command.since() == versions::V5);
     lines.add(&mut world, &[Table::FinishedRequest]);
     compare("resources_v5.txt", &(lines.lines.join("\n") + "\n"));
+}
+
+#[test]
+fn stored_bytes_of_adoptions_are_as_shipped() {
+    let (mut world, mut lines, incarnation) = (World::new(), Lines::default(), incarnation(2, 1));
+    world.raise(versions::V5);
+    world.join(2, 9);
+    let guardian = Some(GuardianId(incarnation));
+    world.apply(Command::Adoption(AdoptionCommand::Adopt { incarnation, guardian })).unwrap();
+    world.push(&[("r.yaml".into(), "steps: {a: {run: x, grace: 5m}}".into())].into()).unwrap();
+    world.apply(world.build("r", &JsonMap::new()).unwrap().into_command(request(1), "".into())).unwrap();
+    world.prepare_tries();
+    world.apply(Command::Adoption(AdoptionCommand::Restart { incarnation })).unwrap();
+    world.commands.retain(|command| command.since() == versions::V5);
+    lines.add(&mut world, &[Table::Node, Table::Host]);
+    world.restart(2);
+    world.commands.clear();
+    let detached = world.state().detached().pop_first().unwrap();
+    world.apply(Command::Adoption(AdoptionCommand::Expire(detached))).unwrap();
+    lines.add(&mut world, &[]);
+    compare("adoption_v5.txt", &(lines.lines.join("\n") + "\n"));
 }
 
 #[test]

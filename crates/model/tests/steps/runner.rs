@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 use capstan_formats::spec::{JobTypes, lint};
 use capstan_model::{
     cluster::{labels::SetLabels, workers::WorkersCommand},
-    ids::{NodeId, RequestId},
+    ids::{GuardianId, NodeId, RequestId},
     machine::{command::Command as ModelCommand, event::Event, rows::Table},
     placement::auction::parts,
     requests::{
@@ -18,6 +18,7 @@ use capstan_model::{
         event::WorkflowEvent,
         job::Phase,
         json::{JsonMap, JsonText},
+        placement::adoption::{AdoptionCommand, Detached},
         request::LiveRequest,
         spec::Finding,
         steps::{CONTAINER, Data, Scope, Template, Work},
@@ -67,6 +68,14 @@ enum Command {
     Late(#[arg(optional)] Vec<u64>),
     Impaired(u64, bool),
     Lose(u64),
+    /// A node shuts down, with whether it restarts.
+    Leave(u64, bool),
+    /// Its next incarnation joins.
+    Rejoin(u64),
+    /// A node reports the guardian service with this number.
+    Guardian(u64, u64),
+    /// The leader has waited for grace periods of so many seconds.
+    Expire(u64),
     Drain(u64),
     Undrain(u64),
     /// Sets labels of a node, or its `name`. An empty value removes one.
@@ -214,8 +223,30 @@ impl Runner {
                 ModelCommand::SetImpaired { incarnation: incarnation(*node, 1), is_impaired: *is_impaired }
             }
             Command::Lose(node) => {
-                world.apply(ModelCommand::NodeLost { incarnation: incarnation(*node, 1), term: 0 })?;
+                world.apply(ModelCommand::NodeLost { incarnation: world.newest(*node), term: 0 })?;
                 ModelCommand::TakeOver
+            }
+            Command::Leave(node, restarts) => {
+                let incarnation = world.newest(*node);
+                if *restarts {
+                    world.apply(ModelCommand::Adoption(AdoptionCommand::Restart { incarnation }))?;
+                }
+                ModelCommand::NodeLeaving { incarnation }
+            }
+            Command::Rejoin(node) => {
+                world.restart(*node);
+                return Ok(());
+            }
+            Command::Guardian(node, number) => {
+                let guardian = Some(GuardianId(incarnation(*node, *number)));
+                ModelCommand::Adoption(AdoptionCommand::Adopt { incarnation: world.newest(*node), guardian })
+            }
+            Command::Expire(secs) => {
+                let host = world.state().detached().first().ok_or("nothing is detached")?.host;
+                ModelCommand::Adoption(AdoptionCommand::Expire(Detached {
+                    host,
+                    grace: Duration::from_secs(*secs),
+                }))
             }
             Command::Drain(node) => ModelCommand::DrainNode { node: NodeId(*node) },
             Command::Undrain(node) => ModelCommand::UndrainNode { node: NodeId(*node) },
@@ -405,6 +436,7 @@ impl Runner {
             let how = match (running, live.job_at(place).phase) {
                 (None, _) if unmatched.is_some() => format!(" ({})", unmatched?),
                 (Some(running), _) if running.stop_requested => " (stopping)".to_owned(),
+                _ if self.world.state().why_detached(live, place).is_some() => " (detached)".to_owned(),
                 (Some(running), _) => format!(" on {}", running.id.incarnation.node),
                 (_, Phase::Ready) if live.terms.lock(place).is_some() => " (lock)".to_owned(),
                 (_, Phase::Ready) => " (slot)".to_owned(),

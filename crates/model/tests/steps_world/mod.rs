@@ -12,7 +12,7 @@ use capstan_model::{
         members::{KeyHash, Raise},
         settings::PlainHttp,
     },
-    ids::{ClusterId, NodeId, RequestId},
+    ids::{ClusterId, Incarnation, NodeId, RequestId},
     machine::{
         command::{Act, Command, Entry, NodeJoined, Settled},
         event::Event,
@@ -149,6 +149,10 @@ impl World {
             isolation: Isolation { own_network: false, unlimited },
         };
         self.apply(Command::Lrp(LrpCommand::AnnounceCell(Box::new(cell)))).unwrap();
+    }
+
+    pub(crate) fn newest(&self, node: u64) -> Incarnation {
+        self.state().record(NodeId(node)).unwrap().incarnation
     }
 
     /// The next incarnation of a node joins.

@@ -157,6 +157,7 @@ impl Generator<'_> {
         }
         if matches!(action, Action::Run) && !self.is_calm && dice.percent(20) {
             options.defaults.extend(dice.pick(&[("memory_mb", "64"), ("cpu_millis", "500")]));
+            options.neutral.extend(dice.pick(&["grace: 0", "grace: 5m"]));
             options.defaults.extend(options.defaults.contains_key("image").then_some(("volumes", "/data")));
         }
         if matches!(action, Action::Run) && !self.is_calm {
