@@ -2,13 +2,14 @@
 //!
 //! * `args`, `artifacts`, `files`: the keys of these names. `step`: a step and its options. `action`: what a step does.
 //! * `apply`: the manifest of an `apply` step. `services`: the containers beside a step.
-//! * `resources`: limits and volumes.
+//! * `resources`: limits and volumes. `caches`: directories that outlive a request.
 //! * `visible`: the values that an expression may read at its place.
 
 mod action;
 mod apply;
 mod args;
 mod artifacts;
+mod caches;
 mod files;
 mod resources;
 mod services;

@@ -30,7 +30,7 @@ const GROUP_DEPTH_MAX: usize = 8;
 const RETRIES_MAX: u32 = 10_000;
 
 /// The keys of a step beside its action.
-pub const OPTION_KEYS: [&str; 29] = [
+pub const OPTION_KEYS: [&str; 30] = [
     "with",
     "needs",
     "inputs",
@@ -57,6 +57,7 @@ pub const OPTION_KEYS: [&str; 29] = [
     "memory_mb",
     "cpu_millis",
     "workspace",
+    "cache",
     "where",
     "everywhere",
     "skip_down",
@@ -197,6 +198,7 @@ impl StepsReader<'_> {
             each,
             transfers: self.transfers(&fields, &visible),
             services: fields.get("services").map(|tree| self.services(tree, &visible)).unwrap_or_default(),
+            caches: fields.get("cache").map(|tree| self.caches(tree, visible.has_image)).unwrap_or_default(),
             retry: fields.get("retry").map(|retry| self.retry(retry)).unwrap_or_default(),
             timeout: fields.get("timeout").and_then(|timeout| self.reader.duration(timeout, "timeout")),
             lock: fields.get("lock").and_then(|lock| self.reader.lock(lock, &names)),
@@ -243,7 +245,7 @@ impl StepsReader<'_> {
                     "'run' and plugins"
                 }
                 "workspace" if !is_group => "a group, or the whole file",
-                "services" if !is_script && !is_program => "'run'",
+                "services" | "cache" if !is_script && !is_program => "'run'",
                 "shell" if !is_script && !is_group => "a script",
                 "image" | "network" if !is_script && !is_program && !is_group => "'run'",
                 "volumes" | "memory_mb" | "cpu_millis" if !is_script && !is_program => "a step with 'run'",

@@ -169,6 +169,9 @@ pub struct Step {
     /// How long a try may run without the cluster; `None` is the default.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub grace: Option<Box<Wait>>,
+    /// The path of each cache, by its name.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub caches: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -314,6 +317,7 @@ impl Step {
             services: Box::default(),
             outputs: BTreeSet::new(),
             transfers: None,
+            caches: BTreeMap::new(),
         }
     }
 

@@ -28,6 +28,7 @@ impl Step {
     /// Without those of inner steps.
     pub(super) fn v5_key(&self) -> Option<&'static str> {
         first_set([
+            ("cache", !self.caches.is_empty()),
             ("grace", self.grace.is_some()),
             ("artifacts", self.transfers.is_some()),
             ("services", !self.services.is_empty()),

@@ -145,11 +145,18 @@ impl<'a> StepTry<'a> {
         let owns_workspace = workspace.is_some() && self.owns_workspace();
         let frame = self.base.terms.frame.as_ref().filter(|_| has_process);
         let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
-        let Step { name, action, outputs, services, .. } = self.step.clone();
-        let mut step =
-            Step { condition, outputs, services, environment: self.environment, ..Step::new(name, action) };
-        step.transfers.clone_from(&self.step.transfers);
-        step.resources.clone_from(&self.step.resources);
+        let caches = self.caches();
+        let Step { name, action, outputs, services, transfers, resources, .. } = self.step.clone();
+        let mut step = Step {
+            condition,
+            outputs,
+            services,
+            transfers,
+            resources,
+            caches,
+            environment: self.environment,
+            ..Step::new(name, action)
+        };
         if let Some(parent) = self.live.terms.parent.filter(|_| has_process) {
             step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
         }
@@ -181,6 +188,15 @@ impl<'a> StepTry<'a> {
         (self.environment.image.is_some() || self.step.called() == CONTAINER_JOB)
             && worker().is_none_or(|worker| worker.newest >= versions::V5)
             && overlap::runs_alone(self.state, self.live, self.job)
+    }
+
+    /// Its caches, under names that no other request type has. A file that was not pushed may have any type, so it
+    /// shares them only with the files of the same user.
+    fn caches(&self) -> BTreeMap<Arc<str>, Arc<str>> {
+        let created = &self.base.created;
+        let user = self.frame.is_ad_hoc.then_some(&created.user);
+        let full_name = |name| json!([user, created.request_type, name]).to_string().into();
+        self.step.caches.iter().map(|(name, path)| (full_name(name), path.clone())).collect()
     }
 
     fn alone(&self) -> Result<Work, StepError> {

@@ -197,14 +197,11 @@ fn environment(world: &World, running: &RunningTry<'_>, process: Process) -> BTr
     assert_eq!(id, running.live.root().to_string(), "a step sees the id of a child request");
     let selector = StepTry::of(world.state(), running.live, running.place).unwrap().environment.selector;
     let name = |image: String| MACHINES.into_iter().find(|name| image.contains(name)).map(str::to_owned);
-    let resources = StepTry::of(world.state(), running.live, running.place)
-        .unwrap()
-        .into_run()
-        .step
-        .resources
-        .unwrap_or_default();
+    let step = StepTry::of(world.state(), running.live, running.place).unwrap().into_run().step;
+    let resources = step.resources.unwrap_or_default();
     let limit = |limit: u32| (limit > 0).then(|| limit.to_string());
     let options = [
+        ("cache", step.caches.values().next().map(|path| format!("{{c: {path}}}"))),
         ("memory_mb", limit(resources.memory_mb)),
         ("cpu_millis", limit(resources.cpu_millis)),
         ("volumes", resources.volumes.first().map(|mount| mount.path.to_string())),

@@ -161,6 +161,7 @@ impl Generator<'_> {
             options.defaults.extend(options.defaults.contains_key("image").then_some(("volumes", "/data")));
         }
         if matches!(action, Action::Run) && !self.is_calm {
+            options.defaults.extend(dice.percent(10).then_some(("cache", "{c: kept}")));
             options.has_artifacts = dice.percent(60);
             options.inputs.extend(visible.with_artifacts.iter().filter(|_| dice.percent(50)).cloned());
         }
