@@ -27,6 +27,11 @@ pub fn root(data: &Path) -> PathBuf {
     data.join("jobs")
 }
 
+/// The directory from which tries move their caches into their scratch directories.
+pub fn caches(data: &Path) -> PathBuf {
+    data.join("caches")
+}
+
 /// Removes all scratch directories. No job may run. Each incarnation numbers its calls from 1, so it would find
 /// the results of another one.
 pub(crate) fn remove_all(data: &Path) -> io::Result<()> {

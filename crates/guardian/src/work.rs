@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | `jobs`, `instances` | the node | a directory for each try or instance, which belongs to its user |
 //! | `downloads` | the node | archives, which work can only read |
+//! | `caches` | the work user | the caches of steps |
 //! | `files` | the work user | whatever work wants to keep; Capstan never looks into it |
 //!
 //! Work can write to no directory on the way to these. So it cannot replace one by a symlink.
@@ -102,9 +103,10 @@ fn make(directory: &Path, data: &Path, user: &User) -> Result<PathBuf, String> {
         above.ancestors().try_for_each(|folder| check_way(folder, user))?;
         make_passable(&directory)?;
         make_passable(&scratch::root(&directory))?;
-        let files = directory.join("files");
-        create(&files)?;
-        lchown(&files, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
+        for of_work in [directory.join("files"), scratch::caches(&directory)] {
+            create(&of_work)?;
+            lchown(&of_work, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
+        }
         Ok(directory)
     };
     made().map_err(|error: io::Error| format!("{}: {error}", directory.display()))

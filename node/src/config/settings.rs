@@ -140,6 +140,9 @@ pub struct JobsSettings {
     /// Jobs that run at the same time; others wait [default: 16 for each core]
     #[arg(id = "jobs.slots", long, value_name = "N")]
     pub slots: Option<u32>,
+    /// Size of all caches of steps above which the node deletes the least recently used
+    #[arg(id = "jobs.caches_max", long, value_name = "SIZE", default_value_t = ByteSize::gib(10))]
+    pub caches_max: ByteSize,
     /// Directory of job plugins: each executable is a job type with its name
     #[arg(id = "jobs.directory", long, visible_alias = "jobs", value_name = "DIR")]
     pub directory: Option<PathBuf>,

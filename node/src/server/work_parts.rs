@@ -1,8 +1,8 @@
 //! The parts that run work, on servers and workers alike: the guardian, the job types, the images and the cell.
 
-use std::{io, sync::Arc};
+use std::{io, path, sync::Arc};
 
-use capstan_guardian::{Guardian, logs::LogDirectory};
+use capstan_guardian::{Guardian, logs::LogDirectory, scratch};
 use capstan_model::ids::Incarnation;
 use tokio::{task::spawn_blocking, time::timeout};
 use tracing::{info, warn};
@@ -28,6 +28,7 @@ use crate::{
         tries::{Tries, TryList},
     },
     work::{
+        cache_store::CacheStore,
         cell::CellTools,
         exec::Sessions,
         executor::{Executor, local::HostExecutor},
@@ -102,6 +103,12 @@ impl Host {
         let guardian_end = guardian_end(executor.events());
         work::isolate(config, &executor).await?;
         executor.guardian_client().limit_logs(config.settings.jobs.logs_max.as_u64());
+        let caches = scratch::caches(executor.work_directory().unwrap_or(&config.data));
+        job_types.caches = CacheStore {
+            directory: path::absolute(caches)
+                .map_err(ServerError::system("find the directory of the caches"))?,
+            bytes_max: config.settings.jobs.caches_max.as_u64(),
+        };
         let images = cell::images(config, &executor, dns)?;
         if let Some(directory) = &config.settings.jobs.directory {
             plugin::discover(directory, &(Arc::clone(&executor) as Arc<dyn Executor>), &mut job_types)?;

@@ -1,11 +1,12 @@
 //! Runs jobs, instances and tasks as processes of this machine. The [actors](crate::actors) decide which.
 //!
-//! * [`jobs`]: the job types. [`executor`]: the processes of their tries.
+//! * [`jobs`]: the job types. [`executor`]: the processes of their tries. [`cache_store`]: their caches.
 //! * [`cell`]: all instances and tasks. [`instance`]: one of them. [`exec`]: commands in it.
 //! * [`launch`]: the secrets, files and outputs of a program. [`images`]: images and their networks.
 //! * [`helper`]: how the node talks to processes of its own binary. `internal`: their entry point.
 //! * [`usage_history`]: CPU and memory in the last hour.
 
+pub mod cache_store;
 pub mod cell;
 pub mod exec;
 pub mod executor;

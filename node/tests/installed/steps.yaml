@@ -130,6 +130,39 @@ steps:
       test "$OTHER $(cat "$CAPSTAN_SECRETS/other")" = "correct-horse correct-horse"
 #$ prints 'masked: \*\*\*' start
 
+--- # cache
+args: {before: none, then: "true"}
+steps:
+  count:
+    cache: {runs: deep/kept}
+    run: |
+      test "$(cat deep/kept/private/runs || echo none)" = "$before"
+      mkdir -p -m 700 deep/kept/private && printf x >>deep/kept/private/runs
+      eval "$then"
+#$ start
+#$ fails 'exit' start before=x then=false
+#$ start before=xx
+#$ fails 'exit|signal' start before=xxx 'then=kill -9 $$'
+#$ prints 'cannot keep the cache at deep/kept' start 'then=rm -r deep && ln -s /tmp deep'
+#$ start
+
+--- # cache-in-workspace
+workspace: true
+steps:
+  install: {cache: {modules: modules}, run: printf x >>modules/runs}
+  again: {cache: {modules: modules}, run: printf y >>modules/runs}
+  test: echo "runs=$(cat modules/runs)."
+#$ prints 'runs=xy\.' start
+#$ prints 'runs=xyxy\.' start
+
+--- # cache-in-image, needs an image
+steps:
+  count:
+    cache: {pip: /root/.cache/pip}
+    run: cd /root/.cache/pip && printf x >>runs && test -O . -a -O runs && echo "runs=$(cat runs)."
+#$ prints 'runs=x\.' start
+#$ prints 'runs=xx\.' start
+
 --- # workspace
 workspace: true
 files: [tools]

@@ -29,7 +29,7 @@ use crate::{
     work::{
         executor::{Outcome, StartSpec, TryKey},
         jobs::{JobType, Run, RunInput, container},
-        launch::{JobLaunch, SecretValues, ServiceLaunch, StepOutputs, WORK_DIRECTORY},
+        launch::{Caches, JobLaunch, SecretValues, ServiceLaunch, StepOutputs, WORK_DIRECTORY},
     },
 };
 
@@ -129,6 +129,9 @@ impl Preparation<'_> {
         if let Some(wanted) = &run.step.resources {
             launch.volumes = Box::pin(resources::mounts(&self.tools.host, wanted)).await?;
         }
+        launch.caches = Some(&run.step.caches)
+            .filter(|paths| !paths.is_empty())
+            .map(|paths| Caches { store: self.tools.host.jobs.caches.clone(), paths: paths.clone() });
         let secrets = launch.secrets.variables.clone();
         let work = self.evaluate(run, move |run| run.work(&secrets)).await?;
         let (run, process) = match work.map_err(|error| launch.masks().text(&error.to_string()))? {

@@ -215,7 +215,11 @@ impl Drop for HostExecutor {
 
 /// The room on the file system of a directory; `None` if it cannot be read.
 pub(crate) async fn space_at(directory: PathBuf) -> Option<Space> {
-    let stat = spawn_blocking(move || statvfs(&directory)).await.ok()?.ok()?;
+    spawn_blocking(move || space_of(&directory)).await.ok()?
+}
+
+pub(crate) fn space_of(directory: &Path) -> Option<Space> {
+    let stat = statvfs(directory).ok()?;
     Some(Space {
         free: stat.blocks_available().saturating_mul(stat.fragment_size()),
         total: stat.blocks().saturating_mul(stat.fragment_size()),

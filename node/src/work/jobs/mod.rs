@@ -34,7 +34,10 @@ use tokio::sync::watch;
 
 pub(crate) use self::arg_error::ArgError;
 use self::container::Containers;
-use crate::work::executor::{Outcome, StartSpec, TryKey};
+use crate::work::{
+    cache_store::CacheStore,
+    executor::{Outcome, StartSpec, TryKey},
+};
 
 pub trait JobType: Send + Sync {
     fn describe(&self) -> Description;
@@ -106,6 +109,7 @@ pub struct JobTypes {
     unusable: BTreeMap<Arc<str>, String>,
     /// Set if this node runs images.
     containers: Option<Arc<dyn Containers>>,
+    pub(crate) caches: CacheStore,
 }
 
 impl JobTypes {

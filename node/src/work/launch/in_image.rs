@@ -14,7 +14,7 @@ use capstan_container::{
     request::{self, Bind, BindSource},
 };
 
-use super::{JobLaunch, SECRETS_DIRECTORY};
+use super::{JobLaunch, SECRETS_DIRECTORY, caches};
 use crate::config::environment::MACHINE_NAME;
 
 /// The directory with the files of a step.
@@ -77,6 +77,7 @@ pub(super) fn command(
         request.env.push((variable.to_owned(), inside));
     }
 
+    request.mounts.extend(caches::mounts(launch, scratch));
     let invocation = request.invocation();
     let mut command = Command::new(PROGRAM);
     command.args(invocation.args).envs(invocation.env);

@@ -29,8 +29,8 @@ use capstan_model::requests::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    LaunchRequest, Masks, SecretValues, ServiceLaunch, StagedInput, StepOutputs, artifacts, in_image,
-    outputs,
+    Caches, LaunchRequest, Masks, SecretValues, ServiceLaunch, StagedInput, StepOutputs, artifacts, caches,
+    in_image, outputs,
     program::{Program, exit_code},
 };
 use crate::work::{
@@ -79,6 +79,7 @@ pub struct JobLaunch {
     pub inputs: Vec<StagedInput>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<PathPattern>,
+    pub caches: Option<Caches>,
     /// `None` for a job in Spin Cycle's format.
     pub step: Option<StepOutputs>,
     /// The container in which the command runs. An empty program stands for that of the image.
@@ -91,6 +92,7 @@ impl JobLaunch {
         self.env.append(&mut spec.env);
         let has_directory = self.workspace.is_some()
             || self.dir.is_some()
+            || self.caches.is_some()
             || !self.files.is_empty()
             || !self.volumes.is_empty()
             || self.has_transfers();
@@ -107,9 +109,13 @@ impl JobLaunch {
         StartSpec { program: PROGRAM.to_owned(), args, stdin, ..spec }
     }
 
-    /// The program opens secret files through `/proc`, where a forked launcher is closed to it.
+    /// The program opens secret files through `/proc`, where a forked launcher is closed to it. Caches need tools,
+    /// which must not get the environment of the keeper.
     fn is_forkable(&self) -> bool {
-        self.container.is_none() && self.services.is_empty() && self.secrets.files.is_empty()
+        self.container.is_none()
+            && self.services.is_empty()
+            && self.secrets.files.is_empty()
+            && self.caches.is_none()
     }
 
     /// One of the guardian.
@@ -147,6 +153,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
         env::current_dir().map_err(|error| format!("cannot find the directory of the try: {error}"))?;
     let (program, args) = launch.command.split_first().ok_or("there is no program to run")?;
     let (top, directory) = prepare_directory(launch, &scratch)?;
+    let caches = caches::restore(launch, &scratch, &directory).map_err(|error| error.to_string())?;
     // The kernel cannot run a script without `#!`.
     let is_bare_script = launch.files.iter().any(|(file, text)| {
         let is_program = program.contains('/') && directory.join(program).ends_with(&**file);
@@ -172,6 +179,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let (end, stdout) = execute(&command, launch, masks, &status_file)
         .map_err(|error| format!("cannot run {program}: {error}"))?;
     let packed = artifacts::pack(launch, &top, &scratch).map_err(|error| error.to_string());
+    caches::save(&caches, end, masks);
     let written = read(&result_file, "the result file")?;
     let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();
     let mut result = JsonText::normalised(&written).ok().and_then(|json| json.fields()).unwrap_or_default();
@@ -245,7 +253,7 @@ fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(PathBuf, Pat
 }
 
 /// Renames a directory, unless the target exists. A plain rename would replace an empty one.
-fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
     match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
         Ok(()) | Err(nix::errno::Errno::EEXIST) => Ok(()),

@@ -5,10 +5,11 @@
 //!
 //! * `program`: starts a program as a keeper does, forwards signals, and copies its output.
 //! * `secrets`: their variables and files. `mask`, `quoting`: hide them.
-//! * `job`: a try, with `outputs`, `volumes` and `in_image`. `instance`: a process of an instance or a task.
+//! * `job`: a try, with `caches`, `outputs`, `volumes` and `in_image`. `instance`: a process of an instance or a task.
 //! * `services`: the containers beside a try. `artifacts`: the files that it gets and keeps.
 
 mod artifacts;
+mod caches;
 mod in_image;
 mod instance;
 mod job;
@@ -27,8 +28,8 @@ use capstan_guardian::keeper::launcher::Environment;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    artifacts::StagedInput, instance::InstanceLaunch, job::JobLaunch, mask::Masks, outputs::StepOutputs,
-    secrets::SecretValues, services::ServiceLaunch,
+    artifacts::StagedInput, caches::Caches, instance::InstanceLaunch, job::JobLaunch, mask::Masks,
+    outputs::StepOutputs, secrets::SecretValues, services::ServiceLaunch,
 };
 pub(crate) use self::{
     job::{OUTPUT, WORK_DIRECTORY},

@@ -1,0 +1,127 @@
+//! The caches that a machine keeps for steps (ADR 57).
+//!
+//! Each copy of a cache is a directory named `BOOT_TIME_BYTES_KEY`. A try takes one by renaming it, and returns it in the
+//! same way. So no two tries have the same copy, and that of a killed try is deleted with its other files.
+
+use std::{
+    cmp::Reverse,
+    fs::{self, DirBuilder},
+    io,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+};
+
+use capstan_guardian::BootTime;
+use capstan_model::blobs::BlobId;
+use serde::{Deserialize, Serialize};
+
+use crate::work::executor::local::space_of;
+
+/// The most copies of all caches of a machine.
+const COPIES_MAX: usize = 1_000;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct CacheStore {
+    /// On the file system of the scratch directories.
+    pub(crate) directory: PathBuf,
+    pub(crate) bytes_max: u64,
+}
+
+struct CacheCopy {
+    path: PathBuf,
+    /// `None` before the last boot. Nothing syncs a copy, so a power loss may have damaged it.
+    returned_at: Option<u64>,
+    bytes: u64,
+    key: String,
+}
+
+impl CacheStore {
+    /// Moves the newest copy of a cache to `to`. Returns whether there was one.
+    pub(super) fn take(&self, name: &str, to: &Path) -> io::Result<bool> {
+        let key = key(name);
+        let mut copies =
+            self.copies()?.into_iter().filter(|copy| copy.key == key && copy.returned_at.is_some());
+        Ok(copies.any(|copy| fs::rename(copy.path, to).is_ok()))
+    }
+
+    /// Keeps a directory as the newest copy of a cache.
+    pub(super) fn put(&self, name: &str, from: &Path, bytes: u64) -> io::Result<()> {
+        let file = format!("{}_{}_{bytes}_{}", boot_id()?, BootTime::now().0, key(name));
+        fs::rename(from, self.directory.join(file))
+    }
+
+    /// Moves the oldest copies into `trash`, until the rest fits the budget and the disk is not nearly full.
+    pub(super) fn evict(&self, trash: &Path) -> io::Result<()> {
+        let copies = self.copies()?;
+        let missing =
+            space_of(&self.directory).map_or(0, |space| (2 * space.reserve()).saturating_sub(space.free));
+        let total = copies.iter().fold(0, |sum, copy| copy.bytes.saturating_add(sum));
+        let mut room = Some(self.bytes_max.min(total.saturating_sub(missing)));
+        for (number, copy) in copies.iter().enumerate() {
+            room = room.and_then(|room| room.checked_sub(copy.bytes));
+            if room.is_none() || copy.returned_at.is_none() || number >= COPIES_MAX {
+                // Another try may have taken it.
+                let _ = fs::rename(&copy.path, trash.join(format!("evicted-{number}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// The newest first.
+    fn copies(&self) -> io::Result<Vec<CacheCopy>> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        let this_boot = boot_id()?;
+        let parse = |entry: fs::DirEntry| {
+            let name = entry.file_name();
+            let [boot, time, bytes, key] = name.to_str()?.split('_').collect::<Vec<_>>()[..] else {
+                return None;
+            };
+            let returned_at = time.parse().ok().filter(|_| boot == this_boot);
+            Some(CacheCopy {
+                path: entry.path(),
+                returned_at,
+                bytes: bytes.parse().ok()?,
+                key: key.to_owned(),
+            })
+        };
+        let mut copies: Vec<_> = fs::read_dir(&self.directory)?.flatten().filter_map(parse).collect();
+        copies.sort_by_key(|copy| Reverse(copy.returned_at));
+        Ok(copies)
+    }
+}
+
+fn key(name: &str) -> String {
+    BlobId::of(name.as_bytes()).to_string()
+}
+
+fn boot_id() -> io::Result<String> {
+    Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_try_gets_the_newest_free_copy_and_the_oldest_are_evicted() {
+        let top = tempfile::tempdir().unwrap();
+        let store = CacheStore { directory: top.path().join("caches"), bytes_max: 30 };
+        let own = top.path().join("own");
+        let take = |name| store.take(name, &own).unwrap().then(|| fs::read_to_string(&own).unwrap());
+        let of_another_boot = store.directory.join(format!("0_1_0_{}", key("a")));
+        assert_eq!(take("a"), None);
+        fs::write(&of_another_boot, "damaged").unwrap();
+        assert_eq!(take("a"), None);
+
+        for (name, content) in [("a", "first"), ("b", "other"), ("a", "second"), ("a", "third")] {
+            fs::write(&own, content).unwrap();
+            store.put(name, &own, 10).unwrap();
+        }
+        store.evict(top.path()).unwrap();
+        assert_eq!(
+            ["a", "a", "a", "b"].map(|name| take(name).unwrap_or_default()),
+            ["third", "second", "", "other"]
+        );
+        assert!(!of_another_boot.exists());
+    }
+}

@@ -1,0 +1,173 @@
+//! Puts the caches of a step at their paths, and returns them to the [`CacheStore`].
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File, TryLockError},
+    io,
+    os::fd::{AsRawFd, OwnedFd},
+    path::{Path, PathBuf},
+    process::Command,
+    sync::Arc,
+};
+
+use bytesize::ByteSize;
+use capstan_container::request::{Bind, BindSource};
+use capstan_guardian::protocol::End;
+use rustix::fs::{Mode, OFlags, mkdirat, openat};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{JobLaunch, Masks, job::rename_new};
+use crate::work::cache_store::CacheStore;
+
+/// The copy of a cache, in [`TakenCache::own`].
+const FILES: &str = "files";
+
+#[derive(Serialize, Deserialize)]
+pub struct Caches {
+    pub store: CacheStore,
+    /// By the full names of the caches. An absolute path is one in the image.
+    pub paths: BTreeMap<Arc<str>, Arc<str>>,
+}
+
+/// A cache that a try has.
+pub(super) struct TakenCache<'a> {
+    store: &'a CacheStore,
+    name: &'a str,
+    path: &'a Path,
+    /// In the scratch directory.
+    own: PathBuf,
+    /// The working directory of the step.
+    directory: File,
+    /// All steps that use this path in a workspace have a shared lock on it.
+    users: Option<File>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot provide the cache at {0}: {1}")]
+pub(super) struct NoCache(Arc<str>, io::Error);
+
+/// Takes the caches of a step that runs in `directory`.
+pub(super) fn restore<'a>(
+    launch: &'a JobLaunch,
+    scratch: &Path,
+    directory: &Path,
+) -> Result<Vec<TakenCache<'a>>, NoCache> {
+    let Some(Caches { store, paths }) = &launch.caches else { return Ok(Vec::new()) };
+    let take = |name: &'a str, path: &'a str| -> io::Result<_> {
+        let (own, path) = (own_directory(scratch, path), Path::new(path));
+        let workspace = launch.workspace.as_ref().filter(|_| path.is_relative());
+        let users = workspace.map(|at| own_directory(Path::new(at), &directory.join(path).to_string_lossy()));
+        let users = users.map(File::create).transpose()?;
+        let cache = TakenCache { store, name, path, own, directory: File::open(directory)?, users };
+        cache.restore().map(|()| cache)
+    };
+    paths.iter().map(|(name, path)| take(name, path).map_err(|error| NoCache(path.clone(), error))).collect()
+}
+
+/// The caches with absolute paths.
+pub(super) fn mounts(launch: &JobLaunch, scratch: &Path) -> Vec<Bind> {
+    let paths = launch.caches.iter().flat_map(|caches| caches.paths.values());
+    let mount = |path: &Arc<str>| Bind {
+        source: BindSource::Owned(own_directory(scratch, path).join(FILES)),
+        path: path.to_string(),
+        read_only: false,
+    };
+    paths.filter(|path| path.starts_with('/')).map(mount).collect()
+}
+
+/// Returns the caches, unless a signal may have interrupted a write. The step does not depend on that.
+pub(super) fn save(caches: &[TakenCache<'_>], end: End, masks: &Masks) {
+    for cache in caches.iter().filter(|_| matches!(end, End::Exited(..128) | End::NotStarted(_))) {
+        if let Err(error) = cache.save() {
+            let error = masks.text(&error.to_string());
+            eprintln!("capstan: cannot keep the cache at {}: {error}", cache.path.display());
+        }
+    }
+}
+
+fn own_directory(scratch: &Path, path: &str) -> PathBuf {
+    scratch.join(format!("cache-{:016x}", xxh3_64(path.as_bytes())))
+}
+
+impl TakenCache<'_> {
+    fn restore(&self) -> io::Result<()> {
+        self.users.as_ref().map_or(Ok(()), File::lock_shared)?;
+        fs::create_dir(&self.own)?;
+        let files = self.own.join(FILES);
+        if !self.store.take(self.name, &files)? {
+            fs::create_dir(&files)?;
+        }
+        if self.path.is_relative() {
+            let (_parent, target) = self.target()?;
+            rename_new(&files, &target)?;
+            if files.exists() {
+                self.open(self.path)?;
+                eprintln!("capstan: {} exists already, and replaces the cache", self.path.display());
+            }
+        }
+        Ok(())
+    }
+
+    fn save(&self) -> io::Result<()> {
+        let mut files = self.own.join(FILES);
+        if self.path.is_relative() {
+            files.set_file_name("saved");
+            let source = self.open(self.path)?;
+            // Later steps of a workspace still need the files.
+            match self.users.as_ref().map(File::try_lock) {
+                Some(Err(TryLockError::WouldBlock)) => return Ok(()),
+                Some(locked) => {
+                    locked?;
+                    output_of(
+                        Command::new("cp").args(["-a", "."]).arg(&files).current_dir(path_of(&source)),
+                    )?;
+                }
+                None => self.target().and_then(|(_parent, target)| fs::rename(target, &files))?,
+            }
+        }
+        let usage = output_of(Command::new("du").arg("-sk").arg(&files))?;
+        let kib = usage.split('\t').next().unwrap_or_default().parse().map_err(io::Error::other)?;
+        let (size, budget) = (ByteSize::kib(kib), ByteSize(self.store.bytes_max));
+        if size > budget {
+            return Err(io::Error::other(format!(
+                "it has {size}, and the setting jobs.caches_max is {budget}"
+            )));
+        }
+        self.store.put(self.name, &files, size.as_u64())?;
+        self.store.evict(&self.own)
+    }
+
+    /// The place of the cache, while its parent is open.
+    fn target(&self) -> io::Result<(OwnedFd, PathBuf)> {
+        let (parent, name) =
+            self.path.parent().zip(self.path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+        let parent = self.open(parent)?;
+        let target = path_of(&parent).join(name);
+        Ok((parent, target))
+    }
+
+    /// Opens or creates a directory below the working directory. A symlink of a container must not lead out of it.
+    fn open(&self, path: &Path) -> io::Result<OwnedFd> {
+        path.iter().try_fold(self.directory.try_clone()?.into(), |parent: OwnedFd, name| {
+            // If it is still missing, the next call reports that.
+            let _ = mkdirat(&parent, name, Mode::from_raw_mode(0o755));
+            Ok(openat(&parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
+        })
+    }
+}
+
+fn path_of(directory: &OwnedFd) -> PathBuf {
+    format!("/proc/self/fd/{}", directory.as_raw_fd()).into()
+}
+
+fn output_of(command: &mut Command) -> io::Result<String> {
+    let output = command.output()?;
+    let first_line =
+        |bytes: &[u8]| String::from_utf8_lossy(bytes).lines().next().unwrap_or_default().to_owned();
+    if output.status.success() {
+        Ok(first_line(&output.stdout))
+    } else {
+        Err(io::Error::other(first_line(&output.stderr)))
+    }
+}
