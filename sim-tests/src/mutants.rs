@@ -516,6 +516,7 @@ const ELUSIVE: &[&str] = &[
     "any-vote-confirms-reads",
     "moved-members-not-sought",
     "dropped-entry-taken-for-refused",
+    "reported-before-begun",
     "lease-unlimited-at-start",
     "acknowledged-without-quorum",
     "given-up-acknowledged",
