@@ -2,14 +2,14 @@
 //!
 //! So a step that counts as complete has its artifacts on a majority of the servers.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    blobs::{BlobError, BlobId},
+    blobs::BlobError,
     requests::{command::TryEnd, steps::StepRun},
     sometimes,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{TRY_AGAIN, TryTools, prepare::Obstacle};
 use crate::{
@@ -50,11 +50,18 @@ fn obstacle(step: &str, error: &ArtifactError) -> Obstacle {
     }
 }
 
-/// Adds the artifact to the outcome, or the reason why there is none.
-pub(super) async fn upload(tools: &TryTools, key: TryKey, outcome: &mut Outcome) {
+/// Adds the artifact to the outcome, or the reason why there is none. It outlasts each outage that the `grace` of the
+/// step allows.
+pub(super) async fn upload(tools: &TryTools, key: TryKey, grace: Duration, outcome: &mut Outcome) {
     let put = async {
         let archive = tools.host.executor.packed_artifacts(key).await?;
-        Ok::<BlobId, _>(blobs::put(Arc::clone(&tools.host.link), key.request, archive).await?)
+        let began = Instant::now();
+        loop {
+            match blobs::put(Arc::clone(&tools.host.link), key.request, Arc::clone(&archive)).await {
+                Err(BlobError::Unavailable(_)) if began.elapsed() < grace => sleep(TRY_AGAIN).await,
+                stored => return stored.map_err(ArtifactError::Blob),
+            }
+        }
     };
     let is_complete = outcome.end == TryEnd::Complete;
     match while_wanted(tools, key, put).await {

@@ -26,14 +26,14 @@ impl Sequence {
         let Some(held) = self.held.get_mut(&key) else { return };
         held.stage = Stage::Reporting;
         let (mut stream_bytes_max, mut outcome) = (held.stream_bytes_max, outcome.into());
-        let uploader = held.has_artifacts.then(|| Rc::clone(&self.tools));
+        let uploader = held.has_artifacts.then(|| (Rc::clone(&self.tools), held.grace));
         let (link, actor, alarm) = (Arc::clone(&self.tools.host.link), ctx.address(), self.alarm.clone());
         let TryKey { request, job, try_no, epoch } = key;
         tracing::debug!(parent: &held.span, "ended");
         let report = async move {
             let _alarm = alarm;
-            if let Some(tools) = uploader {
-                Box::pin(artifacts::upload(&tools, key, Arc::make_mut(&mut outcome))).await;
+            if let Some((tools, grace)) = uploader {
+                Box::pin(artifacts::upload(&tools, key, grace, Arc::make_mut(&mut outcome))).await;
             }
             failpoint!("try: ended, not reported");
             if buggify!("buggify: the report of a try is late") {
