@@ -33,4 +33,5 @@ pub use self::{
     invocation::{PROGRAM, run_process, trial},
     launcher::is_lent,
     network::{AddressRange, PrivateNetwork},
+    userns::enter_launcher_namespace,
 };

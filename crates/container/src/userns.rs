@@ -33,8 +33,8 @@ pub(crate) fn enter_image_namespace() -> io::Result<()> {
     enter(IDS, 0)
 }
 
-/// The same, but this process is root, and the range begins at [`CONTAINER_ROOT`].
-pub(crate) fn enter_launcher_namespace() -> io::Result<()> {
+/// The same, but this process is root, and the range begins at 1. It can then read the files of all containers.
+pub fn enter_launcher_namespace() -> io::Result<()> {
     enter(0, CONTAINER_ROOT)
 }
 

@@ -105,6 +105,21 @@ finally:
 #$ api "/cluster/v1/requests/$id/artifacts/build" | prints dist/link tar -tz
 #$ fails 401 get --insecure "https://10.0.0.11:8641/cluster/v1/requests/$id/artifacts/build"
 
+--- # shared-artifacts
+workspace: true
+steps:
+  beside: touch begun; until [ -e packed ]; do sleep 1; done
+  private:
+    needs: []
+    run: until [ -e begun ]; do sleep 1; done; echo mine >key; chmod 600 key
+    artifacts: [key]
+    continue_on_error: true
+  after: {needs: [private], run: touch packed}
+#$ id=$(detach "$ID")
+#$ capstan request wait "$id"
+#$ capstan request download "$id" --dir "$DIR"
+#$ prints mine cat "$DIR/private/key"
+
 --- # surroundings
 files: [tools]
 env: {WORD: outer}

@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use capstan_container::{enter_launcher_namespace, is_lent};
 use capstan_model::requests::steps::{PathPattern, Selection};
 use capstan_os::{
     Draft,
@@ -54,6 +55,10 @@ pub(super) fn unpack(inputs: &[StagedInput], top: &Path) -> Result<(), TransferE
 pub(super) fn pack(launch: &JobLaunch, top: &Path, scratch: &Path) -> Result<(), TransferError> {
     if launch.artifacts.is_empty() {
         return Ok(());
+    }
+    if launch.container.is_some() && is_lent(top) {
+        // Until the last container in this workspace ends, the private files of the step are closed to the work user.
+        enter_launcher_namespace().map_err(ArchiveError::Io)?;
     }
     let mut selection = Selection::new(&launch.artifacts);
     write_archive(&mut selection, top, &scratch.join(PACKED))?;
