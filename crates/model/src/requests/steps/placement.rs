@@ -90,9 +90,7 @@ impl Frame {
     /// `None` unless the step or its workspace has a key of version 5.
     fn demand(&self, step: &Step) -> Option<Demand> {
         let mut demand = match self.workspace {
-            Workspace::None | Workspace::IfAlive(_) => {
-                step.v5_key().or(self.environment.v5_key()).map(|_| Demand::default())
-            }
+            Workspace::None | Workspace::IfAlive(_) => step.v5_key().map(|_| Demand::default()),
             Workspace::Own | Workspace::Of(_) => self.workspace_demand.as_deref().cloned(),
         }?;
         if let Some(resources) = &step.resources {

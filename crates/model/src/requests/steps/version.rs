@@ -1,7 +1,7 @@
 //! The keys that need cluster version 5. Before it, the cluster refuses a file that has one. After it, no worker of
 //! 0.3.0 hosts a step or a workspace that has one.
 
-use super::{Environment, Frame, Step};
+use super::{Frame, Step};
 use crate::{
     machine::{state::State, versions},
     requests::{build::graph::BuildError, spec::Sequence},
@@ -18,9 +18,7 @@ impl Sequence {
 
 impl Frame {
     pub(crate) fn v5_key(&self) -> Option<&'static str> {
-        first_set([("title", self.title.is_some())])
-            .or_else(|| self.environment.v5_key())
-            .or_else(|| self.all_steps().find_map(Step::v5_key))
+        first_set([("title", self.title.is_some())]).or_else(|| self.all_steps().find_map(Step::v5_key))
     }
 }
 
@@ -33,14 +31,7 @@ impl Step {
             ("artifacts", self.transfers.is_some()),
             ("services", !self.services.is_empty()),
         ])
-        .or_else(|| self.environment.v5_key())
         .or_else(|| Some(self.resources.as_ref()?.key()))
-    }
-}
-
-impl Environment {
-    pub(super) fn v5_key(&self) -> Option<&'static str> {
-        first_set([])
     }
 }
 
