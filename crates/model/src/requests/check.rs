@@ -33,7 +33,7 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
             return Err(format!("incarnation {incarnation} runs {taken} jobs in {} slots", record.slots));
         }
         let waits = requests.ready(incarnation).next().is_some()
-            || requests.next_with_memory(state, incarnation, |_| true).is_some();
+            || requests.next_with_memory(state, incarnation).is_some();
         if waits && ownership::free_slots(state, requests, incarnation) > 0 {
             return Err(format!("a job waits although incarnation {incarnation} has a free slot"));
         }

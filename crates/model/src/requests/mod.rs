@@ -50,6 +50,7 @@ pub(crate) use self::{
     build::label::Label,
     check::check,
     fingerprint::{Fingerprint, WantedFingerprint},
+    indexes::Turn,
     placement::placing::{WaitQueue, Waiter},
     tries::{TryRow, shortened},
 };

@@ -133,6 +133,25 @@ fn a_step_of_a_workspace_starts_when_a_task_frees_its_memory() {
 }
 
 #[test]
+fn small_steps_do_not_starve_a_large_one() {
+    for (workspace, lock) in [(false, ""), (false, "lock: l,"), (true, ""), (true, "lock: l,")] {
+        let mut world = cluster(&[1_000]);
+        let file = |name, keys: &str| {
+            format!("workspace: {workspace}\nsteps: {{to_{name}: x, {name}: {{run: x, {keys}}}}}")
+        };
+        start(&mut world, 1, &file("large", &format!("{lock} memory_mb: 800")));
+        start(&mut world, 2, &file("small", "memory_mb: 300"));
+        start(&mut world, 3, "steps: {a: {run: x, memory_mb: 300}}");
+        complete(&mut world, "to_large");
+        complete(&mut world, "to_small");
+        for step in ["a", "large", "small"] {
+            assert_eq!(running(&world), format!("{step}@2"), "{workspace} {lock}");
+            complete(&mut world, step);
+        }
+    }
+}
+
+#[test]
 fn no_step_runs_without_its_limits() {
     let mut world = cluster(&[100]);
     (3..=5).for_each(|node| world.join(node, 9));

@@ -18,7 +18,7 @@ use crate::{
     },
     processes::lrp,
     requests::{
-        placement::demand::hand_out_memory,
+        placement::memory::hand_out_memory,
         triggers::{self, TriggerCommand},
     },
     time::Timestamp,
@@ -126,8 +126,6 @@ where
     /// Applies events with their consequences.
     fn take(&mut self, events: Vec<Event>) {
         let at = self.state.log_time;
-        let may_free_memory = self.state.requests.may_await_memory()
-            && events.iter().any(|event| !matches!(event, Event::Workflow(_)));
         for event in events {
             let triggered = triggers::follow(self.state, &event);
             self.change(&event);
@@ -138,10 +136,8 @@ where
                 self.evolve(event);
             }
         }
-        if may_free_memory {
-            for event in hand_out_memory(self.state, at) {
-                self.evolve(Event::Workflow(event));
-            }
+        for event in hand_out_memory(self.state, at) {
+            self.evolve(Event::Workflow(event));
         }
     }
 

@@ -16,7 +16,7 @@ use crate::{
     ids::{Incarnation, RequestId},
     machine::{state::State, versions},
     requests::{
-        WaitQueue, Waiter,
+        Turn, WaitQueue, Waiter,
         command::{PartPlacement, WaitingTry},
         placement::{hosts::HostOf, parts::Needs},
     },
@@ -100,7 +100,7 @@ impl<'a> Bidders<'a> {
         if shared.is_some_and(|part| self.parts.contains(&part)) {
             return Award::Start(None);
         }
-        match self.take_slot(needs) {
+        match self.take_slot(turn, needs) {
             Some(host) => {
                 self.parts.extend(shared);
                 Award::Start(Some(host))
@@ -110,24 +110,21 @@ impl<'a> Bidders<'a> {
         }
     }
 
-    fn take_slot(&mut self, needs: &'a Needs) -> Option<Incarnation> {
+    fn take_slot(&mut self, turn: Turn, needs: &'a Needs) -> Option<Incarnation> {
         let (state, is_late, planned) = (self.state, self.is_late, &mut self.planned);
         let bid = |planned: &BTreeMap<Incarnation, Taken>, host: Incarnation, slots: u32| {
             let planned = planned.get(&host).copied().unwrap_or_default();
             let taken = state.requests.slots_taken(host) + planned.slots;
-            let has_memory = state.requests.has_memory(
-                state,
-                host.node,
-                planned.memory_mb.saturating_add(needs.peak_mb()),
-            );
-            (taken < slots && has_memory).then(|| {
-                Reverse((
-                    (u64::from(taken) << 32) / u64::from(slots),
-                    !state.is_worker(host.node),
+            let has_memory = needs.peak_mb() == 0
+                || state.requests.has_memory(
+                    state,
                     host,
-                    slots,
-                ))
-            })
+                    turn,
+                    planned.memory_mb.saturating_add(needs.peak_mb()),
+                );
+            let share = || (u64::from(taken) << 32) / u64::from(slots);
+            (taken < slots && has_memory)
+                .then(|| Reverse((share(), !state.is_worker(host.node), host, slots)))
         };
         let bids = self.by_needs.entry(needs).or_insert_with(|| {
             let bids = candidates(state, needs)

@@ -1,7 +1,4 @@
 //! What steps need of their host beside a slot: memory, enforced limits and volumes.
-//!
-//! A try takes its memory while it runs, out of what instances and tasks leave of the cell. Those never wait for a step
-//! (`docs/design/adr/0054-steps-take-spare-memory.md`).
 
 use std::collections::BTreeSet;
 
@@ -10,20 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::parts::{Needs, Obstacle};
 use crate::{
     ids::{Incarnation, NodeId, RequestId},
-    machine::{rejection::Rejection, state::State, versions},
+    machine::{rejection::Rejection, state::State},
     processes::{
         lrp::{bindings::Bindings, isolation::Limit},
         volumes::{self, VolumeName},
     },
-    requests::{
-        LiveRequests,
-        build::chain::JobPlace,
-        event::WorkflowEvent,
-        indexes::{FIRST_REQUEST, Turn},
-        request::LiveRequest,
-        run::draft::Draft,
-    },
-    time::Timestamp,
+    requests::{LiveRequests, indexes::FIRST_REQUEST},
 };
 
 /// Even an empty one needs a host of version 5. In a workspace, all fields but `memory_mb` cover all its steps.
@@ -79,45 +68,7 @@ impl Needs {
     }
 }
 
-impl LiveRequest {
-    /// The memory that each try of a job takes.
-    pub(crate) fn memory_mb(&self, job: JobPlace) -> u32 {
-        self.terms.part(job).map_or(0, |part| part.needs.memory_mb())
-    }
-}
-
 impl LiveRequests {
-    /// Whether a machine has this much memory free.
-    pub(crate) fn has_memory(&self, machines: &State, node: NodeId, memory_mb: u32) -> bool {
-        let is_free = |cell: Incarnation, capacity_mb: u32| {
-            let of_tries =
-                self.indexes.memory_taken.get(&node).filter(|_| !mutant!("step-memory-not-counted"));
-            machines.used(cell).memory_mb + of_tries.unwrap_or(&0) + u64::from(memory_mb)
-                <= u64::from(capacity_mb)
-        };
-        memory_mb == 0
-            || machines
-                .lrps
-                .cell_on(node)
-                .is_some_and(|cell| is_free(cell.incarnation, cell.capacity.memory_mb))
-    }
-
-    /// The first job that waits on its host, and fits into the free memory there.
-    pub(crate) fn next_with_memory(
-        &self,
-        machines: &State,
-        host: Incarnation,
-        may_run: impl Fn(&Turn) -> bool,
-    ) -> Option<Turn> {
-        if self.indexes.ready_by_memory.is_empty() {
-            return None;
-        }
-        let queues = self.indexes.ready_by_memory.range((host, 0)..=(host, u32::MAX));
-        let fitting =
-            queues.take_while(|((_, memory_mb), _)| self.has_memory(machines, host.node, *memory_mb));
-        fitting.filter_map(|(_, turns)| turns.iter().copied().find(&may_run)).min()
-    }
-
     /// The roots of the requests with a try or a workspace on a machine that mounts a volume.
     pub(crate) fn mounting(&self, node: NodeId, name: &VolumeName) -> BTreeSet<RequestId> {
         let of_tries = self.placed_on(node).filter_map(|(_, request, job)| {
@@ -134,21 +85,4 @@ impl LiveRequests {
         let users = of_tries.chain(of_workspaces).filter(|_| !mutant!("step-is-no-user"));
         users.filter(|(_, demand)| demand.volumes.contains(name)).map(|(live, _)| live.root()).collect()
     }
-
-    /// Whether a job that has its host may wait only for memory.
-    pub(crate) fn may_await_memory(&self) -> bool {
-        !self.indexes.ready_by_memory.is_empty() || self.indexes.locks.has_next()
-    }
-}
-
-/// Starts the jobs that fit on their hosts after a change of instances, tasks or cells.
-pub(crate) fn hand_out_memory(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
-    if !state.allows(versions::V5) || mutant!("freed-memory-not-handed-out") {
-        return Vec::new();
-    }
-    let mut draft = Draft::new(state, at);
-    for (host, _) in state.requests.indexes.ready_by_memory.keys() {
-        draft.hand_out_slots(*host, false);
-    }
-    draft.into_events()
 }

@@ -210,13 +210,17 @@ impl LiveRequests {
     }
 
     /// The owner or the host of a waiting job, if it can start the job now.
-    pub(crate) fn free_runner(&self, machines: &State, (_, request, job): Turn) -> Option<Incarnation> {
+    pub(crate) fn free_runner(
+        &self,
+        machines: &State,
+        turn @ (_, request, job): Turn,
+    ) -> Option<Incarnation> {
         let live = self.get(&request)?;
         let job = live.chain().place(job)?;
         let runner = live.runs_on(job).filter(|runner| ownership::may_run(machines, live, *runner))?;
         let has_slot =
             !takes_slot(&live.chain().job(job).job_type) || ownership::slots_left(machines, self, runner) > 0;
-        (has_slot && self.has_memory(machines, runner.node, live.memory_mb(job))).then_some(runner)
+        (has_slot && self.has_memory(machines, runner, turn, live.memory_mb(job))).then_some(runner)
     }
 }
 

@@ -4,6 +4,7 @@ pub mod adoption;
 pub mod demand;
 pub mod hosts;
 pub mod locks;
+pub(crate) mod memory;
 pub mod offers;
 pub(super) mod ownership;
 pub mod parts;

@@ -210,6 +210,11 @@ impl State {
         able.filter_map(|node| self.record(node))
     }
 
+    /// Whether a machine is one of [`Self::hosts_for`].
+    pub(super) fn can_host(&self, node: NodeId, needs: &Needs) -> bool {
+        self.matches(node, &needs.selector) && self.obstacle(node, Some(needs)).is_none()
+    }
+
     /// Whether a machine takes new parts at all.
     pub(super) fn takes_parts(&self, node: NodeId) -> bool {
         self.obstacle(node, None).is_none()

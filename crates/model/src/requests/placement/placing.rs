@@ -13,7 +13,7 @@ use super::{
     parts::Needs,
 };
 use crate::{
-    ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
+    ids::{Epoch, Incarnation, JobId, NodeId, RequestId, TryNo},
     machine::{rejection::Rejection, reply::CommandOutput, state::State, versions},
     requests::{
         LiveRequests,
@@ -117,7 +117,17 @@ impl LiveRequests {
         family.filter_map(|live| Some(&live.terms.frame.as_ref()?.shape))
     }
 
-    fn find(&self, request: RequestId, job: JobId) -> Option<(&LiveRequest, JobPlace)> {
+    /// The first job of each queue that may be for a machine, and of each lock with room.
+    pub(super) fn first_waiters(&self, machines: &State, node: NodeId) -> impl Iterator<Item = Turn> {
+        let (queues, name) = (&self.indexes.unplaced, Some(machines.name(node)));
+        let of_any = queues.iter().take_while(|(needs, _)| needs.name.is_none()).take(QUEUES_COMPARED);
+        let first_own = Arc::new(Needs { name: name.clone(), ..Needs::default() });
+        let own = queues.range(first_own..).take_while(move |(needs, _)| needs.name == name);
+        let firsts = of_any.chain(own).filter_map(|(_, turns)| turns.get_min().copied());
+        firsts.chain(self.indexes.locks.next().filter_map(Claim::turn))
+    }
+
+    pub(super) fn find(&self, request: RequestId, job: JobId) -> Option<(&LiveRequest, JobPlace)> {
         let live = self.get(&request)?;
         Some((live, live.chain().place(job)?))
     }
@@ -139,7 +149,7 @@ pub(crate) fn place_parts(state: &State, at: Timestamp, placements: &[PartPlacem
             // The earlier host of its part can be used again.
             draft.make_runnable(request, job);
             draft.settle(request);
-        } else if draft.has_room(host) && draft.fits(&needs, host) {
+        } else if draft.has_room(host) && draft.fits(waiter.turn, &needs, host) {
             draft.start_on(request, job, host);
             draft.hand_out_slots(host, false);
         } else {
@@ -204,8 +214,9 @@ impl Draft<'_> {
                 self.queued.push((request, job));
             }
             Binding::To(host) => {
+                let turn = (live.rank(), request, live.chain().job(job).id);
                 let has_memory =
-                    self.live.has_memory(self.machines, host.incarnation.node, live.memory_mb(job));
+                    self.live.has_memory(self.machines, host.incarnation, turn, live.memory_mb(job));
                 sometimes!("a step of a workspace waits for memory", !has_memory);
                 self.assign(request, job, Some(host));
                 let host = host.incarnation;
@@ -245,24 +256,16 @@ impl Draft<'_> {
         if !self.live.has_waiting_parts() || !self.has_room(host) || is_impaired() {
             return None;
         }
-        let (queues, name) = (&self.live.indexes.unplaced, Some(self.machines.name(host.node)));
-        let of_any = queues.iter().take_while(|(needs, _)| needs.name.is_none()).take(QUEUES_COMPARED);
-        let first_own = Arc::new(Needs { name: name.clone(), ..Needs::default() });
-        let own = queues.range(first_own..).take_while(|(needs, _)| needs.name == name);
-        let firsts = of_any.chain(own).filter_map(|(_, turns)| turns.get_min().copied());
-        let waiters = firsts.chain(self.live.indexes.locks.next().filter_map(Claim::turn));
         let may_start = |turn: &Turn| {
-            self.live
-                .waiter(*turn)
-                .and_then(|waiter| waiter.needs)
-                .is_some_and(|needs| self.fits(needs, host) && !self.yields_to_worker(needs, host))
-                && self.binding(turn.1, self.place_of(turn.1, turn.2)) == Binding::Free
+            self.live.waiter(*turn).and_then(|waiter| waiter.needs).is_some_and(|needs| {
+                self.fits(*turn, needs, host) && !self.yields_to_worker(*turn, needs, host)
+            }) && self.binding(turn.1, self.place_of(turn.1, turn.2)) == Binding::Free
         };
-        waiters.filter(may_start).min()
+        self.live.first_waiters(self.machines, host.node).filter(may_start).min()
     }
 
     /// Whether a server leaves a job to the auction, because an idle worker may take it.
-    fn yields_to_worker(&self, needs: &Needs, host: Incarnation) -> bool {
+    fn yields_to_worker(&self, turn: Turn, needs: &Needs, host: Incarnation) -> bool {
         let workers = &self.machines.workers;
         if workers.is_empty() || self.machines.is_worker(host.node) || !self.machines.allows(versions::V5) {
             return false;
@@ -270,7 +273,7 @@ impl Draft<'_> {
         let mut all = workers.iter().filter_map(|(node, _)| Some(self.machines.record(node)?.incarnation));
         workers.len() > WORKERS_COMPARED
             || all.any(|worker| {
-                self.live.slots_taken(worker) == 0 && self.has_room(worker) && self.fits(needs, worker)
+                self.live.slots_taken(worker) == 0 && self.has_room(worker) && self.fits(turn, needs, worker)
             })
     }
 
@@ -281,11 +284,11 @@ impl Draft<'_> {
             && ownership::slots_left(self.machines, &self.live, host) > 0
     }
 
-    fn fits(&self, needs: &Needs, host: Incarnation) -> bool {
+    fn fits(&self, turn: Turn, needs: &Needs, host: Incarnation) -> bool {
         self.machines.record(host.node).is_some_and(|record| needs.fit(self.machines, record))
             && needs.demand.as_ref().is_none_or(|demand| {
                 demand.obstacle(self.machines, host.node).is_none()
-                    && self.live.has_memory(self.machines, host.node, demand.peak_mb)
+                    && self.live.has_memory(self.machines, host, turn, demand.peak_mb)
             })
     }
 

@@ -289,7 +289,7 @@ impl<'a> Draft<'a> {
         let may_run =
             |(_, request, _): &Turn| ownership::may_run(self.machines, self.request(*request), runner);
         let first = self.live.ready(runner).find(may_run);
-        let first = first.into_iter().chain(self.live.next_with_memory(self.machines, runner, may_run)).min();
+        let first = first.into_iter().chain(self.live.next_with_memory(self.machines, runner)).min();
         if !self.live.indexes.locks.has_next() {
             return first;
         }

@@ -1,0 +1,86 @@
+//! Hands out the memory of cells to steps (`docs/design/adr/0054-steps-take-spare-memory.md`).
+//!
+//! A try takes its memory while it runs, out of the *spare* memory that instances and tasks leave. No job passes an earlier
+//! one that only running tries keep from a machine. So a large step cannot starve, and no machine waits while it is empty.
+
+use super::ownership;
+use crate::{
+    ids::Incarnation,
+    machine::{state::State, versions},
+    requests::{
+        LiveRequests, build::chain::JobPlace, event::WorkflowEvent, indexes::Turn, request::LiveRequest,
+        run::draft::Draft,
+    },
+    time::Timestamp,
+};
+
+impl LiveRequest {
+    /// The memory that each try of a job takes.
+    pub(crate) fn memory_mb(&self, job: JobPlace) -> u32 {
+        self.terms.part(job).map_or(0, |part| part.needs.memory_mb())
+    }
+}
+
+impl LiveRequests {
+    /// Whether a job may take this much memory of a host now.
+    pub(crate) fn has_memory(&self, machines: &State, host: Incarnation, turn: Turn, memory_mb: u32) -> bool {
+        if memory_mb == 0 {
+            return true;
+        }
+        let Some(cell) = machines.lrps.cell_on(host.node) else { return false };
+        let spare =
+            u64::from(cell.capacity.memory_mb).saturating_sub(machines.used(cell.incarnation).memory_mb);
+        let taken = self.indexes.memory_taken.get(&host.node).filter(|_| !mutant!("step-memory-not-counted"));
+        let free = spare.saturating_sub(taken.copied().unwrap_or(0));
+        let others = self
+            .first_by_memory(machines, host)
+            .map(|(_, turn)| turn)
+            .chain(self.first_waiters(machines, host.node));
+        let mut earlier =
+            others.filter(|other| *other < turn).filter_map(|other| self.awaited_mb(machines, host, other));
+        u64::from(memory_mb) <= free
+            && !earlier.any(|awaited| (free + 1..=spare).contains(&u64::from(awaited)))
+    }
+
+    /// The free memory with which a waiting job could start on a host; `None` if it cannot run there.
+    fn awaited_mb(&self, machines: &State, host: Incarnation, (_, request, job): Turn) -> Option<u32> {
+        let (live, job) = self.find(request, job)?;
+        match live.awaited_host(job) {
+            Some(needs) => machines.can_host(host.node, needs).then(|| needs.peak_mb()),
+            None => (live.runs_on(job) == Some(host)).then(|| live.memory_mb(job)),
+        }
+    }
+
+    /// Of the jobs that wait on a host: the first one of each size.
+    fn first_by_memory(&self, machines: &State, host: Incarnation) -> impl Iterator<Item = (u32, Turn)> {
+        let may_run =
+            move |turn: &Turn| self.get(&turn.1).is_some_and(|live| ownership::may_run(machines, live, host));
+        let queues = self.indexes.ready_by_memory.range((host, 0)..=(host, u32::MAX));
+        queues.filter_map(move |((_, memory_mb), turns)| {
+            Some((*memory_mb, turns.iter().copied().find(may_run)?))
+        })
+    }
+
+    /// The first job that waits on a host, and may take its memory there.
+    pub(crate) fn next_with_memory(&self, machines: &State, host: Incarnation) -> Option<Turn> {
+        if self.indexes.ready_by_memory.is_empty() {
+            return None;
+        }
+        let fits = |(memory_mb, turn)| self.has_memory(machines, host, turn, memory_mb).then_some(turn);
+        self.first_by_memory(machines, host).filter_map(fits).min()
+    }
+}
+
+/// Starts the jobs that wait on their hosts, if a command has freed their memory or removed an earlier waiter.
+pub(crate) fn hand_out_memory(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
+    let indexes = &state.requests.indexes;
+    let may_wait = !indexes.ready_by_memory.is_empty() || indexes.locks.has_next();
+    if !may_wait || !state.allows(versions::V5) || mutant!("freed-memory-not-handed-out") {
+        return Vec::new();
+    }
+    let mut draft = Draft::new(state, at);
+    for (host, _) in indexes.ready_by_memory.keys() {
+        draft.hand_out_slots(*host, false);
+    }
+    draft.into_events()
+}
