@@ -3,7 +3,7 @@
 //! | modules | hold |
 //! |---|---|
 //! | [`throughput`], [`failover`], [`requests`], [`lrps`] | benchmarks of a cluster |
-//! | [`processes`] | the same, with jobs that are processes, beside `xargs`, a shell and Temporal |
+//! | [`processes`] | the same, with jobs that are processes, beside `xargs`, a shell, Temporal and Nomad |
 //! | [`growth`], [`backup`], [`pages`] | the same, with much content or many open pages |
 //! | [`workers`] | the same, with thousands of workers |
 //! | [`cluster`], [`calls`] | the processes of that cluster, and calls of its API |
@@ -75,7 +75,7 @@ enum Bench {
     Raft(raft::RaftArgs),
     /// Requests created and finished per second
     Requests(requests::RequestsArgs),
-    /// Time and memory of jobs that are processes, beside xargs, a shell, and Temporal if it is installed
+    /// Time and memory of jobs that are processes, beside xargs, a shell, and Temporal and Nomad if installed
     Processes(processes::ProcessesArgs),
     /// Time until long-running processes run, and run again after a process or node was killed
     Lrps(lrps::LrpsArgs),

@@ -40,15 +40,7 @@ pub(super) async fn for_each_process(cluster: &Cluster, format: Format) -> anyho
     for &node in &cluster.addresses {
         ids.push(clients::create(&mut HttpClient::json(node), format.sleeps(slots)).await?);
     }
-    let begun = Instant::now();
-    loop {
-        let running = below().iter().filter(|process| is_sleep(process)).count();
-        if running == count {
-            break;
-        }
-        ensure!(begun.elapsed() < TIMEOUT, "{running} of {count} jobs run after {TIMEOUT:?}");
-        tokio::time::sleep(POLL_EVERY).await;
-    }
+    wait_for_sleeps(below, count).await?;
     let after = Pss::of(&below())?;
     let client = Client::new(vec![cluster.addresses[0].to_string()])?;
     for id in &ids {
@@ -58,8 +50,20 @@ pub(super) async fn for_each_process(cluster: &Cluster, format: Format) -> anyho
     Ok(Pss { sleep_mib: after.sleep_mib / count as f64, helpers_mib })
 }
 
+pub(super) async fn wait_for_sleeps(processes: impl Fn() -> Vec<String>, count: usize) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    loop {
+        let running = processes().iter().filter(|process| is_sleep(process)).count();
+        if running == count {
+            return Ok(());
+        }
+        ensure!(begun.elapsed() < TIMEOUT, "{running} of {count} sleeps run after {TIMEOUT:?}");
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
 impl Pss {
-    fn of(processes: &[String]) -> anyhow::Result<Self> {
+    pub(super) fn of(processes: &[String]) -> anyhow::Result<Self> {
         let mut sum = Self::default();
         for process in processes {
             match Memory::largest([process]) {

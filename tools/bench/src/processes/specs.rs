@@ -3,7 +3,12 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::{PARALLEL_JOBS, SEQUENCE_JOBS};
+use super::cases::{SEQUENCE_JOBS, SEQUENCE_SCRIPTS};
+
+/// Reads a secret, and writes an output.
+pub(super) const SCRIPT: &str = r#"echo "size=${#TOKEN}" >>"$CAPSTAN_OUTPUT""#;
+/// The name of that secret.
+pub(super) const SECRET: &str = "token";
 
 const SEQUENCES: &str = r#"sequences:
   shell-command-parallel:
@@ -53,8 +58,8 @@ impl Format {
         self.body("sequence", &json!({}))
     }
 
-    pub(super) fn parallel(self) -> Bytes {
-        self.body("parallel", &items(PARALLEL_JOBS))
+    pub(super) fn parallel(self, count: usize) -> Bytes {
+        self.body("parallel", &items(count))
     }
 
     /// The body that creates a request of parallel `sleep`s, which outlast the measurement.
@@ -67,18 +72,28 @@ impl Format {
     }
 }
 
+pub(super) fn parallel_scripts(count: usize) -> Bytes {
+    Format::Run.body("scripts", &items(count))
+}
+
+pub(super) fn script_sequence() -> Bytes {
+    Format::Run.body("script-sequence", &json!({}))
+}
+
 fn items(count: usize) -> Value {
     json!({ "items": (0..count).map(|item| item.to_string()).collect::<Vec<_>>() })
 }
 
 /// The name and the content of each spec file.
-pub(super) fn files() -> [(&'static str, String); 5] {
+pub(super) fn files() -> [(&'static str, String); 7] {
     [
         ("sequences.yaml", [SEQUENCES, &nodes("one", 1), &nodes("sequence", SEQUENCE_JOBS)].concat()),
         ("run-one.yaml", steps(1)),
         ("run-sequence.yaml", steps(SEQUENCE_JOBS)),
         ("run-parallel.yaml", step_for_each_item("[/bin/true]")),
         ("run-sleeps.yaml", step_for_each_item("[/bin/sleep, '600']")),
+        ("run-scripts.yaml", script_for_each_item()),
+        ("run-script-sequence.yaml", scripts(SEQUENCE_SCRIPTS)),
     ]
 }
 
@@ -103,6 +118,21 @@ fn step_for_each_item(command: &str) -> String {
         .concat()
 }
 
+/// A last step reads the outputs, because Capstan drops those that no step reads.
+fn script_for_each_item() -> String {
+    let scripts = step_for_each_item(&format!("'{SCRIPT}'\n    secrets: {{TOKEN: {SECRET}}}"));
+    scripts + "  last: [/bin/true, '${{ steps.job.size }}']\n"
+}
+
+/// Each script gets the output of the one before.
+fn scripts(jobs: usize) -> String {
+    let steps = (0..jobs).map(|job| {
+        let size = job.checked_sub(1).map(|before| format!("${{{{ steps.job{before}.size }}}}"));
+        format!("  job{job}: {{run: '{SCRIPT}', env: {{SIZE: '{}'}}}}", size.unwrap_or_default())
+    });
+    format!("secrets: {{TOKEN: {SECRET}}}\nsteps:\n{}\n", steps.collect::<Vec<_>>().join("\n"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,7 +140,7 @@ mod tests {
     #[test]
     fn the_specs_are_valid() {
         let specs = capstan_formats::spec::load(files()).unwrap();
-        assert_eq!(specs.request_list().len(), 8);
+        assert_eq!(specs.request_list().len(), 10);
         assert_eq!(specs.warnings(), []);
     }
 }
