@@ -15,6 +15,7 @@ mod cases;
 mod cluster;
 mod config;
 mod dev;
+mod forked_launcher;
 mod guardian;
 mod guardian_fencing;
 mod guardian_service;

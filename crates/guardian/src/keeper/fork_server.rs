@@ -58,6 +58,8 @@ impl ForkServer {
             .arg0("capstan")
             .arg("__keep")
             .env_clear()
+            // A forked launcher searches it to explain a failed start.
+            .envs(defaults.environment.iter().filter(|(name, _)| name == "PATH").cloned())
             .env(environment::DIRECTORY, &defaults.directory_mark)
             .env(environment::KEEPER, "1")
             // A terminal sends its signals to the node's process group.

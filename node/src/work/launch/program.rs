@@ -72,17 +72,13 @@ impl Program {
     }
 
     /// As [`Program::start`], but without a fork, which costs as much as a short script. It ignores the streams of
-    /// `command`.
+    /// `command`. The node has refused null bytes, which `Command` would replace by a placeholder.
     pub(super) fn start_job(
         command: &Command,
         launch: &JobLaunch,
         masks: Masks,
         reads_stdout: bool,
     ) -> Result<Self, StartFailure> {
-        // `Command` has replaced such a word by a placeholder.
-        if launch.command.iter().any(|word| word.contains('\0')) {
-            return Err(StartFailure { step: StartStep::Exec, errno: Errno::EINVAL as i32 });
-        }
         let words =
             Vec::from_iter([command.get_program()].into_iter().chain(command.get_args()).map(OsString::from));
         let own = command.get_envs().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
