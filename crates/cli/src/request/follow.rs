@@ -37,6 +37,8 @@ const LOG_PAUSE: u32 = 10;
 const ORDERED_TRIES: usize = 200;
 /// The most streams at a time. The output of further tries appears when they end.
 const STREAMS_MAX: usize = 64;
+/// The most lines between two flushes of the console.
+const BATCH_LINES: usize = 1_024;
 /// The beginnings of the statuses of jobs that do not run now.
 const WAITING: [&str; 6] = [
     "(waiting for a slot)",
@@ -79,7 +81,7 @@ struct Follower<'a> {
     output: Output,
     tries: BTreeMap<Key, Progress>,
     seen: BTreeMap<Key, SeenLines>,
-    streams: SelectAll<BoxStream<'static, (Arc<Followed>, Next)>>,
+    streams: SelectAll<BoxStream<'static, (Arc<Followed>, Vec<Next>)>>,
     /// The try that the last line belongs to.
     last: Option<Key>,
     /// The number of complete jobs and the running tries at the last look.
@@ -119,7 +121,9 @@ pub(super) async fn run(
     loop {
         console.flush()?;
         tokio::select! {
-            Some((followed, next)) = follower.streams.next() => follower.take(&followed, next, console)?,
+            Some((followed, batch)) = follower.streams.next() => {
+                batch.into_iter().try_for_each(|next| follower.take(&followed, next, console))?;
+            }
             () = sleep_until(look_at), if !is_over => {
                 is_over = match follower.poll(console).await {
                     // The cluster has responded before, so this may be a failover.
@@ -324,18 +328,19 @@ impl Follower<'_> {
     }
 }
 
-/// The lines of a try, and then their end.
-fn lines_of(followed: Arc<Followed>, opened: JobOutputStream) -> BoxStream<'static, (Arc<Followed>, Next)> {
-    let next = move |opened: Option<JobOutputStream>| {
-        let followed = Arc::clone(&followed);
-        async move {
-            let mut opened = opened?;
-            Some(match opened.next().await {
-                Ok(Some(line)) => ((followed, Next::Line(line)), Some(opened)),
-                Ok(None) => ((followed, Next::End), None),
-                Err(error) => ((followed, Next::Broken(error)), None),
-            })
-        }
+/// The lines of a try in batches, and then their end.
+fn lines_of(
+    followed: Arc<Followed>,
+    opened: JobOutputStream,
+) -> BoxStream<'static, (Arc<Followed>, Vec<Next>)> {
+    let next = |opened: Option<JobOutputStream>| async move {
+        let mut opened = opened?;
+        Some(match opened.next().await {
+            Ok(Some(line)) => (Next::Line(line), Some(opened)),
+            Ok(None) => (Next::End, None),
+            Err(error) => (Next::Broken(error), None),
+        })
     };
-    stream::unfold(Some(opened), next).boxed()
+    let batches = stream::unfold(Some(opened), next).ready_chunks(BATCH_LINES);
+    batches.map(move |batch| (Arc::clone(&followed), batch)).boxed()
 }
