@@ -3,10 +3,11 @@
 use std::{fs, path::PathBuf};
 
 use crate::harness::{
-    Cluster, Plan,
+    Cluster, Plan, between,
     cli::{Ran, User},
-    until,
+    program, until,
     wire::Wire,
+    without_settings,
 };
 
 struct World {
@@ -125,4 +126,15 @@ async fn an_expired_artifact_fails_its_download_and_a_retry() {
     let shown = world.user.done(&["request", "show", &world.newest().await]).await;
     assert!(shown.contains("cannot get the artifacts of step a: it has expired"), "{shown}");
     world.cluster.end().await;
+}
+
+#[test]
+fn a_temporary_node_leaves_its_artifacts_to_the_caller() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("a.yaml"), "steps: {a: {run: echo kept >x; exit 1, artifacts: x}}").unwrap();
+    let ran =
+        without_settings(&program()).args(["run", "--local", "a.yaml"]).current_dir(&dir).output().unwrap();
+    let printed = String::from_utf8(ran.stderr).unwrap();
+    assert_eq!(ran.status.code(), Some(1), "{printed}");
+    assert_eq!(fs::read(dir.path().join(between(&printed, "saved ", " ")).join("x")).unwrap(), b"kept\n");
 }

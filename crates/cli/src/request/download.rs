@@ -25,6 +25,7 @@ use crate::{
     },
 };
 
+const DIRECTORY: &str = "artifacts";
 /// The most artifacts that `show` lists without `--all`.
 const ROWS_MAX: usize = 20;
 
@@ -36,7 +37,7 @@ pub struct Download {
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// Directory that gets a new subdirectory for each artifact
-    #[arg(long, value_name = "DIR", default_value = "artifacts", value_hint = ValueHint::DirPath)]
+    #[arg(long, value_name = "DIR", default_value = DIRECTORY, value_hint = ValueHint::DirPath)]
     dir: PathBuf,
 }
 
@@ -60,6 +61,17 @@ pub(super) async fn run(
     }
     if options.output == Output::Json {
         console.json(&saved)?;
+    }
+    Ok(())
+}
+
+/// For a temporary node, which takes its artifacts with it.
+pub(super) async fn save_all(client: &Client, id: &str, console: &mut Console) -> Result<(), Failure> {
+    let download = Download { id: id.to_owned(), names: Vec::new(), dir: Path::new(DIRECTORY).join(id) };
+    for artifact in list(client, id).await?.iter().filter(|artifact| !artifact.superseded) {
+        let target = download.target(artifact)?;
+        download.save(client, artifact, &target).await?;
+        console.note(&format!("saved {} ({})", target.display(), size(artifact.bytes)))?;
     }
     Ok(())
 }

@@ -109,6 +109,9 @@ pub(crate) async fn follow_to_end(
     let flags = temporary.map(|address| format!(" --addr {address}")).unwrap_or_default();
     follow::run(&log::Log::of_steps(id, flags), client, options.output, console).await?;
     let mut request = client.request(id, ReadOptions::default()).await?;
+    if temporary.is_some() {
+        download::save_all(client, id, console).await?;
+    }
     if options.output == Output::Table {
         outline::recount(client, &mut request).await?;
         if request.kind.strip_prefix("run:") == Some(crate::run::COMMAND)
