@@ -20,6 +20,8 @@ impl Opaque {
     pub const REQUESTS: RangeInclusive<u32> = 9..=63;
     /// The numbers of the program's replies.
     pub const REPLIES: RangeInclusive<u32> = 7..=63;
+    /// These replies have a length before their content, which is then copied at once and not byte by byte.
+    const LARGE_REPLIES: RangeInclusive<u32> = 40..=55;
 }
 
 impl Serialize for PeerRequest {
@@ -91,6 +93,9 @@ impl Serialize for PeerReply {
             Self::Heartbeat(reply) => write(to, 4, reply),
             Self::IsEmpty(is_empty) => write(to, 5, is_empty),
             Self::Failed(reason) => write(to, 6, reason),
+            Self::Application(Opaque { number, content }) if Opaque::LARGE_REPLIES.contains(number) => {
+                write(to, *number, content)
+            }
             Self::Application(Opaque { number, content }) => write(to, *number, &Rest(content.clone())),
             Self::Ready(planned) => write(to, 64, planned),
             Self::Members(peers) => write(to, 65, peers),
@@ -111,6 +116,9 @@ impl Numbered for PeerReply {
             4 => Self::Heartbeat(content.newtype_variant()?),
             5 => Self::IsEmpty(content.newtype_variant()?),
             6 => Self::Failed(content.newtype_variant()?),
+            _ if Opaque::LARGE_REPLIES.contains(&number) => {
+                Self::Application(Opaque { number, content: content.newtype_variant()? })
+            }
             _ if Opaque::REPLIES.contains(&number) => Self::Application(opaque(number, content)?),
             64 => Self::Ready(content.newtype_variant()?),
             65 => Self::Members(content.newtype_variant()?),
@@ -222,6 +230,13 @@ mod tests {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, expected, "{message:?}");
         assert_eq!(postcard::from_bytes::<T>(&bytes).as_ref(), Ok(message));
+    }
+
+    #[test]
+    fn only_large_replies_of_the_program_have_a_length() {
+        let reply = |number| PeerReply::Application(Opaque { number, content: "db".into() });
+        check(&reply(26), "1a6462");
+        check(&reply(46), "2e026462");
     }
 
     #[test]
