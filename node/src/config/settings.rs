@@ -553,7 +553,10 @@ mod tests {
         settings.jobs.slots = Some(7);
         let shown = settings.without_secrets();
         assert!(!shown.to_string().contains("marked"), "{shown}");
-        assert_eq!(shown["jobs"], json!({ "slots": 7, "directory": null }));
+        assert_eq!(
+            shown["jobs"],
+            json!({ "slots": 7, "directory": null, "caches_max": "10.0 GiB", "logs_max": "5.0 GiB" })
+        );
         assert_eq!(shown["timing"]["lease"], json!(null));
         assert_eq!(shown["timing"]["kill"], json!(settings.timing.kill.to_string()));
     }
