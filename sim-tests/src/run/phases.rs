@@ -155,6 +155,8 @@ impl Participants<'_> {
         tokio::join!(tokio::time::sleep(plan.safety), story);
         nemesis.abort();
         drop(operators);
+        // Its faults end only when it is dropped. One that wakes in this instant would outlast the healing.
+        drop(nemesis.await);
 
         let mut undraining = None;
         if plan.heal == Heal::CoreFirst {
