@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
+    cluster::labels::Selector,
     machine::{event::Event, state::State},
     processes::{
         lrp::{crash::Restarts, event::LrpEvent},
@@ -58,6 +59,10 @@ fn may_be_attached(name: &VolumeName, before: &State, after: &State) -> bool {
     }
     let Some(key) = instance::owner(name.as_str()) else { return false };
     instance::attached(&before.volumes, &key).is_none_or(|(_, old)| {
-        [before, after].iter().any(|state| state.lrps.cell_on(old.node).is_none_or(|cell| cell.evacuating))
+        // These LRPs have no `where`, so they leave a worker that becomes reserved.
+        [before, after].iter().any(|state| {
+            state.lrps.cell_on(old.node).is_none_or(|cell| cell.evacuating)
+                || !state.matches(old.node, &Selector::default())
+        })
     })
 }

@@ -180,7 +180,10 @@ pub fn is_allowed(state: &State, key: &ActualKey, actual: &Actual, cell: &Cell) 
     let Some(bindings) = &actual.bindings else { return true };
     let own = capstan_model::processes::volumes::instance::attached(&state.volumes, key)
         .filter(|_| bindings.has_own_volume);
-    let is_open = |home| state.lrps.cell_on(home).is_some_and(|cell| !cell.evacuating);
+    let is_open = |home| {
+        state.lrps.cell_on(home).is_some_and(|cell| !cell.evacuating)
+            && labels_are_kept::may_run(state, key, actual, home)
+    };
     let is_held = own.is_some_and(|(_, own)| own.node != node && is_open(own.node)) && !bindings.is_pinned();
     // Only work with further fields has rules for restarts.
     let is_old =
