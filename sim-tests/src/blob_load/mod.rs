@@ -19,7 +19,7 @@ use capstan_model::{
 };
 use capstan_node::net::{
     blobs::{self, BlobCall},
-    link::Link,
+    link::{Link, blob_caller},
 };
 use futures::TryStreamExt;
 use http::Method;
@@ -95,7 +95,8 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
     let Some(link) = world.machines.machine(server).server_link().clone() else { return };
     let content: Bytes = (0..8 + number * 8).map(|at| (at ^ number) as u8).collect();
     let voters = world.machines.oracle.voters();
-    let stored = console::at(world, server, move |_| blobs::put(link, request, Arc::new(content))).await;
+    let stored =
+        console::at(world, server, move |_| blobs::put(blob_caller(link), request, Arc::new(content))).await;
     if let Some(Ok(blob)) = stored {
         sometimes!("a blob is stored");
         let are_voters_known = !world.are_members_changing() && voters == world.machines.oracle.voters();
@@ -109,7 +110,8 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
 async fn read(world: &World, server: Place, blob: BlobId) -> bool {
     let Some(link) = world.machines.machine(server).server_link().clone() else { return false };
     let chunks =
-        console::at(world, server, move |_| blobs::get(link, blob).try_collect::<Vec<Bytes>>()).await;
+        console::at(world, server, move |_| blobs::get(blob_caller(link), blob).try_collect::<Vec<Bytes>>())
+            .await;
     match chunks {
         Some(Ok(chunks)) if BlobId::of(&chunks.concat()) == blob => return true,
         Some(read @ (Ok(_) | Err(BlobError::Mismatch))) => {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{TRY_AGAIN, TryTools, prepare::Obstacle};
 use crate::{
-    net::blobs,
+    net::{blobs, link::blob_caller},
     work::{
         executor::{Outcome, TryKey, artifacts::ArtifactError},
         launch::StagedInput,
@@ -30,7 +30,7 @@ pub(super) async fn download(
         let mut archives = Vec::new();
         for id in ids {
             let stage = async {
-                let chunks = blobs::get(Arc::clone(&tools.host.link), id);
+                let chunks = blobs::get(blob_caller(Arc::clone(&tools.host.link)), id);
                 tools.host.executor.stage_input(key, id, chunks).await
             };
             archives.push(while_wanted(tools, key, stage).await.map_err(|error| obstacle(step, &error))?);
@@ -57,7 +57,9 @@ pub(super) async fn upload(tools: &TryTools, key: TryKey, grace: Duration, outco
         let archive = tools.host.executor.packed_artifacts(key).await?;
         let began = Instant::now();
         loop {
-            match blobs::put(Arc::clone(&tools.host.link), key.request, Arc::clone(&archive)).await {
+            match blobs::put(blob_caller(Arc::clone(&tools.host.link)), key.request, Arc::clone(&archive))
+                .await
+            {
                 Err(BlobError::Unavailable(_)) if began.elapsed() < grace => sleep(TRY_AGAIN).await,
                 stored => return stored.map_err(ArtifactError::Blob),
             }

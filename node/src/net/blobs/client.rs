@@ -1,4 +1,4 @@
-//! Uploads and downloads through the [`Link`] of any machine. Both retry while the store is unavailable, so their
+//! Uploads and downloads on any machine. Both retry while the store is unavailable, so their
 //! errors are final. Drop a transfer to cancel it.
 
 use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, sync::Arc, time::Duration};
@@ -18,14 +18,13 @@ use futures::{
 use tokio::time::{Instant, sleep};
 
 use super::{BlobCall, BlobReply, CHUNK_BYTES};
-use crate::net::link::{Link, LinkError};
 
 /// A transfer fails if the store is unavailable for so long.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(300);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// Makes one attempt at a call.
-type Caller = Arc<dyn Fn(BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> + Send + Sync>;
+pub type BlobCaller = Arc<dyn Fn(BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> + Send + Sync>;
 
 /// The content of an upload, which may be read several times. Both functions may block.
 pub trait BlobSource: Send + Sync + 'static {
@@ -61,12 +60,12 @@ impl BlobSource for Bytes {
 /// # Errors
 /// See [`BlobError`].
 pub async fn put(
-    link: Arc<dyn Link>,
+    caller: BlobCaller,
     request: RequestId,
     source: Arc<dyn BlobSource>,
 ) -> Result<BlobId, BlobError> {
     let blob = hash(&source).await?;
-    let (caller, mut wanted) = (through(link), 0..0);
+    let mut wanted = 0..0;
     loop {
         let offset = wanted.start;
         let chunk = with_source(&source, move |source| source.read_range(wanted)).await?;
@@ -74,29 +73,29 @@ pub async fn put(
             BlobReply::Committed => return Ok(blob),
             BlobReply::Wanted(next) if next.start <= next.end && next.end <= blob.bytes => wanted = next,
             BlobReply::Wanted(_) | BlobReply::Chunk(_) => {
-                return Err(BlobError::unavailable(LinkError::Unexpected));
+                return Err(unexpected());
             }
         }
     }
 }
 
 /// Reads a blob. The last chunk comes only if the whole content matches its id.
-pub fn get(link: Arc<dyn Link>, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>> {
-    download(through(link), blob, UNAVAILABLE_MAX)
+pub fn get(caller: BlobCaller, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>> {
+    download(caller, blob, UNAVAILABLE_MAX)
 }
 
 pub(super) fn download(
-    caller: Caller,
+    caller: BlobCaller,
     blob: BlobId,
     patience: Duration,
 ) -> BoxStream<'static, Result<Bytes, BlobError>> {
-    let next = move |(caller, mut read): (Caller, BlobHasher)| async move {
+    let next = move |(caller, mut read): (BlobCaller, BlobHasher)| async move {
         if read.bytes() >= blob.bytes {
             return Ok(None);
         }
         let chunk = match retried(&caller, BlobCall::Read { blob, offset: read.bytes() }, patience).await? {
             BlobReply::Chunk(chunk) if !chunk.is_empty() => chunk,
-            _ => return Err(BlobError::unavailable(LinkError::Unexpected)),
+            _ => return Err(unexpected()),
         };
         read.update(&chunk);
         if read.bytes() >= blob.bytes && read.id() != blob {
@@ -107,11 +106,11 @@ pub(super) fn download(
     stream::try_unfold((caller, BlobHasher::default()), next).boxed()
 }
 
-fn through(link: Arc<dyn Link>) -> Caller {
-    Arc::new(move |call| link.blob(call))
+fn unexpected() -> BlobError {
+    BlobError::unavailable("the reply of the server does not fit the call")
 }
 
-async fn retried(caller: &Caller, call: BlobCall, patience: Duration) -> Result<BlobReply, BlobError> {
+async fn retried(caller: &BlobCaller, call: BlobCall, patience: Duration) -> Result<BlobReply, BlobError> {
     let until = Instant::now() + patience;
     loop {
         match caller(call.clone()).await {

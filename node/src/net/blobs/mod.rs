@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use self::files::{BlobFiles, FileError};
 pub use self::{
-    client::{BlobSource, get, put},
+    client::{BlobCaller, BlobSource, get, put},
     files::FOLDER,
 };
 use crate::net::calls::{COPY_BLOB, PeerCall, READ_BLOB};

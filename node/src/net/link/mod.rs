@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::server::{ServerLink, propose};
-use crate::net::blobs::{BlobCall, BlobReply};
+use crate::net::blobs::{BlobCall, BlobCaller, BlobReply};
 
 pub trait Link: Send + Sync {
     fn incarnation(&self) -> Incarnation;
@@ -46,6 +46,11 @@ pub trait Link: Send + Sync {
 
     /// One attempt at a call to the blob store. A worker may use only the blobs of its assignment.
     fn blob(&self, call: BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>>;
+}
+
+/// For uploads and downloads.
+pub fn blob_caller(link: Arc<dyn Link>) -> BlobCaller {
+    Arc::new(move |call| link.blob(call))
 }
 
 /// The final result of a report.
