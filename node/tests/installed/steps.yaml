@@ -236,6 +236,17 @@ steps:
 #$ capstan request wait "$id"
 #$ prints '755 2001' capstan request log "$id"
 
+--- # private-files-beside-a-container
+workspace: true
+steps:
+  slow: {image: busybox, run: "touch waits; until test -e seen; do sleep 0.1; done"}
+  make:
+    needs: []
+    image: busybox
+    run: until test -e waits; do sleep 0.1; done; mkdir -m 700 private && touch private/key && chmod 600 private/key
+  use: {needs: [make], run: "trap 'touch seen' EXIT; cat private/key; rm -r private"}
+#$ start
+
 --- # group
 steps:
   group:

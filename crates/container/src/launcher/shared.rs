@@ -97,12 +97,21 @@ impl Drop for Loan {
     }
 }
 
-/// Does nothing while the directory has another loan.
+/// While the directory has another loan, this only opens the new files to later steps.
 fn hand_back(dir: &File, parent: &File) -> io::Result<()> {
-    parent.unlock()?;
-    match parent.try_lock() {
-        Err(TryLockError::WouldBlock) => return Ok(()),
-        locked => locked?,
+    let is_last = || -> io::Result<bool> {
+        parent.unlock()?;
+        match parent.try_lock() {
+            Err(TryLockError::WouldBlock) => Ok(false),
+            locked => Ok(locked.map(|()| true)?),
+        }
+    };
+    if !is_last()? {
+        parent.lock_shared()?;
+        walk(dir, |file, metadata| drop(grant(file, metadata)))?;
+        if !is_last()? {
+            return Ok(());
+        }
     }
     // This fails for the files of other users of the machine.
     walk(dir, |file, metadata| drop(revoke(file, metadata)))?;
