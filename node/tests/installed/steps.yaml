@@ -175,6 +175,7 @@ steps:
   count:
     cache: {pip: /root/.cache/pip}
     run: cd /root/.cache/pip && printf x >>runs && test -O . -a -O runs && echo "runs=$(cat runs)."
+  not_root: {image: web, cache: {own: /home/app/.cache/pip}, run: mkdir /home/app/.cache/other}
 #$ prints 'runs=x\.' start
 #$ prints 'runs=xx\.' start
 

@@ -136,9 +136,25 @@ impl<'a> Bundle<'a> {
             BindSource::Shared(dir) => drop(self.bind(dir, path, *read_only)?),
             BindSource::Owned(dir) => {
                 shared::give(dir, self.owner).cannot(format_args!("give {path} to the container's user"))?;
+                self.create_parents(path).cannot(format_args!("create the directories above {path}"))?;
                 self.bind(dir, path, *read_only)?;
             }
             BindSource::CopyOf(_) => {}
+        }
+        Ok(())
+    }
+
+    /// crun would give them to root, and the user could add nothing to `~/.cache`.
+    fn create_parents(&self, path: &str) -> io::Result<()> {
+        let root = File::open(ROOT)?;
+        for dir in Vec::from_iter(Path::new(path).ancestors().skip(1)).into_iter().rev() {
+            let Some((above, name)) = dir.parent().zip(dir.file_name()) else { continue };
+            let Some(above) = open_in_root(&root, &above.to_string_lossy(), OFlags::PATH)? else { break };
+            let new = path_of(&above).join(name);
+            // It may exist. crun reports any other cause.
+            if fs::create_dir(&new).is_ok() {
+                chown(new, Some(self.owner.0), Some(self.owner.1))?;
+            }
         }
         Ok(())
     }
