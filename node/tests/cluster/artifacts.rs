@@ -100,6 +100,7 @@ async fn bad_files_fail_their_step_with_the_cause() {
         ("a: {run: exit 3, artifacts: x}", "exit status 3"),
         ("a: {run: ln -s $DIR x, artifacts: x}", "leaves the directory"),
         ("a: {run: ln -s $DIR x, artifacts: x/steps.yaml}", "leads through a link"),
+        ("a: {run: mkdir y && ln -s y x, artifacts: x/}", "leads through a link"),
         ("a: {run: mkfifo x, artifacts: .}", "x: it is not a file"),
         ("a: echo ../x, b: {run: touch x, artifacts: '${{ steps.a.stdout }}'}", "leaves the directory"),
         ("a: {each: [1, 2], run: echo $item >x, artifacts: x}, b: {inputs: a, run: ls}", "x: two items"),

@@ -21,11 +21,12 @@ pub struct Packer<'a> {
     tar: Builder<GzEncoder<&'a mut dyn Write>>,
     select: &'a mut dyn FnMut(&Path) -> Option<bool>,
     totals: Totals,
+    skipped: Option<ArchiveError>,
 }
 
 impl<'a> Packer<'a> {
-    /// Returns the number of entries. `select` says whether a relative path belongs into the archive; `None` if
-    /// nothing below it does either.
+    /// Returns the number of entries, and the error of the first one that was left out. `select` says whether a
+    /// relative path belongs into the archive; `None` if nothing below it does either.
     ///
     /// # Errors
     /// The bytes so far are then worthless.
@@ -33,18 +34,24 @@ impl<'a> Packer<'a> {
         top: &Path,
         select: &'a mut dyn FnMut(&Path) -> Option<bool>,
         to: &'a mut dyn Write,
-    ) -> Result<u32, ArchiveError> {
+    ) -> Result<(u32, Option<ArchiveError>), ArchiveError> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let top = rustix::fs::open(top, flags, Mode::empty()).map_err(io::Error::from)?;
         let tar = Builder::new(GzEncoder::new(to, Compression::fast()));
-        let mut packer = Self { tar, select, totals: Totals::default() };
+        let mut packer = Self { tar, select, totals: Totals::default(), skipped: None };
         packer.visit_all(&top.into(), Path::new(""))?;
         packer.tar.into_inner()?.finish()?.flush()?;
-        Ok(packer.totals.entries)
+        Ok((packer.totals.entries, packer.skipped))
     }
 
     fn visit_all(&mut self, directory: &File, path: &Path) -> Result<(), ArchiveError> {
-        names(directory)?.iter().try_for_each(|name| self.visit(directory, name, &path.join(name)))
+        for name in names(directory)? {
+            match self.visit(directory, &name, &path.join(&name)) {
+                Err(error) if error.has_written_nothing() => _ = self.skipped.get_or_insert(error),
+                visited => visited?,
+            }
+        }
+        Ok(())
     }
 
     fn visit(&mut self, parent: &File, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
@@ -63,6 +70,7 @@ impl<'a> Packer<'a> {
             Ok(directory) => self.visit_all(&directory, path),
             // Other steps of a workspace may remove their files at any time.
             Err(Errno::NOTDIR | Errno::LOOP | Errno::NOENT) => Ok(()),
+            Err(Errno::ACCESS) if !is_taken => Ok(()),
             Err(errno) => Err(at(errno.into())),
         }
     }
@@ -97,6 +105,16 @@ impl<'a> Packer<'a> {
             if content.limit() == 0 { Ok(()) } else { Err(EntryError::Truncated) }
         } else {
             Err(EntryError::Special)
+        }
+    }
+}
+
+impl ArchiveError {
+    fn has_written_nothing(&self) -> bool {
+        match self {
+            Self::Entry(_, EntryError::LinkLeaves(_) | EntryError::Special | EntryError::TooDeep) => true,
+            Self::Entry(_, EntryError::Io(error)) => error.kind() == io::ErrorKind::PermissionDenied,
+            _ => false,
         }
     }
 }

@@ -12,8 +12,8 @@ use super::*;
 
 fn pack(top: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    Packer::pack(top, &mut |_| Some(true), &mut bytes).map_err(|error| error.to_string())?;
-    Ok(bytes)
+    let (_, skipped) = Packer::pack(top, &mut |_| Some(true), &mut bytes).unwrap();
+    skipped.map_or(Ok(bytes), |error| Err(error.to_string()))
 }
 
 fn unpack(top: &Path, archives: &[&[u8]]) -> Result<(), String> {
@@ -65,10 +65,16 @@ fn a_link_that_may_leave_is_neither_packed_nor_unpacked() {
 }
 
 #[test]
-fn a_fifo_is_refused_without_a_wait() {
+fn a_fifo_is_refused_without_a_wait_and_other_files_are_kept() {
     let top = tempdir().unwrap();
     rustix::fs::mkfifoat(rustix::fs::CWD, top.path().join("pipe"), Mode::RWXU).unwrap();
     assert!(pack(top.path()).unwrap_err().starts_with("pipe: it is not a file"));
+
+    let (to, mut bytes) = (tempdir().unwrap(), Vec::new());
+    fs::write(top.path().join("report"), "kept").unwrap();
+    Packer::pack(top.path(), &mut |_| Some(true), &mut bytes).unwrap();
+    unpack(to.path(), &[&bytes]).unwrap();
+    assert_eq!(fs::read(to.path().join("report")).unwrap(), b"kept");
 }
 
 #[test]

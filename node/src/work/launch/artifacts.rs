@@ -51,7 +51,7 @@ pub(super) fn unpack(inputs: &[StagedInput], top: &Path) -> Result<(), TransferE
     Ok(())
 }
 
-/// If one pattern matches nothing, the files of the others are still kept.
+/// If a pattern matches nothing or a file cannot be kept, the others still are.
 pub(super) fn pack(launch: &JobLaunch, top: &Path, scratch: &Path) -> Result<(), TransferError> {
     if launch.artifacts.is_empty() {
         return Ok(());
@@ -62,6 +62,7 @@ pub(super) fn pack(launch: &JobLaunch, top: &Path, scratch: &Path) -> Result<(),
     }
     let mut selection = Selection::new(&launch.artifacts);
     write_archive(&mut selection, top, &scratch.join(PACKED))?;
+    lone_link(&launch.artifacts, top).map_or(Ok(()), |link| Err(TransferError::ThroughLink(link)))?;
     selection.unmatched.first().map_or(Ok(()), |pattern| Err(missing(pattern, top, launch.dir.is_some())))
 }
 
@@ -69,10 +70,21 @@ fn write_archive(selection: &mut Selection<'_>, top: &Path, to: &Path) -> Result
     // The node has another user. No third one can enter the scratch directory.
     let mut draft = Draft::create(to.with_extension("part"), 0o644, &[])?.ignore_umask()?;
     let mut select = |path: &Path| selection.select(&path.to_string_lossy());
-    if Packer::pack(top, &mut select, &mut draft.file)? > 0 {
+    let (entries, skipped) = Packer::pack(top, &mut select, &mut draft.file)?;
+    if entries > 0 {
         draft.rename(to)?;
     }
-    Ok(())
+    skipped.map_or(Ok(()), Err)
+}
+
+/// A pattern that names a link, whose target no pattern selects.
+fn lone_link(patterns: &[PathPattern], top: &Path) -> Option<String> {
+    let (mut selection, top) = (Selection::new(patterns), top.canonicalize().ok()?);
+    selection.unmatched.clone().iter().map(ToString::to_string).find_map(|text| {
+        let link = Some(top.join(text.trim_end_matches('/'))).filter(|path| path.is_symlink())?;
+        let target = link.canonicalize().ok()?;
+        (selection.select(target.strip_prefix(&top).ok()?.to_str()?) != Some(true)).then_some(text)
+    })
 }
 
 fn missing(pattern: &PathPattern, top: &Path, has_dir: bool) -> TransferError {
