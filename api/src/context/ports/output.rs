@@ -72,12 +72,25 @@ impl OutputPattern {
         built.map(Self::Regex).map_err(PatternError::Invalid)
     }
 
+    /// Also tries the line without its colours, as a reader sees it.
     pub fn is_match(&self, line: &str) -> bool {
+        self.is_in(line) || line.contains('\x1b') && self.is_in(&without_colours(line))
+    }
+
+    fn is_in(&self, line: &str) -> bool {
         match self {
             Self::Literal(literal) => line.contains(literal.as_str()),
             Self::Regex(regex) => regex.is_match(line),
         }
     }
+}
+
+/// Removes the control sequences of ECMA-48.
+fn without_colours(line: &str) -> String {
+    let mut parts = line.split("\x1b[");
+    let first = parts.next();
+    let rest = parts.filter_map(|part| Some(part.split_once(|c: char| ('@'..='~').contains(&c))?.1));
+    first.into_iter().chain(rest).collect()
 }
 
 /// The start of a page of output.
@@ -143,5 +156,18 @@ impl From<OutputStream> for wire::OutputStream {
             OutputStream::Stdout => Self::Stdout,
             OutputStream::Stderr => Self::Stderr,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_across_colours() {
+        let line = "\x1b[1;31m\x1b[Kerror\x1b[0m: boom";
+        let matches = ["error: boom", "^error", "31m", "errorm"]
+            .map(|text| OutputPattern::new(text).unwrap().is_match(line));
+        assert_eq!(matches, [true, true, true, false]);
     }
 }
