@@ -51,7 +51,7 @@ async fn a_long_output_arrives_whole_and_masked_until_its_machine_is_gone() {
     assert_eq!(user.done(&search).await, "1 ***\n40000 ***\n");
     cluster.worker(worker).stop().await;
     let found = user.run(&search).await;
-    assert!(found.err.contains("on node w4, which does not respond"), "{}", found.err);
+    assert!(found.code == 1 && found.err.contains("on node w4, which does not respond"), "{}", found.err);
     assert!(found.out.ends_with(" bytes were cut here]\n40000 ***\n"), "{}", found.out);
     cluster.end().await;
 }

@@ -314,7 +314,7 @@ impl Follower<'_> {
                     .await?;
                     self.steps.show(entry, &entries, console)?;
                 }
-                (_, None) => log::show(self.log, self.client, entry, self.output, console).await?,
+                (_, None) => _ = log::show(self.log, self.client, entry, self.output, console).await?,
                 (Output::Table, Some(Progress::Read)) if self.log.is_run => {
                     self.steps.show(entry, &entries, console)?;
                 }

@@ -102,8 +102,16 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     if options.output == Output::Json && log.grep.is_none() {
         return Ok(console.json(&entries)?);
     }
+    let mut is_whole = true;
     for entry in entries.iter().filter(|entry| !log.hides(entry)) {
-        show(&log, &client, entry, options.output, console).await?;
+        is_whole &= show(&log, &client, entry, options.output, console).await?;
+    }
+    if !is_whole && (log.raw || log.grep.is_some()) {
+        return Err(Failure::new(
+            Exit::Refused,
+            "a part of the output is missing",
+            "read the notes in square brackets",
+        ));
     }
     Ok(())
 }
@@ -113,19 +121,22 @@ pub(super) fn sort(entries: &mut [JobLogEntry]) {
     entries.sort_by(|a, b| (a.started_at, &a.job_id, a.try_no).cmp(&(b.started_at, &b.job_id, b.try_no)));
 }
 
-/// Shows an ended try with its output. A search leaves out the tries without a match.
+/// Shows an ended try with its output. A search leaves out the tries without a match. Returns whether the
+/// output has no gap.
 pub(super) async fn show(
     log: &Log,
     client: &Client,
     entry: &JobLogEntry,
     format: Output,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
+    let mut is_whole = true;
     let mut needs_head = format == Output::Table && !log.raw;
     if log.grep.is_none() && mem::take(&mut needs_head) {
         show_result(entry, console)?;
     }
     let show = |line: JobOutputLine| {
+        is_whole &= !line.is_note;
         if mem::take(&mut needs_head) {
             show_result(entry, console)?;
         }
@@ -135,7 +146,8 @@ pub(super) async fn show(
             Output::Table => show_line(line.stream.name(), &line.text, console),
         }
     };
-    output::of_ended(log, client, entry, &mut SeenLines::default(), show).await
+    output::of_ended(log, client, entry, &mut SeenLines::default(), show).await?;
+    Ok(is_whole)
 }
 
 /// Shows how a try ended.
