@@ -83,7 +83,7 @@ serve_project() {
 
 # Prints the ids of the processes on the machine of the row that launch containers for the request $1.
 launchers() {
-  # shellcheck disable=SC2016 # for the shell there
+  # shellcheck disable=SC2016,SC2153 # for the shell there; table.rs sets MACHINE
   on "$MACHINE" sh -c 'for p in $(grep -lx capstan-launch /proc/[0-9]*/comm | cut -d/ -f3); do
     if grep -qz "^CAPSTAN_REQUEST_ID=$0" "/proc/$p/environ"; then echo "$p"; fi; done 2>/dev/null' "$1"
 }

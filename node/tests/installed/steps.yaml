@@ -80,6 +80,13 @@ steps:
 #$ prints 2 grep -c start "$DIR/starts"
 #$ capstan volume rm "$ID" --yes
 
+--- # read-only, needs an image
+steps:
+  write:
+    volumes: [{host: /run/shared/$ID, path: $TOPhost, read_only: true}]
+    run: touch $TOPhost/new
+#$ fails 'Read-only file system' start
+
 --- # artifacts
 steps:
   build:
