@@ -376,12 +376,17 @@ impl Guardian {
     }
 
     fn has_lease(&self) -> bool {
-        self.lease.permits(self.now()) || mutant!("lease-ignored")
+        self.lease.permits(self.now()) || ignores_lease()
     }
 
     fn now(&self) -> BootTime {
         BootTime(0).after(self.post.clock.monotonic())
     }
+}
+
+/// A planted bug: processes start and run without a lease.
+fn ignores_lease() -> bool {
+    mutant!("lease-ignored")
 }
 
 /// A planted bug: processes survive their node, and its next incarnation does not wait for their end.

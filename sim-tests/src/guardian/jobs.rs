@@ -14,7 +14,9 @@ use capstan_raft_store::ports::Clock;
 use rand::RngExt;
 use tokio::time::Instant;
 
-use super::{Guardian, HEED_MAX, KILLED_MAX, Post, SIGKILL, SIGTERM, START_MAX, launcher, program};
+use super::{
+    Guardian, HEED_MAX, KILLED_MAX, Post, SIGKILL, SIGTERM, START_MAX, ignores_lease, launcher, program,
+};
 use crate::processes::Process;
 
 /// A process that has not ended.
@@ -112,7 +114,7 @@ impl Guardian {
         let now = self.now();
         for (key, child) in self.register.all_running_mut().filter(|(_, child)| !child.is_condemned()) {
             let is_kept = self.kept.contains(&key);
-            let is_ignored = if is_kept { mutant!("grace-never-ends") } else { mutant!("lease-ignored") };
+            let is_ignored = if is_kept { mutant!("grace-never-ends") } else { ignores_lease() };
             let is_late = self.kept.deadline(&key, &self.lease).is_some_and(|at| at <= now) && !is_ignored;
             sometimes!("a lease ends while processes run", is_late && !is_kept);
             sometimes!("a guardian kills a step at the end of its grace period", is_late && is_kept);
