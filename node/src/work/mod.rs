@@ -4,13 +4,14 @@
 //! * [`cell`]: all instances and tasks. [`instance`]: one of them. [`exec`]: commands in it.
 //! * [`launch`]: the secrets, files and outputs of a program. [`images`]: images and their networks.
 //! * [`helper`]: how the node talks to processes of its own binary. `internal`: their entry point.
-//! * [`usage_history`]: CPU and memory in the last hour.
+//! * [`usage_history`]: CPU and memory in the last hour. `http_check`: the GET of a health check.
 
 pub mod cache_store;
 pub mod cell;
 pub mod exec;
 pub mod executor;
 pub mod helper;
+mod http_check;
 pub mod images;
 pub mod instance;
 mod internal;

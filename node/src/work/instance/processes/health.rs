@@ -6,18 +6,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
-    net::TcpStream,
-    time::timeout,
-};
+use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 
-use crate::work::instance::driver::DriverError;
+use crate::work::{http_check::status_of, instance::driver::DriverError};
 
-/// The most bytes that a check reads of a response.
-const ANSWER_BYTES_MAX: u64 = 64 * 1024;
-/// The time for the rest of a response after its status.
-const REST_MAX: Duration = Duration::from_millis(100);
 /// The time for a relay to find out that no process listens inside.
 const RESET_MAX: Duration = Duration::from_millis(250);
 
@@ -64,51 +56,11 @@ async fn get(addresses: &[SocketAddr], path: &str) -> io::Result<u16> {
     status_of(stream, &host, path).await
 }
 
-/// Sends a GET over an open connection.
-pub(crate) async fn status_of(mut stream: TcpStream, host: &str, path: &str) -> io::Result<u16> {
-    let agent = concat!("capstan/", env!("CARGO_PKG_VERSION"));
-    let request =
-        format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {agent}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = BufReader::new(stream.take(ANSWER_BYTES_MAX));
-    let status = final_status(&mut answer).await?;
-    // Some servers log an error if a caller leaves before the end.
-    let _ = timeout(REST_MAX, tokio::io::copy(&mut answer, &mut tokio::io::sink())).await;
-    Ok(status)
-}
-
-/// Reads up to the status of the final response. Interim responses with a status below 200 may come before it.
-async fn final_status(answer: &mut (impl AsyncBufRead + Unpin)) -> io::Result<u16> {
-    loop {
-        let line = read_line(answer).await?;
-        let status = status_in(&line).ok_or_else(|| io::Error::other("the answer is not HTTP"))?;
-        if status >= 200 {
-            return Ok(status);
-        }
-        while !read_line(answer).await?.is_empty() {}
-    }
-}
-
-/// Reads a line, and returns it without its end.
-async fn read_line(answer: &mut (impl AsyncBufRead + Unpin)) -> io::Result<String> {
-    let mut line = Vec::new();
-    answer.read_until(b'\n', &mut line).await?;
-    if !line.ends_with(b"\n") {
-        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection ended before an answer"));
-    }
-    Ok(String::from_utf8_lossy(&line).trim_end().to_owned())
-}
-
-/// The status in a line such as `HTTP/1.1 200 OK`.
-fn status_in(line: &str) -> Option<u16> {
-    line.strip_prefix("HTTP/")?.split(' ').nth(1)?.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
 
-    use tokio::{net::TcpListener, task::JoinHandle};
+    use tokio::{io::AsyncWriteExt, net::TcpListener, task::JoinHandle};
 
     use super::*;
 

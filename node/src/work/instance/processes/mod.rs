@@ -14,7 +14,7 @@ mod contents;
 mod downloads;
 mod files;
 mod folders;
-pub(crate) mod health;
+mod health;
 mod kept;
 mod network;
 mod pull;

@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::{ServiceError, ServiceLaunch, container::command, exit_code};
-use crate::work::instance::processes::health::status_of;
+use crate::work::http_check::status_of;
 
 /// The time between two attempts of a check.
 const PAUSE: Duration = Duration::from_millis(200);
