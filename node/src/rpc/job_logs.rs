@@ -1,34 +1,19 @@
-//! The logs of tries in the files of a machine: reads them, and removes those of deleted requests.
+//! The logs of tries in the files of this machine.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, io, time::Duration};
 
-use capstan_api::ports::{JobOutputPiece, ReadJobLog};
-use capstan_guardian::{client::Client, logs::LogDirectory, protocol::OutputPlace};
-use capstan_model::{
-    ids::{Incarnation, NodeId, RequestId},
-    machine::versions,
-    requests::archive,
+use capstan_api::ports::{JobOutputPiece, OutputStream, ReadJobLog};
+use capstan_guardian::{
+    client::Client,
+    logs::LogDirectory,
+    output::Stream,
+    protocol::{OutputPiece, OutputPlace},
 };
-use capstan_raft_store::handle::{ClusterHandle, Consistency};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
-
-use super::{job_output::piece, tries::AllTries};
-use crate::net::calls::PRUNE_JOB_LOGS;
+use capstan_model::ids::RequestId;
+use tokio::task::spawn_blocking;
 
 /// The time limit of a call about logs, which may wait for a disk.
 pub(super) const LOG_CALL_MAX: Duration = Duration::from_secs(5);
-/// A machine is pruned after its start, and then at this interval.
-const PRUNE_EVERY: Duration = Duration::from_secs(10 * 60);
-/// The time between two checks for machines that are due.
-const POLL_EVERY: Duration = Duration::from_secs(5);
 /// The most requests that a machine lists. They are its oldest, which the cluster deletes first.
 const LISTED_MAX: usize = 4_096;
 
@@ -59,60 +44,10 @@ impl JobLogs {
     }
 }
 
-impl AllTries {
-    /// While this server leads, prunes all machines, because a worker does not know the archive. Never returns.
-    pub(crate) async fn prune_logs(self: Arc<Self>, cluster: ClusterHandle) {
-        let mut pruned_at = BTreeMap::<Incarnation, Instant>::new();
-        loop {
-            sleep(POLL_EVERY).await;
-            pruned_at.retain(|_, at| at.elapsed() < PRUNE_EVERY);
-            if cluster.leadership().borrow().is_none() {
-                continue;
-            }
-            let mut due = machines_with_logs(&cluster);
-            due.retain(|machine| !pruned_at.contains_key(machine));
-            for machine in due {
-                if self.prune_machine(&cluster, machine.node).await.is_some() {
-                    pruned_at.insert(machine, Instant::now());
-                }
-            }
-        }
-    }
-
-    /// `None` if the machine or a majority does not respond.
-    async fn prune_machine(&self, cluster: &ClusterHandle, node: NodeId) -> Option<()> {
-        let mut requests = self.prune(node, BTreeSet::new()).await?;
-        if requests.is_empty() {
-            return Some(());
-        }
-        // This read begins after the list, so it knows every request that had started a try.
-        let view = cluster.read(Consistency::Linearizable).await.ok()?;
-        let deleted = spawn_blocking(move || {
-            requests.retain(|request| !archive::has_tries(view.state(), &view, *request));
-            requests
-        });
-        let deleted = deleted.await.ok()?;
-        self.prune(node, deleted).await.map(drop)
-    }
-
-    async fn prune(&self, node: NodeId, deleted: BTreeSet<RequestId>) -> Option<BTreeSet<RequestId>> {
-        let pruned = if node == self.me {
-            self.own.logs.clone().prune(deleted).await.map_err(|error| error.to_string())
-        } else {
-            PRUNE_JOB_LOGS.call(&*self.transport, node, &deleted, LOG_CALL_MAX).await.ok()?
-        };
-        let pruned = pruned.inspect_err(
-            |error| tracing::warn!(%node, %error, "cannot remove the output of deleted requests"),
-        );
-        Some(pruned.unwrap_or_default())
-    }
-}
-
-fn machines_with_logs(cluster: &ClusterHandle) -> Vec<Incarnation> {
-    let view = cluster.view();
-    let state = view.state();
-    let all = state.nodes.keys().copied().chain(state.workers.iter().map(|(node, _)| node));
-    let records =
-        all.filter(|node| state.allows_on(*node, versions::V5)).filter_map(|node| state.record(node));
-    records.filter(|record| !record.lost).map(|record| record.incarnation).collect()
+pub(super) fn piece(OutputPiece { at, stream, start, bytes }: OutputPiece) -> JobOutputPiece {
+    let stream = match stream {
+        Stream::Stdout => OutputStream::Stdout,
+        Stream::Stderr => OutputStream::Stderr,
+    };
+    JobOutputPiece { at, stream, start, bytes: bytes.into() }
 }

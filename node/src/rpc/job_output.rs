@@ -3,15 +3,12 @@
 
 use std::time::Duration;
 
-use capstan_api::ports::{
-    JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobLog, ReadJobOutput,
-};
-use capstan_guardian::output::Stream;
+use capstan_api::ports::{JobOutput, JobOutputPiece, JobOutputRead, OutputError, ReadJobLog, ReadJobOutput};
 use capstan_model::ids::NodeId;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt, ready};
 
 use super::{
-    job_logs::LOG_CALL_MAX,
+    job_logs::{LOG_CALL_MAX, piece},
     tries::{AllTries, Tries, TryList},
 };
 use crate::{
@@ -19,7 +16,7 @@ use crate::{
         calls::{READ_JOB_LOG, READ_JOB_OUTPUT},
         link::Link,
     },
-    work::executor::{OutputPiece, OutputPlace, TryKey},
+    work::executor::{OutputPlace, TryKey},
 };
 
 /// The time limit of a call to another node.
@@ -84,12 +81,4 @@ impl JobOutput for AllTries {
         let call = READ_JOB_LOG.call(&*self.transport, node, &selection, LOG_CALL_MAX);
         call.map(move |reply| reply.map_err(|error| error.for_output(node))?.map_err(unreadable)).boxed()
     }
-}
-
-pub(super) fn piece(OutputPiece { at, stream, start, bytes }: OutputPiece) -> JobOutputPiece {
-    let stream = match stream {
-        Stream::Stdout => OutputStream::Stdout,
-        Stream::Stderr => OutputStream::Stderr,
-    };
-    JobOutputPiece { at, stream, start, bytes: bytes.into() }
 }

@@ -1,0 +1,84 @@
+//! Removes the logs of deleted requests from all machines.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use capstan_model::{
+    ids::{Incarnation, NodeId, RequestId},
+    machine::versions,
+    requests::archive,
+};
+use capstan_raft_store::handle::{ClusterHandle, Consistency};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+use super::{job_logs::LOG_CALL_MAX, tries::AllTries};
+use crate::net::calls::PRUNE_JOB_LOGS;
+
+/// A machine is pruned after its start, and then at this interval.
+const PRUNE_EVERY: Duration = Duration::from_secs(10 * 60);
+/// The time between two checks for machines that are due.
+const POLL_EVERY: Duration = Duration::from_secs(5);
+
+impl AllTries {
+    /// While this server leads, prunes all machines, because a worker does not know the archive. Never returns.
+    pub(crate) async fn prune_logs(self: Arc<Self>, cluster: ClusterHandle) {
+        let mut pruned_at = BTreeMap::<Incarnation, Instant>::new();
+        loop {
+            sleep(POLL_EVERY).await;
+            pruned_at.retain(|_, at| at.elapsed() < PRUNE_EVERY);
+            if cluster.leadership().borrow().is_none() {
+                continue;
+            }
+            let mut due = machines_with_logs(&cluster);
+            due.retain(|machine| !pruned_at.contains_key(machine));
+            for machine in due {
+                if self.prune_machine(&cluster, machine.node).await.is_some() {
+                    pruned_at.insert(machine, Instant::now());
+                }
+            }
+        }
+    }
+
+    /// `None` if the machine or a majority does not respond.
+    async fn prune_machine(&self, cluster: &ClusterHandle, node: NodeId) -> Option<()> {
+        let mut requests = self.prune(node, BTreeSet::new()).await?;
+        if requests.is_empty() {
+            return Some(());
+        }
+        // This read begins after the list, so it knows every request that had started a try.
+        let view = cluster.read(Consistency::Linearizable).await.ok()?;
+        let deleted = spawn_blocking(move || {
+            requests.retain(|request| !archive::has_tries(view.state(), &view, *request));
+            requests
+        });
+        let deleted = deleted.await.ok()?;
+        self.prune(node, deleted).await.map(drop)
+    }
+
+    async fn prune(&self, node: NodeId, deleted: BTreeSet<RequestId>) -> Option<BTreeSet<RequestId>> {
+        let pruned = if node == self.me {
+            self.own.logs.clone().prune(deleted).await.map_err(|error| error.to_string())
+        } else {
+            PRUNE_JOB_LOGS.call(&*self.transport, node, &deleted, LOG_CALL_MAX).await.ok()?
+        };
+        let pruned = pruned.inspect_err(
+            |error| tracing::warn!(%node, %error, "cannot remove the output of deleted requests"),
+        );
+        Some(pruned.unwrap_or_default())
+    }
+}
+
+fn machines_with_logs(cluster: &ClusterHandle) -> Vec<Incarnation> {
+    let view = cluster.view();
+    let state = view.state();
+    let all = state.nodes.keys().copied().chain(state.workers.iter().map(|(node, _)| node));
+    let records =
+        all.filter(|node| state.allows_on(*node, versions::V5)).filter_map(|node| state.record(node));
+    records.filter(|record| !record.lost).map(|record| record.incarnation).collect()
+}
