@@ -147,8 +147,9 @@ pub(crate) async fn build_in_time(
 ) -> Result<Built, InputError> {
     let wait_max = CREATE_WAIT_MAX;
     let Versioned { specs, version } = in_use;
-    let state = parts.cluster.view().state().clone();
-    let built = build(&*parts.job_types, &parts.entropy, specs, (kind, args), &state);
+    // Both are large, and each caller would copy them as a part of its own future.
+    let state = Box::new(parts.cluster.view().state().clone());
+    let built = Box::pin(build(&*parts.job_types, &parts.entropy, specs, (kind, args), &state));
     let built = timeout_at(started + wait_max, built).await;
     let built = built.map_err(|_| InputError::CreateTimeout { wait_max })??;
     Ok(Built { specs: version, ..built })
