@@ -7,7 +7,7 @@
 
 mod reader;
 
-use postcard::ser_flavors::Size;
+use postcard::ser_flavors::{Flavor, Size};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Begins a tagged value. A positional one begins with the number of its form, which is small.
@@ -35,9 +35,32 @@ pub fn encode<V: Serialize>(value: &V) -> Vec<u8> {
 /// As [`encode`], but replaces the content of a buffer.
 pub(crate) fn encode_into<V: Serialize>(buffer: &mut Vec<u8>, value: &V) {
     buffer.clear();
-    // `to_extend` would call a function for each byte.
-    if postcard::to_io(value, &mut *buffer).is_err() {
+    if postcard::serialize_with_flavor(value, Appending(&mut *buffer)).is_err() {
         *buffer = tagged(value);
+    }
+}
+
+/// `to_extend` would call a function for each byte of a string, and `to_io` would call `memcpy` for a single byte.
+struct Appending<'a>(&'a mut Vec<u8>);
+
+impl Flavor for Appending<'_> {
+    type Output = ();
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        match bytes {
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
     }
 }
 
