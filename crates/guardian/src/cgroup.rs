@@ -1,4 +1,4 @@
-//! Control groups, which limit the memory and the processor time of instances and jobs.
+//! The cgroups that limit the memory and the CPU time of instances and jobs.
 //!
 //! With version 2 the node must be alone in its group, as with `Delegate=yes` in a systemd unit, or be in the
 //! root group. With version 1 it must be able to write below its own `memory` and `cpu` groups. Otherwise

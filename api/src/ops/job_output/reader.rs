@@ -212,7 +212,7 @@ impl Reader {
         if tail.has_ended() { Looked::Ended } else { Looked::Open }
     }
 
-    /// A limit applies only to the lines that exist at the first look.
+    /// A limit applies only to the lines that exist at the first poll.
     fn take_line_limit(&mut self) -> Option<usize> {
         let Reach::LastLines(count) = self.reach else { return None };
         self.reach = Reach::Whole;

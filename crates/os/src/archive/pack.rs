@@ -26,7 +26,7 @@ pub struct Packer<'a> {
 
 impl<'a> Packer<'a> {
     /// Returns the number of entries, and the error of the first one that was left out. `select` says whether a
-    /// relative path belongs into the archive; `None` if nothing below it does either.
+    /// relative path belongs in the archive; `None` if nothing below it does either.
     ///
     /// # Errors
     /// The bytes so far are then worthless.
