@@ -1,0 +1,119 @@
+//! Creates workspaces, and removes the directories that work no longer needs.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use capstan_guardian::scratch;
+use capstan_model::{ids::RequestId, requests::command::TryEnd};
+use capstan_raft_store::engine::Space;
+use futures::future::{BoxFuture, FutureExt};
+use nix::sys::statvfs::statvfs;
+use tokio::{sync::OnceCell, task::spawn_blocking};
+
+use super::Shared;
+use crate::work::executor::{ProcessKey, StartSpec};
+
+/// The name of a workspace in its scratch directory.
+const WORKSPACE: &str = "workspace";
+/// With the id of its request, this is the name of that directory once the workspace exists.
+const WORKSPACE_PREFIX: &str = "workspace-";
+
+impl Shared {
+    pub(super) fn workspace(self: &Arc<Self>, request: RequestId) -> BoxFuture<'static, io::Result<String>> {
+        let shared = Arc::clone(self);
+        let cell = Arc::clone(shared.known().workspaces.entry(request).or_default());
+        async move {
+            let folder = cell.get_or_try_init(|| shared.make_workspace(request)).await;
+            let folder = folder.map_err(|error| {
+                io::Error::new(error.kind(), format!("cannot make the workspace: {error}"))
+            })?;
+            std::path::absolute(folder.join(WORKSPACE)).map(|path| path.display().to_string())
+        }
+        .boxed()
+    }
+
+    /// Only a process can make a directory that belongs to the user of the work. So a workspace begins in the scratch
+    /// directory of a call. This gets its final name last, and the next incarnation finds no half-made workspace.
+    async fn make_workspace(self: Arc<Self>, request: RequestId) -> io::Result<PathBuf> {
+        let args = ["-m", "700", WORKSPACE].map(str::to_owned).into();
+        let spec = StartSpec { args, ..StartSpec::new(ProcessKey::Call(0), "mkdir") };
+        let call = Arc::clone(&self).call(spec, Duration::from_secs(10), true);
+        let (key, outcome) = call.await.map_err(io::Error::other)?;
+        let draft = scratch::folder(self.jobs_in(), &key);
+        let made = spawn_blocking(move || {
+            if outcome.end != TryEnd::Complete {
+                return Err(io::Error::other(outcome.error.to_string()));
+            }
+            // The directory of an ended call belongs to the node again, and work has to pass through it.
+            fs::set_permissions(&draft, Permissions::from_mode(0o711))?;
+            let folder = draft.with_file_name(format!("{WORKSPACE_PREFIX}{request}"));
+            fs::rename(draft, &folder).map(|()| folder)
+        });
+        let made = made.await;
+        self.discard(key);
+        made.map_err(io::Error::other)?
+    }
+
+    pub(super) fn keep_workspaces(self: &Arc<Self>, is_kept: &dyn Fn(RequestId) -> bool) {
+        // One that a caller still holds may not have its directory yet.
+        let is_over =
+            |request: &RequestId, cell: &mut Arc<_>| !is_kept(*request) && Arc::strong_count(cell) == 1;
+        let ended: Vec<_> = self.known().workspaces.extract_if(.., is_over).collect();
+        for folder in ended.iter().filter_map(|(_, cell)| cell.get().cloned()) {
+            let shared = Arc::clone(self);
+            spawn_blocking(move || shared.remove_folder(&folder));
+        }
+    }
+
+    /// Keeps the directories of `tries`, and the workspaces if the guardian is the same. Removes all others. Blocks.
+    pub(super) fn inherit_directories(&self, tries: &BTreeSet<String>, is_continued: bool) {
+        let root = scratch::root(self.jobs_in());
+        // Listed first, because a removal may rename a directory.
+        let paths: Vec<_> = fs::read_dir(root).into_iter().flatten().flatten().map(|it| it.path()).collect();
+        for path in paths {
+            let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
+            match name.strip_prefix(WORKSPACE_PREFIX).and_then(|id| id.parse().ok()) {
+                Some(request) if is_continued => {
+                    self.known().workspaces.insert(request, Arc::new(OnceCell::from(path)));
+                }
+                _ if tries.contains(name) => {}
+                _ => self.remove_folder(&path),
+            }
+        }
+    }
+
+    /// Blocks, but never waits for the guardian: [`Self::follow`] would not read its reply meanwhile.
+    pub(super) fn remove_folder(&self, folder: &Path) {
+        let removed = match self.images.get() {
+            None => self.client.remove(folder),
+            Some(images) => self.client.remove_or_rename(folder).map(|renamed| {
+                if let Some(renamed) = renamed {
+                    tokio::spawn(Arc::clone(images).discard(renamed));
+                }
+            }),
+        };
+        if let Err(error) = removed {
+            tracing::warn!(folder = %folder.display(), %error, "cannot remove a scratch directory");
+        }
+    }
+}
+
+/// The room on the file system of a directory; `None` if it cannot be read.
+pub(crate) async fn space_at(directory: PathBuf) -> Option<Space> {
+    spawn_blocking(move || space_of(&directory)).await.ok()?
+}
+
+pub(crate) fn space_of(directory: &Path) -> Option<Space> {
+    let stat = statvfs(directory).ok()?;
+    Some(Space {
+        free: stat.blocks_available().saturating_mul(stat.fragment_size()),
+        total: stat.blocks().saturating_mul(stat.fragment_size()),
+    })
+}

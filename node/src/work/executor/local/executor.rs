@@ -1,0 +1,137 @@
+//! [`HostExecutor`] as the actors see it.
+
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
+
+use capstan_guardian::scratch;
+use capstan_model::{
+    blobs::BlobId,
+    ids::{Incarnation, RequestId},
+};
+use capstan_raft_store::engine::Space;
+use futures::future::{BoxFuture, FutureExt};
+use tokio::{sync::broadcast, task::spawn_blocking};
+
+use super::{HostExecutor, space_at};
+use crate::{
+    net::blobs::BlobSource,
+    work::executor::{
+        BootTime, ExecEvent, Executor, GuardianGone, Inheritance, Outcome, OutputPiece, OutputPlace,
+        ProcessKey, Registered, StartRefused, StartSpec, Started, TryKey,
+        artifacts::{self, ArtifactError, Chunks},
+        result_file,
+    },
+};
+
+impl Executor for HostExecutor {
+    fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>> {
+        let shared = Arc::clone(&self.shared);
+        async move { shared.begin(incarnation, false).await }.boxed()
+    }
+
+    fn inheritance(&self) -> Inheritance {
+        self.shared.known().inheritance.clone()
+    }
+
+    fn adopt(&self, keys: Vec<ProcessKey>) {
+        self.shared.client.adopt(keys);
+    }
+
+    fn is_traced(&self) -> bool {
+        self.is_traced
+    }
+
+    fn lacks_space(&self) -> BoxFuture<'static, bool> {
+        let Some(work) = self.work_directory() else { return async { false }.boxed() };
+        space_at(work.to_owned()).map(|space| space.is_some_and(Space::is_low)).boxed()
+    }
+
+    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>> {
+        Arc::clone(&self.shared).start(spec).boxed()
+    }
+
+    fn stop(&self, key: ProcessKey, grace: Duration) {
+        self.shared.client.stop(key, grace);
+    }
+
+    fn forget(&self, key: ProcessKey) {
+        if self.shared.known().ended.remove(&key).is_some() {
+            self.shared.discard(key);
+        }
+    }
+
+    fn register(&self) -> BoxFuture<'static, Result<Vec<Registered>, GuardianGone>> {
+        let shared = Arc::clone(&self.shared);
+        async move {
+            let entries = shared.client.register().await?;
+            Ok(shared.known().standing_of(entries))
+        }
+        .boxed()
+    }
+
+    fn status(&self, key: ProcessKey) -> BoxFuture<'static, Option<String>> {
+        let paths = scratch::status_files(self.shared.jobs_in(), &key);
+        let read = move || paths.iter().rev().find_map(|path| result_file::last_status(path).ok().flatten());
+        async move { spawn_blocking(read).await.ok().flatten() }.boxed()
+    }
+
+    fn output(&self, key: ProcessKey, after: OutputPlace) -> BoxFuture<'static, Vec<OutputPiece>> {
+        let shared = Arc::clone(&self.shared);
+        async move {
+            match shared.client.output(key, after).await {
+                Ok(Some(pieces)) => pieces,
+                // If the process has ended, this node has noted its outcome before this response.
+                Ok(None) | Err(GuardianGone) => shared.known().rest_of(key, after),
+            }
+        }
+        .boxed()
+    }
+
+    fn call(
+        &self,
+        spec: StartSpec,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<Arc<Outcome>, StartRefused>> {
+        Arc::clone(&self.shared).call(spec, deadline, false).map(|called| Ok(called?.1)).boxed()
+    }
+
+    fn workspace(&self, request: RequestId) -> BoxFuture<'static, io::Result<String>> {
+        self.shared.workspace(request)
+    }
+
+    fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool) {
+        self.shared.keep_workspaces(is_kept);
+    }
+
+    fn stage_input(
+        &self,
+        key: TryKey,
+        blob: BlobId,
+        chunks: Chunks,
+    ) -> BoxFuture<'static, Result<PathBuf, ArtifactError>> {
+        self.shared.known().staged.insert(key);
+        artifacts::stage(artifacts::inputs_folder(self.shared.jobs_in(), key), blob, chunks).boxed()
+    }
+
+    fn keep_inputs(&self, is_kept: &dyn Fn(TryKey) -> bool) {
+        for key in self.shared.known().staged.extract_if(.., |key| !is_kept(*key)) {
+            let shared = Arc::clone(&self.shared);
+            spawn_blocking(move || shared.remove_folder(&artifacts::inputs_folder(shared.jobs_in(), key)));
+        }
+    }
+
+    fn packed_artifacts(
+        &self,
+        key: TryKey,
+    ) -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>> {
+        let scratch = scratch::folder(self.shared.jobs_in(), &ProcessKey::Try(key));
+        async { Ok(Arc::new(artifacts::open_packed(scratch).await?) as Arc<dyn BlobSource>) }.boxed()
+    }
+
+    fn renew_lease(&self, until: BootTime) {
+        self.shared.client.renew_lease(until);
+    }
+
+    fn events(&self) -> broadcast::Receiver<ExecEvent> {
+        self.shared.events.subscribe()
+    }
+}

@@ -1,0 +1,144 @@
+//! Starts processes, and remembers each until its end is acknowledged.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use capstan_guardian::{
+    captured::Captured,
+    output::Stream,
+    protocol::{Inheritance, Origin, Stage, StartAnswer},
+    scratch,
+};
+use capstan_model::ids::{Incarnation, NodeId, RequestId};
+use tokio::{
+    sync::{OnceCell, oneshot},
+    task::spawn_blocking,
+};
+
+use super::Shared;
+use crate::work::executor::{
+    GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered, Standing, StartRefused,
+    StartSpec, Started, TryKey,
+};
+
+/// The processes of this incarnation.
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    pub(super) node: NodeId,
+    /// Until then, the data directory and its processes may belong to another node.
+    pub(super) has_begun: bool,
+    /// Each with whether its scratch directory stays.
+    pub(super) calls: BTreeMap<ProcessKey, (oneshot::Sender<Arc<Outcome>>, bool)>,
+    /// Every process that has not ended, with the words for its outcome.
+    pub(super) started: BTreeMap<ProcessKey, Origin>,
+    pub(super) ended: BTreeMap<ProcessKey, Arc<Outcome>>,
+    /// The tries with a directory of inputs.
+    pub(super) staged: BTreeSet<TryKey>,
+    /// The ended tries whose scratch directories are gone.
+    pub(super) removed: BTreeSet<ProcessKey>,
+    /// The directory around each workspace.
+    pub(super) workspaces: BTreeMap<RequestId, Arc<OnceCell<PathBuf>>>,
+    pub(super) inheritance: Inheritance,
+}
+
+impl Shared {
+    pub(super) async fn begin(&self, incarnation: Incarnation, keeps: bool) -> Result<(), GuardianGone> {
+        self.known().node = incarnation.node;
+        self.known().has_begun = true;
+        self.client.begin(incarnation, keeps).await
+    }
+
+    /// With `keeps_folder`, the caller has to [discard](Self::discard) the key.
+    pub(super) async fn call(
+        self: Arc<Self>,
+        mut spec: StartSpec,
+        deadline: Duration,
+        keeps_folder: bool,
+    ) -> Result<(ProcessKey, Arc<Outcome>), StartRefused> {
+        let key = ProcessKey::Call(self.calls.fetch_add(1, Ordering::Relaxed));
+        (spec.key, spec.deadline) = (key, Some(deadline));
+        let (sender, receiver) = oneshot::channel();
+        self.known().calls.insert(key, (sender, keeps_folder));
+        if let Err(refused) = Arc::clone(&self).start(spec).await {
+            self.known().calls.remove(&key);
+            return Err(refused);
+        }
+        receiver.await.map(|outcome| (key, outcome)).map_err(|_| match self.client.is_gone() {
+            true => StartRefused::Gone(GuardianGone),
+            false => StartRefused::NotBegun,
+        })
+    }
+
+    pub(super) async fn start(self: Arc<Self>, spec: StartSpec) -> Result<Started, StartRefused> {
+        let (key, origin) = (spec.key, spec.origin());
+        let answer = self.client.start(spec)?;
+        // Before the response: the end may come first.
+        self.known().started.entry(key).or_insert(origin);
+        let answer = answer.await?;
+        self.known().started_as(key, answer)
+    }
+
+    /// Removes an ended process from the guardian's register and from the disk.
+    pub(super) fn discard(self: &Arc<Self>, key: ProcessKey) {
+        self.client.forget(key);
+        if self.known().removed.remove(&key) {
+            return;
+        }
+        let (folder, shared) = (scratch::folder(self.jobs_in(), &key), Arc::clone(self));
+        spawn_blocking(move || shared.remove_folder(&folder));
+    }
+}
+
+impl Known {
+    fn started_as(&mut self, key: ProcessKey, answer: StartAnswer) -> Result<Started, StartRefused> {
+        let refused = match answer {
+            StartAnswer::Started => return Ok(Started::Now),
+            StartAnswer::Registered(Stage::Running) => return Ok(Started::Before(Standing::Running)),
+            StartAnswer::Registered(Stage::Ended) => match self.ended.get(&key) {
+                Some(outcome) => {
+                    self.started.remove(&key);
+                    return Ok(Started::Before(Standing::Ended(Arc::clone(outcome))));
+                }
+                // It was acknowledged in the meantime.
+                None => StartRefused::Settled { key },
+            },
+            StartAnswer::Settled => StartRefused::Settled { key },
+            StartAnswer::NotBegun => StartRefused::NotBegun,
+            StartAnswer::LeaseOver => StartRefused::LeaseOver,
+            StartAnswer::EarlierProcessesAlive => StartRefused::EarlierProcessesAlive,
+        };
+        self.started.remove(&key);
+        Err(refused)
+    }
+
+    /// The output of an ended process after a place. All of it has the time of the end.
+    pub(super) fn rest_of(&self, key: ProcessKey, after: OutputPlace) -> Vec<OutputPiece> {
+        let Some(outcome) = self.ended.get(&key) else { return Vec::new() };
+        let rest = |stream, captured: &Captured, after: u64| {
+            let start = after.max(captured.dropped);
+            let skipped = usize::try_from(start - captured.dropped).ok()?;
+            let bytes = captured.bytes.get(skipped..).filter(|bytes| !bytes.is_empty())?.to_vec();
+            Some(OutputPiece { at: outcome.finished_at, stream, start, bytes })
+        };
+        let stdout = rest(Stream::Stdout, &outcome.stdout, after.stdout);
+        stdout.into_iter().chain(rest(Stream::Stderr, &outcome.stderr, after.stderr)).collect()
+    }
+
+    /// Joins the list of the guardian with the outcomes. Omits calls, and ends that were acknowledged
+    /// meanwhile.
+    pub(super) fn standing_of(&self, entries: Vec<(ProcessKey, Stage)>) -> Vec<Registered> {
+        let tries = entries.into_iter().filter(|(key, _)| matches!(key, ProcessKey::Try(_)));
+        let standing = |(key, stage)| {
+            let standing = match stage {
+                Stage::Running => Standing::Running,
+                Stage::Ended => Standing::Ended(Arc::clone(self.ended.get(&key)?)),
+            };
+            Some(Registered { key, standing })
+        };
+        tries.filter_map(standing).collect()
+    }
+}

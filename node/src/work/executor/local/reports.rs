@@ -1,0 +1,103 @@
+//! Handles the reports of the guardian: the start of an incarnation, the end of a process, and its own end.
+
+use std::{collections::BTreeSet, io, sync::Arc};
+
+use capstan_guardian::{
+    client::{Report, Reports},
+    kill_marked,
+    protocol::{EndReport, Inheritance},
+    scratch,
+};
+use tokio::task::spawn_blocking;
+
+use super::{Known, Shared};
+use crate::work::executor::{ExecEvent, Outcome, ProcessKey, outcome::Context, result_file};
+
+impl Shared {
+    /// Handles every report of the guardian until it is gone.
+    pub(super) async fn follow(self: Arc<Self>, mut reports: Reports) {
+        loop {
+            match reports.next().await {
+                Ok(Some(Report::Begun(inheritance))) => self.inherit(inheritance).await,
+                Ok(Some(Report::Ended { key, report })) => self.note_end(key, report).await,
+                Ok(None) => break,
+                Err(error) => {
+                    tracing::error!("{error}");
+                    break;
+                }
+            }
+        }
+        self.guardian_gone(reports).await;
+    }
+
+    /// Forgets the jobs of earlier incarnations that the guardian has killed, and removes their directories. Jobs of
+    /// this incarnation start after that.
+    async fn inherit(self: &Arc<Self>, inheritance: Inheritance) {
+        let tries: BTreeSet<String> = inheritance.tries.keys().map(ProcessKey::to_string).collect();
+        let is_continued = inheritance.is_continued;
+        {
+            let mut known = self.known();
+            let (node, has_begun, started) = (known.node, known.has_begun, inheritance.tries.clone());
+            let staged = inheritance.try_keys().collect();
+            *known = Known { node, staged, has_begun, started, inheritance, ..Known::default() };
+        }
+        let shared = Arc::clone(self);
+        // Removing a directory does not panic.
+        let _ = spawn_blocking(move || shared.inherit_directories(&tries, is_continued)).await;
+    }
+
+    async fn note_end(self: &Arc<Self>, key: ProcessKey, report: EndReport) {
+        let result = if report.is_scratch_removed {
+            self.known().removed.insert(key);
+            Ok(None)
+        } else {
+            let path = scratch::result_file(self.jobs_in(), &key);
+            spawn_blocking(move || result_file::read(&path)).await.expect("reading a result does not panic")
+        };
+        let (outcome, call) = {
+            let mut known = self.known();
+            let origin = known.started.remove(&key).unwrap_or_default();
+            let context =
+                Context { node: known.node, program: &origin.program, directory: &origin.directory };
+            let outcome = Arc::new(Outcome::decide(&context, report, result));
+            if matches!(key, ProcessKey::Try(_)) {
+                known.ended.insert(key, Arc::clone(&outcome));
+            }
+            (outcome, known.calls.remove(&key))
+        };
+        match key {
+            ProcessKey::Try(_) => {
+                // Without a receiver nothing is lost: new receivers read the register first.
+                let _ = self.events.send(ExecEvent::Ended { key, outcome });
+            }
+            ProcessKey::Call(_) => {
+                // The caller may be gone.
+                if call.is_none_or(|(waiting, keeps_folder)| waiting.send(outcome).is_err() || !keeps_folder)
+                {
+                    self.discard(key);
+                }
+            }
+        }
+    }
+
+    /// Kills the processes that the guardian left, and fails all calls.
+    async fn guardian_gone(&self, reports: Reports) {
+        if self.is_service && self.has_hung_up() {
+            // The instances continue. If their processes seemed to end now, this node would report crashes.
+            return self.known().calls.clear();
+        }
+        let (data, has_begun) = (self.data.clone(), self.known().has_begun);
+        let kill = move || if has_begun { kill_marked(&data) } else { Ok(0) };
+        match spawn_blocking(kill).await.map_err(io::Error::other) {
+            Ok(Ok(0)) => {}
+            Ok(Ok(killed)) => tracing::error!(killed, "killed the processes of the dead guardian"),
+            Ok(Err(error)) | Err(error) => {
+                tracing::error!(%error, "cannot kill the processes of the dead guardian");
+            }
+        }
+        reports.close();
+        self.known().calls.clear();
+        // Without a receiver nothing is lost: every call fails from now on.
+        let _ = self.events.send(ExecEvent::Gone);
+    }
+}
