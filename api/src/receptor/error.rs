@@ -29,6 +29,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             InputError::NotAuthenticated(_)
             | InputError::Credentials { .. }
             | InputError::Denied(_)
+            | InputError::DeniedByAcl { .. }
             | InputError::Browser(_),
         )
         | ApiError::Refused(Rejection::NotAuthenticated(_) | Rejection::Denied(_)) => {

@@ -34,6 +34,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::NotAuthenticated(_)
             | InputError::Credentials { .. }
             | InputError::Denied(_)
+            | InputError::DeniedByAcl { .. }
             | InputError::TooManyCalls { .. } => true,
             InputError::Name(_)
             | InputError::VolumeName(_)

@@ -39,7 +39,7 @@ mod variables;
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    auth::{Acl, Caller, Operation, authorise},
+    auth::{Acl, Caller, Operation},
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
@@ -62,7 +62,7 @@ use self::{
 };
 pub(crate) use self::{csp::guard, live::follow};
 use crate::{
-    context::{Context, read},
+    context::{Context, auth, read},
     http::{
         browsers,
         error::{ApiError, InputError},
@@ -134,7 +134,7 @@ impl Reading {
     /// `Action::refused`.
     pub(crate) fn refusal(&self, operation: Operation, acl: Option<&Acl>) -> Option<String> {
         let policy = self.view.state().auth.policy();
-        authorise(policy, &self.caller, operation, acl).err().map(|denied| denied.to_string())
+        auth::requests::check(policy, &self.caller, operation, acl).err().map(|denied| denied.to_string())
     }
 }
 

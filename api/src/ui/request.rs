@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use capstan_model::{
     auth::{
-        Acl, AclOperation, Operation,
+        Acl, Operation,
         audit::{self, AuditFilter},
-        roles_that_grant,
+        sufficient_roles,
     },
     history::EventPlace,
     ids::{JobId, RequestId, TryNo},
@@ -113,11 +113,7 @@ pub(super) fn acl(
 /// request to start or stop.
 pub(super) fn missing_role(reading: &Reading, operation: Operation, acl: Option<&Acl>) -> Option<String> {
     reading.refusal(operation, acl)?;
-    let wanted = if operation == Operation::Stop { AclOperation::Stop } else { AclOperation::Start };
-    let granted = acl.into_iter().flat_map(|Acl(entries)| entries).filter(|entry| entry.grants(wanted));
-    let admins = &reading.view.state().auth.policy().admin_roles;
-    let granted = granted.map(|entry| &*entry.role).chain(roles_that_grant(operation).iter().copied());
-    let roles: Vec<&str> = granted.chain(admins.iter().map(|role| &**role)).collect();
+    let roles = sufficient_roles(reading.view.state().auth.policy(), operation, acl);
     Some(format!("needs the role {}", roles.join(" or ")))
 }
 

@@ -302,8 +302,11 @@ async fn a_spec_says_who_starts_and_stops_its_requests() {
     assert_eq!(denied.status(), StatusCode::UNAUTHORIZED);
     let message = json_of(&denied)["message"].as_str().unwrap().to_owned();
     assert!(message.contains("no matching caller role granted it"), "{message}");
+    assert!(message.ends_with("; it needs the role admin"), "{message}");
     let denied = guarded.start_request("kept", Some(&operator.bearer())).await;
     assert_eq!(denied.status(), StatusCode::UNAUTHORIZED);
+    let message = json_of(&denied)["message"].as_str().unwrap().to_owned();
+    assert!(message.ends_with("; it needs the role deploy or oncall or admin"), "{message}");
     let none = guarded.call("GET", "/api/v1/requests", Some(&deploy.bearer()), "").await;
     assert_eq!(json_of(&none), json!([]), "nothing was stored");
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    auth::{Acl, AuthPolicy, Operation, authorise},
+    auth::{Acl, AuthPolicy, Caller, DeniedBecause, Operation, authorise, sufficient_roles},
     ids::RequestId,
     requests::{
         spec::Specs,
@@ -25,7 +25,7 @@ use crate::{
 /// without a spec passes here, and is refused when the request is built.
 ///
 /// # Errors
-/// [`InputError::Denied`].
+/// A denial.
 pub(crate) fn may_start(
     api: &Context,
     head: &Head<'_>,
@@ -42,7 +42,7 @@ pub(crate) fn may_start(
 /// own. Returns the first such step whose type has no spec, and that type.
 ///
 /// # Errors
-/// [`InputError::Denied`].
+/// A denial.
 pub(crate) fn may_start_children<'a>(
     api: &Context,
     head: &Head<'_>,
@@ -63,7 +63,7 @@ pub(crate) fn may_start_children<'a>(
 /// Checks that the caller may change an existing request. Skips the look-up where every caller may.
 ///
 /// # Errors
-/// [`InputError::Denied`]; [`InputError::NoSuchRequest`] where the ACL depends on its type; a failed read.
+/// A denial; [`InputError::NoSuchRequest`] where the ACL depends on its type; a failed read.
 pub(crate) async fn may_change(
     api: &Context,
     head: &Head<'_>,
@@ -101,8 +101,23 @@ fn decide(
     acl: Option<Acl>,
 ) -> Result<Option<Acl>, InputError> {
     let (view, caller) = (api.parts.cluster.view(), head.caller());
-    authorise(view.state().auth.policy(), &caller, operation, acl.as_ref())?;
+    check(view.state().auth.policy(), &caller, operation, acl.as_ref())?;
     Ok(acl)
+}
+
+/// As [`authorise`]. A denial by the ACL names the roles that would pass.
+pub(crate) fn check(
+    policy: &AuthPolicy,
+    caller: &Caller,
+    operation: Operation,
+    acl: Option<&Acl>,
+) -> Result<(), InputError> {
+    authorise(policy, caller, operation, acl).map_err(|denied| match denied.because {
+        DeniedBecause::NoRoleMatches | DeniedBecause::NotGranted => {
+            InputError::DeniedByAcl { denied, roles: sufficient_roles(policy, operation, acl) }
+        }
+        _ => denied.into(),
+    })
 }
 
 /// The ACL of a type of request; `None` without a spec.

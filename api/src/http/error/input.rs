@@ -149,6 +149,9 @@ pub(crate) enum InputError {
     Credentials { reason: &'static str },
     #[error(transparent)]
     Denied(#[from] Denied),
+    /// The stored form of a denial has no room for the roles.
+    #[error("{denied}; it needs the role {}", roles.join(" or "))]
+    DeniedByAcl { denied: Denied, roles: Vec<String> },
     /// A repeat with the same idempotency key cannot be answered as the first call was.
     #[error(
         "the first response to this call had the secret of token {id}, which cannot be shown again: \

@@ -100,7 +100,11 @@ impl ApiError {
     pub(crate) fn may_be_out_of_date(&self) -> bool {
         matches!(
             self,
-            Self::Input(InputError::NotAuthenticated(NotAuthenticated::NoSuchToken) | InputError::Denied(_))
+            Self::Input(
+                InputError::NotAuthenticated(NotAuthenticated::NoSuchToken)
+                    | InputError::Denied(_)
+                    | InputError::DeniedByAcl { .. }
+            )
         )
     }
 

@@ -115,7 +115,7 @@ impl ApiError {
                 InputError::TooManyStreams { .. } => (S::TOO_MANY_REQUESTS, "too_many_streams"),
                 InputError::TooManyPages { .. } => (S::TOO_MANY_REQUESTS, "too_many_pages"),
                 InputError::NotAuthenticated(_) | InputError::Credentials { .. } => UNAUTHENTICATED,
-                InputError::Denied(_) => DENIED,
+                InputError::Denied(_) | InputError::DeniedByAcl { .. } => DENIED,
                 InputError::SecretShown { .. } => SECRET_SHOWN,
                 InputError::NoSessionNeeded => (S::CONFLICT, "no_session_needed"),
                 // Not 401, which a browser may respond with a prompt for a password.

@@ -27,7 +27,7 @@ pub mod token;
 
 pub use self::{
     acl::{Acl, AclEntry, AclOperation},
-    authorise::{Denied, DeniedBecause, authorise},
+    authorise::{Denied, DeniedBecause, authorise, sufficient_roles},
     caller::{Author, Caller, Credential, NotAuthenticated},
     command::{AuthCommand, CreateToken, RecordExec},
     live::{Auth, AuthEvent},

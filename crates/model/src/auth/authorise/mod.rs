@@ -72,6 +72,14 @@ pub fn authorise(
     })
 }
 
+/// The roles that permit an operation, with the admin roles last.
+pub fn sufficient_roles(policy: &AuthPolicy, operation: Operation, acl: Option<&Acl>) -> Vec<String> {
+    let entries = acl.into_iter().flat_map(|Acl(entries)| entries);
+    let granted = entries.filter(|entry| operation.of_acl().is_some_and(|wanted| entry.grants(wanted)));
+    let granted = granted.map(|entry| &*entry.role).chain(roles_that_grant(operation).iter().copied());
+    granted.chain(policy.admin_roles.iter().map(|role| &**role)).map(str::to_owned).collect()
+}
+
 fn decide(
     policy: &AuthPolicy,
     caller: &Caller,
