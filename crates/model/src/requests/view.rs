@@ -258,8 +258,10 @@ impl State {
         let live = self.requests.indexed(&request);
         let place = live.chain().place(job).expect("indexes name jobs of their request's chain");
         let (spec, row) = (live.chain().job(place), live.job_at(place));
-        let may_end =
-            || (live.has_workspace() || live.is_unrepeatable(place)) && ownership::lingers(self, owner);
+        let may_end = || {
+            ownership::lingers(self, owner)
+                && (live.is_unrepeatable(place) || ownership::may_run(self, live, owner))
+        };
         let survives = || {
             self.awaits_successor(owner) && !live.grace(place).is_zero() && !mutant!("restart-stops-steps")
         };

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use super::hosts::HostOf;
 use crate::{
     cluster::nodes::NodeRecord,
     ids::{Incarnation, NodeId, RequestId},
@@ -44,9 +45,16 @@ pub(crate) fn lingers(machines: &State, owner: Incarnation) -> bool {
         && machines.record(owner.node).is_some_and(|record| record.draining && !record.leaving)
 }
 
-/// Whether an owner or a host may start the jobs of a request. A drain waits for a request in a workspace.
+/// Whether an owner or a host may start the jobs of a request. A drain waits for the workspaces on its node.
 pub(crate) fn may_run(machines: &State, live: &LiveRequest, owner: Incarnation) -> bool {
-    may_start(machines, owner) || live.has_workspace() && lingers(machines, owner)
+    may_start(machines, owner) || lingers(machines, owner) && has_workspace_on(machines, live, owner.node)
+}
+
+/// Before version 5, any workspace counts: also one that is elsewhere, or has no host yet.
+fn has_workspace_on(machines: &State, live: &LiveRequest, node: NodeId) -> bool {
+    let Some(holder) = live.workspace_holder() else { return false };
+    let host = machines.requests.get(&holder).and_then(|holder| holder.hosts.get(&HostOf::Workspace));
+    host.is_some_and(|host| host.incarnation.node == node) || !machines.allows(versions::V5)
 }
 
 impl LiveRequest {
@@ -153,7 +161,7 @@ impl LiveRequests {
 
 impl Draft<'_> {
     /// Gives a new request its first owner, unless it waits for its time or its limit. A child in the workspace
-    /// of its parent gets the parent's owner, which continues during a drain.
+    /// of its parent gets the parent's owner, which continues during a drain if it has that workspace.
     pub(crate) fn begin(&mut self, request: RequestId) {
         let live = self.request(request);
         if !live.may_begin() {
