@@ -186,3 +186,14 @@ finally: {{b: {{run: 'kill -0 $(cat $FILES.pid) || echo dead', where: {{name: {}
     orphan.ends(false, "was lost while the job ran").await;
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_guardian_services_an_explicit_grace_warns() {
+    let mut cluster = Cluster::start_newest(Plan::default()).await;
+    let file = "steps: {a: {run: 'HOLD', grace: 5m}, b: {run: 'true', grace: 0}, c: 'true'}";
+    let run = Run::start(&mut cluster, SERVER, "laptop", file).await;
+    run.release().await;
+    let printed = run.ends(true, "warning: 'grace' needs a guardian service").await;
+    assert_eq!(printed.matches("'grace'").count(), 1, "{printed}");
+    cluster.end().await;
+}

@@ -117,6 +117,7 @@ impl Preparation<'_> {
             return Ok(Prepared::skipped(self.tools.host.clock.wall()));
         }
         let mut launch = self.reveal().await?;
+        launch.lacks_grace = run.step.has_grace() && self.job.grace.is_zero();
         if !run.step.inputs().is_empty() {
             launch.inputs = Box::pin(artifacts::download(self.tools, self.key, run)).await?;
         }

@@ -48,6 +48,7 @@ pub(crate) const OUTPUT: &str = "CAPSTAN_OUTPUT";
 pub(crate) const WORK_DIRECTORY: &str = "work";
 const RESULT: &str = "CAPSTAN_RESULT";
 const STATUS: &str = "CAPSTAN_STATUS";
+const NO_GRACE: &str = "warning: 'grace' needs a guardian service; without one, this step ends if its node restarts or loses the cluster";
 /// The time between two masked copies of the real-time status.
 const STATUS_PERIOD_MS: u16 = 500;
 
@@ -80,6 +81,9 @@ pub struct JobLaunch {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<PathPattern>,
     pub caches: Option<Caches>,
+    /// Whether the step asks for a grace period that this node cannot give.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_grace: bool,
     /// `None` for a job in Spin Cycle's format.
     pub step: Option<StepOutputs>,
     /// The container in which the command runs. An empty program stands for that of the image.
@@ -97,7 +101,8 @@ impl JobLaunch {
             || !self.volumes.is_empty()
             || self.has_transfers();
         spec.serves_containers = self.container.is_some() || !self.services.is_empty();
-        if !spec.serves_containers && self.outputs().is_none() && !has_directory && self.secrets.is_empty() {
+        let uses_streams = self.outputs().is_some() || !self.secrets.is_empty() || self.lacks_grace;
+        if !spec.serves_containers && !has_directory && !uses_streams {
             self.env.push((OUTPUT.to_owned(), "/dev/null".to_owned()));
             return StartSpec { env: self.env, ..spec };
         }
@@ -143,6 +148,9 @@ impl JobLaunch {
 }
 
 pub(super) fn main(launch: &JobLaunch) -> ExitCode {
+    if launch.lacks_grace {
+        helper::fail(0, NO_GRACE);
+    }
     let masks = launch.masks();
     run(launch, &masks)
         .unwrap_or_else(|reason| helper::fail_job(masks.text(&reason), launch.variable(RESULT)))

@@ -1,4 +1,4 @@
-//! What steps need of their host beside a slot: memory, enforced limits and volumes.
+//! What steps need of their host beside a slot: memory, enforced limits, volumes and a guardian service.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +26,8 @@ pub struct Demand {
     /// Only cells have volumes and host paths, and announce their memory and their limits.
     pub needs_cell: bool,
     pub volumes: BTreeSet<VolumeName>,
+    /// An explicit `grace`. It needs a guardian service, unless no server has one, as on a laptop.
+    pub has_grace: bool,
 }
 
 impl Demand {
@@ -36,6 +38,12 @@ impl Demand {
         };
         if let Some(name) = self.volumes.iter().find(is_elsewhere).filter(|_| !mutant!("step-ignores-pin")) {
             return Some(Obstacle::NoVolume(name));
+        }
+        if self.has_grace
+            && state.record(node).is_some_and(|record| record.guardian.is_none())
+            && state.nodes.values().any(|server| server.guardian.is_some())
+        {
+            return Some(Obstacle::NoGuardianService);
         }
         let Some(cell) = state.lrps.cell_on(node) else { return self.needs_cell.then_some(Obstacle::NoCell) };
         let unlimited = cell.isolation.unlimited.iter().map(|it| it.limit).find(|limit| match limit {

@@ -63,6 +63,13 @@ pub(super) fn everywhere(
     Ok((Shape::Each { items, parallel, skipped }, Data::Mapping(labels)))
 }
 
+impl Step {
+    /// Whether its spec asks for a grace period.
+    pub fn has_grace(&self) -> bool {
+        self.grace.as_ref().is_some_and(|grace| !grace.duration().is_zero())
+    }
+}
+
 impl Frame {
     /// The `where` of a step, or else that of its group or file.
     pub(super) fn selector<'a>(&'a self, step: &'a Step) -> Option<&'a Data> {
@@ -93,6 +100,7 @@ impl Frame {
             Workspace::None | Workspace::IfAlive(_) => step.v5_key().map(|_| Demand::default()),
             Workspace::Own | Workspace::Of(_) => self.workspace_demand.as_deref().cloned(),
         }?;
+        demand.has_grace |= step.has_grace();
         if let Some(resources) = &step.resources {
             resources.add_to(&mut demand);
             demand.memory_mb = resources.memory_mb;
@@ -105,6 +113,7 @@ impl Frame {
         self.v5_key()?;
         let (mut demand, mut left) = (Demand::default(), Vec::from_iter(&self.steps));
         while let Some(step) = left.pop() {
+            demand.has_grace |= step.has_grace();
             if let Some(resources) = &step.resources {
                 resources.add_to(&mut demand);
             } else if let Action::Group { steps, has_workspace: false } = &step.action {

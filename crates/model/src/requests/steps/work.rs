@@ -146,13 +146,14 @@ impl<'a> StepTry<'a> {
         let frame = self.base.terms.frame.as_ref().filter(|_| has_process);
         let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
         let caches = self.caches();
-        let Step { name, action, outputs, services, transfers, resources, .. } = self.step.clone();
+        let Step { name, action, outputs, services, transfers, resources, grace, .. } = self.step.clone();
         let mut step = Step {
             condition,
             outputs,
             services,
             transfers,
             resources,
+            grace,
             caches,
             environment: self.environment,
             ..Step::new(name, action)
