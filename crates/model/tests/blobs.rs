@@ -17,17 +17,24 @@ use capstan_model::{
         rows::Table,
         versions,
     },
-    requests::{command::StopRequest, json::JsonMap, terms::RetryOf},
+    placement::assignment::{ForeignReport, Report},
+    requests::{
+        command::{StopRequest, TryEnd, TryId},
+        json::{JsonMap, JsonText},
+        steps::ARTIFACT,
+        terms::RetryOf,
+    },
 };
 
 use crate::{
     golden_common::{compare, hex},
     steps_world::{World, request},
+    workflow_common,
 };
 
 const MIB: u64 = 1 << 20;
-const A: BlobId = BlobId { sha256: [0xaa; 32], bytes: 2 * MIB };
-const B: BlobId = BlobId { sha256: [0xbb; 32], bytes: MIB + 1 };
+const A: BlobId = BlobId { request: request(1), sha256: [0xaa; 32], bytes: 2 * MIB };
+const B: BlobId = BlobId { request: request(1), sha256: [0xbb; 32], bytes: MIB + 1 };
 
 /// Five servers, a quota of 3 MiB, and request 1.
 fn world() -> World {
@@ -54,18 +61,18 @@ fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-fn reserve(world: &mut World, blob: BlobId, number: u8) -> Reply {
-    world.apply(Command::Blobs(BlobCommand::Reserve { blob, request: request(number) }))
+fn reserve(world: &mut World, blob: BlobId) -> Reply {
+    world.apply(Command::Blobs(BlobCommand::Reserve { blob }))
 }
 
-fn store(world: &mut World, blob: BlobId, number: u8, holders: &[u64]) {
-    reserve(world, blob, number).unwrap();
-    let commit = BlobCommand::Commit { blob, seen: world.state().index(), holders: nodes(holders) };
+fn store(world: &mut World, blob: BlobId, holders: &[u64]) {
+    reserve(world, blob).unwrap();
+    let commit = BlobCommand::Commit { blob, holders: nodes(holders) };
     world.apply(Command::Blobs(commit)).unwrap();
 }
 
-fn report(world: &mut World, node: u64, seen: u64, held: Vec<BlobId>, missing: Vec<BlobId>) {
-    world.apply(Command::Blobs(BlobCommand::Report { node: NodeId(node), seen, held, missing })).unwrap();
+fn report(world: &mut World, node: u64, held: Vec<BlobId>, missing: Vec<BlobId>) {
+    world.apply(Command::Blobs(BlobCommand::Report { node: NodeId(node), held, missing })).unwrap();
 }
 
 fn holders(world: &World) -> Result<BTreeSet<NodeId>, BlobError> {
@@ -83,23 +90,26 @@ fn the_quota_counts_a_reserved_blob_once_and_a_lost_one_not_at_all() {
     let mut world = world();
     let full =
         Err(Rejection::TooLarge { what: "the blob store".into(), bytes: 3 * MIB + 1, bytes_max: 3 * MIB });
-    reserve(&mut world, A, 1).unwrap();
-    assert_eq!(reserve(&mut world, B, 1), full);
-    store(&mut world, A, 1, &[2]);
-    report(&mut world, 2, u64::MAX, vec![], vec![A]);
+    reserve(&mut world, A).unwrap();
+    assert_eq!(reserve(&mut world, B), full);
+    store(&mut world, A, &[2]);
+    report(&mut world, 2, vec![], vec![A]);
     assert_eq!(holders(&world), Err(BlobError::Lost));
-    reserve(&mut world, B, 1).unwrap();
-    assert_eq!(reserve(&mut world, A, 1), full);
-    let huge = reserve(&mut world, BlobId { bytes: u64::MAX, ..A }, 1);
+    reserve(&mut world, B).unwrap();
+    assert_eq!(reserve(&mut world, A), full);
+    let huge = reserve(&mut world, BlobId { bytes: u64::MAX, ..A });
     assert!(matches!(huge, Err(Rejection::TooLarge { bytes_max: BLOB_BYTES_MAX, .. })));
-    assert_eq!(reserve(&mut world, B, 9), Err(Rejection::NotLive { request: request(9) }));
+    assert_eq!(
+        reserve(&mut world, BlobId { request: request(9), ..B }),
+        Err(Rejection::NotLive { request: request(9) })
+    );
 }
 
 #[test]
 fn retention_begins_at_the_end_of_the_last_retry() {
     let (mut world, unfinished) = (world(), BlobId { bytes: 1, ..B });
-    store(&mut world, A, 1, &[1, 2, 3]);
-    reserve(&mut world, unfinished, 1).unwrap();
+    store(&mut world, A, &[1, 2, 3]);
+    reserve(&mut world, unfinished).unwrap();
     assert_eq!(left_after(&mut world, 30), [A, unfinished]);
     end(&mut world, 1);
     assert_eq!(left_after(&mut world, 0), [A]);
@@ -114,32 +124,38 @@ fn retention_begins_at_the_end_of_the_last_retry() {
 }
 
 #[test]
-fn a_report_from_before_an_expiry_does_not_count_for_the_next_upload() {
+fn a_host_cannot_report_the_blob_of_another_request_as_its_artifact() {
     let mut world = world();
-    store(&mut world, A, 1, &[1, 2]);
-    let seen = world.state().index();
     end(&mut world, 1);
-    assert_eq!(left_after(&mut world, 7), []);
+    world.join(2, 1);
     start(&mut world, 2, None);
-    store(&mut world, A, 2, &[4]);
-    report(&mut world, 3, seen, vec![A], vec![]);
-    world.apply(Command::Blobs(BlobCommand::Commit { blob: A, seen, holders: nodes(&[1, 2]) })).unwrap();
-    assert_eq!(holders(&world), Ok(nodes(&[4])));
+    world.prepare_tries();
+    let TryId { request, job, try_no, epoch, incarnation } = world.running().next().unwrap().id;
+    let command = |blob| {
+        let mut report = workflow_common::report(TryEnd::Complete, world.now());
+        report.artifact = Some(Box::new(blob));
+        report.job_data.insert(format!("a.{ARTIFACT}").into(), JsonText::string(&A.to_string()));
+        let ended = Report::TryEnded { request, job, try_no, epoch, report: Box::new(report) };
+        ended.into_command(world.state(), incarnation, 0)
+    };
+    assert_eq!(command(A), Err(ForeignReport::NotOwn));
+    let own = BlobId { request, ..A };
+    assert!(matches!(command(own), Ok(Command::FinishTry(finish)) if finish.report.job_data.is_empty()));
 }
 
 #[test]
 fn a_leaving_server_is_needed_until_a_majority_of_the_others_has_its_blobs() {
     let (mut world, node, voters) = (world(), NodeId(2), nodes(&[1, 3, 4]));
-    store(&mut world, A, 1, &[1, 2]);
+    store(&mut world, A, &[1, 2]);
     let leave = MembersCommand::SetRole { node, role: Role::Leaving, seen: None, lose_volumes: false };
     world.apply(Command::Members(leave)).unwrap();
-    store(&mut world, A, 1, &[2, 4]);
+    store(&mut world, A, &[2, 4]);
     assert!(world.state().blobs.need(node, &voters), "no commit counts on a leaving server");
-    report(&mut world, 3, u64::MAX, vec![A], vec![]);
+    report(&mut world, 3, vec![A], vec![]);
     assert!(!world.state().blobs.need(node, &voters));
     let remove = MembersCommand::Remove { node, seen: None, by: "".into(), lose_volumes: false };
     world.apply(Command::Members(remove)).unwrap();
-    report(&mut world, 2, u64::MAX, vec![A], vec![]);
+    report(&mut world, 2, vec![A], vec![]);
     assert_eq!(holders(&world), Ok(nodes(&[1, 3])));
 }
 
@@ -147,8 +163,8 @@ fn a_leaving_server_is_needed_until_a_majority_of_the_others_has_its_blobs() {
 fn stored_bytes_of_blobs_are_as_shipped() {
     let mut world = world();
     world.commands.clear();
-    store(&mut world, A, 1, &[1, 2]);
-    report(&mut world, 3, 300, vec![A], vec![B]);
+    store(&mut world, A, &[1, 2]);
+    report(&mut world, 3, vec![A], vec![B]);
     left_after(&mut world, 0);
     let commands =
         world.commands.iter().filter(|command| matches!(command, Command::Blobs(_))).map(|command| {

@@ -12,7 +12,7 @@ use std::{
 };
 
 use capstan_guardian::BootTime;
-use capstan_model::blobs::BlobId;
+use capstan_model::machine::sha256;
 use serde::{Deserialize, Serialize};
 
 use crate::work::executor::local::space_of;
@@ -91,7 +91,7 @@ impl CacheStore {
 }
 
 fn key(name: &str) -> String {
-    BlobId::of(name.as_bytes()).to_string()
+    sha256::of(name).map(|byte| format!("{byte:02x}")).concat()
 }
 
 fn boot_id() -> io::Result<String> {

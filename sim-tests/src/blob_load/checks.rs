@@ -30,7 +30,7 @@ fn durable(world: &World, node: Place) -> Arc<dyn Disk> {
 
 fn has(disk: &dyn Disk, blob: BlobId) -> bool {
     disk.read(&format!("{FOLDER}/{blob}/data"), 0, usize::MAX)
-        .is_ok_and(|content| BlobId::of(&content) == blob)
+        .is_ok_and(|content| BlobId::of(blob.request, &content) == blob)
 }
 
 fn is_majority(voters: &BTreeSet<Place>, holds: impl Fn(Place) -> bool) -> bool {

@@ -33,7 +33,7 @@ use crate::{calls::Call, console, net::Place, pipelines::Pipelines, plan::Plan, 
 
 /// So small blobs have several chunks.
 pub(crate) const CHUNK_BYTES: u64 = 64;
-/// With few different contents, requests share blobs, and expired ones return.
+/// With few different contents, a request uploads some of them again.
 const CONTENTS: u64 = 40;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -113,7 +113,7 @@ async fn read(world: &World, server: Place, blob: BlobId) -> bool {
         console::at(world, server, move |_| blobs::get(blob_caller(link), blob).try_collect::<Vec<Bytes>>())
             .await;
     match chunks {
-        Some(Ok(chunks)) if BlobId::of(&chunks.concat()) == blob => return true,
+        Some(Ok(chunks)) if BlobId::of(blob.request, &chunks.concat()) == blob => return true,
         Some(read @ (Ok(_) | Err(BlobError::Mismatch))) => {
             let found = format!("{blob} through node {server}: {read:?}");
             world.machines.oracle.violated("no server sends a damaged chunk", found);

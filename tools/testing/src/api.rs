@@ -96,7 +96,7 @@ pub struct FixedBlobs(pub Vec<Bytes>);
 
 impl BlobReader for FixedBlobs {
     fn read(&self, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>> {
-        let content = self.0.iter().find(|content| BlobId::of(content) == blob);
+        let content = self.0.iter().find(|content| BlobId::of(blob.request, content) == blob);
         Box::pin(stream::iter([content.cloned().ok_or(BlobError::Lost)]))
     }
 }

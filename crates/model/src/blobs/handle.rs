@@ -14,18 +14,16 @@ use crate::{
 
 /// One command reports or removes so many blobs. Further ones follow.
 pub const BATCH_BLOBS: usize = 1_024;
-/// A blob that so many requests have uploaded forgets the oldest finished ones.
-const REQUESTS_KEPT: usize = 16;
 
 /// New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobCommand {
-    /// Makes room for a blob, and keeps it for the root of a live request.
-    Reserve { blob: BlobId, request: RequestId },
-    /// A majority of the voters has the blob. They checked their files after the log index `seen`.
-    Commit { blob: BlobId, seen: u64, holders: BTreeSet<NodeId> },
-    /// A server has found that its files differ from the State of the log index `seen`.
-    Report { node: NodeId, seen: u64, held: Vec<BlobId>, missing: Vec<BlobId> },
+    /// Makes room for a blob, and keeps it for the root of its request, which must be live.
+    Reserve { blob: BlobId },
+    /// A majority of the voters has the blob.
+    Commit { blob: BlobId, holders: BTreeSet<NodeId> },
+    /// A server has found that its files differ from the state.
+    Report { node: NodeId, held: Vec<BlobId>, missing: Vec<BlobId> },
     /// Removes blobs that are [`expired`]. Proposed by the leader.
     Expire,
 }
@@ -50,10 +48,9 @@ pub(crate) fn handle(
     at: Timestamp,
     command: &BlobCommand,
 ) -> Result<Vec<BlobEvent>, Rejection> {
-    let row = |id: BlobId, seen: u64| state.blobs.get(id).filter(|blob| blob.created <= seen);
     Ok(match command {
-        BlobCommand::Reserve { blob, request } => vec![reserve(state, at, *blob, *request)?],
-        BlobCommand::Commit { blob: id, seen, holders } => {
+        BlobCommand::Reserve { blob } => vec![reserve(state, at, *blob)?],
+        BlobCommand::Commit { blob: id, holders } => {
             // The leader may have decided already that a leaving server has no blob that others need.
             let all_stay = !holders.iter().any(|node| state.is_leaving(*node) || state.is_gone(*node));
             let commit = |blob: &mut Blob| {
@@ -61,12 +58,12 @@ pub(crate) fn handle(
                 blob.holders.extend(holders);
             };
             Vec::from_iter(
-                row(*id, *seen).filter(|_| all_stay).map(|blob| BlobEvent::changed(*id, blob, commit)),
+                state.blobs.get(*id).filter(|_| all_stay).map(|blob| BlobEvent::changed(*id, blob, commit)),
             )
         }
         BlobCommand::Report { node, .. } if state.is_gone(*node) => vec![],
-        BlobCommand::Report { node, seen, held, missing } => {
-            let committed = |id: &BlobId| Some((*id, row(*id, *seen).filter(|blob| blob.is_committed)?));
+        BlobCommand::Report { node, held, missing } => {
+            let committed = |id: &BlobId| Some((*id, state.blobs.get(*id).filter(|blob| blob.is_committed)?));
             let held = held.iter().filter_map(committed);
             let held =
                 held.map(|(id, blob)| BlobEvent::changed(id, blob, |blob| _ = blob.holders.insert(*node)));
@@ -81,20 +78,17 @@ pub(crate) fn handle(
     })
 }
 
-fn reserve(state: &State, at: Timestamp, id: BlobId, request: RequestId) -> Result<BlobEvent, Rejection> {
-    let root = requests::run::handle::find(state, request)?.root();
+fn reserve(state: &State, at: Timestamp, id: BlobId) -> Result<BlobEvent, Rejection> {
+    let root = requests::run::handle::find(state, id.request)?.root();
     let known = state.blobs.get(id);
     if known.is_none_or(Blob::is_lost) {
         check_room(state, id)?;
     }
     let (holders, requests) = Default::default();
-    let new = Blob { created: state.index(), is_committed: false, holders, requests, used_at: at };
+    let new = Blob { is_committed: false, holders, requests, used_at: at };
     Ok(BlobEvent::changed(id, known.unwrap_or(&new), |blob| {
         blob.is_committed = !blob.holders.is_empty();
         blob.requests.insert(root);
-        let finished = blob.requests.iter().copied().filter(|user| state.requests.get(user).is_none());
-        let forgotten: BTreeSet<RequestId> = finished.rev().skip(REQUESTS_KEPT).collect();
-        blob.requests.retain(|user| !forgotten.contains(user));
     }))
 }
 

@@ -5,26 +5,29 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{self, InvalidId},
+    ids::{self, InvalidId, RequestId},
     machine::sha256,
 };
 
-/// Written as `HEX-BYTES`. As in Bazel's remote cache, the size is a part of the name. So an upload that claims a
+/// Written as `REQUEST-HEX-BYTES`. As in Bazel's remote cache, the size is a part of the name. So an upload that claims a
 /// wrong size cannot take the place of the real content.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BlobId {
+    /// The request whose step has uploaded it. No other one can claim it as its artifact.
+    pub request: RequestId,
     pub sha256: [u8; 32],
     pub bytes: u64,
 }
 
 impl BlobId {
-    pub fn of(content: &[u8]) -> Self {
-        Self { sha256: sha256::of(content), bytes: content.len() as u64 }
+    pub fn of(request: RequestId, content: &[u8]) -> Self {
+        Self { request, sha256: sha256::of(content), bytes: content.len() as u64 }
     }
 }
 
 impl fmt::Display for BlobId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-", self.request)?;
         self.sha256.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
         write!(f, "-{}", self.bytes)
     }
@@ -40,12 +43,17 @@ impl FromStr for BlobId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let read = |(hex, bytes): (&str, &str)| {
-            Some(Self { sha256: ids::from_hex(hex)?, bytes: bytes.parse().ok()? })
+        let read = |(request, rest): (&str, &str)| {
+            let (hex, bytes) = rest.split_once('-')?;
+            Some(Self {
+                request: request.parse().ok()?,
+                sha256: ids::from_hex(hex)?,
+                bytes: bytes.parse().ok()?,
+            })
         };
         text.split_once('-')
             .and_then(read)
-            .ok_or_else(|| ids::invalid(text, "a SHA-256 in hex, a dash and a size"))
+            .ok_or_else(|| ids::invalid(text, "a request id, a SHA-256 in hex and a size, joined by dashes"))
     }
 }
 
@@ -73,8 +81,12 @@ impl BlobHasher {
         self.bytes
     }
 
-    pub fn id(&self) -> BlobId {
+    pub fn id(&self, request: RequestId) -> BlobId {
         let digest = self.context.clone().finish();
-        BlobId { sha256: digest.as_ref().try_into().expect("the hash has 32 bytes"), bytes: self.bytes }
+        BlobId {
+            request,
+            sha256: digest.as_ref().try_into().expect("the hash has 32 bytes"),
+            bytes: self.bytes,
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Blobs: files that are too large for the log, by the hash of their content. Servers keep them beside their data.
+//! Blobs: files that are too large for the log, by their request and their hash. Servers keep them beside their data.
 //!
 //! State has a row for each: the requests that use it, and the servers that have it. An upload *reserves* its
 //! row within the quota, and *commits* it once a majority of the voters has the file. Only then may anything refer
@@ -33,12 +33,10 @@ pub const BLOBS_MAX: usize = 50_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blob {
-    /// The log index that created the row. A server that had the file before may have deleted it.
-    pub created: u64,
     pub is_committed: bool,
     /// The servers with a durable copy. Empty before the commit.
     pub holders: BTreeSet<NodeId>,
-    /// The root requests that have uploaded it, and their retries. It stays while any of them is live.
+    /// The root of the request that has uploaded it, and its retries. It stays while any of them is live.
     pub requests: BTreeSet<RequestId>,
     /// When the last of them has ended, in log time.
     pub used_at: Timestamp,
@@ -134,7 +132,8 @@ impl Blobs {
     }
 
     fn of_request(&self, request: RequestId) -> Vec<BlobId> {
-        let from_first = self.by_request.range((request, BlobId::default())..);
+        let first = BlobId { request: RequestId([0; 12]), sha256: [0; 32], bytes: 0 };
+        let from_first = self.by_request.range((request, first)..);
         from_first.take_while(|(user, _)| *user == request).map(|(_, id)| *id).collect()
     }
 
@@ -163,7 +162,7 @@ impl Blobs {
 
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let mut parts = KeyReader::new(key);
-        let id = BlobId { sha256: parts.fixed()?, bytes: parts.u64()? };
+        let id = BlobId { request: RequestId(parts.fixed()?), sha256: parts.fixed()?, bytes: parts.u64()? };
         if id.bytes > BLOB_BYTES_MAX {
             return Err(LoadError::unknown_key(key));
         }
@@ -178,5 +177,5 @@ impl Blobs {
 }
 
 fn row_key(id: BlobId) -> Key {
-    Key::new(Table::Blob).fixed(&id.sha256).u64(id.bytes)
+    Key::new(Table::Blob).fixed(&id.request.0).fixed(&id.sha256).u64(id.bytes)
 }

@@ -66,7 +66,7 @@ pub(crate) struct World {
     fired: u8,
 }
 
-pub(crate) fn request(number: u8) -> RequestId {
+pub(crate) const fn request(number: u8) -> RequestId {
     RequestId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, number])
 }
 
@@ -210,7 +210,7 @@ impl World {
 
     /// Ends a try. Only the outputs that other steps read are reported.
     pub(crate) fn end(&mut self, id: TryId, end: TryEnd, outputs: &JsonMap) -> Reply {
-        self.end_with(id, end, outputs, BlobId::of(b"files"))
+        self.end_with(id, end, outputs, BlobId::of(id.request, b"files"))
     }
 
     /// Only a step with `artifacts` reports the blob.

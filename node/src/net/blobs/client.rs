@@ -64,12 +64,12 @@ pub async fn put(
     request: RequestId,
     source: Arc<dyn BlobSource>,
 ) -> Result<BlobId, BlobError> {
-    let blob = hash(&source).await?;
+    let blob = hash(request, &source).await?;
     let mut wanted = 0..0;
     loop {
         let offset = wanted.start;
         let chunk = with_source(&source, move |source| source.read_range(wanted)).await?;
-        match retried(&caller, BlobCall::Put { blob, request, offset, chunk }, UNAVAILABLE_MAX).await? {
+        match retried(&caller, BlobCall::Put { blob, offset, chunk }, UNAVAILABLE_MAX).await? {
             BlobReply::Committed => return Ok(blob),
             BlobReply::Wanted(next) if next.start <= next.end && next.end <= blob.bytes => wanted = next,
             BlobReply::Wanted(_) | BlobReply::Chunk(_) => {
@@ -98,7 +98,7 @@ pub(super) fn download(
             _ => return Err(unexpected()),
         };
         read.update(&chunk);
-        if read.bytes() >= blob.bytes && read.id() != blob {
+        if read.bytes() >= blob.bytes && read.id(blob.request) != blob {
             return Err(BlobError::Mismatch);
         }
         Ok(Some((chunk, (caller, read))))
@@ -124,7 +124,7 @@ async fn retried(caller: &BlobCaller, call: BlobCall, patience: Duration) -> Res
     }
 }
 
-async fn hash(source: &Arc<dyn BlobSource>) -> Result<BlobId, BlobError> {
+async fn hash(request: RequestId, source: &Arc<dyn BlobSource>) -> Result<BlobId, BlobError> {
     let bytes = with_source(source, BlobSource::size).await?;
     if bytes > BLOB_BYTES_MAX {
         return Err(BlobError::TooLarge { bytes });
@@ -138,7 +138,7 @@ async fn hash(source: &Arc<dyn BlobSource>) -> Result<BlobId, BlobError> {
         });
         hasher = next.await?;
     }
-    Ok(hasher.id())
+    Ok(hasher.id(request))
 }
 
 fn with_source<T: Send + 'static>(

@@ -154,7 +154,7 @@ impl BlobFiles {
         disk.append(&sums, &checksum(chunk))?;
         written.update(chunk);
         let is_complete = written.bytes() == blob.bytes;
-        if is_complete && written.id() != blob {
+        if is_complete && written.id(blob.request) != blob {
             return Err(FileError::Mismatch);
         }
         if is_complete && !mutant!("blob-not-synced") || written.bytes().is_multiple_of(SYNC_EVERY_BYTES) {

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use capstan_api::ports::BlobReader;
 use capstan_model::{
     blobs::{BlobCommand, BlobError, BlobId},
-    ids::{NodeId, RequestId},
+    ids::NodeId,
     machine::{command::Command, rejection::Rejection},
 };
 use capstan_raft_store::{
@@ -47,7 +47,7 @@ const READ_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobCall {
     /// Continues an upload. The server ignores any chunk but the one that it wants next.
-    Put { blob: BlobId, request: RequestId, offset: u64, chunk: Bytes },
+    Put { blob: BlobId, offset: u64, chunk: Bytes },
     /// Reads from an offset to the end of its chunk.
     Read { blob: BlobId, offset: u64 },
 }
@@ -84,9 +84,7 @@ impl BlobStore {
         let store = self.clone();
         async move {
             match call {
-                BlobCall::Put { blob, request, offset, chunk } => {
-                    store.upload(blob, request, offset, chunk).await
-                }
+                BlobCall::Put { blob, offset, chunk } => store.upload(blob, offset, chunk).await,
                 BlobCall::Read { blob, offset } => store.read_any(blob, offset).await.map(BlobReply::Chunk),
             }
         }

@@ -88,7 +88,7 @@ impl BlobStore {
         } else if missing.is_empty() {
             return Ok(());
         }
-        self.propose(BlobCommand::Report { node, seen: state.index(), held, missing }).await
+        self.propose(BlobCommand::Report { node, held, missing }).await
     }
 
     /// The blobs with the fewest copies come first. Those that only lost servers have would hold up the others.

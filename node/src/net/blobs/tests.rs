@@ -1,9 +1,11 @@
 //! The files of one server. The simulator tests transfers and repairs.
 
+use capstan_model::ids::RequestId;
 use capstan_testing::VolatileDisk;
 
 use super::{files::BlobListing, *};
 
+const REQUEST: RequestId = RequestId([1; 12]);
 const CONTENT: &[u8] = b"0123456789";
 
 fn files() -> (Arc<VolatileDisk>, BlobFiles) {
@@ -21,7 +23,7 @@ fn write_all(files: &BlobFiles, blob: BlobId, content: &[u8]) -> Result<(), File
 
 #[test]
 fn only_the_next_chunk_counts_and_the_last_one_makes_the_blob_durable() {
-    let ((disk, files), blob) = (files(), BlobId::of(CONTENT));
+    let ((disk, files), blob) = (files(), BlobId::of(REQUEST, CONTENT));
     let calls = [
         (4, "4567", Some(0..4)),
         (0, "0123", Some(4..8)),
@@ -44,7 +46,7 @@ fn only_the_next_chunk_counts_and_the_last_one_makes_the_blob_durable() {
 
 #[test]
 fn a_restart_begins_a_partial_blob_again() {
-    let ((disk, files), blob) = (files(), BlobId::of(CONTENT));
+    let ((disk, files), blob) = (files(), BlobId::of(REQUEST, CONTENT));
     files.write(blob, 0, b"xxxx").unwrap();
     let files = BlobFiles::new(disk, 4);
     assert!(matches!(files.read(blob, 0), Err(FileError::Missing)));
@@ -54,7 +56,7 @@ fn a_restart_begins_a_partial_blob_again() {
 
 #[test]
 fn wrong_content_and_a_blob_that_would_take_the_reserve_leave_nothing() {
-    let ((disk, files), blob) = (files(), BlobId::of(CONTENT));
+    let ((disk, files), blob) = (files(), BlobId::of(REQUEST, CONTENT));
     assert!(matches!(write_all(&files, blob, b"0123456780"), Err(FileError::Mismatch)));
     let space = disk.space().unwrap();
     let large = BlobId { bytes: space.free - 2 * space.reserve() + 7, ..blob };
@@ -65,7 +67,7 @@ fn wrong_content_and_a_blob_that_would_take_the_reserve_leave_nothing() {
 #[test]
 fn a_damaged_copy_is_deleted_instead_of_read() {
     for (file, damaged) in [("data", "01234x6789"), ("data", "012345"), ("data", ""), ("sums", "")] {
-        let ((disk, files), blob) = (files(), BlobId::of(CONTENT));
+        let ((disk, files), blob) = (files(), BlobId::of(REQUEST, CONTENT));
         write_all(&files, blob, CONTENT).unwrap();
         disk.write(&format!("blobs/{blob}/{file}"), damaged.as_bytes()).unwrap();
         assert!(matches!(files.read(blob, 4), Err(FileError::Missing)), "{file} is {damaged:?}");

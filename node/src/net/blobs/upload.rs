@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use capstan_model::{
     blobs::{BlobCommand, BlobError, BlobId, is_majority},
-    ids::{NodeId, RequestId},
+    ids::NodeId,
     mutant,
 };
 use capstan_raft_store::handle::Consistency;
@@ -23,12 +23,11 @@ impl BlobStore {
     pub(super) async fn upload(
         &self,
         blob: BlobId,
-        request: RequestId,
         offset: u64,
         chunk: Bytes,
     ) -> Result<BlobReply, BlobError> {
-        if !self.is_reserved(blob, request) {
-            self.propose(BlobCommand::Reserve { blob, request }).await?;
+        if !self.is_reserved(blob) {
+            self.propose(BlobCommand::Reserve { blob }).await?;
         }
         if self.is_on_majority(blob) {
             return Ok(BlobReply::Committed);
@@ -38,15 +37,13 @@ impl BlobStore {
             return Ok(BlobReply::Wanted(wanted));
         }
         let Some(holders) = self.replicate(blob, seen).await? else { return Ok(BlobReply::Wanted(0..0)) };
-        self.propose(BlobCommand::Commit { blob, seen, holders }).await?;
+        self.propose(BlobCommand::Commit { blob, holders }).await?;
         let committed = self.is_on_majority(blob).then_some(BlobReply::Committed);
         committed.ok_or_else(|| BlobError::unavailable("the voters are changing"))
     }
 
-    fn is_reserved(&self, blob: BlobId, request: RequestId) -> bool {
-        let view = self.cluster.view();
-        let found = view.state().blobs.get(blob).zip(view.state().requests.get(&request));
-        found.is_some_and(|(row, live)| row.requests.contains(&live.root()) && !row.is_lost())
+    fn is_reserved(&self, blob: BlobId) -> bool {
+        self.cluster.view().state().blobs.get(blob).is_some_and(|row| !row.is_lost())
     }
 
     fn is_on_majority(&self, blob: BlobId) -> bool {

@@ -191,7 +191,7 @@ impl Shared {
     fn may_call(&self, from: Incarnation, sent: &Assignment, call: &BlobCall) -> bool {
         let assigned = trusted_with(self.parts.cluster.view().state(), from, sent);
         assigned.tries.values().any(|given| match call {
-            BlobCall::Put { request, .. } => given.id.request == *request && given.job.has_artifacts(),
+            BlobCall::Put { blob, .. } => given.id.request == blob.request && given.job.has_artifacts(),
             BlobCall::Read { blob, .. } => given.job.inputs().any(|input| input == *blob),
         }) || mutant!("any-blob-served")
     }

@@ -9,7 +9,7 @@ use capstan_model::{
         members::{InvitationId, KeyHash},
         workers::{AdmitWorker, InviteWorkers, WorkersCommand},
     },
-    ids::{DiskId, Incarnation, NodeId},
+    ids::{DiskId, Incarnation, NodeId, RequestId},
     machine::{
         command::{Command, NodeJoined},
         versions,
@@ -138,7 +138,7 @@ fn seeds() -> Vec<Seed> {
     let reads = vec![
         Request::Secret("db".parse().expect("a name")),
         Request::Endpoints("web".into()),
-        Request::Blob(BlobCall::Read { blob: BlobId::of(b"a"), offset: 0 }),
+        Request::Blob(BlobCall::Read { blob: BlobId::of(RequestId([1; 12]), b"a"), offset: 0 }),
     ];
     vec![session("reports", reports.map(Request::Report).into()), session("reads", reads)]
 }

@@ -29,6 +29,7 @@ use crate::{
         job::{ERROR_BYTES_MAX, Job},
         json, output,
         placement::adoption::AdoptionCommand,
+        steps::ARTIFACT,
     },
     time::Timestamp,
 };
@@ -221,6 +222,9 @@ impl Report {
 fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Command, ForeignReport> {
     check_size(report.error.len(), ERROR_BYTES_MAX)?;
     check_size(json::size(&report.job_data), REPORT_BYTES_MAX)?;
+    if report.artifact.as_ref().is_some_and(|blob| blob.request != id.request) {
+        return Err(ForeignReport::NotOwn);
+    }
     let live = state.requests.get(&id.request);
     let holder = live.and_then(|live| {
         let is_this_try = |job: &Job| job.try_no == id.try_no && job.phase.runs();
@@ -228,9 +232,9 @@ fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Comm
     });
     id.incarnation = sender(id.incarnation, holder)?;
     if let Some(step) = live.and_then(|live| live.step(live.chain().place(id.job)?)) {
-        // Later steps would take other keys for the outputs of other steps.
+        // Later steps would take other keys for the outputs of other steps, or for an artifact.
         let own = step.output_key("");
-        report.job_data.retain(|key, _| key.starts_with(&*own));
+        report.job_data.retain(|key, _| key.strip_prefix(&*own).is_some_and(|name| name != ARTIFACT));
     }
     let bytes_max = output::stream_bytes_max(live.map_or(0, |live| live.tally().output_bytes));
     report.stdout.cut_to(bytes_max);

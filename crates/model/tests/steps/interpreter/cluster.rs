@@ -87,7 +87,12 @@ impl Cluster {
                 Due::End(id, end, behaviour) => {
                     let outputs = [("v".into(), JsonText::from(&json!(behaviour.output)))].into();
                     self.world
-                        .end_with(id, end, &outputs, BlobId { sha256: [0; 32], bytes: behaviour.artifact() })
+                        .end_with(
+                            id,
+                            end,
+                            &outputs,
+                            BlobId { request: id.request, sha256: [0; 32], bytes: behaviour.artifact() },
+                        )
                         .unwrap();
                 }
                 Due::Decision(decision) => drop(self.world.apply(Command::DecideApproval(decision)).unwrap()),
