@@ -1,7 +1,7 @@
 //! The calls between nodes that the store passes on without reading them. Each has its numbers and types.
 //! Nodes of different releases must understand each other, so a released number keeps its types.
 
-use std::{collections::BTreeSet, fmt::Display, marker::PhantomData, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, marker::PhantomData, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::{
@@ -17,7 +17,7 @@ use capstan_model::{
 };
 use capstan_raft_store::peer::{Channel, Opaque, PeerReply, PeerRequest, Transport};
 use futures::future::{BoxFuture, FutureExt};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// Gets the statuses of the tries that run on a node, of one request or of all.
 pub const LIVE_STATUS: PeerCall<Option<RequestId>, Vec<TryStatus>> = PeerCall::new(9, 7);
@@ -85,12 +85,23 @@ pub const READ_TAGGED_OUTPUT: PeerCall<TaggedQuery, Result<(OutputPage, Vec<u8>)
     PeerCall::new(30, 28);
 pub type TaggedQuery = (ReadOutput, Option<String>, Option<u32>);
 
-/// Reads a chunk of a blob at an offset, from the copy of a server. Servers know this call and the next one from
+/// Reads a chunk of a blob at an offset, from the copy of a server. Servers know this call and the next two from
 /// [`capstan_model::machine::versions::V5`] on.
 pub const READ_BLOB: PeerCall<(BlobId, u64), Result<Bytes, BlobError>> = PeerCall::new(46, 46);
 /// Makes a server copy a blob from the caller, once it has reached a log index. The reply says whether the copy is
 /// complete, or needs another call.
 pub const COPY_BLOB: PeerCall<(BlobId, u64), Result<bool, BlobError>> = PeerCall::new(47, 47);
+/// Passes a chunk of an upload, with its offset, to a server that may have room for it.
+pub const PUT_BLOB: PeerCall<(BlobId, u64, Bytes), Result<BlobReply, BlobError>> = PeerCall::new(48, 48);
+
+/// The reply of the blob store, to a server or a worker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BlobReply {
+    /// The bytes for the next call of an upload; none while other servers copy the blob.
+    Wanted(Range<u64>),
+    Committed,
+    Chunk(Bytes),
+}
 
 /// A call with a request of type `Q` and a reply of type `A`.
 pub struct PeerCall<Q, A> {

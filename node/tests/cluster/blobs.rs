@@ -1,8 +1,11 @@
-//! The blob store under an artifact that goes from one worker to another.
+//! The blob store under artifacts, with lost servers, damaged files and full disks.
 
 use std::{fs, os::unix::fs::FileExt, path::PathBuf};
 
-use crate::harness::{Cluster, Node, Plan, cli::User, until};
+use crate::{
+    cluster::disk_full::{Ballast, DISK_MIB, RESERVE_BYTES, may_mount},
+    harness::{Cluster, Node, Plan, cli::User, until},
+};
 
 const STEPS: &str = "
 steps:
@@ -52,5 +55,27 @@ async fn slow_an_artifact_survives_a_lost_server_and_a_damaged_copy_within_its_q
     assert_eq!(status.diagnosis.unwrap().blobs.unwrap().count, 1);
     user.done(&["settings", "set", "artifact_days", "0"]).await;
     until("the deletion", async || (!sound.exists()).then_some(())).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upload_needs_room_only_on_a_majority() {
+    if !may_mount() {
+        return capstan_testing::skip("filling a disk takes the right to mount a file system");
+    }
+    let mut cluster = Cluster::start_newest(Plan { disk_mib: Some(DISK_MIB), ..Plan::default() }).await;
+    let file = cluster.directory.path().join("steps.yaml");
+    let steps = "steps: {a: {run: head -c 1M /dev/urandom >x, artifacts: x}}";
+    fs::write(&file, format!("where: {{name: {}}}\n{steps}", cluster.node(1).name)).unwrap();
+    let (user, run) = (User::of(&cluster.addresses(&[3])), ["run", file.to_str().unwrap()]);
+
+    let first = Ballast::leaving(&cluster.node(1).data, 2 * RESERVE_BYTES);
+    user.done(&run).await;
+    assert_eq!(Vec::from_iter(cluster.nodes.iter().map(|node| copy_of(node).is_some())), [false, true, true]);
+
+    let second = Ballast::leaving(&cluster.node(2).data, 2 * RESERVE_BYTES);
+    let ran = user.run(&run).await;
+    assert!(ran.code == 1 && ran.out.contains("is too full"), "{ran:?}");
+    drop((first, second));
     cluster.end().await;
 }

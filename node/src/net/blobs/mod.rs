@@ -13,7 +13,7 @@ mod repair;
 mod tests;
 mod upload;
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::BlobReader;
@@ -36,7 +36,8 @@ pub use self::{
     client::{BlobCaller, BlobSource, get, put},
     files::FOLDER,
 };
-use crate::net::calls::{COPY_BLOB, PeerCall, READ_BLOB};
+pub use crate::net::calls::BlobReply;
+use crate::net::calls::{COPY_BLOB, PUT_BLOB, PeerCall, READ_BLOB};
 
 /// A part of the format on disk, which has a checksum for each chunk.
 pub const CHUNK_BYTES: u64 = 512 * 1024;
@@ -50,14 +51,6 @@ pub enum BlobCall {
     Put { blob: BlobId, offset: u64, chunk: Bytes },
     /// Reads from an offset to the end of its chunk.
     Read { blob: BlobId, offset: u64 },
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BlobReply {
-    /// The bytes for the next [`BlobCall::Put`]; none while other servers copy the blob.
-    Wanted(Range<u64>),
-    Committed,
-    Chunk(Bytes),
 }
 
 /// The store on one server. Cheap to clone.
@@ -84,7 +77,7 @@ impl BlobStore {
         let store = self.clone();
         async move {
             match call {
-                BlobCall::Put { blob, offset, chunk } => store.upload(blob, offset, chunk).await,
+                BlobCall::Put { blob, offset, chunk } => store.upload_any(blob, offset, chunk).await,
                 BlobCall::Read { blob, offset } => store.read_any(blob, offset).await.map(BlobReply::Chunk),
             }
         }
@@ -96,6 +89,10 @@ impl BlobStore {
         if let Some((blob, offset)) = READ_BLOB.read_request(message) {
             let store = self.clone();
             return Some(async move { READ_BLOB.reply(&store.read_own(blob, offset).await) }.boxed());
+        }
+        if let Some((blob, offset, chunk)) = PUT_BLOB.read_request(message) {
+            let store = self.clone();
+            return Some(async move { PUT_BLOB.reply(&store.upload_own(blob, offset, chunk).await) }.boxed());
         }
         let ((blob, index), store) = (COPY_BLOB.read_request(message)?, self.clone());
         Some(async move { COPY_BLOB.reply(&store.copy_upload(blob, index, from).await) }.boxed())
@@ -127,13 +124,17 @@ impl BlobStore {
         Err(failure)
     }
 
-    /// The other servers with a copy, the lost ones last.
+    /// The other servers with a copy.
     fn sources(&self, blob: BlobId) -> Result<Vec<NodeId>, BlobError> {
+        Ok(self.others(&self.cluster.view().state().blobs.stored(blob)?.holders))
+    }
+
+    /// Leaves this server out, and puts the lost ones last.
+    fn others(&self, servers: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let (view, me) = (self.cluster.view(), self.cluster.node_id());
-        let holders = view.state().blobs.stored(blob)?.holders.iter().copied();
-        let mut sources: Vec<NodeId> = holders.filter(|node| *node != me).collect();
-        sources.sort_by_key(|node| view.state().record(*node).is_none_or(|record| record.lost));
-        Ok(sources)
+        let mut others: Vec<NodeId> = servers.iter().copied().filter(|node| *node != me).collect();
+        others.sort_by_key(|node| view.state().record(*node).is_none_or(|record| record.lost));
+        others
     }
 
     fn voters(&self) -> BTreeSet<NodeId> {
@@ -144,11 +145,11 @@ impl BlobStore {
         self.cluster.view().state().names().node(server)
     }
 
-    async fn call<A: Serialize + DeserializeOwned>(
+    async fn call<Q: Serialize + DeserializeOwned, A: Serialize + DeserializeOwned>(
         &self,
         server: NodeId,
-        call: &PeerCall<(BlobId, u64), Result<A, BlobError>>,
-        request: (BlobId, u64),
+        call: &PeerCall<Q, Result<A, BlobError>>,
+        request: Q,
         time_max: Duration,
     ) -> Result<A, BlobError> {
         let reply = self.transport.call(server, Channel::Blob, call.request(&request), time_max).await;

@@ -1,5 +1,7 @@
 //! The files of one server. The simulator tests transfers and repairs.
 
+use std::ops::Range;
+
 use capstan_model::ids::RequestId;
 use capstan_testing::VolatileDisk;
 

@@ -14,13 +14,34 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
 
 use super::{BlobReply, BlobStore, READ_MAX};
-use crate::net::calls::COPY_BLOB;
+use crate::net::calls::{COPY_BLOB, PUT_BLOB};
 
 /// A voter copies for this time, and then replies that it needs more.
 const COPY_TURN: Duration = Duration::from_secs(2);
 
 impl BlobStore {
-    pub(super) async fn upload(
+    /// A server without room passes each chunk on, to the first voter that takes it.
+    pub(super) async fn upload_any(
+        &self,
+        blob: BlobId,
+        offset: u64,
+        chunk: Bytes,
+    ) -> Result<BlobReply, BlobError> {
+        let mut failure = match self.upload_own(blob, offset, chunk.clone()).await {
+            Err(full @ BlobError::DiskFull { .. }) => full,
+            uploaded => return uploaded,
+        };
+        for voter in self.others(&self.voters()) {
+            match self.call(voter, &PUT_BLOB, (blob, offset, chunk.clone()), COPY_TURN + 2 * READ_MAX).await {
+                Err(BlobError::DiskFull { .. }) => {}
+                Err(error @ BlobError::Unavailable(_)) => failure = error,
+                uploaded => return uploaded,
+            }
+        }
+        Err(failure)
+    }
+
+    pub(super) async fn upload_own(
         &self,
         blob: BlobId,
         offset: u64,
