@@ -1,7 +1,11 @@
-//! File operations that the node, the guardian, containers and the CLI share.
+//! File operations that the node, its store, the guardian, containers and the CLI share.
 
 pub mod archive;
+mod disk_space;
 mod draft;
 pub mod socket_files;
 
-pub use self::draft::{Draft, is_at};
+pub use self::{
+    disk_space::Space,
+    draft::{Draft, is_at},
+};

@@ -13,9 +13,8 @@ use std::{
 
 use capstan_guardian::BootTime;
 use capstan_model::machine::sha256;
+use capstan_os::Space;
 use serde::{Deserialize, Serialize};
-
-use crate::work::executor::local::space_of;
 
 /// The most copies of all caches of a machine.
 const COPIES_MAX: usize = 1_000;
@@ -54,7 +53,7 @@ impl CacheStore {
     pub(super) fn evict(&self, trash: &Path) -> io::Result<()> {
         let copies = self.copies()?;
         let missing =
-            space_of(&self.directory).map_or(0, |space| (2 * space.reserve()).saturating_sub(space.free));
+            Space::at(&self.directory).map_or(0, |space| (2 * space.reserve()).saturating_sub(space.free));
         let total = copies.iter().fold(0, |sum, copy| copy.bytes.saturating_add(sum));
         let mut room = Some(self.bytes_max.min(total.saturating_sub(missing)));
         for (number, copy) in copies.iter().enumerate() {

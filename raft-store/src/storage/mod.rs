@@ -18,7 +18,6 @@
 
 pub(crate) mod closed;
 pub mod data_files;
-pub(crate) mod disk_space;
 pub mod engine;
 mod error;
 pub(crate) mod generation;

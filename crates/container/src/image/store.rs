@@ -22,15 +22,12 @@ use std::{
     time::SystemTime,
 };
 
-use capstan_os::Draft;
+use capstan_os::{Draft, Space};
 use capstan_types::Image;
 use serde::{Deserialize, Serialize};
 
 use super::{ImageConfig, at, sha256};
 use crate::request::Store;
-
-/// Pulls leave this much of the disk free, or a twentieth of a small one. The node may store its log there.
-const RESERVE_BYTES: u64 = 1 << 30;
 
 /// An unpacked image. Nothing deletes its layers until it is dropped.
 #[derive(Debug)]
@@ -172,10 +169,7 @@ impl Store {
 
     /// Fails unless the disk has room for `bytes` more.
     pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
-        let disk = rustix::fs::statvfs(&self.dir)?;
-        let reserve = RESERVE_BYTES.min(disk.f_blocks * disk.f_frsize / 20);
-        let is_full = disk.f_bavail * disk.f_frsize < reserve.saturating_add(bytes);
-        if is_full { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if Space::at(&self.dir)?.fits(bytes) { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
     }
 
     /// Deletes garbage, and then the layers that were unused longest, until at most `bytes_max` are left or all

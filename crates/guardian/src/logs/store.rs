@@ -11,6 +11,8 @@ use std::{
     time::SystemTime,
 };
 
+use capstan_os::Space;
+
 use super::{LogDirectory, LogKey, entries, segment, unless_missing};
 use crate::{log::log_line, output::Stream, protocol::OutputPiece};
 
@@ -18,8 +20,6 @@ use crate::{log::log_line, output::Stream, protocol::OutputPiece};
 const LOG_BYTES_MAX: u64 = 100 * 1024 * 1024;
 /// The number of segments of such a stream.
 const SEGMENTS: u64 = 100;
-/// Logs leave this much of their disk free, or a tenth of it. That is twice the reserve of a node.
-const FREE_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 
 #[derive(Debug)]
 pub(super) struct LogStore {
@@ -103,9 +103,9 @@ impl LogStore {
 
     /// Takes bytes from the budget and from the disk. Evicts logs if either has too few.
     fn reserve(&mut self, bytes: u64) -> io::Result<()> {
-        let disk = rustix::fs::statvfs(&self.directory.0)?;
-        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        let free_min = FREE_BYTES.min(total / 10);
+        let disk = Space::at(&self.directory.0)?;
+        // Logs give way well before the node refuses writes.
+        let (free, free_min) = (disk.free, 2 * disk.reserve());
         if bytes > self.room.min(free.saturating_sub(free_min)) {
             let logs = self.measure()?;
             let mut used: u64 = logs.iter().map(|(_, bytes, _)| bytes).sum();

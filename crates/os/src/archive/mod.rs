@@ -16,9 +16,10 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use rustix::fs::{Mode, OFlags, fstatvfs, openat};
+use rustix::fs::{Mode, OFlags, openat};
 
 pub use self::{pack::Packer, unpack::Unpacker};
+use crate::Space;
 
 /// The most files, directories and links of an archive.
 pub const ENTRIES_MAX: u32 = 1_000_000;
@@ -26,8 +27,6 @@ pub const ENTRIES_MAX: u32 = 1_000_000;
 pub const CONTENT_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
 /// The most names in a path.
 pub const PATH_DEPTH_MAX: usize = 128;
-/// A node needs this much free space, or 5 % of a smaller disk.
-const RESERVE_BYTES: u64 = 1 << 30;
 /// Only the owner may write, and no program is set-id.
 const MODE_MASK: u32 = 0o755;
 
@@ -82,9 +81,7 @@ impl Totals {
         if self.entries > ENTRIES_MAX || self.bytes > CONTENT_BYTES_MAX {
             return Err(ArchiveError::TooLarge);
         }
-        let disk = fstatvfs(directory).map_err(io::Error::from)?;
-        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        if free.saturating_sub(bytes) < (total / 20).min(RESERVE_BYTES) {
+        if !Space::of(directory)?.fits(bytes) {
             return Err(ArchiveError::NoRoom);
         }
         Ok(())

@@ -7,12 +7,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use capstan_os::Space;
 use nix::{
     fcntl::{FcntlArg, fcntl},
     libc,
 };
-
-use crate::storage::disk_space::Space;
 
 #[derive(Debug)]
 pub(super) struct HostFiles {
@@ -92,12 +91,7 @@ impl HostFiles {
     }
 
     pub(super) fn space(&self) -> io::Result<Space> {
-        let stat = nix::sys::statvfs::statvfs(&self.root)?;
-        let unit = stat.fragment_size();
-        Ok(Space {
-            free: stat.blocks_available().saturating_mul(unit),
-            total: stat.blocks().saturating_mul(unit),
-        })
+        Space::at(&self.root)
     }
 }
 

@@ -18,13 +18,13 @@ pub mod volatile;
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
+pub use capstan_os::Space;
 
 pub use self::rocks::RocksDisk;
 pub(crate) use self::{
     damage::{is_damage, noted},
     latch::{Health, LatchedDisk},
 };
-pub use crate::storage::disk_space::Space;
 
 /// The use of an engine. It selects the tuning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

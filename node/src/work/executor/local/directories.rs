@@ -12,9 +12,8 @@ use std::{
 
 use capstan_guardian::scratch;
 use capstan_model::{ids::RequestId, requests::command::TryEnd};
-use capstan_raft_store::engine::Space;
+use capstan_os::Space;
 use futures::future::{BoxFuture, FutureExt};
-use nix::sys::statvfs::statvfs;
 use tokio::{sync::OnceCell, task::spawn_blocking};
 
 use super::Shared;
@@ -107,13 +106,5 @@ impl Shared {
 
 /// The room on the file system of a directory; `None` if it cannot be read.
 pub(crate) async fn space_at(directory: PathBuf) -> Option<Space> {
-    spawn_blocking(move || space_of(&directory)).await.ok()?
-}
-
-pub(crate) fn space_of(directory: &Path) -> Option<Space> {
-    let stat = statvfs(directory).ok()?;
-    Some(Space {
-        free: stat.blocks_available().saturating_mul(stat.fragment_size()),
-        total: stat.blocks().saturating_mul(stat.fragment_size()),
-    })
+    spawn_blocking(move || Space::at(&directory).ok()).await.ok()?
 }

@@ -27,7 +27,7 @@ use capstan_guardian::{
 use capstan_model::ids::Incarnation;
 use tokio::{sync::broadcast, task::spawn_blocking};
 
-pub(crate) use self::directories::{space_at, space_of};
+pub(crate) use self::directories::space_at;
 use self::register::Known;
 use super::{ExecEvent, GuardianGone};
 use crate::work::images::Images;

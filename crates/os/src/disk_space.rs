@@ -1,8 +1,12 @@
 //! The disk reserve: room kept free so that a full disk never stops the cluster from deleting data.
 
+use std::{fs::File, io, path::Path};
+
+use rustix::fs::{StatVfs, fstatvfs, statvfs};
+
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// The room on the file system of a data directory, in bytes.
+/// The room on a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
     pub free: u64,
@@ -10,6 +14,21 @@ pub struct Space {
 }
 
 impl Space {
+    /// # Errors
+    /// The path cannot be reached.
+    pub fn at(path: &Path) -> io::Result<Self> {
+        Ok(Self::from_blocks(&statvfs(path)?))
+    }
+
+    pub(crate) fn of(file: &File) -> io::Result<Self> {
+        Ok(Self::from_blocks(&fstatvfs(file)?))
+    }
+
+    fn from_blocks(disk: &StatVfs) -> Self {
+        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        Self { free, total }
+    }
+
     /// The smaller of 5 % and 1 GiB. With less than this free, the leader refuses client writes and hands
     /// leadership over.
     pub fn reserve(self) -> u64 {
@@ -17,7 +36,12 @@ impl Space {
     }
 
     pub fn is_low(self) -> bool {
-        self.free < self.reserve()
+        !self.fits(0)
+    }
+
+    /// Whether the reserve stays free after a write of this size.
+    pub fn fits(self, bytes: u64) -> bool {
+        self.free.saturating_sub(bytes) >= self.reserve()
     }
 }
 
