@@ -6,6 +6,7 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_types::receptor as wire;
+use capstan_ui::parts::plain;
 use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
@@ -74,7 +75,7 @@ impl OutputPattern {
 
     /// Also tries the line without its colours, as a reader sees it.
     pub fn is_match(&self, line: &str) -> bool {
-        self.is_in(line) || line.contains('\x1b') && self.is_in(&without_colours(line))
+        self.is_in(line) || line.contains('\x1b') && self.is_in(&plain(line))
     }
 
     fn is_in(&self, line: &str) -> bool {
@@ -83,14 +84,6 @@ impl OutputPattern {
             Self::Regex(regex) => regex.is_match(line),
         }
     }
-}
-
-/// Removes the control sequences of ECMA-48.
-fn without_colours(line: &str) -> String {
-    let mut parts = line.split("\x1b[");
-    let first = parts.next();
-    let rest = parts.filter_map(|part| Some(part.split_once(|c: char| ('@'..='~').contains(&c))?.1));
-    first.into_iter().chain(rest).collect()
 }
 
 /// The start of a page of output.
@@ -165,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_pattern_matches_across_colours() {
-        let line = "\x1b[1;31m\x1b[Kerror\x1b[0m: boom";
+        let line = "\x1b[1;31m\x1b[Kerror\x1b(B\x1b[0m: boom";
         let matches = ["error: boom", "^error", "31m", "errorm"]
             .map(|text| OutputPattern::new(text).unwrap().is_match(line));
         assert_eq!(matches, [true, true, true, false]);
