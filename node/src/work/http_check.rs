@@ -9,7 +9,7 @@ use tokio::{
 };
 
 /// The most bytes that a check reads of a response.
-const ANSWER_BYTES_MAX: u64 = 64 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 /// The time for the rest of a response after its status.
 const REST_MAX: Duration = Duration::from_millis(100);
 
@@ -19,31 +19,31 @@ pub(super) async fn status_of(mut stream: TcpStream, host: &str, path: &str) -> 
     let request =
         format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {agent}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = BufReader::new(stream.take(ANSWER_BYTES_MAX));
-    let status = final_status(&mut answer).await?;
+    let mut response = BufReader::new(stream.take(RESPONSE_BYTES_MAX));
+    let status = final_status(&mut response).await?;
     // Some servers log an error if a caller leaves before the end.
-    let _ = timeout(REST_MAX, tokio::io::copy(&mut answer, &mut tokio::io::sink())).await;
+    let _ = timeout(REST_MAX, tokio::io::copy(&mut response, &mut tokio::io::sink())).await;
     Ok(status)
 }
 
 /// Reads up to the status of the final response. Interim responses with a status below 200 may come before it.
-async fn final_status(answer: &mut (impl AsyncBufRead + Unpin)) -> io::Result<u16> {
+async fn final_status(response: &mut (impl AsyncBufRead + Unpin)) -> io::Result<u16> {
     loop {
-        let line = read_line(answer).await?;
-        let status = status_in(&line).ok_or_else(|| io::Error::other("the answer is not HTTP"))?;
+        let line = read_line(response).await?;
+        let status = status_in(&line).ok_or_else(|| io::Error::other("the response is not HTTP"))?;
         if status >= 200 {
             return Ok(status);
         }
-        while !read_line(answer).await?.is_empty() {}
+        while !read_line(response).await?.is_empty() {}
     }
 }
 
 /// Reads a line, and returns it without its end.
-async fn read_line(answer: &mut (impl AsyncBufRead + Unpin)) -> io::Result<String> {
+async fn read_line(response: &mut (impl AsyncBufRead + Unpin)) -> io::Result<String> {
     let mut line = Vec::new();
-    answer.read_until(b'\n', &mut line).await?;
+    response.read_until(b'\n', &mut line).await?;
     if !line.ends_with(b"\n") {
-        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection ended before an answer"));
+        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection ended before a response"));
     }
     Ok(String::from_utf8_lossy(&line).trim_end().to_owned())
 }

@@ -88,7 +88,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_page_is_healthy_with_a_status_from_200_to_399() {
-        let no_answer = "GET /ready: the connection ended before an answer";
+        let no_response = "GET /ready: the connection ended before a response";
         let cases = [
             ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok", Ok(())),
             ("HTTP/1.0 204 No Content\r\n\r\n", Ok(())),
@@ -96,9 +96,9 @@ mod tests {
             ("HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 399 So So\r\n\r\n", Ok(())),
             ("HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 503 Busy\r\n\r\n", Err("GET /ready: status 503")),
             ("HTTP/1.1 404 Not Found\r\n\r\n", Err("GET /ready: status 404")),
-            ("SSH-2.0-OpenSSH_9.6\r\n", Err("GET /ready: the answer is not HTTP")),
-            ("HTTP/1.1 200", Err(no_answer)),
-            ("", Err(no_answer)),
+            ("SSH-2.0-OpenSSH_9.6\r\n", Err("GET /ready: the response is not HTTP")),
+            ("HTTP/1.1 200", Err(no_response)),
+            ("", Err(no_response)),
         ];
         for (answer, expected) in cases {
             let (address, served) = answering(answer).await;
