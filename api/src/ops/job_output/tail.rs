@@ -2,7 +2,7 @@
 
 use capstan_model::{
     ids::{NodeId, RequestId},
-    requests::{archive::JobLog, job::JobState, output::STREAM_BYTES_MAX},
+    requests::{archive::JobLog, job::JobState},
 };
 use capstan_types::cluster::JobOutputLine;
 
@@ -34,10 +34,10 @@ impl TryTail {
     pub(super) fn of_ended(origin: Option<(NodeId, RequestId)>, log: JobLog) -> Self {
         let kept = [log.stdout.kept(), log.stderr.kept()];
         let start = JobOutputPlace { stdout: kept[0].dropped, stderr: kept[1].dropped };
-        let longest = kept.iter().map(|kept| kept.dropped + kept.text.len() as u64).max().unwrap_or(0);
+        let is_empty = kept.iter().all(|kept| kept.text.is_empty());
         // A try that was lost with its node has reported no output, but the machine may be back.
-        let may_be_lost = longest == 0 && log.state != JobState::Complete;
-        let origin = origin.filter(|_| may_be_lost || longest > STREAM_BYTES_MAX as u64);
+        let may_be_lost = is_empty && log.state != JobState::Complete;
+        let origin = origin.filter(|_| may_be_lost || start != JobOutputPlace::default());
         Self { origin, start, content: Content::Ended(Box::new(log)) }
     }
 

@@ -230,6 +230,11 @@ impl Client {
         self.order(&ToGuardian::LimitLogs { bytes_max });
     }
 
+    /// Writes the whole output of an ended try that has no log yet.
+    pub fn write_log(&self, key: ProcessKey, pieces: Vec<OutputPiece>) {
+        self.order(&ToGuardian::WriteLog { key, pieces });
+    }
+
     /// Waits until the logs have the output that was read so far.
     ///
     /// # Errors

@@ -111,6 +111,7 @@ impl EventLoop {
                 self.send(&ToNode::Isolated { id, answer });
             }
             ToGuardian::LimitLogs { bytes_max } => self.spool.set_budget(bytes_max),
+            ToGuardian::WriteLog { key, pieces } => self.spool.write_whole(key, pieces),
             ToGuardian::FlushLogs { id } => self.spool.begin_flush(id),
             ToGuardian::Remove { folder } => Work::remove(self.defaults.work.as_ref(), folder),
             ToGuardian::StopInstance { id, instance, grace } => {

@@ -1,4 +1,4 @@
-//! The logs of tries: all their output, in files, once a stream has outgrown its tail in memory.
+//! The logs of tries: all their output, in files, if the cluster stores only a part of it.
 //!
 //! The guardian writes them, and the node may read or remove them at any time. Each byte keeps its offset in its
 //! stream. So a reader can continue in the tail, and finds each gap without a record of it.

@@ -68,6 +68,13 @@ impl Spool {
         });
     }
 
+    /// Queues all output of an ended process.
+    pub(crate) fn write_whole(&self, key: ProcessKey, pieces: Vec<OutputPiece>) {
+        let total = pieces.iter().map(|piece| piece.bytes.len() as u64).sum();
+        self.append(key, pieces, total);
+        self.close(key);
+    }
+
     pub(crate) fn close(&self, key: ProcessKey) {
         if let Some(key) = log_of(key) {
             self.push(move |store| store.close(key));

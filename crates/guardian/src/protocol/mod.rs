@@ -92,6 +92,8 @@ pub enum ToGuardian {
     /// Lets the lease count for these inherited tries, and kills the others. From then on, the guardian reports the
     /// ends of both. Send it only after the cluster has committed the adoption.
     Adopt { keys: Vec<ProcessKey> },
+    /// Writes the whole output of an ended try that has no log yet.
+    WriteLog { key: ProcessKey, pieces: Vec<OutputPiece> },
 }
 
 /// From the guardian. New variants go at the end. An `id` is that of the question.

@@ -112,6 +112,11 @@ impl Output {
         cut.unwrap_or(Kept { dropped: 0, text })
     }
 
+    /// Whether a host may have cut it to [`STREAM_BYTES_LEFT`] already. Each byte becomes at most one character.
+    pub(crate) fn is_shortest(&self) -> bool {
+        self.kept().text.chars().count() <= STREAM_BYTES_LEFT
+    }
+
     /// Cuts it again if apply would refuse it under this limit for each stream.
     pub(crate) fn cut_to(&mut self, bytes_max: usize) {
         if self.stored_bytes() > stored_bytes_max(bytes_max) {
@@ -178,6 +183,12 @@ mod tests {
         let mut output = Output::Plain(("\u{fffd}".repeat(500) + &"x".repeat(STREAM_BYTES_LEFT)).into());
         output.cut_to(STREAM_BYTES_LEFT);
         assert_eq!(output.kept().dropped, 500);
+    }
+
+    #[test]
+    fn the_shortest_cut_is_recognised_although_it_has_grown() {
+        let cut = |bytes_max| Output::new(Tail { bytes: &[0xff; 5_000], dropped: 0 }, bytes_max);
+        assert!(cut(STREAM_BYTES_LEFT).is_shortest() && !cut(STREAM_BYTES_LEFT + 1).is_shortest());
     }
 
     #[test]

@@ -26,24 +26,30 @@ impl Sequence {
         let Some(held) = self.held.get_mut(&key) else { return };
         held.stage = Stage::Reporting;
         let (mut stream_bytes_max, mut outcome) = (held.stream_bytes_max, outcome.into());
-        let uploader = held.has_artifacts.then(|| (Rc::clone(&self.tools), held.grace));
-        let (link, actor, alarm) = (Arc::clone(&self.tools.host.link), ctx.address(), self.alarm.clone());
+        let upload_grace = held.has_artifacts.then_some(held.grace);
+        let (tools, actor, alarm) = (Rc::clone(&self.tools), ctx.address(), self.alarm.clone());
         let TryKey { request, job, try_no, epoch } = key;
         tracing::debug!(parent: &held.span, "ended");
         let report = async move {
             let _alarm = alarm;
-            if let Some((tools, grace)) = uploader {
+            if let Some(grace) = upload_grace {
                 Box::pin(artifacts::upload(&tools, key, grace, Arc::make_mut(&mut outcome))).await;
             }
             failpoint!("try: ended, not reported");
             if buggify!("buggify: the report of a try is late") {
                 tokio::time::sleep(PUT_OFF).await;
             }
-            let mut report = outcome.to_report(stream_bytes_max);
+            let cut_to = |stream_bytes_max| {
+                if outcome.needs_log(stream_bytes_max) {
+                    tools.host.executor.write_log(key, &outcome);
+                }
+                outcome.to_report(stream_bytes_max)
+            };
+            let mut report = cut_to(stream_bytes_max);
             loop {
                 let ended =
                     Report::TryEnded { request, job, try_no, epoch, report: Box::new(report.clone()) };
-                match link.report(ended).await {
+                match tools.host.link.report(ended).await {
                     Ok(reported) => {
                         failpoint!("try: reported, not forgotten");
                         let Some(rejection) = reported.refusal() else { break };
@@ -52,7 +58,7 @@ impl Sequence {
                         let Reported::Rejected(rejection) = reported else { break };
                         let Some(less) = cut_after(&rejection, stream_bytes_max) else { break };
                         stream_bytes_max = less;
-                        report = outcome.to_report(stream_bytes_max);
+                        report = cut_to(stream_bytes_max);
                     }
                     Err(error) if actor.connected() => {
                         if capstan_model::mutant!("report-sent-once") {

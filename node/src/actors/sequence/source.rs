@@ -111,7 +111,7 @@ impl Snapshot {
                     state.running_try(id.incarnation, id.request, id.job).filter(|it| it.id == id)?;
                 Some((Arc::new(AssignedJob::of(state, &running)), running.stream_bytes_max))
             }
-            // The server that proposes the report cuts the streams further if needed.
+            // A server refuses the report if the request has less room.
             Self::Host(assignment) => {
                 let given = assignment.tries.get(&(id.request, id.job)).filter(|it| it.id == id)?;
                 Some((Arc::clone(&given.job), STREAM_BYTES_MAX))

@@ -147,10 +147,15 @@ pub async fn propose(
     from: Incarnation,
     draw: u128,
 ) -> Result<(Reported, u64), LinkError> {
-    let command = report.into_command(cluster.view().state(), from, draw);
-    let command = match command {
-        Ok(command) => command,
-        Err(foreign) => return Ok((Reported::Foreign(foreign), cluster.view().index())),
+    let command = {
+        let view = cluster.view();
+        if let Some(rejection) = report.refuse_output(view.state()) {
+            return Ok((Reported::Rejected(rejection), view.index()));
+        }
+        match report.into_command(view.state(), from, draw) {
+            Ok(command) => command,
+            Err(foreign) => return Ok((Reported::Foreign(foreign), view.index())),
+        }
     };
     let committed = cluster.propose(command, ProposeOptions::progress()).await?;
     Ok((committed.reply.map_or_else(Reported::Rejected, |_| Reported::Accepted), committed.index))

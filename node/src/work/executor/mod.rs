@@ -79,6 +79,9 @@ pub trait Executor: Send + Sync {
     /// after [`Executor::forget`].
     fn output(&self, key: ProcessKey, after: OutputPlace) -> BoxFuture<'static, Vec<OutputPiece>>;
 
+    /// Keeps the output of an ended try on this machine, because the cluster has no room for it.
+    fn write_log(&self, _key: TryKey, _outcome: &Outcome) {}
+
     /// Runs a process and waits for its outcome. It gets SIGKILL at the deadline. It is not in the register
     /// and needs no [`Executor::forget`]. The executor replaces the key in `spec`.
     fn call(

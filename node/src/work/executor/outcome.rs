@@ -5,7 +5,8 @@ use std::sync::Arc;
 use capstan_guardian::{
     captured::Captured,
     client::start_failure,
-    protocol::{Cut, End, EndReport},
+    output::Stream,
+    protocol::{Cut, End, EndReport, OutputPiece, OutputPlace},
 };
 use capstan_model::{
     blobs::BlobId,
@@ -140,6 +141,25 @@ impl Outcome {
             skipped: self.skipped,
             artifact: self.artifact.clone(),
         }
+    }
+
+    /// The output after a place. All of it has the time of the end.
+    pub fn output(&self, after: OutputPlace) -> Vec<OutputPiece> {
+        let rest = |stream, captured: &Captured, after: u64| {
+            let start = after.max(captured.dropped);
+            let skipped = usize::try_from(start - captured.dropped).ok()?;
+            let bytes = captured.bytes.get(skipped..).filter(|bytes| !bytes.is_empty())?.to_vec();
+            Some(OutputPiece { at: self.finished_at, stream, start, bytes })
+        };
+        let stdout = rest(Stream::Stdout, &self.stdout, after.stdout);
+        stdout.into_iter().chain(rest(Stream::Stderr, &self.stderr, after.stderr)).collect()
+    }
+
+    /// Whether a report with this limit drops output that no log has. The guardian logs the tries that it cuts itself.
+    pub fn needs_log(&self, stream_bytes_max: usize) -> bool {
+        let streams = [&self.stdout, &self.stderr];
+        streams.iter().any(|stream| stream.bytes.len() > stream_bytes_max)
+            && streams.iter().all(|stream| stream.dropped == 0)
     }
 
     /// Adds a failure that came after the end of the process.

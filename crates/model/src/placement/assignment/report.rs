@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{Epoch, GuardianId, Incarnation, JobId, RequestId, TryNo},
-    machine::{command::Command, encoding, state::State, versions},
+    machine::{command::Command, encoding, rejection::Rejection, state::State, versions},
     processes::{
         lrp::{
             REASON_BYTES_MAX,
@@ -129,6 +129,22 @@ pub enum ForeignReport {
 }
 
 impl Report {
+    /// Refuses the end of a try whose request has no room left for its output. Hosts do not know that room. After
+    /// this refusal they keep the output in a log, and report only its end.
+    pub fn refuse_output(&self, state: &State) -> Option<Rejection> {
+        let Self::TryEnded { request, report, .. } = self else { return None };
+        let bytes_max = output::stored_bytes_max(output::STREAM_BYTES_LEFT);
+        let is_full = || {
+            let live = state.requests.get(request);
+            live.is_some_and(|live| live.tally().output_bytes >= output::REQUEST_OUTPUT_BYTES_MAX)
+        };
+        let (what, stream) = [("stdout", &report.stdout), ("stderr", &report.stderr)]
+            .into_iter()
+            .find(|(_, stream)| stream.stored_bytes() > bytes_max && is_full() && !stream.is_shortest())?;
+        let (bytes, bytes_max) = (stream.stored_bytes() as u64, bytes_max as u64);
+        Some(Rejection::TooLarge { what: what.to_owned(), bytes, bytes_max })
+    }
+
     /// The command for a report of `from`. `draw` is a random number. Apply refuses the command if the work is
     /// over, so `state` need not be the newest.
     ///
@@ -218,7 +234,7 @@ impl Report {
     }
 }
 
-/// Cuts the output to the room that its request has left. Hosts do not know that room.
+/// Cuts output that apply would refuse. Bytes that are not UTF-8 grow after the host has cut them.
 fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Command, ForeignReport> {
     check_size(report.error.len(), ERROR_BYTES_MAX)?;
     check_size(json::size(&report.job_data), REPORT_BYTES_MAX)?;

@@ -86,6 +86,10 @@ impl Executor for HostExecutor {
         .boxed()
     }
 
+    fn write_log(&self, key: TryKey, outcome: &Outcome) {
+        self.shared.client.write_log(key.into(), outcome.output(OutputPlace::default()));
+    }
+
     fn call(
         &self,
         spec: StartSpec,

@@ -8,8 +8,6 @@ use std::{
 };
 
 use capstan_guardian::{
-    captured::Captured,
-    output::Stream,
     protocol::{Inheritance, Origin, Stage, StartAnswer},
     scratch,
 };
@@ -115,17 +113,9 @@ impl Known {
         Err(refused)
     }
 
-    /// The output of an ended process after a place. All of it has the time of the end.
+    /// The output of an ended process after a place.
     pub(super) fn rest_of(&self, key: ProcessKey, after: OutputPlace) -> Vec<OutputPiece> {
-        let Some(outcome) = self.ended.get(&key) else { return Vec::new() };
-        let rest = |stream, captured: &Captured, after: u64| {
-            let start = after.max(captured.dropped);
-            let skipped = usize::try_from(start - captured.dropped).ok()?;
-            let bytes = captured.bytes.get(skipped..).filter(|bytes| !bytes.is_empty())?.to_vec();
-            Some(OutputPiece { at: outcome.finished_at, stream, start, bytes })
-        };
-        let stdout = rest(Stream::Stdout, &outcome.stdout, after.stdout);
-        stdout.into_iter().chain(rest(Stream::Stderr, &outcome.stderr, after.stderr)).collect()
+        self.ended.get(&key).map(|outcome| outcome.output(after)).unwrap_or_default()
     }
 
     /// Joins the list of the guardian with the outcomes. Omits calls, and ends that were acknowledged
