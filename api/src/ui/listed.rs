@@ -19,7 +19,7 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::handle::View;
-use capstan_types::cluster::RequestOutline;
+use capstan_types::{cluster::RequestOutline, words::service_output::is_in_summary};
 use capstan_ui::pages::{
     crash::FailedDeploy,
     request::first_failed,
@@ -249,8 +249,8 @@ fn reason(log: &JobLog) -> String {
 /// The last lines of the standard error of a job, or of its standard output if it wrote no errors.
 fn last_lines(log: &JobLog) -> String {
     let errors = log.stderr.text();
-    let text = if errors.trim().is_empty() { log.stdout.text() } else { errors };
-    let written = text.lines().rev().filter(|line| !line.trim().is_empty());
+    let text = if errors.lines().any(is_in_summary) { errors } else { log.stdout.text() };
+    let written = text.lines().rev().filter(|line| is_in_summary(line));
     let mut lines: Vec<String> =
         written.take(LINES_MAX).map(|line| shortened(line, LINE_CHARS_MAX)).collect();
     lines.reverse();

@@ -17,6 +17,7 @@ use capstan_raft_store::handle::View;
 use capstan_types::{
     cluster::{ArtifactEntry, EventPage, JobOutputLine, JobTry, RequestDetail, RequestOutline},
     spin_cycle::{RequestArg, UtcTime},
+    words::service_output::is_in_summary,
 };
 use capstan_ui::{
     page::Page,
@@ -232,8 +233,9 @@ struct Outputs<'a> {
 impl Outputs<'_> {
     async fn ends(self, outline: &RequestOutline) -> BTreeMap<String, Vec<JobOutputLine>> {
         let reads = ui::jobs_with_ends(outline).into_iter().map(|job| async move {
-            let lines = self.read(&job, None, END_LINES_MAX).await;
-            Some((job, lines.ok()?))
+            let mut lines = self.read(&job, None, usize::MAX).await.ok()?;
+            lines.retain(|line| is_in_summary(&line.text));
+            Some((job, lines.split_off(lines.len().saturating_sub(END_LINES_MAX))))
         });
         join_all(reads).await.into_iter().flatten().collect()
     }

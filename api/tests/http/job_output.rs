@@ -295,3 +295,16 @@ async fn a_long_output_is_read_whole_searched_and_downloaded() {
         tries.write(id, "");
     }
 }
+
+#[tokio::test]
+async fn the_lines_of_services_do_not_hide_the_error_of_a_job() {
+    let node = TestNode::start().await;
+    let id = start(&node, node.cluster.incarnation()).await;
+    finish(&node, id, TryEnd::Failed, "").await;
+    let output = format!("own error\n{}", "service db | noise\n".repeat(40));
+    finish(&node, retry(&node).await, TryEnd::Failed, &output).await;
+    for path in [&format!("/ui/requests/{}", id.request), "/ui/"] {
+        let page = String::from_utf8(get(&node, path).await.body().to_vec()).unwrap();
+        assert!(page.contains("own error") && !page.contains("noise"), "{path}: {page}");
+    }
+}

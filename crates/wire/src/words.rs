@@ -4,6 +4,7 @@
 pub use crate::legacy::copied;
 pub mod differences;
 pub mod events;
+pub mod service_output;
 pub mod version;
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};

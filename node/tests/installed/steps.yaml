@@ -399,6 +399,16 @@ steps:
 #$ echo reached >"$DIR/outside"
 #$ start
 
+--- # noisy-service
+env: {GET: "${{ 'curl -s' if '$KIND' == 'host' else 'wget -qO-' }}"}
+steps:
+  use:
+    services: {db: {image: busybox, command: [httpd, -fvv, -h, /etc], ports: [80]}}
+    run: for _ in $(seq 30); do $GET db/hosts >/dev/null; done; printf 'own error' >&2; exit 1
+#$ id=$(detach "$ID")
+#$ fails 'own error$' capstan request wait "$id"
+#$ prints 'service db \| .*url:/hosts' capstan request log "$id"
+
 --- # bad-services
 args: {image: busybox, script: , within: long}
 secrets: {PASSWORD: rows/password}

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use capstan_client::{
     cluster::{OutlineItem, WaitReason},
     spin_cycle::{JobLogEntry, State, UtcTime},
+    words::service_output::{is_in_summary, is_labelled},
 };
 use capstan_model::requests::job::is_child;
 
@@ -14,6 +15,9 @@ use crate::{
     run::COMMAND,
     text::escape,
 };
+
+/// The lines of each stream that are repeated after those of services.
+const REPEATED_LINES: usize = 4;
 
 /// The steps of a request by their job ids.
 #[derive(Debug, Default)]
@@ -68,7 +72,11 @@ impl Steps {
         } else {
             ""
         };
-        Ok(console.line(format!("{name} {state}{try_no}{colon}{}{hint}", escape::indented(&entry.error)))?)
+        console.line(format!("{name} {state}{try_no}{colon}{}{hint}", escape::indented(&entry.error)))?;
+        for line in hidden_by_services(&entry.stdout, &entry.stderr) {
+            console.line(format!("  {}", escape::line(line)))?;
+        }
+        Ok(())
     }
 
     /// The escaped name of a job, with its items. The machine of `--everywhere` stands alone.
@@ -79,6 +87,17 @@ impl Steps {
             _ => escape::line(&format!("{name}{items}")),
         }
     }
+}
+
+/// The last lines of a step, if those of its services have followed them.
+fn hidden_by_services<'a>(stdout: &'a str, stderr: &'a str) -> Vec<&'a str> {
+    if !stderr.lines().next_back().is_some_and(is_labelled) {
+        return Vec::new();
+    }
+    let last = |text: &'a str| text.lines().rev().filter(|line| is_in_summary(line)).take(REPEATED_LINES);
+    let mut lines: Vec<&str> = last(stderr).chain(last(stdout)).collect();
+    lines.reverse();
+    lines
 }
 
 /// Escapes the line only for a terminal.
@@ -98,4 +117,18 @@ pub(super) fn unmatched(outline: &[OutlineItem], now: UtcTime) -> Vec<String> {
         reasons.extend(wait.and_then(|wait| wait.turn(now)).map(|reason| (&step.name, reason)));
     }
     reasons.into_iter().map(|(name, reason)| escape::line(&format!("{name} {reason}"))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_step_is_repeated_only_after_lines_of_services() {
+        assert_eq!(
+            hidden_by_services("1\n2\n3\n4\n5\n", "boom\n\nservice db | noise\n"),
+            ["2", "3", "4", "5", "boom"]
+        );
+        assert!(hidden_by_services("1\n", "service db | starting redis\nboom\n").is_empty());
+    }
 }

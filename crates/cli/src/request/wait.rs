@@ -5,6 +5,7 @@ use std::{borrow::Cow, time::Duration};
 use capstan_client::{
     Client, ReadOptions,
     spin_cycle::{JobLogEntry, Request, State},
+    words::service_output::is_in_summary,
 };
 use capstan_model::requests::job::is_child;
 use indicatif::ProgressBar;
@@ -220,7 +221,7 @@ fn failed_jobs(log: &[JobLogEntry], steps: &Steps) -> Vec<String> {
                 if entry.error.is_empty() { format!("exit {}", entry.exit) } else { entry.error.clone() };
             let name = steps.name(&entry.job_id, &entry.name);
             let head = format!("job {name} ({}) failed in try {}: {why}", entry.job_id, entry.try_no);
-            let lines: Vec<&str> = entry.stderr.lines().collect();
+            let lines: Vec<&str> = entry.stderr.lines().filter(|line| is_in_summary(line)).collect();
             let tail =
                 lines[lines.len().saturating_sub(OUTPUT_LINES_MAX)..].iter().map(|line| format!("  {line}"));
             std::iter::once(head).chain(tail.collect::<Vec<_>>())

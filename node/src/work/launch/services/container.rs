@@ -11,6 +11,7 @@ use capstan_container::{
     PROGRAM,
     request::{Invocation, Launch},
 };
+use capstan_types::words::service_output::labelled;
 use nix::sys::signal::Signal;
 use tokio::{
     process::{Child, Command},
@@ -62,16 +63,26 @@ impl ServiceContainer {
         })
     }
 
-    /// The messages of a successful start would only hide the step's own error.
+    /// The messages of a successful start say nothing about a later failure.
     pub(super) fn forget_output(&self) {
         self.tail.lock().expect("no holder panics").clear();
     }
 
-    /// Call it after [`Self::stop`].
-    pub(super) fn print_output(self) {
+    /// Call it after [`Self::stop`]. Summaries of the failure show these lines only if the service is its cause.
+    pub(super) fn print_output(self, is_cause: bool) {
         self.reader.join().expect("reading does not panic");
         let tail = self.tail.lock().expect("no holder panics");
-        String::from_utf8_lossy(&tail).lines().for_each(|line| eprintln!("service {}: {line}", self.name));
+        if !tail.is_empty() {
+            // The step may not have ended its last line.
+            eprintln!();
+        }
+        for line in String::from_utf8_lossy(&tail).lines() {
+            if is_cause {
+                eprintln!("service {}: {line}", self.name);
+            } else {
+                eprintln!("{}", labelled(&self.name, line));
+            }
+        }
     }
 }
 

@@ -22,6 +22,7 @@ use capstan_container::{
 };
 use capstan_guardian::memory_file;
 use capstan_model::requests::steps::{ServiceCheck, ServiceRun};
+use capstan_types::words::service_output::labelled;
 use futures::future::{join_all, select_all, try_join_all};
 use nix::{
     sys::signal::{Signal, kill},
@@ -76,7 +77,7 @@ impl ServiceLaunch {
     /// The image stays on the machine while the result exists.
     fn pull(&mut self) -> Result<LocalImage, ServiceError> {
         let Launch { store, image, name, .. } = &mut self.container;
-        eprintln!("service {name}: starting {image}");
+        eprintln!("{}", labelled(name, &format!("starting {image}")));
         let local = image::acquire(store, image).map_err(|error| ServiceError::Image(name.clone(), error))?;
         if !image.contains('@') {
             *image = format!("{image}@{}", local.digest);
@@ -111,7 +112,9 @@ fn run(mut job: Box<JobLaunch>, masks: &Masks) -> Result<u8, ServiceError> {
             }
             _ => {}
         }
-        containers.into_iter().for_each(ServiceContainer::print_output);
+        for container in containers {
+            container.print_output(ended.is_err());
+        }
         ended
     })
 }
