@@ -34,10 +34,13 @@ struct Unmatched<'a> {
 }
 
 impl<'a> Unmatched<'a> {
-    /// The status of a job that no available machine can host.
+    /// The status of a job that no available machine can host, or whose machine is away.
     fn status(&mut self, live: &'a LiveRequest, place: JobPlace) -> Option<String> {
-        let (needs, state) = (&**live.awaited_host(place)?, self.state);
-        let reason = self.reasons.entry(needs).or_insert_with(|| state.why_no_host(needs)).as_ref()?;
+        let state = self.state;
+        let reason = state.why_detached(live, place).or_else(|| {
+            let needs = &**live.awaited_host(place)?;
+            self.reasons.entry(needs).or_insert_with(|| state.why_no_host(needs)).clone()
+        })?;
         Some(format!("(waiting for a machine) {reason}"))
     }
 }

@@ -172,7 +172,8 @@ finally: {{b: {{run: 'kill -0 $(cat $FILES.pid) || echo dead', where: {{name: {}
     );
     let partitioned = Run::start(&mut cluster, SERVER, "partitioned", &file).await;
     cluster.cables.set_whole(SERVER, false);
-    partitioned.ends(false, "b | dead").await;
+    let printed = partitioned.ends(false, "b | dead").await;
+    assert!(printed.contains("may still run the step"), "{printed}");
     cluster.cables.set_whole(SERVER, true);
 
     let orphan = Run::start(&mut cluster, SERVER, "orphan", "steps: {a: {run: 'HOLD', grace: 1h}}").await;

@@ -39,10 +39,11 @@ const ORDERED_TRIES: usize = 200;
 const STREAMS_MAX: usize = 64;
 /// The most lines between two flushes of the console.
 const BATCH_LINES: usize = 1_024;
+const NO_MACHINE: &str = "(waiting for a machine) ";
 /// The beginnings of the statuses of jobs that do not run now.
 const WAITING: [&str; 6] = [
     "(waiting for a slot)",
-    "(waiting for a machine) ",
+    NO_MACHINE,
     "(waiting for a lock)",
     "(retry sleep) ",
     "(paused)",
@@ -84,8 +85,8 @@ struct Follower<'a> {
     streams: SelectAll<BoxStream<'static, (Arc<Followed>, Vec<Next>)>>,
     /// The try that the last line belongs to.
     last: Option<Key>,
-    /// The number of complete jobs and the running tries at the last look.
-    running: (u64, Vec<Key>),
+    /// The number of complete jobs at the last poll, and the active tries, each with whether it waited for a machine.
+    running: (u64, Vec<(Key, bool)>),
     /// Whether tries may have ended since the log was read.
     is_log_old: bool,
     /// The earliest time to read the log again.
@@ -191,8 +192,9 @@ impl Follower<'_> {
             }
             return Ok(request.state.is_final());
         };
-        let tries: Vec<Key> = status.jobs.iter().map(|job| (job.job_id.clone(), job.try_no)).collect();
-        let running = (request.finished_jobs, tries);
+        let standing =
+            |job: &JobStatus| ((job.job_id.clone(), job.try_no), job.status.starts_with(NO_MACHINE));
+        let running = (request.finished_jobs, status.jobs.iter().map(standing).collect::<Vec<_>>());
         self.is_log_old |= running != self.running;
         self.running = running;
         if self.is_log_old && Instant::now() >= self.log_at {
