@@ -211,7 +211,7 @@ pub(super) const ROUTES: &[Route] = &[
         "get_job_output",
         "/cluster/v1/requests/{request_id}/jobs/{job_id}/output",
         Granted(ReadRequests),
-        "Read the output of a job as lines of JSON, also while it runs",
+        "Read the output of a job, by id or by name, as lines of JSON, also while it runs",
     )
     .counted_as("follow")
     .reads()

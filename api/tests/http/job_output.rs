@@ -219,6 +219,7 @@ async fn the_lines_of_a_try_are_read_while_it_runs_and_afterwards() {
         assert!(all.iter().all(|line| line.at.is_none() == has_ended), "{all:?}");
         assert_eq!(texts(&lines(&node, &format!("{path}?try=1&tail=1")).await), ["c"]);
         assert_eq!(lines(&node, &format!("{path}?stream=stderr")).await, []);
+        assert_eq!(lines(&node, &path.replace(&format!("/{}/", id.job), "/nap/")).await, all);
         let other_job = path.replace(&id.job.to_string(), "zzzz");
         let other_request = path.replace(&id.request.to_string(), "9m4e2mr0ui3e8a215n4g");
         for unknown in [&format!("{path}?try=2"), &format!("{path}?try=2&follow"), &other_job, &other_request]

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use capstan_client::JobOutputQuery;
 use serde_json::{Value, json};
 
 use super::disk_full::{Ballast, DISK_MIB, RESERVE_BYTES, may_mount};
@@ -75,7 +76,7 @@ async fn output_that_would_fill_the_disk_harms_neither_its_step_nor_its_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn short_outputs_stay_whole_after_their_request_has_used_its_room() {
-    let cluster = Cluster::start_newest(Plan::default()).await;
+    let mut cluster = Cluster::start_newest(Plan::default()).await;
     // Each item stores at least 90,000 bytes, because noise does not compress.
     let noise = "head -c 45000 /dev/urandom | base64 -w 1000";
     let fill = json!({ "run": format!("{noise}; {noise} >&2"), "each": Vec::from_iter(0..200) });
@@ -84,5 +85,7 @@ async fn short_outputs_stay_whole_after_their_request_has_used_its_room() {
     let stored = user.json(&["request", "log", &id]).await;
     assert!(stored.as_array().unwrap().iter().any(|entry| entry["truncated"] == true));
     assert_eq!(user.done(&["request", "log", &id, "--raw"]).await.len(), 200 * 2 * 60 * 1_001);
+    let by_name = cluster.node(1).client().job_output(&id, "fill", JobOutputQuery::default()).await;
+    assert!(by_name.unwrap_err().to_string().contains("has 200 jobs named fill"));
     cluster.end().await;
 }

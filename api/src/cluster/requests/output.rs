@@ -6,12 +6,13 @@ mod last;
 mod wanted;
 
 use bytes::Bytes;
-use capstan_model::ids::{JobId, TryNo};
+use capstan_model::ids::TryNo;
 use capstan_raft_store::handle::View;
 use http::{
     HeaderValue, StatusCode,
     header::{CONTENT_DISPOSITION, X_CONTENT_TYPE_OPTIONS},
 };
+use percent_encoding::percent_decode_str;
 
 use self::{follow::Follower, wanted::JobOutputQuery};
 use crate::{
@@ -19,7 +20,6 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         headers,
-        quote::excerpt,
         request::{Head, Params, request_id},
         response::{self, Response, at_index},
     },
@@ -34,11 +34,10 @@ use crate::{
 pub(crate) async fn get(api: &Context, head: &Head<'_>, [id, job]: Params<'_>) -> Result<Response, ApiError> {
     let wanted = JobOutputQuery::of(head.query)?;
     let request = request_id(id)?;
-    let no_such_job = |_| InputError::NoSuchJobLog { id: excerpt(id), job: excerpt(job) };
-    let job: JobId = job.parse().map_err(no_such_job)?;
     let open = wanted.follow.then(|| open_stream(api, head)).transpose()?;
     open.iter().try_for_each(Open::may_begin)?;
     let view = read::view(&api.parts.cluster, head).await?;
+    let job = tries::find_job(&view, request, &percent_decode_str(job).decode_utf8_lossy()).await?;
     let try_no = tries::find(&view, request, job, wanted.try_no).await?;
     let (is_search, is_download) = (wanted.filter.is_search(), wanted.download);
     let mut response = if let Some(open) = open {

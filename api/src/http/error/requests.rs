@@ -41,6 +41,10 @@ pub(crate) enum Refusal {
         named: TryNo,
         newest: TryNo,
     },
+    #[error("job {job} of request {request} has not started: capstan request show says why")]
+    NotStarted { request: RequestId, job: String },
+    #[error("request {request} has {count} jobs named {job}: use the id of one, from the request's outline")]
+    AmbiguousJob { request: RequestId, job: String, count: usize },
     #[error("request {request} has no artifact {name}: capstan request show lists their names")]
     NoSuchArtifact { request: RequestId, name: String },
     #[error("cannot read the artifact {name}: {cause}")]

@@ -131,7 +131,10 @@ impl ApiError {
                     RequestRefusal::NotEnded { .. } | RequestRefusal::Overlap { .. } => NOT_ENDED,
                     RequestRefusal::NotAwaiting { .. } => NOT_AWAITING,
                     RequestRefusal::StaleTry { .. } => STALE_TRY,
-                    RequestRefusal::NoSuchTry { .. } => (S::NOT_FOUND, "no_such_try"),
+                    RequestRefusal::AmbiguousJob { .. } => (S::CONFLICT, "ambiguous_job"),
+                    RequestRefusal::NoSuchTry { .. } | RequestRefusal::NotStarted { .. } => {
+                        (S::NOT_FOUND, "no_such_try")
+                    }
                     RequestRefusal::NoSuchArtifact { .. } => (S::NOT_FOUND, "no_such_artifact"),
                     RequestRefusal::ArtifactGone { .. } => (S::GONE, "artifact_gone"),
                     RequestRefusal::NotADryRun => INVALID_QUERY,

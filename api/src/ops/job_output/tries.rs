@@ -13,8 +13,10 @@ use crate::{
     context::archive,
     http::{
         error::{ApiError, InputError, requests::Refusal},
+        quote::excerpt,
         request::no_such_request,
     },
+    ops::requests::outline::outline,
 };
 
 /// The stage of a try.
@@ -47,6 +49,31 @@ pub(crate) fn stage(state: &State, request: RequestId, job: JobId, try_no: TryNo
         (Ordering::Greater, _) if live.has_ended(place) => Stage::Never,
         (Ordering::Greater, _) => Stage::ToCome,
     }
+}
+
+/// The job with this id, or else the only one with this name. Before a step starts, its job may not exist yet.
+///
+/// # Errors
+/// There is no such request or job, the name is not that of one started job, or the archive cannot be read.
+pub(crate) async fn find_job(view: &View, request: RequestId, text: &str) -> Result<JobId, ApiError> {
+    // A name such as `test` also has the form of an id.
+    if let Ok(id) = text.parse::<JobId>() {
+        match newest(view, request, id).await {
+            Err(ApiError::Input(InputError::NoSuchJobLog { .. })) => {}
+            found => return found.map(|_| id),
+        }
+    }
+    let outline = archive::read(view.clone(), move |view| outline(view, request)).await?.unwrap_or_default();
+    let (named, job) = (outline.jobs().filter(|job| job.name == text).collect::<Vec<_>>(), excerpt(text));
+    let error = match named[..] {
+        [] => InputError::NoSuchJobLog { id: request.to_string(), job },
+        [only] => match only.id.parse::<JobId>() {
+            Ok(id) if only.try_no > 0 => return Ok(id),
+            _ => Refusal::NotStarted { request, job }.into(),
+        },
+        _ => Refusal::AmbiguousJob { request, job, count: named.len() }.into(),
+    };
+    Err(error.into())
 }
 
 /// The number of a try that has begun: `named`, or the newest. Zero if the job has not run yet.

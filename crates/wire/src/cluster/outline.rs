@@ -188,6 +188,16 @@ pub struct JobOutputLine {
     pub is_note: bool,
 }
 
+impl RequestOutline {
+    /// The jobs of all groups, in the order of the spec.
+    pub fn jobs(&self) -> impl Iterator<Item = &OutlineItem> {
+        let mut left: Vec<_> = self.items.iter().rev().collect();
+        let items =
+            std::iter::from_fn(move || left.pop().inspect(|&item| left.extend(item.items.iter().rev())));
+        items.filter(|item| item.kind == OutlineKind::Job)
+    }
+}
+
 impl JobOutputLine {
     /// A whole line of a job, without a time.
     pub fn new(stream: crate::receptor::OutputStream, text: String) -> Self {
