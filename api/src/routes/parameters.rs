@@ -303,6 +303,7 @@ pub(super) const OF_JOB_OUTPUT: &[Parameter] = &[
     TAIL,
     STREAM,
     GREP,
+    query("context", Form::From(0), "With `grep`, also this many lines before and after each match"),
     query("follow", Form::Flag, "Continue with new lines until the try has ended"),
     query("download", Form::Flag, "Send a plain text file instead of JSON; not with `follow`"),
 ];

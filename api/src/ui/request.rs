@@ -261,7 +261,7 @@ impl Outputs<'_> {
     async fn search(self, job: &str, try_no: Option<u32>) -> Result<Vec<JobOutputLine>, ApiError> {
         let Ok(job) = job.parse::<JobId>() else { return Ok(Vec::new()) };
         let Reading { api, view, query, .. } = self.reading;
-        first_lines(api, view, self.request, job, try_no.map(TryNo), &LineFilter::of(query)?, LINES_MAX).await
+        first_lines(api, view, self.request, job, try_no.map(TryNo), LineFilter::of(query)?, LINES_MAX).await
     }
 
     async fn read(self, job: &str, try_no: Option<u32>, lines_max: usize) -> Lines {

@@ -277,12 +277,16 @@ async fn a_long_output_is_read_whole_searched_and_downloaded() {
             assert_eq!(texts(&with(&format!("tail={count}")).await), &numbered[9_000 - count..]);
         }
         assert_eq!(texts(&with("grep=a%201.$&tail=2").await), ["línea 18", "línea 19"]);
+        // The context spans several pages.
+        let around = with("grep=a%20%5B25%5D00$&context=100").await;
+        assert_eq!(texts(&around), [&numbered[100..=300], &["--".to_owned()], &numbered[400..=600]].concat());
+        assert_eq!(around.iter().filter(|line| line.context.is_none()).count(), 2);
         let file = get(&node, &format!("{path}?download")).await;
         assert!(file.body() == output.as_bytes(), "the long line is whole");
         assert!(file.headers()["content-disposition"].to_str().unwrap().starts_with("attachment; "));
     }
     assert!(texts(&followed.into_end().await)[2..] == numbered[..]);
-    for query in ["grep=(", "download&follow", "download=yes"] {
+    for query in ["grep=(", "context=1", "grep=a&context=101", "download&follow", "download=yes"] {
         assert_eq!(get(&node, &format!("{path}?{query}")).await.status(), StatusCode::BAD_REQUEST, "{query}");
     }
 

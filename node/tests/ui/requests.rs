@@ -26,6 +26,8 @@ async fn the_output_of_a_failed_job_is_one_tap_behind_the_link_to_its_request() 
         reader.no_longer_sees("[data-output]", "waiting for agentd").await;
         reader.sees("[data-output]", "address already in use").await;
         reader.looks_right("request-output-search").await;
+        reader.tap(".output .end a", "Show the lines around each match").await;
+        reader.sees("[data-output]", "waiting for agentd").await;
     }
     world.cluster.end().await;
 }

@@ -4,6 +4,7 @@
 //! has it as text. That part is its [`tail`]. If the try wrote more, its machine has a log in files. [`reader`] joins
 //! both by their offsets, and [`lines`] splits the bytes into lines.
 
+mod excerpts;
 pub(crate) mod filter;
 pub(crate) mod lines;
 pub(crate) mod reader;
@@ -55,7 +56,7 @@ pub(crate) async fn first_lines(
     request: RequestId,
     job: JobId,
     try_no: Option<TryNo>,
-    filter: &LineFilter,
+    mut filter: LineFilter,
     count: usize,
 ) -> Result<Vec<JobOutputLine>, ApiError> {
     let try_no = tries::find(view, request, job, try_no).await?;

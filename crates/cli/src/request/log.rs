@@ -35,6 +35,9 @@ pub struct Log {
     /// Only lines that match this regular expression
     #[arg(long, value_name = "PATTERN")]
     pub(super) grep: Option<String>,
+    /// With --grep, also this many lines before and after each match
+    #[arg(short = 'C', long, value_name = "LINES", requires = "grep")]
+    pub(super) around: Option<u32>,
     /// Print only what the jobs wrote, for a file or a pipe
     #[arg(long)]
     pub(super) raw: bool,
@@ -58,6 +61,7 @@ impl Log {
             follow: true,
             all: false,
             grep: None,
+            around: None,
             raw: false,
             is_run: true,
             flags,

@@ -51,7 +51,9 @@ pub(super) async fn open(
 ) -> Result<JobOutputStream, CallError> {
     let query = JobOutputQuery { try_no: Some(try_no), follow, ..JobOutputQuery::default() };
     match &log.grep {
-        Some(pattern) => client.search_job_output(&log.id, job, query, pattern).await,
+        Some(pattern) => {
+            client.search_job_output(&log.id, job, query, pattern, log.around.unwrap_or(0)).await
+        }
         None => client.job_output(&log.id, job, query).await,
     }
 }

@@ -42,15 +42,17 @@ impl Client {
         self.open_job_output(id, job, query, None).await
     }
 
-    /// As [`Self::job_output`], for the lines that match a regular expression. `tail` counts matches.
+    /// As [`Self::job_output`], for the lines that match a regular expression, and `context` lines on each side of
+    /// them. `tail` counts all these.
     pub async fn search_job_output(
         &self,
         id: &str,
         job: &str,
         query: JobOutputQuery,
         pattern: &str,
+        context: u32,
     ) -> Result<JobOutputStream, CallError> {
-        self.open_job_output(id, job, query, Some(pattern)).await
+        self.open_job_output(id, job, query, Some((pattern, context))).await
     }
 
     async fn open_job_output(
@@ -58,7 +60,7 @@ impl Client {
         id: &str,
         job: &str,
         query: JobOutputQuery,
-        grep: Option<&str>,
+        grep: Option<(&str, u32)>,
     ) -> Result<JobOutputStream, CallError> {
         let path = format!("/cluster/v1/requests/{}/jobs/{}/output", segment(id)?, segment(job)?);
         let mut call = HttpRequest::read(path, ReadOptions::default());
@@ -68,7 +70,9 @@ impl Client {
         if query.follow {
             call.query.push(("follow", "true".to_owned()));
         }
-        call.query.extend(grep.map(|grep| ("grep", grep.to_owned())));
+        if let Some((pattern, context)) = grep {
+            call.query.extend([("grep", pattern.to_owned()), ("context", context.to_string())]);
+        }
         let opened = self.open(&call, None).await?;
         if grep.is_some() && !opened.response.headers().contains_key(FILTERED_HEADER) {
             return Err(CallError::Unsupported { address: opened.address, parameter: "grep" });

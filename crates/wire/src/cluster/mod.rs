@@ -57,7 +57,9 @@ pub use members::{
     InvitationCreate, InvitationCreated, LabelsChange, MemberRole, MemberStatus, NextVersion, NodeLead,
     NodeRemoval, VersionChange, VersionChanged,
 };
-pub use outline::{JobOutputLine, JobTry, JobWait, OutlineItem, OutlineKind, RequestOutline, WaitReason};
+pub use outline::{
+    JobOutputLine, JobTry, JobWait, OutlineItem, OutlineKind, RequestOutline, SearchContext, WaitReason,
+};
 pub use overview::{
     ApprovalList, EventPage, InstanceUse, LrpSummary, NodeView, OpenUpdate, OpenUpdateList, PastEvent,
     PendingApproval, SessionCode, SessionCreate, SessionCreated,

@@ -186,6 +186,21 @@ pub struct JobOutputLine {
     /// Whether Capstan wrote it, to say that output is missing here; absent if the job did.
     #[serde(default, rename = "note", skip_serializing_if = "std::ops::Not::not")]
     pub is_note: bool,
+    /// Why a search with `context` has this line although it does not match; absent for all other lines.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context: Option<SearchContext>,
+}
+
+/// A line of a search that is not a match.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum SearchContext {
+    /// The job wrote it near a match.
+    Near,
+    /// The line `--`, which stands for the lines between two groups.
+    Separator,
 }
 
 impl RequestOutline {
@@ -201,7 +216,7 @@ impl RequestOutline {
 impl JobOutputLine {
     /// A whole line of a job, without a time.
     pub fn new(stream: crate::receptor::OutputStream, text: String) -> Self {
-        Self { at: None, stream, text, is_partial: false, is_note: false }
+        Self { at: None, stream, text, is_partial: false, is_note: false, context: None }
     }
 
     /// A line about missing output.

@@ -74,6 +74,10 @@ impl Follower {
             Looked::Ended | Looked::Never => self.is_over = true,
         }
         let has_caught_up = matches!(looked, Looked::Open | Looked::Ended | Looked::Never);
-        Ok(self.wanted.select(lines, has_caught_up).await?)
+        let selected = self.wanted.select(lines, has_caught_up).await?;
+        if looked == Looked::Ended {
+            self.wanted.filter.end_try();
+        }
+        Ok(selected)
     }
 }

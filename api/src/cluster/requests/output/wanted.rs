@@ -1,4 +1,4 @@
-//! The selection and the format of lines in a query: `?try=&tail=&stream=&grep=&follow&download`.
+//! The selection and the format of lines in a query: `?try=&tail=&stream=&grep=&context=&follow&download`.
 
 use bytes::Bytes;
 use capstan_model::ids::TryNo;

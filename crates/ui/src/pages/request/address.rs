@@ -39,6 +39,8 @@ pub struct Address {
     pub stream: Option<OutputStream>,
     /// The pattern of a search in that try's whole output.
     pub grep: Option<String>,
+    /// The number of lines on each side of its matches.
+    pub context: Option<u32>,
     /// The group whose steps the page shows one after the other, in parts; an empty text stands for the whole
     /// request. `None` for the usual choice.
     pub within: Option<String>,
@@ -93,6 +95,7 @@ impl Address {
                     address.stream = streams.into_iter().find(|stream| stream.name() == value);
                 }
                 "grep" => address.grep = (!value.is_empty()).then(|| value.to_owned()),
+                "context" => address.context = value.parse().ok(),
                 "in" if value.is_empty() => address.within = Some(String::new()),
                 "in" => address.within = id(),
                 "from" => address.from = value.parse().unwrap_or(0),
@@ -147,6 +150,7 @@ impl Address {
             ("try", self.try_no.map(|try_no| try_no.to_string())),
             ("stream", self.stream.map(|stream| stream.name().to_owned())),
             ("grep", self.grep.clone()),
+            ("context", self.grep.as_ref().and(self.context).map(|lines| lines.to_string())),
             ("in", self.within.clone()),
             ("from", (self.from > 0).then(|| self.from.to_string())),
             ("before", self.before.clone()),
@@ -193,7 +197,7 @@ mod tests {
             "?",
             "?view=graph",
             "?open=",
-            "?open=aB3x,c0De&job=izp2&try=3&stream=stderr&grep=error",
+            "?open=aB3x,c0De&job=izp2&try=3&stream=stderr&grep=error&context=3",
             "?in=&from=50",
             "?in=aB3x&from=100",
             "?view=events&before=4698-2",

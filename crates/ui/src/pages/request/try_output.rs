@@ -19,6 +19,8 @@ pub const LINES_MAX: usize = 400;
 const LINE_BYTES: usize = 140;
 /// The longest line of output, in characters.
 const LINE_CHARS_MAX: usize = 2_000;
+/// The lines on each side of a match that a link offers.
+const CONTEXT_LINES: u32 = 5;
 /// The pattern that matches every line.
 const EVERY_LINE: &str = "^";
 
@@ -74,10 +76,14 @@ fn tools(shown: &Shown, tried: &JobTry, address: &Address) -> Markup {
 /// Says which lines these are, and leads to the others.
 fn end(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> Markup {
     let searching = |grep: Option<&str>| Address { grep: grep.map(str::to_owned), ..address.clone() };
+    let with_context = Address { context: Some(CONTEXT_LINES), ..address.clone() };
     html! {
         @if address.grep.is_some() {
             @if is_empty { "No line matches. " }
             @if has_more { "More lines follow these; the download has all. " }
+            @if !is_empty && address.context.is_none() && address.grep.as_deref() != Some(EVERY_LINE) {
+                a href=(with_context) { "Show the lines around each match" } " · "
+            }
             a href=(searching(None)) { "Show the last lines" }
         } @else {
             @match (tried.finished_at, is_empty && !has_more) {
@@ -96,7 +102,7 @@ fn end(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> Mar
 
 /// The lines that a failed try has written to stderr are probably its error.
 pub(super) fn line_look(tried: &JobTry, line: &JobOutputLine) -> Option<Look> {
-    if line.is_note {
+    if line.is_note || line.context.is_some() {
         return Some(Look::Idle);
     }
     (is_failure(tried) && line.stream == OutputStream::Stderr).then_some(Look::Bad)

@@ -1,0 +1,82 @@
+//! The matches of a search with the lines around them, as `grep -C` prints them.
+
+use std::{collections::VecDeque, mem};
+
+use capstan_types::cluster::{JobOutputLine, SearchContext};
+
+#[derive(Debug, Default)]
+pub(super) struct Excerpts {
+    /// The number of lines on each side of a match.
+    context: usize,
+    /// The last lines that were not selected.
+    before: VecDeque<JobOutputLine>,
+    /// The number of lines that still follow the last match; `None` before the first.
+    after: Option<usize>,
+    has_skipped: bool,
+}
+
+impl Excerpts {
+    pub(super) fn new(context: usize) -> Self {
+        Self { context, ..Self::default() }
+    }
+
+    /// Notes that the next line does not follow the last one.
+    pub(super) fn restart(&mut self) {
+        *self = Self::new(self.context);
+    }
+
+    /// Takes the next line, and adds those that it selects.
+    pub(super) fn take(&mut self, mut line: JobOutputLine, is_match: bool, to: &mut Vec<JobOutputLine>) {
+        // The next selected line may not be the rest of this one.
+        line.is_partial = false;
+        if line.is_note {
+            self.restart();
+            to.push(line);
+        } else if is_match {
+            if mem::take(&mut self.has_skipped) && self.after.is_some() {
+                let separator = JobOutputLine::new(line.stream, "--".to_owned());
+                to.push(JobOutputLine { context: Some(SearchContext::Separator), ..separator });
+            }
+            to.extend(self.before.drain(..).chain([line]));
+            self.after = Some(self.context);
+        } else if self.context > 0 {
+            line.context = Some(SearchContext::Near);
+            if let Some(left @ 1..) = self.after {
+                self.after = Some(left - 1);
+                to.push(line);
+            } else {
+                if self.before.len() == self.context {
+                    self.before.pop_front();
+                    self.has_skipped = true;
+                }
+                self.before.push_back(line);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_types::receptor::OutputStream::Stdout;
+
+    use super::*;
+
+    #[test]
+    fn groups_merge_where_they_touch_and_end_at_a_gap() {
+        // Capitals match, and `!` is a gap.
+        let cases = [
+            (0, "aBcD", "BD"),
+            (1, "abCdeFghiJ", "bCdeFg--iJ"),
+            (2, "ABcDefg", "ABcDef"),
+            (1, "A!bc!D", "A!!D"),
+        ];
+        for (context, output, expected) in cases {
+            let (mut excerpts, mut found) = (Excerpts::new(context), Vec::new());
+            for text in output.chars() {
+                let line = JobOutputLine { is_note: text == '!', ..JobOutputLine::new(Stdout, text.into()) };
+                excerpts.take(line, text.is_uppercase(), &mut found);
+            }
+            assert_eq!(found.iter().map(|line| &*line.text).collect::<String>(), expected);
+        }
+    }
+}
