@@ -46,6 +46,11 @@ pub fn audit_words(what: &str) -> impl Iterator<Item = (&str, bool)> {
     what.split(' ').zip(previous).map(move |(word, previous)| (word, previous == "request" && is_id(word)))
 }
 
+/// Whether this is the error of a try that was lost with its node.
+pub fn is_lost_try(error: &str) -> bool {
+    error.starts_with("node ") && error.contains(" was lost while the job ran")
+}
+
 /// Whether a response refuses plain HTTP. It is plain text, because the node has not read the request.
 pub fn demands_https(body: &str) -> bool {
     body.contains("; use https://")

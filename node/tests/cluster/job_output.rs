@@ -82,6 +82,9 @@ async fn the_output_of_a_job_is_followed_through_another_node() {
     }
     let so_far = client.job_output(&id, &job, JobOutputQuery::default()).await;
     assert_eq!(rest(&mut so_far.unwrap()).await, ["try 1", "line 1", "note 1"]);
+    assert_eq!(user.done(&["request", "log", &id, "hold", "--raw"]).await, "try 1\nline 1\nnote 1\n");
+    let found = user.done(&["request", "log", &id, "--grep", "try", "-C1"]).await;
+    assert!(found.ends_with(" try 1: RUNNING\n  stdout | try 1\n  stdout | line 1\n"), "{found}");
 
     let_go_on(&cluster, 2);
     let mut last = rest(&mut output).await;
@@ -113,5 +116,7 @@ async fn a_follower_continues_with_the_next_try_after_the_loss_of_an_owner() {
     last.sort();
     assert_eq!(last, ["line 1", "line 2", "note 1", "note 2", "the end"]);
     cluster.all_ready().await;
+    let file = User::of(&cluster.addresses(&[other])).run(&["request", "log", &id, "--raw"]).await;
+    assert!(file.code == 1 && file.err.contains("lines of hold may be missing"), "{file:?}");
     cluster.end().await;
 }

@@ -89,6 +89,8 @@ struct Follower<'a> {
     running: (u64, Vec<(Key, bool)>),
     /// Whether tries may have ended since the log was read.
     is_log_old: bool,
+    /// Whether the output so far has no gap.
+    is_whole: bool,
     /// The earliest time to read the log again.
     log_at: Instant,
     /// The reasons to wait that were shown.
@@ -113,6 +115,7 @@ pub(super) async fn run(
         last: None,
         running: (0, Vec::new()),
         is_log_old: false,
+        is_whole: true,
         log_at: Instant::now(),
         waits: BTreeSet::new(),
         steps: Steps::default(),
@@ -138,7 +141,8 @@ pub(super) async fn run(
             else => break,
         }
     }
-    follower.show_ended(console).await.map(drop)
+    follower.show_ended(console).await?;
+    log.verdict(follower.is_whole)
 }
 
 fn waits(job: &JobStatus) -> bool {
@@ -262,11 +266,9 @@ impl Follower<'_> {
         if self.seen.get_mut(key).is_some_and(|seen| !seen.is_new(&line)) {
             return Ok(());
         }
-        if self.log.raw {
-            return log::show_raw(&line, console);
-        }
-        if self.output == Output::Json {
-            return log::show_json(job_id, name, *try_no, line, console);
+        self.is_whole &= !line.is_note;
+        if self.log.raw || self.output == Output::Json {
+            return log::show_in(self.output, self.log, (job_id, name, *try_no), line, console);
         }
         if self.log.is_run {
             return steps::show_line(&self.steps.name(job_id, name), &line.text, console);
@@ -316,12 +318,18 @@ impl Follower<'_> {
                     .await?;
                     self.steps.show(entry, &entries, console)?;
                 }
-                (_, None) => _ = log::show(self.log, self.client, entry, self.output, console).await?,
+                (_, None) => {
+                    self.is_whole &= log::show(self.log, self.client, entry, self.output, console).await?;
+                }
                 (Output::Table, Some(Progress::Read)) if self.log.is_run => {
                     self.steps.show(entry, &entries, console)?;
                 }
-                (Output::Table, Some(Progress::Read)) if !self.log.raw => log::show_result(entry, console)?,
-                (_, Some(Progress::Read)) => {}
+                (output, Some(Progress::Read)) => {
+                    if output == Output::Table && !self.log.raw {
+                        log::show_result(entry, console)?;
+                    }
+                    self.is_whole &= !log::note_loss(self.log, entry, console)?;
+                }
             }
             self.tries.insert(key, Progress::Shown);
             self.last = None;

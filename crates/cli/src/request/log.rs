@@ -4,7 +4,8 @@ use std::{mem, time::Duration};
 
 use capstan_client::{
     Client, ReadOptions,
-    cluster::JobOutputLine,
+    cluster::{JobOutputLine, OutlineItem, RequestOutline},
+    legacy,
     spin_cycle::{JobLogEntry, State},
 };
 use capstan_model::requests::job::is_child;
@@ -77,6 +78,23 @@ impl Log {
         self.only().is_none_or(|only| only == id || only == name)
     }
 
+    /// Whether the caller relies on all output: a file or a search does not show which tries it lacks.
+    fn needs_all(&self) -> bool {
+        self.raw || self.grep.is_some()
+    }
+
+    /// The result of the command.
+    pub(super) fn verdict(&self, is_whole: bool) -> Result<(), Failure> {
+        if is_whole || !self.needs_all() {
+            return Ok(());
+        }
+        Err(Failure::new(
+            Exit::Refused,
+            "a part of the output is missing",
+            "read the notes in square brackets",
+        ))
+    }
+
     /// Whether the command leaves out this try, because it is a `noop` or a group without a problem.
     pub(super) fn hides(&self, entry: &JobLogEntry) -> bool {
         let is_uneventful = (entry.kind == "noop" || is_child(&entry.kind)) && entry.state == State::Complete;
@@ -92,12 +110,20 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     if log.follow {
         return follow::run(&log, &client, options.output, console).await;
     }
+    // The outline comes first, so that the log has each try that ends in between.
+    let outline = if log.needs_all() {
+        client.request_outline(&log.id, ReadOptions::default()).await.map_err(about_request(&log.id))?
+    } else {
+        RequestOutline::default()
+    };
     let mut entries =
         client.request_log(&log.id, ReadOptions::default()).await.map_err(about_request(&log.id))?;
+    let running: Vec<_> =
+        outline.jobs().filter(|job| log.has_job(&job.id, &job.name) && runs(job, &entries)).collect();
     if let Some(job) = log.only() {
         let before = entries.len();
         entries.retain(|entry| log.has_job(&entry.job_id, &entry.name));
-        if entries.is_empty() {
+        if entries.is_empty() && running.is_empty() {
             let message = format!("the log has {before} entries, none of job {job}; it may not have run yet");
             return Err(Failure::new(Exit::NotFound, message, format!("capstan request show {}", log.id)));
         }
@@ -110,14 +136,39 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     for entry in entries.iter().filter(|entry| !log.hides(entry)) {
         is_whole &= show(&log, &client, entry, options.output, console).await?;
     }
-    if !is_whole && (log.raw || log.grep.is_some()) {
-        return Err(Failure::new(
-            Exit::Refused,
-            "a part of the output is missing",
-            "read the notes in square brackets",
-        ));
+    for job in running {
+        is_whole &= show_running(&log, &client, job, options.output, console).await?;
     }
-    Ok(())
+    log.verdict(is_whole)
+}
+
+/// Whether the newest try of a job has begun, and is not among the `ended` ones.
+fn runs(job: &OutlineItem, ended: &[JobLogEntry]) -> bool {
+    let is_newest = |entry: &JobLogEntry| entry.job_id == job.id && entry.try_no == u64::from(job.try_no);
+    job.state == State::Running.name() && job.try_no > 0 && !ended.iter().any(is_newest)
+}
+
+/// As [`show`], for the output so far of a running try.
+async fn show_running(
+    log: &Log,
+    client: &Client,
+    job: &OutlineItem,
+    format: Output,
+    console: &mut Console,
+) -> Result<bool, Failure> {
+    let (mut is_whole, try_no) = (true, u64::from(job.try_no));
+    let mut head =
+        (format == Output::Table && !log.raw).then(|| head(&job.name, &job.id, &job.called, try_no, console));
+    let show = |line: JobOutputLine| {
+        is_whole &= !line.is_note;
+        if let Some(head) = head.take() {
+            console.line(format!("{head}: RUNNING"))?;
+        }
+        show_in(format, log, (&job.id, &job.name, try_no), line, console)
+    };
+    output::so_far(log, client, (&job.id, try_no), &mut SeenLines::default(), show).await?;
+    console.note(&format!("{} still runs: --follow shows its next lines", escape::line(&job.name)))?;
+    Ok(is_whole)
 }
 
 /// Sorts tries by the time of their start.
@@ -144,14 +195,34 @@ pub(super) async fn show(
         if mem::take(&mut needs_head) {
             show_result(entry, console)?;
         }
-        match format {
-            Output::Json => show_json(&entry.job_id, &entry.name, entry.try_no, line, console),
-            Output::Table if log.raw => show_raw(&line, console),
-            Output::Table => show_line(line.stream.name(), &line.text, console),
-        }
+        show_in(format, log, (&entry.job_id, &entry.name, entry.try_no), line, console)
     };
     output::of_ended(log, client, entry, &mut SeenLines::default(), show).await?;
-    Ok(is_whole)
+    Ok(!note_loss(log, entry, console)? && is_whole)
+}
+
+/// Says if a try was lost with its node, and returns whether it did. No offset shows what such a try wrote last.
+pub(super) fn note_loss(log: &Log, entry: &JobLogEntry, console: &mut Console) -> Result<bool, Failure> {
+    let is_lost = log.needs_all() && legacy::is_lost_try(&entry.error);
+    if is_lost {
+        console.note(&escape::line(&format!("[lines of {} may be missing: {}]", entry.name, entry.error)))?;
+    }
+    Ok(is_lost)
+}
+
+/// Prints a line of a try in the format that the caller chose.
+pub(super) fn show_in(
+    format: Output,
+    log: &Log,
+    (job_id, name, try_no): (&str, &str, u64),
+    line: JobOutputLine,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    match format {
+        Output::Json => show_json(job_id, name, try_no, line, console),
+        Output::Table if log.raw => show_raw(&line, console),
+        Output::Table => show_line(line.stream.name(), &line.text, console),
+    }
 }
 
 /// Shows how a try ended.
@@ -171,7 +242,7 @@ pub(super) fn head(name: &str, job_id: &str, kind: &str, try_no: u64, console: &
 }
 
 /// Prints one object on a line, so that programs can read it before the output ends.
-pub(super) fn show_json(
+fn show_json(
     job_id: &str,
     name: &str,
     r#try: u64,
@@ -191,7 +262,7 @@ pub(super) fn show_json(
 }
 
 /// Prints only the text. If that goes to a file, standard error also shows each note about a gap.
-pub(super) fn show_raw(line: &JobOutputLine, console: &mut Console) -> Result<(), Failure> {
+fn show_raw(line: &JobOutputLine, console: &mut Console) -> Result<(), Failure> {
     if console.terminal.out {
         return Ok(console.line(escape::lines(&line.text))?);
     }

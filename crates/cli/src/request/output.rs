@@ -10,7 +10,7 @@ use capstan_client::{
 use super::log::Log;
 use crate::failure::Failure;
 
-/// How often the output of an ended try is read again after its stream broke.
+/// How often the output of a try is read again after its stream broke.
 const RECONNECTS_MAX: u32 = 3;
 
 /// Counts the lines of a try, so that a second stream does not repeat them. The order of standard output and
@@ -72,8 +72,19 @@ pub(super) async fn of_ended(
         }
         return Ok(());
     }
+    so_far(log, client, (&entry.job_id, entry.try_no), seen, show).await
+}
+
+/// The same from a stream, for a try that may still run.
+pub(super) async fn so_far(
+    log: &Log,
+    client: &Client,
+    (job, try_no): (&str, u64),
+    seen: &mut SeenLines,
+    mut show: impl FnMut(JobOutputLine) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     seen.rewind();
-    let mut opened = open(log, client, &entry.job_id, entry.try_no, false).await?;
+    let mut opened = open(log, client, job, try_no, false).await?;
     let mut reconnects = 0;
     loop {
         match opened.next().await {
@@ -87,7 +98,7 @@ pub(super) async fn of_ended(
             Err(_) => {
                 reconnects += 1;
                 seen.rewind();
-                opened = open(log, client, &entry.job_id, entry.try_no, false).await?;
+                opened = open(log, client, job, try_no, false).await?;
             }
         }
     }
