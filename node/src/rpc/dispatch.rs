@@ -21,13 +21,12 @@ use crate::{
         blobs::BlobStore,
         calls::{
             CREATE_EXEC, GET_KEY, HOST_NAME, IMAGE_PULLS, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS,
-            PRUNE_JOB_LOGS, READ_EXEC, READ_JOB_LOG, READ_JOB_OUTPUT, READ_OUTPUT, READ_TAGGED_OUTPUT,
-            SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
+            READ_EXEC, READ_OUTPUT, READ_TAGGED_OUTPUT, SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
         },
         gateway::Gateway,
         keyring::Keyring,
     },
-    rpc::{image_tags, instance_output, instance_usage, job_output, node_status, spans, tries::Tries},
+    rpc::{image_tags, instance_output, instance_usage, node_status, spans, tries::Tries},
     work::{
         cell::Drivers,
         exec::Sessions,
@@ -42,7 +41,7 @@ use crate::{
 pub struct Dispatcher {
     /// `None` on a worker.
     pub server: Option<ServerHandlers>,
-    /// For [`LIVE_STATUS`], [`READ_JOB_OUTPUT`], [`READ_JOB_LOG`] and [`PRUNE_JOB_LOGS`].
+    /// For [`LIVE_STATUS`] and [`Tries::serve_output`].
     pub tries: Tries,
     /// For [`IMAGE_PULLS`].
     pub images: Option<Arc<Images>>,
@@ -149,27 +148,8 @@ impl Dispatcher {
         if let Some(request) = LIVE_STATUS.read_request(message) {
             return self.tries.statuses(request).map(|statuses| LIVE_STATUS.reply(&statuses)).boxed();
         }
-        if let Some(selection) = READ_JOB_OUTPUT.read_request(message) {
-            let read = job_output::of_this_node(&self.tries, &selection);
-            return read.map(|read| READ_JOB_OUTPUT.reply(&read)).boxed();
-        }
-        if let Some(selection) = READ_JOB_LOG.read_request(message) {
-            return self
-                .tries
-                .logs
-                .clone()
-                .read(selection)
-                .map(|page| READ_JOB_LOG.reply_result(page))
-                .boxed();
-        }
-        if let Some(deleted) = PRUNE_JOB_LOGS.read_request(message) {
-            return self
-                .tries
-                .logs
-                .clone()
-                .prune(deleted)
-                .map(|kept| PRUNE_JOB_LOGS.reply_result(kept))
-                .boxed();
+        if let Some(reply) = self.tries.serve_output(message) {
+            return reply;
         }
         if IMAGE_PULLS.read_request(message).is_some() {
             return ready(node_status::own_pulls(self.images.as_deref())).boxed();

@@ -10,6 +10,7 @@ use capstan_guardian::{
     protocol::{OutputPiece, OutputPlace},
 };
 use capstan_model::ids::RequestId;
+use futures::future::BoxFuture;
 use tokio::task::spawn_blocking;
 
 /// The time limit of a call about logs, which may wait for a disk.
@@ -18,33 +19,43 @@ pub(super) const LOG_CALL_MAX: Duration = Duration::from_secs(5);
 const LISTED_MAX: usize = 4_096;
 
 /// The logs of this machine.
+pub trait JobLogs: Send + Sync {
+    /// Reads a page. After an empty one, the log has nothing more that the try wrote before this call.
+    fn read(&self, selection: ReadJobLog) -> BoxFuture<'static, io::Result<Vec<JobOutputPiece>>>;
+
+    /// Removes the logs of these requests, and lists requests that still have one.
+    fn prune(&self, deleted: BTreeSet<RequestId>) -> BoxFuture<'static, io::Result<BTreeSet<RequestId>>>;
+}
+
 #[derive(Clone)]
-pub struct JobLogs {
+pub struct LogFiles {
     pub directory: LogDirectory,
     pub guardian: Client,
 }
 
-impl JobLogs {
-    /// Reads a page. After an empty one, the log has nothing more that the try wrote before this call.
-    pub(super) async fn read(self, selection: ReadJobLog) -> io::Result<Vec<JobOutputPiece>> {
+impl JobLogs for LogFiles {
+    fn read(&self, selection: ReadJobLog) -> BoxFuture<'static, io::Result<Vec<JobOutputPiece>>> {
+        let Self { directory, guardian } = self.clone();
         let ReadJobLog { request, job, try_no, after } = selection;
         let after = OutputPlace { stdout: after.stdout, stderr: after.stderr };
-        let read = |logs: LogDirectory| spawn_blocking(move || logs.read((request, job, try_no), after));
-        let mut pieces = read(self.directory.clone()).await??;
-        if pieces.is_empty() && self.guardian.flush_logs().await.is_ok() {
-            pieces = read(self.directory).await??;
-        }
-        Ok(pieces.into_iter().map(piece).collect())
+        let read = move |logs: LogDirectory| spawn_blocking(move || logs.read((request, job, try_no), after));
+        Box::pin(async move {
+            let mut pieces = read(directory.clone()).await??;
+            if pieces.is_empty() && guardian.flush_logs().await.is_ok() {
+                pieces = read(directory).await??;
+            }
+            Ok(pieces.into_iter().map(piece).collect())
+        })
     }
 
-    /// Removes the logs of these requests, and lists requests that still have one.
-    pub(super) async fn prune(self, deleted: BTreeSet<RequestId>) -> io::Result<BTreeSet<RequestId>> {
-        let kept = spawn_blocking(move || self.directory.prune(&deleted)).await??;
-        Ok(kept.into_iter().take(LISTED_MAX).collect())
+    fn prune(&self, deleted: BTreeSet<RequestId>) -> BoxFuture<'static, io::Result<BTreeSet<RequestId>>> {
+        let directory = self.directory.clone();
+        let kept = spawn_blocking(move || directory.prune(&deleted));
+        Box::pin(async { Ok(kept.await??.into_iter().take(LISTED_MAX).collect()) })
     }
 }
 
-pub(super) fn piece(OutputPiece { at, stream, start, bytes }: OutputPiece) -> JobOutputPiece {
+pub fn piece(OutputPiece { at, stream, start, bytes }: OutputPiece) -> JobOutputPiece {
     let stream = match stream {
         Stream::Stdout => OutputStream::Stdout,
         Stream::Stderr => OutputStream::Stderr,

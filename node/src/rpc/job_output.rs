@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use capstan_api::ports::{JobOutput, JobOutputPiece, JobOutputRead, OutputError, ReadJobLog, ReadJobOutput};
 use capstan_model::ids::NodeId;
+use capstan_raft_store::peer::{Opaque, PeerReply};
 use futures::future::{BoxFuture, FutureExt, TryFutureExt, ready};
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
 };
 use crate::{
     net::{
-        calls::{READ_JOB_LOG, READ_JOB_OUTPUT},
+        calls::{PRUNE_JOB_LOGS, READ_JOB_LOG, READ_JOB_OUTPUT},
         link::Link,
     },
     work::executor::{OutputPlace, TryKey},
@@ -22,8 +23,22 @@ use crate::{
 /// The time limit of a call to another node.
 const CALL_MAX: Duration = Duration::from_secs(1);
 
+impl Tries {
+    /// Serves a server; `None` if the call is not about the output of tries.
+    pub fn serve_output(&self, message: &Opaque) -> Option<BoxFuture<'static, PeerReply>> {
+        if let Some(selection) = READ_JOB_OUTPUT.read_request(message) {
+            return Some(of_this_node(self, &selection).map(|read| READ_JOB_OUTPUT.reply(&read)).boxed());
+        }
+        if let Some(selection) = READ_JOB_LOG.read_request(message) {
+            return Some(self.logs.read(selection).map(|page| READ_JOB_LOG.reply_result(page)).boxed());
+        }
+        let deleted = PRUNE_JOB_LOGS.read_request(message)?;
+        Some(self.logs.prune(deleted).map(|kept| PRUNE_JOB_LOGS.reply_result(kept)).boxed())
+    }
+}
+
 /// Reads from the processes of this node.
-pub(super) fn of_this_node(tries: &Tries, selection: &ReadJobOutput) -> BoxFuture<'static, JobOutputRead> {
+fn of_this_node(tries: &Tries, selection: &ReadJobOutput) -> BoxFuture<'static, JobOutputRead> {
     let ReadJobOutput { request, job, try_no, after, index, .. } = *selection;
     // The try of the job on this machine at the log index `known`.
     let (running, known) = match &tries.list {
@@ -70,13 +85,7 @@ impl JobOutput for AllTries {
     ) -> BoxFuture<'static, Result<Vec<JobOutputPiece>, OutputError>> {
         let unreadable = move |reason: String| OutputError::Unreadable { node, reason };
         if node == self.me {
-            return self
-                .own
-                .logs
-                .clone()
-                .read(selection)
-                .map_err(move |error| unreadable(error.to_string()))
-                .boxed();
+            return self.own.logs.read(selection).map_err(move |error| unreadable(error.to_string())).boxed();
         }
         let call = READ_JOB_LOG.call(&*self.transport, node, &selection, LOG_CALL_MAX);
         call.map(move |reply| reply.map_err(|error| error.for_output(node))?.map_err(unreadable)).boxed()

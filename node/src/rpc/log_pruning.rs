@@ -11,27 +11,27 @@ use capstan_model::{
     machine::versions,
     requests::archive,
 };
-use capstan_raft_store::handle::{ClusterHandle, Consistency};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
+use capstan_raft_store::{
+    handle::{ClusterHandle, Consistency},
+    runtime::spawn_blocking,
 };
+use tokio::time::{Instant, sleep};
 
 use super::{job_logs::LOG_CALL_MAX, tries::AllTries};
 use crate::net::calls::PRUNE_JOB_LOGS;
 
 /// A machine is pruned after its start, and then at this interval.
-const PRUNE_EVERY: Duration = Duration::from_secs(10 * 60);
+pub(crate) const PRUNE_EVERY: Duration = Duration::from_secs(10 * 60);
 /// The time between two checks for machines that are due.
 const POLL_EVERY: Duration = Duration::from_secs(5);
 
 impl AllTries {
     /// While this server leads, prunes all machines, because a worker does not know the archive. Never returns.
-    pub(crate) async fn prune_logs(self: Arc<Self>, cluster: ClusterHandle) {
+    pub async fn prune_logs(self: Arc<Self>, cluster: ClusterHandle, every: Duration) {
         let mut pruned_at = BTreeMap::<Incarnation, Instant>::new();
         loop {
             sleep(POLL_EVERY).await;
-            pruned_at.retain(|_, at| at.elapsed() < PRUNE_EVERY);
+            pruned_at.retain(|_, at| at.elapsed() < every);
             if cluster.leadership().borrow().is_none() {
                 continue;
             }
@@ -63,7 +63,7 @@ impl AllTries {
 
     async fn prune(&self, node: NodeId, deleted: BTreeSet<RequestId>) -> Option<BTreeSet<RequestId>> {
         let pruned = if node == self.me {
-            self.own.logs.clone().prune(deleted).await.map_err(|error| error.to_string())
+            self.own.logs.prune(deleted).await.map_err(|error| error.to_string())
         } else {
             PRUNE_JOB_LOGS.call(&*self.transport, node, &deleted, LOG_CALL_MAX).await.ok()?
         };

@@ -8,7 +8,7 @@ pub mod instance_usage;
 pub mod job_logs;
 mod job_output;
 mod live_status;
-mod log_pruning;
+pub(crate) mod log_pruning;
 pub mod node_status;
 pub(crate) mod spans;
 pub mod tries;

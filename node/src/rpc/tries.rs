@@ -17,7 +17,7 @@ pub struct Tries {
     pub list: TryList,
     pub executor: Arc<dyn Executor>,
     pub jobs: JobTypes,
-    pub logs: JobLogs,
+    pub logs: Arc<dyn JobLogs>,
 }
 
 /// Where a node finds its tries.

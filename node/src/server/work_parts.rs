@@ -24,7 +24,7 @@ use crate::{
     net::{dns::DnsServer, tls::NodeKey},
     rpc::{
         dispatch::Dispatcher,
-        job_logs::JobLogs,
+        job_logs::LogFiles,
         tries::{Tries, TryList},
     },
     work::{
@@ -148,10 +148,10 @@ impl Host {
             self.executor.work_directory().map_or(folders.clone(), |work| folders.with_work_in(work));
         let sessions = Sessions::new(drivers.clone(), of_work.downloads);
         let (guardian, sampler) = (self.executor.instances(), UsageSampler::default());
-        let logs = JobLogs {
+        let logs = Arc::new(LogFiles {
             directory: LogDirectory::of(&config.data),
             guardian: self.executor.guardian_client().clone(),
-        };
+        });
         let tries =
             Tries { list, logs, executor: Arc::clone(&self.executor) as _, jobs: self.job_types.clone() };
         let images = self.images.clone();

@@ -35,6 +35,7 @@ use crate::{
         image_tags::TagResolver,
         instance_output::Outputs,
         instance_usage::Usages,
+        log_pruning::PRUNE_EVERY,
         node_status::AskedNodes,
         spans::WithRequestIds,
         tries::{AllTries, TryList},
@@ -211,7 +212,7 @@ fn api(node: &OpenNode, own: Dispatcher, server: ServerHandlers, shown: &Shown, 
     let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: node.cluster.clone() });
     let (me, transport) = (node.member.node, || Arc::clone(&transport));
     let tries = Arc::new(AllTries { own: tries, me, transport: transport() });
-    tokio::spawn(Arc::clone(&tries).prune_logs(node.cluster.clone()));
+    tokio::spawn(Arc::clone(&tries).prune_logs(node.cluster.clone(), PRUNE_EVERY));
     let cluster = node.cluster.clone();
     let has_tags = Arc::new(move |node| cluster.view().state().allows_on(node, versions::V5));
     let parts = capstan_api::Parts {
