@@ -435,6 +435,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("any-guardian-adopts", "After a reboot, a node adopts the steps that its new guardian does not know."),
         ("adopted-before-commit", "The lease of a new incarnation extends tries that the cluster has not given to it."),
         ("adopted-try-prepared-again", "A node treats an adopted try as one that has not started."),
+        ("adopted-try-never-stopped", "A stop or a timeout after an adoption does not reach the process."),
         ("workspaces-removed-before-adoption", "A node removes the workspaces that its first assignment lacks."),
         ("restart-stops-steps", "A node stops its steps before it restarts."),
         ("detached-try-lost-at-once", "A try with a grace period fails with the incarnation of its host."),

@@ -40,6 +40,12 @@ pub struct Process {
     pub given: Arc<Given>,
 }
 
+impl Process {
+    pub(crate) fn tried(&self) -> Try {
+        (self.key.request, self.key.job, self.key.try_no)
+    }
+}
+
 /// What a process gets from its node.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Given {

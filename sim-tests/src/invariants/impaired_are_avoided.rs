@@ -21,10 +21,7 @@ impl Invariant for ImpairedAreAvoided {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        if committed
-            .commands
-            .iter()
-            .any(|(command, _)| matches!(command, Command::PlaceParts(_) | Command::Adoption(_)))
+        if committed.commands.iter().any(|(command, _)| matches!(command, Command::PlaceParts(_)))
             || committed.events.iter().any(|event| matches!(event, Event::NodeImpaired { .. }))
         {
             return Ok(());
@@ -34,7 +31,14 @@ impl Invariant for ImpairedAreAvoided {
                 continue;
             };
             let part = committed.after.requests.get(request).and_then(|live| live.terms.part(*job));
-            let is_new = host.offer != Some(Offer::Accepted)
+            // An adoption and an expiry keep the machine and the epoch.
+            let before = committed.before.requests.get(request).and_then(|live| live.host(*job));
+            let was_there = before.is_some_and(|before| {
+                before.survives
+                    && (before.incarnation.node, before.epoch) == (host.incarnation.node, host.epoch)
+            });
+            let is_new = !was_there
+                && host.offer != Some(Offer::Accepted)
                 && part.is_some_and(|part| part.sharing == Sharing::Alone);
             if is_new
                 && committed.after.record(host.incarnation.node).is_some_and(|record| record.is_impaired)

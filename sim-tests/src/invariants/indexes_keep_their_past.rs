@@ -1,15 +1,16 @@
-//! An index keeps its own volume while that cell is open, and never gets an earlier one back. An index that runs
-//! once starts no process after it has lost its cell as an idle one.
+//! An index keeps its own volume while that cell is open and has the labels for it, and never gets an earlier one back.
+//! An index that runs once starts no process after it has lost its cell as an idle one.
 
 use std::collections::BTreeSet;
 
+use capstan_invariants::may_run;
 use capstan_model::{
-    cluster::labels::Selector,
     machine::{event::Event, state::State},
     processes::{
         lrp::{crash::Restarts, event::LrpEvent},
         volumes::{VolumeEvent, VolumeName, instance},
     },
+    sometimes,
 };
 
 use super::Invariant;
@@ -59,10 +60,12 @@ fn may_be_attached(name: &VolumeName, before: &State, after: &State) -> bool {
     }
     let Some(key) = instance::owner(name.as_str()) else { return false };
     instance::attached(&before.volumes, &key).is_none_or(|(_, old)| {
-        // These LRPs have no `where`, so they leave a worker that becomes reserved.
+        let placed = after.lrps.group(&key).and_then(|group| group.instance.as_ref());
         [before, after].iter().any(|state| {
-            state.lrps.cell_on(old.node).is_none_or(|cell| cell.evacuating)
-                || !state.matches(old.node, &Selector::default())
+            let is_closed = state.lrps.cell_on(old.node).is_none_or(|cell| cell.evacuating);
+            let is_excluded = placed.is_some_and(|actual| !may_run(state, &key, actual, old.node));
+            sometimes!("an index leaves its volume because of labels", is_excluded && !is_closed);
+            is_closed || is_excluded
         })
     })
 }

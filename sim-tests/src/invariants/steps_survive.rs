@@ -36,16 +36,15 @@ impl Invariant for StepsSurvive {
     }
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
-        let name = |process: &Process| (process.key.request, process.key.job, process.key.try_no);
         match observation {
             Observation::ProcessStarted { process } if !process.grace.is_zero() => {
-                self.running.insert(name(process), (*process).clone());
+                self.running.insert(process.tried(), (*process).clone());
             }
             Observation::ProcessEnded { process, .. } => {
                 let may_stop = self.is_off
                     || self.stopping_nodes.contains(&process.incarnation.node)
                     || self.stopping_requests.contains(&process.key.request);
-                if self.running.remove(&name(process)).is_some() && process.is_stopped && !may_stop {
+                if self.running.remove(&process.tried()).is_some() && process.is_stopped && !may_stop {
                     return Err(format!("{process:?} was stopped without a reason"));
                 }
             }

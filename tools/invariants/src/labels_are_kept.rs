@@ -84,7 +84,7 @@ fn was_there(committed: &Committed, actual: &Actual, key: &ActualKey) -> bool {
 
 /// Whether a machine has the labels that a record needs. A system instance needs those of the target version, and
 /// the node with its index.
-pub(super) fn may_run(state: &State, key: &ActualKey, actual: &Actual, node: NodeId) -> bool {
+pub fn may_run(state: &State, key: &ActualKey, actual: &Actual, node: NodeId) -> bool {
     let desired = state.lrps.desired(key.guid.as_str());
     if let Some(everywhere) = desired.and_then(|desired| desired.definition.everywhere.as_ref()) {
         return u64::from(key.index) == node.0 && matches(state, node, everywhere);

@@ -54,6 +54,8 @@ use capstan_model::{
     requests::event::WorkflowEvent,
 };
 
+pub use self::labels_are_kept::may_run;
+
 pub trait Invariant: Send {
     /// The rule, as a sentence.
     fn name(&self) -> &'static str;
@@ -172,8 +174,7 @@ pub fn used(state: &State, cell: &Cell) -> Used {
 /// Whether the labels, pins and fixed ports of a waiting record allow a cell. Reads every record.
 pub fn is_allowed(state: &State, key: &ActualKey, actual: &Actual, cell: &Cell) -> bool {
     let node = cell.incarnation.node;
-    if !labels_are_kept::may_run(state, key, actual, node)
-        || !labels_are_kept::has_place(state, key, actual, cell.incarnation)
+    if !may_run(state, key, actual, node) || !labels_are_kept::has_place(state, key, actual, cell.incarnation)
     {
         return false;
     }
@@ -181,8 +182,7 @@ pub fn is_allowed(state: &State, key: &ActualKey, actual: &Actual, cell: &Cell) 
     let own = capstan_model::processes::volumes::instance::attached(&state.volumes, key)
         .filter(|_| bindings.has_own_volume);
     let is_open = |home| {
-        state.lrps.cell_on(home).is_some_and(|cell| !cell.evacuating)
-            && labels_are_kept::may_run(state, key, actual, home)
+        state.lrps.cell_on(home).is_some_and(|cell| !cell.evacuating) && may_run(state, key, actual, home)
     };
     let is_held = own.is_some_and(|(_, own)| own.node != node && is_open(own.node)) && !bindings.is_pinned();
     // Only work with further fields has rules for restarts.

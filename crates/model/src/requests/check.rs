@@ -9,7 +9,7 @@ use super::{
     request::{LiveRequest, RequestState},
     run::sequence,
 };
-use crate::machine::state::State;
+use crate::{ids::Incarnation, machine::state::State};
 
 /// Returns the first invariant that does not hold.
 pub(crate) fn check(state: &State) -> Result<(), String> {
@@ -28,8 +28,7 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
     }
     for record in state.records() {
         let (incarnation, taken) = (record.incarnation, requests.slots_taken(record.incarnation));
-        // It may have adopted the tries of an incarnation with more slots.
-        if taken > record.slots && record.guardian.is_none() {
+        if taken > record.slots && !may_have_adopted(state, incarnation, taken) {
             return Err(format!("incarnation {incarnation} runs {taken} jobs in {} slots", record.slots));
         }
         let waits = requests.ready(incarnation).next().is_some()
@@ -39,6 +38,12 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// An incarnation may adopt more tries than it has slots, but starts no other beside them.
+fn may_have_adopted(state: &State, host: Incarnation, tries: u32) -> bool {
+    let surviving = state.placed_under(host).filter(|running| !running.live.grace(running.place).is_zero());
+    host.boot > 1 && surviving.count() >= tries as usize
 }
 
 /// Each delegated try has one live child, and each child has such a try.

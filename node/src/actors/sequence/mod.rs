@@ -184,7 +184,8 @@ impl Sequence {
         };
 
         if tools.adopted.borrow().contains(&key) && !capstan_model::mutant!("adopted-try-prepared-again") {
-            self.held.insert(key, hold(Stage::Process { stopping: false }));
+            let stopping = capstan_model::mutant!("adopted-try-never-stopped");
+            self.held.insert(key, hold(Stage::Process { stopping }));
             return self.resume(key, stop_requested, ctx);
         }
         let Some(job_type) = tools.host.jobs.get(&job.job_type) else {
