@@ -226,11 +226,28 @@ fn an_old_worker_gets_no_workspace_with_a_new_key() {
 }
 
 #[test]
+fn an_old_worker_gets_no_step_with_a_key_that_it_would_ignore() {
+    for key in ["cache: {c: d}", "artifacts: out", "grace: 5s"] {
+        for workspace in [false, true] {
+            for newest in [V4, V5] {
+                let mut world = cluster(&[100]);
+                add_worker(&mut world, newest);
+                let file =
+                    format!("where: {{name: w}}\nworkspace: {workspace}\nsteps: {{a: {{run: x, {key}}}}}");
+                start(&mut world, 1, &file);
+                assert_eq!(running(&world).is_empty(), newest == V4, "version {newest}: {file}");
+            }
+        }
+    }
+}
+
+#[test]
 fn new_keys_need_version_5() {
     for (key, file) in [
         ("title", "title: t\nsteps: {a: x}"),
         ("memory_mb", "steps: {g: {steps: {a: {run: x, memory_mb: 64}}}}"),
         ("cpu_millis", "steps: {a: x}\nfinally: {b: {run: x, cpu_millis: 500}}"),
+        ("cache", "steps: {a: {run: x, cache: {c: d}}}"),
         ("volumes", "steps: {a: {run: x, volumes: [{host: /srv, path: d}]}}"),
     ] {
         let mut world = World::new();
