@@ -174,7 +174,7 @@ const OF_VOLUMES: &[&str] = &[
 ];
 
 const HAS_BLOBS: &str = "a run has blobs";
-/// Runs with the clients of the blob store reach these.
+/// Runs with the clients of blobs and logs reach these.
 const OF_BLOBS: &[&str] = &[
     HAS_BLOBS,
     "a blob is stored",
@@ -185,6 +185,9 @@ const OF_BLOBS: &[&str] = &[
     "a server fetches a blob that it lacks",
     "a server with blobs leaves",
     "a gateway refuses a foreign blob",
+    "a reader joins a log with the tail of a running try",
+    "a reader misses a part of a log",
+    "the log of a try is pruned",
 ];
 
 const HAS_WORKERS: &str = "a run has workers";

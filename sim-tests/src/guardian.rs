@@ -44,6 +44,7 @@ use self::{
 };
 use crate::{
     instances::{Instances, Owner},
+    log_load::SimLogs,
     net::Place,
     processes::Processes,
     volume_load::directories::VolumeDirectories,
@@ -78,6 +79,7 @@ pub(crate) struct Post {
     pub(crate) start: Instant,
     /// This many of a thousand processes cannot be started.
     pub(crate) scarcity: Arc<AtomicU32>,
+    pub(crate) logs: Arc<SimLogs>,
     /// The table of all processes.
     pub(crate) processes: Arc<Processes>,
     /// The table of all instances and tasks.
@@ -284,6 +286,15 @@ impl Guardian {
                 for (key, outcome) in self.kept.adopt(&keys) {
                     self.reports.ended(key, outcome);
                 }
+            }
+            Message::Output(key, offset, answer) => {
+                drop(
+                    answer.send(
+                        self.register
+                            .running_mut(&key)
+                            .and_then(|child| self.post.logs.tail(child.tried, offset)),
+                    ),
+                );
             }
             Message::List(answer) => drop(answer.send(self.register.list())),
             Message::ValidUntil(until) => self.lease.extend(until),

@@ -36,6 +36,7 @@ pub mod instances;
 pub mod invariants;
 pub mod ledger;
 mod lock_load;
+pub mod log_load;
 pub mod lrps;
 pub mod members_load;
 pub mod mutants;

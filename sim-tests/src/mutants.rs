@@ -123,13 +123,15 @@ pub enum Area {
     Workers,
     /// The blob store
     Blob,
+    /// The logs of tries
+    Output,
 }
 
 impl Area {
     /// A hunt adds this to its seeds, because only runs with pipelines, volumes or workers reach the last areas.
     pub fn seed_offset(self) -> u64 {
         match self {
-            Self::Blob => BLOB_SEEDS.start,
+            Self::Blob | Self::Output => BLOB_SEEDS.start,
             Self::Workers => WORKER_SEEDS.start,
             Self::Container => VOLUME_SEEDS.start,
             _ if self >= Self::Step => PIPELINE_SEEDS.start,
@@ -505,6 +507,12 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("blob-quota-ignored", "A full blob store accepts further blobs."),
         ("blobs-fill-the-disk", "Blobs take the room that the log needs."),
         ("any-blob-served", "A gateway serves blobs that no try of the worker uses."),
+    ]),
+    (Area::Output, &[
+        ("child-log-sought-under-root", "A server asks for the log of a step in a group by the id of the root request."),
+        ("tail-repeats-log", "A reader repeats the lines that both the log and the tail have."),
+        ("finished-log-pruned", "The log of a try is removed as soon as its request has ended."),
+        ("worker-logs-kept", "The leader prunes the logs of servers only."),
     ]),
 ];
 

@@ -23,6 +23,7 @@ use crate::{
     budget_load::BudgetLoad,
     events::TailLoad,
     faults::Planned,
+    log_load::LogLoad,
     lrps::LrpLoad,
     members_load::MembersLoad,
     net::Latency,
@@ -108,6 +109,9 @@ pub struct Plan {
     /// The load of the clients of the blob store.
     #[serde(default)]
     pub blobs: BlobLoad,
+    /// The load of the clients that read long output.
+    #[serde(default)]
+    pub logs: LogLoad,
     /// The seed of the random specs.
     pub specs_seed: u64,
     /// The periods of the nodes.

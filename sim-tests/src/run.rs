@@ -180,6 +180,7 @@ where
         versions: plan.versions.clone(),
         budget: plan.budget,
         volumes: plan.volumes,
+        logs: plan.logs,
         restarts: plan.restarts.clone(),
         latency: plan.latency,
         timing: plan.timing.clone(),

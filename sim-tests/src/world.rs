@@ -52,6 +52,7 @@ use crate::{
     guardian,
     instances::Instances,
     ledger::Broken,
+    log_load::LogLoad,
     lrps::CellLoad,
     net::{Latency, Net, Place},
     oracle::Oracle,
@@ -134,6 +135,8 @@ pub struct Ground {
     pub budget: BudgetLoad,
     /// The nodes that run images.
     pub volumes: VolumeLoad,
+    /// Without these clients, servers neither read output nor prune logs.
+    pub logs: LogLoad,
     /// The guardians that outlive their nodes.
     pub restarts: RestartLoad,
     pub latency: Latency,

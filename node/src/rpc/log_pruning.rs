@@ -9,6 +9,7 @@ use std::{
 use capstan_model::{
     ids::{Incarnation, NodeId, RequestId},
     machine::versions,
+    mutant,
     requests::archive,
 };
 use capstan_raft_store::{
@@ -77,7 +78,8 @@ impl AllTries {
 fn machines_with_logs(cluster: &ClusterHandle) -> Vec<Incarnation> {
     let view = cluster.view();
     let state = view.state();
-    let all = state.nodes.keys().copied().chain(state.workers.iter().map(|(node, _)| node));
+    let workers = state.workers.iter().map(|(node, _)| node).filter(|_| !mutant!("worker-logs-kept"));
+    let all = state.nodes.keys().copied().chain(workers);
     let records =
         all.filter(|node| state.allows_on(*node, versions::V5)).filter_map(|node| state.record(node));
     records.filter(|record| !record.lost).map(|record| record.incarnation).collect()

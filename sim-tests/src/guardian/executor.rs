@@ -166,8 +166,9 @@ impl Executor for SimExecutor {
         ready(None).boxed()
     }
 
-    fn output(&self, _key: ProcessKey, _after: OutputPlace) -> BoxFuture<'static, Vec<OutputPiece>> {
-        ready(Vec::new()).boxed()
+    fn output(&self, key: ProcessKey, after: OutputPlace) -> BoxFuture<'static, Vec<OutputPiece>> {
+        let asked = self.line.ask(|answer| Message::Output(key, after.stdout, answer));
+        asked.map(|tail| Vec::from_iter(tail.unwrap_or_default())).boxed()
     }
 
     fn call(

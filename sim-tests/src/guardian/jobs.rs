@@ -6,6 +6,7 @@ use capstan_guardian::{
     captured::Captured,
     protocol::{Cut, End, EndReport, StartAnswer},
 };
+use capstan_invariants::claims::Try;
 use capstan_model::{ids::NodeId, mutant, requests::json::JsonMap, sometimes, time::Timestamp};
 use capstan_node::work::executor::{
     Outcome, ProcessKey, StartSpec, outcome::Context, result_file::ResultFile,
@@ -22,6 +23,7 @@ use crate::processes::Process;
 /// A process that has not ended.
 pub(super) struct Child {
     number: u64,
+    pub(super) tried: Try,
     program: String,
     started_at: Timestamp,
     stdout: String,
@@ -75,8 +77,13 @@ impl Guardian {
             is_stopped: false,
             given: launcher::given(spec, launch),
         });
+        let tried = (key.request, key.job, key.try_no);
+        if spec.program == "chatty" && is_made {
+            self.post.logs.begin(tried, spec.args[2].parse().expect("it is the id of the root request"));
+        }
         let child = Child {
             number,
+            tried,
             program: spec.program.clone(),
             started_at: clock.wall(),
             stdout: course.as_ref().map(|course| course.stdout.clone()).unwrap_or_default(),
@@ -135,12 +142,13 @@ impl Guardian {
         // A process writes its result as it exits.
         let has_said = matches!(child.end, End::Exited(_));
         let result = has_said.then(|| ResultFile { job_data: child.job_data, ..ResultFile::default() });
+        let printed = Captured { bytes: child.stdout.into_bytes(), dropped: child.flooded };
         let report = EndReport {
             end: child.end,
             cut: child.cut,
             started_at: child.started_at,
             finished_at: self.post.clock.wall(),
-            stdout: Captured { bytes: child.stdout.into_bytes(), dropped: child.flooded },
+            stdout: self.post.logs.end(child.tried).unwrap_or(printed),
             stderr: Captured::default(),
             is_scratch_removed: false,
         };

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use capstan_guardian::protocol::{Stage, StartAnswer};
 use capstan_model::{ids::Incarnation, processes::lrp::bindings::Bindings};
 use capstan_node::work::{
-    executor::{BootTime, GuardianGone, ProcessKey, StartSpec},
+    executor::{BootTime, GuardianGone, OutputPiece, ProcessKey, StartSpec},
     instance::driver::{DriverError, ProcessNo, Signal},
 };
 use futures::future::{BoxFuture, FutureExt};
@@ -43,6 +43,8 @@ pub(super) enum Message {
     Forget(ProcessKey),
     /// The node takes over these tries of earlier incarnations.
     Adopt(Vec<ProcessKey>),
+    /// Asks for the tail of standard output, from an offset on.
+    Output(ProcessKey, u64, oneshot::Sender<Option<OutputPiece>>),
     /// Asks for the register.
     List(oneshot::Sender<Vec<(ProcessKey, Stage)>>),
     /// Extends the lease.

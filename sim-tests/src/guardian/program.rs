@@ -53,13 +53,14 @@ pub(super) fn not_made(rng: &mut SmallRng) -> StartFailure {
 /// `work MS FAILS …` runs for MS milliseconds. It exits with 1 in its first FAILS tries, and with 0 later.
 /// `deaf MS FAILS …` does the same, but ignores SIGTERM. `moody MS FAILS …` fails in one of six tries, and in
 /// one more of six for each of FAILS. `killed` exits with 137 in place of 1. `flood` writes a gigabyte.
+/// `chatty MS FAILS ROOT` writes numbered lines while it runs (`log_load/files.rs`).
 /// `daemon` leaves a process behind, which the guardian kills before it reports the end. `forbidden` may not
 /// be executed, and other programs do not exist. Each process passes on one value under a name of its job,
 /// and one under a name that all jobs share.
 pub(super) fn course(spec: &StartSpec) -> Result<Course, StartFailure> {
     let number = |at: usize| spec.args.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
     let is_deaf = match &*spec.program {
-        "work" | "moody" | "killed" | "flood" | "daemon" => false,
+        "work" | "moody" | "killed" | "flood" | "chatty" | "daemon" => false,
         "deaf" => true,
         "forbidden" => return Err(StartFailure { step: StartStep::Exec, errno: EACCES }),
         _ => return Err(StartFailure { step: StartStep::Exec, errno: ENOENT }),

@@ -1,9 +1,11 @@
-//! Plans with blobs. They have their own seeds, so that the plans of smaller seeds stay as they were.
+//! Plans with blobs and logs. They have their own seeds, so that the plans of smaller seeds stay as they were.
 
 use std::ops::Range;
 
 use super::{Plan, narrow, swarm, workers};
-use crate::{auth_load::AuthLoad, blob_load::BlobLoad, faults::Moment, specs_load::SpecLoad};
+use crate::{
+    auth_load::AuthLoad, blob_load::BlobLoad, faults::Moment, log_load::LogLoad, specs_load::SpecLoad,
+};
 
 /// All these seeds have blobs, and no smaller ones.
 pub const BLOB_SEEDS: Range<u64> = 6_000_000..7_000_000;
@@ -18,9 +20,15 @@ pub(super) fn has_blobs(seed: u64) -> bool {
 pub(super) fn draw(seed: u64) -> Plan {
     let plan = match seed % 5 {
         0 | 1 => narrow::draw(seed, Moment::Members),
-        2 => workers::draw(seed),
+        2 => with_logs(workers::draw(seed)),
         3 => narrow::draw(seed, Moment::Backups),
-        _ => swarm::draw(seed),
+        _ => with_logs(swarm::draw(seed)),
     };
     Plan { blobs: BlobLoad { clients: 2 }, auth: AuthLoad::default(), specs: SpecLoad::default(), ..plan }
+}
+
+/// The cluster deletes some of the requests with logs, and keeps others to the end.
+fn with_logs(mut plan: Plan) -> Plan {
+    plan.retention.kept.get_or_insert(12);
+    Plan { logs: LogLoad { clients: 2 }, ..plan }
 }

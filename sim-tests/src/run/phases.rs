@@ -18,6 +18,7 @@ use crate::{
     faults,
     history::{self, Call, Outcome, linearizable},
     invariants::{convergence_leaves_nothing, instances_match_desires, updates_end, volumes_keep_their_data},
+    log_load,
     lrps::{Lrps, cleaner},
     members_load,
     net::Place,
@@ -62,6 +63,8 @@ const VOLUMES: u64 = 0x701f;
 const WORKERS: u64 = 0x3013;
 /// The same for the clients of the blob store.
 const BLOBS: u64 = 0xb10b;
+/// The same for the readers of logs.
+const LOGS: u64 = 0x1065;
 /// Every request of a healed cluster must end within this time. The longest has three jobs in a row with
 /// eight retries, and may wait for slots behind many others.
 const SETTLED_WITHIN: Duration = Duration::from_secs(600);
@@ -201,6 +204,7 @@ impl Participants<'_> {
         trigger_load::settle(&mut self.pipelines.client(plan.seed)).await;
         secret_load::settle(world).await;
         settle(world).await;
+        log_load::settle(world, plan.seed ^ LOGS).await;
         blob_load::settle(world).await;
         deciding.abort();
         tailing.tailers.settle(world.serving()).await;
@@ -249,6 +253,10 @@ impl Participants<'_> {
         for number in 0..plan.volumes.clients {
             let seed = (plan.seed ^ VOLUMES).wrapping_add(number << 32);
             operators.spawn_local(volume_load::operate(world.clone(), plan.volumes, seed));
+        }
+        for number in 0..plan.logs.clients {
+            let seed = (plan.seed ^ LOGS).wrapping_add(number << 32);
+            operators.spawn_local(log_load::operate(world.clone(), seed));
         }
         blob_load::operate(&mut operators, world, plan, plan.seed ^ BLOBS);
         worker_load::operate(&mut operators, world, plan.workers, plan.seed ^ WORKERS);

@@ -67,6 +67,7 @@ impl World {
                 clock: Arc::clone(&machine.clock),
                 start: machines.start,
                 scarcity: Arc::clone(&machine.scarcity),
+                logs: Arc::clone(&machine.logs),
                 processes: Arc::clone(&machines.processes),
                 instances: Arc::clone(&machines.instances),
             });

@@ -12,12 +12,13 @@ use rand::{RngExt, rngs::SmallRng};
 use tokio::time::Instant;
 
 use super::MachineClock;
-use crate::{disk::SimDisk, net::Endpoint};
+use crate::{disk::SimDisk, log_load::SimLogs, net::Endpoint};
 
 /// A machine, as its operator has set it up.
 pub(crate) struct Machine {
     pub(crate) disk: Arc<SimDisk>,
     pub(crate) blob_disk: Arc<SimDisk>,
+    pub(crate) logs: Arc<SimLogs>,
     pub(crate) clock: Arc<MachineClock>,
     /// This many of a thousand processes cannot be started, guardians included.
     pub(crate) scarcity: Arc<AtomicU32>,
@@ -46,6 +47,7 @@ impl Machine {
         Arc::new(Self {
             disk: SimDisk::new(seed),
             blob_disk: SimDisk::new(!seed),
+            logs: Arc::default(),
             server_link: Mutex::default(),
             clock: Arc::new(MachineClock::new(start)),
             scarcity: Arc::default(),

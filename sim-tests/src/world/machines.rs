@@ -43,6 +43,7 @@ impl Machines {
                 self.trace.event(node, "power lost without a node", &[], &[]);
             }
             self.processes.power_lost(node);
+            self.machine(node).logs.end_all();
             self.instances.power_lost(node);
         }
         if is_up {

@@ -32,6 +32,7 @@ use capstan_node::{
         keyring::Keyring,
         link::ServerLink,
     },
+    rpc::tries::{AllTries, Tries, TryList},
     server::{shutdown::lost, specs::seed},
     work::{
         cell::CellTools,
@@ -55,7 +56,7 @@ use tokio::sync::mpsc;
 use super::{
     Ground, Machines,
     clock::{MachineClock, SimEntropy},
-    machine::Setup,
+    machine::{Machine, Setup},
     peers::PeerServices,
 };
 use crate::{
@@ -63,6 +64,7 @@ use crate::{
     disk::Loss,
     guardian::{SimContainers, SimDrivers, SimExecutor},
     invariants::ready_nodes_replicate,
+    log_load,
     net::{Job, Place, Services},
     oracle::{self, Observation},
     repeatable::Repeatable,
@@ -171,19 +173,31 @@ impl NodeParts {
             Arc::clone(&entropy) as _,
         );
         *machine.server_link() = Some(Arc::new(link));
-        let api_parts =
+        let mut api_parts =
             ApiParts { secret_keys: Arc::new(keyring.clone()), blobs: Arc::new(blobs.clone()), ..api_parts };
         let gateway = Gateway::start(GatewayParts {
             cluster: handle.clone(),
-            transport: self.transport,
+            transport: Arc::clone(&self.transport),
             secret_keys: Arc::clone(&api_parts.secret_keys),
             blobs: blobs.clone(),
             clock: Arc::clone(&self.clock) as _,
             entropy: Arc::clone(&entropy) as _,
             timing: self.ground.timing.clone(),
         });
-        let peers =
-            Arc::new(PeerServices { store: peers, keyring, blobs: blobs.clone(), gateway: gateway.clone() });
+        let tries = machine.tries(TryList::State(handle.clone()), &executor, &job_types);
+        if self.ground.logs.clients > 0 {
+            let transport = gateway.transport(self.transport);
+            let all = Arc::new(AllTries { own: tries.clone(), me: NodeId(self.node), transport });
+            runtime::spawn(Arc::clone(&all).prune_logs(handle.clone(), log_load::PRUNE_EVERY));
+            api_parts.job_output = all;
+        }
+        let peers = Arc::new(PeerServices {
+            store: peers,
+            keyring,
+            blobs: blobs.clone(),
+            gateway: gateway.clone(),
+            tries,
+        });
         let tools = Tools {
             alarm: Alarm::default(),
             cluster: handle.clone(),
@@ -273,6 +287,12 @@ impl NodeParts {
             "a node starts on what a crash has left",
             &reason,
         );
+    }
+}
+
+impl Machine {
+    pub(super) fn tries(&self, list: TryList, executor: &Arc<dyn Executor>, jobs: &JobTypes) -> Tries {
+        Tries { list, executor: Arc::clone(executor), jobs: jobs.clone(), logs: Arc::clone(&self.logs) as _ }
     }
 }
 

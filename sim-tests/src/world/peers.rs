@@ -13,18 +13,20 @@ use capstan_node::net::{
     gateway::Gateway,
     keyring::Keyring,
 };
+use capstan_node::rpc::tries::Tries;
 use capstan_raft_store::peer::{
     Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerRefusal, PeerReply, PeerRequest,
     PeerService,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 
-/// The service of the store, and the calls about keys, blobs and workers.
+/// The service of the store, and the calls about keys, blobs, output and workers.
 pub(super) struct PeerServices {
     pub(super) store: Arc<dyn PeerService>,
     pub(super) keyring: Keyring,
     pub(super) blobs: BlobStore,
     pub(super) gateway: Gateway,
+    pub(super) tries: Tries,
 }
 
 impl PeerService for PeerServices {
@@ -33,6 +35,9 @@ impl PeerService for PeerServices {
             if let Some(reply) =
                 self.gateway.serve_call(from, message).or_else(|| self.blobs.serve_call(from, message))
             {
+                return reply;
+            }
+            if let Some(reply) = self.tries.serve_output(message) {
                 return reply;
             }
             if let Some(id) = GET_KEY.read_request(message) {

@@ -18,6 +18,7 @@ use capstan_node::{
         link::{Link, LinkError, Reported},
         worker::connection::{CallHandler, Connection, Ended, WorkerLink, WorkerParts},
     },
+    rpc::tries::TryList,
     work::executor::{Executor, lease},
 };
 use capstan_raft_store::{
@@ -66,9 +67,13 @@ impl NodeParts {
             cell: Some(self.ground.cell(self.node, self.drivers)),
             alarm: Alarm::default(),
         };
+        let tries = machine.tries(TryList::Assignment(link.clone()), &tools.executor, &tools.jobs);
+        let echo = echo(self.node);
+        let serve: CallHandler =
+            Arc::new(move |call: Opaque| tries.serve_output(&call).unwrap_or_else(|| echo(call)));
         self.machines.links.lock().expect("nothing panics while holding it").insert(self.node, link);
         tokio::task::spawn_local(watcher.clone().act(actors::host::run(tools)));
-        runtime::spawn(connection.run(echo(self.node)).map(move |ended| end_as_told(&watcher, &ended)));
+        runtime::spawn(connection.run(serve).map(move |ended| end_as_told(&watcher, &ended)));
         while let Some(job) = jobs.recv().await {
             runtime::spawn(job());
         }

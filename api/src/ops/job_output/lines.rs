@@ -99,6 +99,7 @@ impl StreamLines {
     fn take(&mut self, start: u64, bytes: &[u8], at: Option<UtcTime>, to: &mut Vec<JobOutputLine>) {
         // The tail overlaps the log.
         let known = usize::try_from(self.place.saturating_sub(start)).unwrap_or(usize::MAX);
+        let known = if capstan_model::mutant!("tail-repeats-log") { 0 } else { known };
         let Some(mut rest) = bytes.get(known..) else { return };
         if start > self.place {
             self.finish(to);

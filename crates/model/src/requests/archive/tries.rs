@@ -84,13 +84,15 @@ pub fn origin_of_try(
     let key = finished_key(Table::Try, holder).fixed(&job.0).u32(try_no.0);
     let Some(value) = rows.get(&key) else { return Ok(None) };
     let (_, row): (u64, TryRow) = rows::decode_archive(&key, &value)?;
+    let holder = if mutant!("child-log-sought-under-root") { root } else { holder };
     Ok(row.node.map(|node| (node, holder)))
 }
 
 /// Whether a request or a child is live, or the archive still has one of its tries.
 pub fn has_tries(state: &State, rows: &dyn RowReader, id: RequestId) -> bool {
     let prefix = finished_key(Table::Try, id);
-    state.requests.get(&id).is_some() || !rows.scan(&prefix, &prefix.clone().end(), 1).is_empty()
+    state.requests.get(&id).is_some()
+        || !rows.scan(&prefix, &prefix.clone().end(), 1).is_empty() && !mutant!("finished-log-pruned")
 }
 
 /// The rows of ended tries, by job and then by try.
