@@ -184,6 +184,7 @@ const OF_BLOBS: &[&str] = &[
     "a server finds a damaged blob",
     "a server fetches a blob that it lacks",
     "a server with blobs leaves",
+    "a server loses its power between a copy and its commit",
     "a gateway refuses a foreign blob",
     "a reader joins a log with the tail of a running try",
     "a reader misses a part of a log",

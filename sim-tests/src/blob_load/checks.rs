@@ -1,6 +1,10 @@
 //! Compares the files of blobs with the committed state.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use capstan_model::{
     blobs::BlobId,
@@ -18,6 +22,8 @@ use crate::{disk::SimDisk, net::Place, world::World};
 
 /// Shorter than the time between two changes of members.
 const POLL_EVERY: Duration = Duration::from_millis(400);
+/// The time from the decision to remove a server to its commit. A copy that is lost meanwhile still counts.
+const REMOVED_WITHIN: Duration = Duration::from_secs(2);
 /// A healed cluster repairs or deletes all blobs within this time.
 const SETTLED_WITHIN: Duration = Duration::from_secs(180);
 
@@ -33,14 +39,22 @@ fn has(disk: &dyn Disk, blob: BlobId) -> bool {
         .is_ok_and(|content| BlobId::of(blob.request, &content) == blob)
 }
 
+fn held(state: &State, node: NodeId) -> impl Iterator<Item = BlobId> {
+    state.blobs.iter().filter(move |(_, blob)| blob.holders.contains(&node)).map(|(id, _)| id)
+}
+
 fn is_majority(voters: &BTreeSet<Place>, holds: impl Fn(Place) -> bool) -> bool {
     2 * voters.iter().filter(|voter| holds(**voter)).count() > voters.len()
 }
 
 /// Call it when an upload has succeeded.
-pub(super) fn check_majority(world: &World, blob: BlobId, request: RequestId) {
+pub(super) fn check_majority(world: &World, damaged: &Damaged, blob: BlobId, request: RequestId) {
     let oracle = &world.machines.oracle;
-    let holds = |node: Place| !world.machines.is_sound(node) || has(&*durable(world, node), blob);
+    let holds = |node: Place| {
+        !world.machines.is_sound(node)
+            || damaged.borrow().contains(&(node, blob))
+            || has(&*durable(world, node), blob)
+    };
     let is_used = oracle.committed_state().requests.get(&request).is_some();
     if is_used && !oracle.voters().iter().any(|voters| is_majority(voters, holds)) {
         oracle.violated("an uploaded blob is durable on a majority", blob.to_string());
@@ -50,30 +64,32 @@ pub(super) fn check_majority(world: &World, blob: BlobId, request: RequestId) {
 /// Checks the holders of blobs, and the servers that the leader removes.
 pub(super) async fn watch(world: World, damaged: Damaged) {
     let oracle = &world.machines.oracle;
+    let mut held_at = BTreeMap::<(Place, BlobId), Instant>::new();
     loop {
         let (before, mut voters) = (oracle.committed_state(), oracle.voters());
         sleep(POLL_EVERY).await;
-        let (state, damaged) = (oracle.committed_state(), damaged.borrow().clone());
-        let held = |state: &State, node: NodeId| -> Vec<BlobId> {
-            let held =
-                state.blobs.iter().filter(|(id, blob)| blob.holders.contains(&node) && !damaged.contains(id));
-            held.map(|(id, _)| id).collect()
-        };
+        let state = oracle.committed_state();
         for node in world.serving() {
             let disk = durable(&world, node);
-            if let Some(blob) = held(&state, NodeId(node)).into_iter().find(|blob| !has(&*disk, *blob)) {
+            let is_missing =
+                |blob: &BlobId| !damaged.borrow().contains(&(node, *blob)) && !has(&*disk, *blob);
+            if let Some(blob) = held(&state, NodeId(node)).find(is_missing) {
                 return oracle.violated(
                     "each holder of a blob has a durable copy",
                     format!("node {node} lacks {blob}"),
                 );
             }
         }
+        for (id, blob) in state.blobs.iter() {
+            held_at.extend(blob.holders.iter().map(|holder| ((holder.0, id), Instant::now())));
+        }
+        held_at.retain(|_, at| at.elapsed() < REMOVED_WITHIN);
         voters.extend(oracle.voters());
         let has_left = |node: &NodeId| matches!(state.members.get(*node), Some(Member::Removed(removed)) if removed.by.is_empty());
         for node in before.members.present().map(|(node, _)| node).filter(has_left) {
-            for blob in held(&before, node).into_iter().filter_map(|id| state.blobs.get(id)) {
+            for (id, blob) in held(&before, node).filter_map(|id| Some((id, state.blobs.get(id)?))) {
                 sometimes!("a server with blobs leaves");
-                let holds = |voter: Place| blob.holders.contains(&NodeId(voter));
+                let holds = |voter: Place| voter != node.0 && held_at.contains_key(&(voter, id));
                 if blob.is_committed && !voters.iter().any(|voters| is_majority(voters, holds)) {
                     let found = format!("node {node} has left {blob:?} to {voters:?}");
                     return oracle.violated("a server leaves only blobs that a majority has", found);

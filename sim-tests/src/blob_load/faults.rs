@@ -1,20 +1,27 @@
 //! Faults of the files of blobs. They have a simulated disk of their own, because a node outlives its failures.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use capstan_model::{blobs::BlobId, ids::NodeId};
+use capstan_model::{blobs::BlobId, ids::NodeId, sometimes};
 use capstan_node::net::blobs::FOLDER;
-use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
-use tokio::time::sleep;
+use rand::{
+    RngExt, SeedableRng,
+    rngs::SmallRng,
+    seq::{IndexedRandom, IteratorRandom},
+};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Damaged;
 use crate::{
     disk::{Loss, Once},
+    net::Place,
     world::World,
 };
 
 /// A little more than the reserve of a disk.
 const NEARLY_FULL_BYTES: u64 = (1 << 30) + 1_000;
+/// The most blobs that are reduced to one copy at a time.
+const THINNED_MAX: usize = 12;
 
 pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
     let (machines, mut rng) = (&world.machines, SmallRng::seed_from_u64(seed));
@@ -25,17 +32,12 @@ pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
         let held = state.blobs.iter().filter(|(_, blob)| blob.holders.contains(&NodeId(node)));
         let held: Vec<BlobId> = held.map(|(id, _)| id).collect();
         match (rng.random_range(0..10), held.choose(&mut rng)) {
-            (0..3, Some(blob)) => {
-                damaged.borrow_mut().insert(*blob);
+            (0..2, Some(blob)) => {
+                damaged.borrow_mut().insert((node, *blob));
                 disk.flip_below(&format!("{FOLDER}/{blob}"), &mut rng);
             }
-            (3, Some(blob)) => {
-                damaged.borrow_mut().insert(*blob);
-                _ = disk.handle().remove_dir_all(&format!("{FOLDER}/{blob}"));
-            }
-            (4, Some(_)) if machines.is_sound(node) && machines.handle(node).is_some() => {
-                machines.begin_again(node, Loss::Power);
-            }
+            (2, Some(blob)) => delete(&world, &damaged, node, *blob),
+            (3..5, _) => _ = timeout(Duration::from_secs(3), cut_power_after_copy(&world)).await,
             (5..7, _) => disk.fail_next([Once::Read, Once::Write, Once::Sync][rng.random_range(0..3)]),
             _ => {
                 disk.set_room(Some(NEARLY_FULL_BYTES));
@@ -47,4 +49,61 @@ pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
             }
         }
     }
+}
+
+/// Strikes the first voter that has copied an upload. It counts as a holder, and may restart with a state that lacks the blob.
+async fn cut_power_after_copy(world: &World) {
+    let (machines, mut uploaders) = (&world.machines, BTreeMap::new());
+    let earlier = machines.oracle.committed_state().blobs;
+    loop {
+        sleep(Duration::from_millis(2)).await;
+        let blobs = machines.oracle.committed_state().blobs;
+        for (blob, _) in blobs.iter().filter(|(id, blob)| !blob.is_committed && earlier.get(*id).is_none()) {
+            for node in world.serving() {
+                let has_copy = machines
+                    .machine(node)
+                    .blob_disk
+                    .handle()
+                    .exists(&format!("{FOLDER}/{blob}"))
+                    .unwrap_or(false);
+                if has_copy
+                    && *uploaders.entry(blob).or_insert(node) != node
+                    && machines.handle(node).is_some()
+                {
+                    sometimes!("a server loses its power between a copy and its commit");
+                    return machines.begin_again(node, Loss::Power);
+                }
+            }
+        }
+    }
+}
+
+/// Keeps deleting all copies but one of some blobs, so that a server that leaves has a last copy.
+pub(super) async fn thin_out(world: World, damaged: Damaged, seed: u64) {
+    let (machines, mut rng) = (&world.machines, SmallRng::seed_from_u64(seed));
+    loop {
+        sleep(Duration::from_secs(rng.random_range(5..15))).await;
+        let (start, mut keepers) = (Instant::now(), BTreeMap::<BlobId, NodeId>::new());
+        while start.elapsed() < Duration::from_secs(40) {
+            let blobs = machines.oracle.committed_state().blobs;
+            keepers.retain(|blob, _| blobs.stored(*blob).is_ok());
+            if keepers.len() < THINNED_MAX
+                && let Some((id, blob)) = blobs.iter().choose(&mut rng)
+                && let Some(keeper) = blob.holders.iter().choose(&mut rng)
+            {
+                keepers.entry(id).or_insert(*keeper);
+            }
+            for (blob, keeper) in &keepers {
+                for node in machines.net.nodes().filter(|node| *node != keeper.0) {
+                    delete(&world, &damaged, node, *blob);
+                }
+            }
+            sleep(Duration::from_millis(400)).await;
+        }
+    }
+}
+
+fn delete(world: &World, damaged: &Damaged, node: Place, blob: BlobId) {
+    damaged.borrow_mut().insert((node, blob));
+    _ = world.machines.machine(node).blob_disk.handle().remove_dir_all(&format!("{FOLDER}/{blob}"));
 }

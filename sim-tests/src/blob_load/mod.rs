@@ -42,8 +42,8 @@ pub struct BlobLoad {
     pub clients: u64,
 }
 
-/// The blobs of which the simulator has damaged a copy.
-type Damaged = Rc<RefCell<BTreeSet<BlobId>>>;
+/// The copies that the simulator has damaged.
+type Damaged = Rc<RefCell<BTreeSet<(Place, BlobId)>>>;
 
 pub(crate) fn operate(operators: &mut JoinSet<()>, world: &World, plan: &Plan, seed: u64) {
     let (damaged, mut rng) = (Damaged::default(), SmallRng::seed_from_u64(seed));
@@ -55,6 +55,9 @@ pub(crate) fn operate(operators: &mut JoinSet<()>, world: &World, plan: &Plan, s
     }
     if plan.blobs.clients > 0 {
         sometimes!("a run has blobs");
+        if plan.members.is_on() && !plan.is_faultless() {
+            operators.spawn_local(faults::thin_out(world.clone(), Rc::clone(&damaged), rng.random()));
+        }
         operators.spawn_local(checks::watch(world.clone(), damaged));
     }
 }
@@ -76,7 +79,7 @@ async fn call(world: World, damaged: Damaged, seed: u64) {
                 let body = json!({ "spec": "own.yaml", "files": files }).to_string();
                 client.send(&Call::new(Method::POST, "/cluster/v1/runs").with_body(body)).await;
             }
-            (1, ..) => set(&world, server, Setting::ArtifactDays(rng.random_range(0..2))).await,
+            (1, ..) => set(&world, server, Setting::ArtifactDays(rng.random_range(0..5))).await,
             (2..4, ..) => set(&world, server, Setting::BlobQuotaMb(rng.random_range(0..5))).await,
             (4, _, Some(blob)) => read_on_workers(&world, *blob).await,
             (5..13, _, Some(blob)) => _ = read(&world, server, *blob).await,
@@ -100,8 +103,8 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
     if let Some(Ok(blob)) = stored {
         sometimes!("a blob is stored");
         let are_voters_known = !world.are_members_changing() && voters == world.machines.oracle.voters();
-        if are_voters_known && !damaged.borrow().contains(&blob) {
-            checks::check_majority(world, blob, request);
+        if are_voters_known {
+            checks::check_majority(world, damaged, blob, request);
         }
     }
 }
