@@ -35,10 +35,14 @@ pub(super) fn has_pipelines(seed: u64) -> bool {
 pub(super) fn draw(seed: u64) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed ^ PIPELINES);
     let is_narrow = rng.random_bool(0.5);
-    let plan = if is_narrow { narrow::draw(seed, Moment::Pipeline) } else { swarm::draw(seed) };
+    let mut plan = if is_narrow { narrow::draw(seed, Moment::Pipeline) } else { swarm::draw(seed) };
     let pipelines = PipelineLoad::draw(&mut rng, seed);
     let safety = plan.safety.max(Duration::from_secs(40));
     let safety = if pipelines.triggers > 1 { trigger_load::SAFETY } else { safety };
+    if pipelines.triggers > 1 {
+        // Busy clients of variables would take most of the CPU time of such a long run.
+        plan.load.think_max = plan.load.think_max.max(Duration::from_secs(1));
+    }
     let swarm = Swarm { seed: rng.random(), time: safety, nodes: plan.nodes, timing: plan.timing.clone() };
     let mut schedule = Vec::new();
     if !plan.schedule.is_empty() {
