@@ -177,6 +177,7 @@ fn after_refusal(code: Option<&str>) -> Option<&'static str> {
         "no_such_route" => {
             Some("install this version of capstan on all nodes: the called one does not know the call")
         }
+        "artifact_gone" => Some("start a new request to build it again"),
         _ => None,
     }
 }

@@ -122,7 +122,8 @@ async fn an_expired_artifact_fails_its_download_and_a_retry() {
         world.user.done(&["request", "show", &id]).await.contains("no longer stored").then_some(())
     })
     .await;
-    assert!(world.download(&id).await.err.contains("it has expired"));
+    let error = world.download(&id).await.err;
+    assert!(error.contains("it has expired") && error.contains("next: start a new request"), "{error}");
     assert_eq!(world.user.run(&["request", "retry", &id, "--wait"]).await.code, 1);
     let shown = world.user.done(&["request", "show", &world.newest().await]).await;
     assert!(shown.contains("cannot get the artifacts of step a: it has expired"), "{shown}");
