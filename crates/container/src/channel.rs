@@ -3,10 +3,9 @@
 use std::{
     io::{self, Read, Write},
     os::{
-        fd::{AsFd, AsRawFd, OwnedFd},
+        fd::{AsFd, OwnedFd},
         unix::net::UnixStream,
     },
-    path::PathBuf,
 };
 
 use capstan_os::socket_files;
@@ -31,9 +30,4 @@ pub(crate) fn send_fd(socket: &UnixStream, fd: impl AsFd) -> io::Result<()> {
 pub(crate) fn receive_fd(socket: &UnixStream) -> io::Result<OwnedFd> {
     let fd = socket_files::receive(socket)?.and_then(|mut files| files.pop());
     fd.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
-}
-
-/// A path to an open file. No rename changes its target, and it is short enough for the address of a socket.
-pub(crate) fn path_of(file: &impl AsRawFd) -> PathBuf {
-    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }

@@ -21,6 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use capstan_os::path_of;
 use nix::{
     sched::{CloneFlags, setns},
     sys::signal::{SigSet, Signal},
@@ -33,7 +34,7 @@ use rustix::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    channel::{path_of, receive, receive_fd, send, send_fd},
+    channel::{receive, receive_fd, send, send_fd},
     failure::{Context, report},
     request::Enter,
     streams::{Streams, copy_input},

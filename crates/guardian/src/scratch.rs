@@ -8,13 +8,11 @@ use std::{
     ffi::OsString,
     fs::{self, File, Permissions},
     io,
-    os::{
-        fd::AsRawFd,
-        unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt},
-    },
+    os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
+use capstan_os::path_of;
 use nix::fcntl::OFlag;
 
 use crate::{clock::BootTime, protocol::key::ProcessKey};
@@ -61,7 +59,6 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
         left: Vec<OsString>,
     }
     let id_of = |folder: &File| folder.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
-    let inside = |folder: &File| PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
     let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
     let (above, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
     let mut here = match File::open(above) {
@@ -72,7 +69,7 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
     let mut levels_above = Vec::new();
     loop {
         if let Some(name) = level.left.pop() {
-            let entry = inside(&here).join(&name);
+            let entry = path_of(&here).join(&name);
             match fs::remove_file(&entry) {
                 Err(error) if error.kind() == io::ErrorKind::IsADirectory => {}
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -81,18 +78,18 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
             here = File::options().read(true).custom_flags(flags.bits()).open(entry)?;
             // If this fails and was needed, the next removal reports it.
             let _ = here.set_permissions(Permissions::from_mode(0o700));
-            let left = fs::read_dir(inside(&here))?.map(|entry| Ok(entry?.file_name()));
+            let left = fs::read_dir(path_of(&here))?.map(|entry| Ok(entry?.file_name()));
             let below = Level { name, id: id_of(&here)?, left: left.collect::<io::Result<_>>()? };
             levels_above.push(std::mem::replace(&mut level, below));
         } else {
             let Some(above) = levels_above.pop() else { return Ok(()) };
-            let parent = File::open(inside(&here).join(".."))?;
+            let parent = File::open(path_of(&here).join(".."))?;
             // See `hold`.
             let _emptied = std::mem::replace(&mut here, parent);
             if id_of(&here)? != above.id {
                 return Err(io::Error::other("a directory was moved during its removal"));
             }
-            fs::remove_dir(inside(&here).join(&level.name))?;
+            fs::remove_dir(path_of(&here).join(&level.name))?;
             level = above;
         }
     }

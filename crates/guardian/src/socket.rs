@@ -3,13 +3,11 @@
 use std::{
     fs::{self, File},
     io,
-    os::{
-        fd::AsRawFd,
-        unix::net::{SocketAddr, UnixListener, UnixStream},
-    },
+    os::unix::net::{SocketAddr, UnixListener, UnixStream},
     path::{Path, PathBuf},
 };
 
+use capstan_os::path_of;
 use nix::sys::stat::{Mode, umask};
 
 /// The name of the socket in the data directory.
@@ -49,7 +47,7 @@ fn address(data: &Path) -> io::Result<(PathBuf, Option<File>)> {
         return Ok((path, None));
     }
     let folder = File::open(data)?;
-    Ok((format!("/proc/self/fd/{}/{SOCKET_FILE}", folder.as_raw_fd()).into(), Some(folder)))
+    Ok((path_of(&folder).join(SOCKET_FILE), Some(folder)))
 }
 
 #[cfg(test)]

@@ -3,9 +3,11 @@
 pub mod archive;
 mod disk_space;
 mod draft;
+mod proc;
 pub mod socket_files;
 
 pub use self::{
     disk_space::Space,
     draft::{Draft, is_at},
+    proc::{boot_id, path_of},
 };

@@ -13,7 +13,7 @@ use std::{
 
 use capstan_guardian::BootTime;
 use capstan_model::machine::sha256;
-use capstan_os::Space;
+use capstan_os::{Space, boot_id};
 use serde::{Deserialize, Serialize};
 
 /// The most copies of all caches of a machine.
@@ -91,10 +91,6 @@ impl CacheStore {
 
 fn key(name: &str) -> String {
     sha256::of(name).map(|byte| format!("{byte:02x}")).concat()
-}
-
-fn boot_id() -> io::Result<String> {
-    Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use std::{
     path::Path,
 };
 
+use capstan_os::path_of;
 use capstan_types::TIME_ZONE_PATHS;
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags, mkdirat, openat2, statvfs},
@@ -18,7 +19,6 @@ use rustix::{
 };
 
 use crate::{
-    channel::path_of,
     failure::{Context, report, with_remedy},
     tools,
 };

@@ -7,6 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use capstan_os::path_of;
 use capstan_types::PathOptions;
 use rustix::{fs::OFlags, mount::mount_bind_recursive};
 
@@ -16,7 +17,6 @@ use super::{
     shared,
 };
 use crate::{
-    channel::path_of,
     enter::Identity,
     failure::Context,
     network,

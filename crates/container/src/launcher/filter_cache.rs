@@ -7,7 +7,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use capstan_os::Draft;
+use capstan_os::{Draft, boot_id};
 use serde_json::{Value, json};
 
 use crate::image::sha256;
@@ -24,7 +24,7 @@ pub(super) struct MissingFilter {
 /// Adds the compiled form of its profile to a container's configuration, if the cache has it.
 pub(super) fn complete(config: &mut Value, directory: &Path) -> io::Result<Option<MissingFilter>> {
     // A filter depends on the kernel too. And no file needs a sync, since none is read after a power cut.
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+    let boot = boot_id()?;
     let name = sha256(format!("{boot}{}", config["linux"]["seccomp"]).as_bytes());
     let Some(filter) = fs::read(directory.join(&name)).ok().filter(|filter| !filter.is_empty()) else {
         return Ok(Some(MissingFilter { directory: directory.to_owned(), name }));

@@ -9,13 +9,13 @@ use std::{
     path::Path,
 };
 
+use capstan_os::path_of;
 use nix::unistd::Pid;
 use rustix::fs::OFlags;
 use serde_json::Value;
 
 use super::{INIT, mounts::open_in_root};
 use crate::{
-    channel::path_of,
     failure::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, report},
     userns::CONTAINER_ROOT,
 };

@@ -13,12 +13,12 @@ use std::{
     rc::Rc,
 };
 
+use capstan_os::path_of;
 use rustix::fs::{
     AtFlags, Gid, Mode, OFlags, Uid, XattrFlags, chownat, getxattr, openat, removexattr, setxattr,
 };
 
 use crate::{
-    channel::path_of,
     failure::report,
     userns::{CONTAINER_ROOT, enter_launcher_namespace},
 };

@@ -6,12 +6,13 @@ use std::{
     fs::File,
     io,
     os::{
-        fd::{AsFd, AsRawFd},
+        fd::AsFd,
         unix::{ffi::OsStringExt, net::UnixStream, process::CommandExt},
     },
     process::{Command, ExitStatus, Stdio},
 };
 
+use capstan_os::path_of;
 use nix::{
     poll::{PollFd, PollFlags, PollTimeout, poll},
     sys::resource::{Resource, setrlimit},
@@ -134,11 +135,6 @@ impl Restart {
 fn execute(program: &File, arguments: &[CString]) -> io::Error {
     let Err(errno) = execv(&text(path_of(program).into()), arguments);
     errno.into()
-}
-
-/// A path to this open file. It works even if the file was renamed, replaced or deleted.
-fn path_of(program: &File) -> String {
-    format!("/proc/self/fd/{}", program.as_raw_fd())
 }
 
 fn text(text: OsString) -> CString {

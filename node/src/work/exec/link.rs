@@ -10,7 +10,7 @@ use std::{
     fs::{self, Permissions},
     io,
     os::{
-        fd::{AsFd, AsRawFd, OwnedFd},
+        fd::{AsFd, OwnedFd},
         unix::{fs::PermissionsExt, net},
     },
     path::{Path, PathBuf},
@@ -19,7 +19,7 @@ use std::{
 };
 
 use capstan_guardian::protocol::instance::InstanceId;
-use capstan_os::socket_files;
+use capstan_os::{path_of, socket_files};
 use capstan_types::cluster::{ExecEnd, ExecStart, TerminalSize};
 use futures::FutureExt;
 use rustix::fs::{Mode, OFlags};
@@ -137,7 +137,7 @@ impl Invitation {
     /// The path of a socket has at most 107 bytes, so it leads through a descriptor of the directory.
     fn at_socket<T>(&self, open: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
         let directory = rustix::fs::open(&self.directory, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-        open(Path::new(&format!("/proc/self/fd/{}/{}", directory.as_raw_fd(), self.socket)))
+        open(&path_of(&directory).join(&self.socket))
     }
 }
 

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File, TryLockError},
     io,
-    os::fd::{AsRawFd, OwnedFd},
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     process::Command,
     sync::Arc,
@@ -13,6 +13,7 @@ use std::{
 use bytesize::ByteSize;
 use capstan_container::request::{Bind, BindSource};
 use capstan_guardian::protocol::End;
+use capstan_os::path_of;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -155,10 +156,6 @@ impl TakenCache<'_> {
             Ok(openat(&parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
         })
     }
-}
-
-fn path_of(directory: &OwnedFd) -> PathBuf {
-    format!("/proc/self/fd/{}", directory.as_raw_fd()).into()
 }
 
 fn output_of(command: &mut Command) -> io::Result<String> {
