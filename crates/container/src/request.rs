@@ -91,6 +91,9 @@ pub struct Launch {
     pub extras: Extras,
     /// Whether process 1 only waits, and all programs start through [`Enter`].
     pub idle: bool,
+    /// Whether it belongs to a try, of which nobody expects that it keeps its data.
+    #[serde(default)]
+    pub is_of_job: bool,
     /// Variables beside those of the image.
     pub env: Vec<(String, String)>,
     /// Variables that the container takes from the launcher's environment, where they have the prefix

@@ -185,6 +185,7 @@ steps:
   not_root: {image: web, cache: {own: /home/app/.cache/pip}, run: mkdir /home/app/.cache/other}
 #$ prints 'runs=x\.' start
 #$ prints 'runs=xx\.' start
+#$ not prints 'keeps data' start
 
 --- # workspace
 workspace: true

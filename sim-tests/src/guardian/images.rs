@@ -23,6 +23,7 @@ impl Containers for SimContainers {
             container: Default::default(),
             extras: Default::default(),
             idle: false,
+            is_of_job: true,
             env: vec![],
             inherit: vec![],
             mounts: vec![],

@@ -111,6 +111,7 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
         container: serde_json::from_value(serde_json::json!({"entrypoint": SHELL}))?,
         extras: Default::default(),
         idle: false,
+        is_of_job: false,
         env: Vec::new(),
         inherit: Vec::new(),
         mounts: Vec::new(),

@@ -83,7 +83,7 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
     // No layer is deleted while this value exists.
     let image =
         image::acquire(&launch.store, &launch.image).map_err(|error| io::Error::other(error.to_string()))?;
-    for path in &image.config.volumes {
+    for path in image.config.volumes.iter().filter(|_| !launch.is_of_job) {
         if !launch.mounts.iter().any(|mount| Path::new(path).starts_with(&mount.path)) {
             report(format_args!(
                 "warning: the image keeps data in {path}, which is lost without a volume there"
@@ -115,6 +115,7 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
         container: Container::default(),
         extras: Default::default(),
         idle: true,
+        is_of_job: false,
         env: Vec::new(),
         inherit: Vec::new(),
         mounts: Vec::new(),

@@ -88,6 +88,7 @@ impl Cell {
             container: Container { args: Some(shell(script)), ..Container::default() },
             extras: Default::default(),
             idle: script.is_empty(),
+            is_of_job: false,
             env: vec![],
             inherit: vec![],
             mounts: vec![],

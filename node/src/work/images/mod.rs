@@ -107,6 +107,7 @@ impl Images {
             name,
             container: Container::default(),
             idle: false,
+            is_of_job: false,
             env: Vec::new(),
             inherit: Vec::new(),
             mounts: Vec::new(),

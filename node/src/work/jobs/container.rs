@@ -43,7 +43,7 @@ pub trait Containers: Send + Sync {
 impl Containers for Images {
     fn of_job(&self, JobImage { image, network }: &JobImage, name: String) -> Launch {
         let network = network.as_deref().map(|network| self.membership(network));
-        Launch { network, ..self.launch(image.to_string(), Default::default(), name) }
+        Launch { network, is_of_job: true, ..self.launch(image.to_string(), Default::default(), name) }
     }
 
     fn refresh_networks(&self) -> BoxFuture<'_, ()> {
