@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use capstan_model::requests::steps::{ARTIFACT, ArtifactPath, PATTERNS_MAX, Scope, Template, Transfers};
+use capstan_model::requests::steps::{ARTIFACT, ArtifactPath, PATTERNS_MAX, Template, Transfers};
 
 use super::{StepsReader, visible::Visible};
 use crate::{
@@ -85,8 +85,6 @@ fn read_path(line: &str) -> Result<ArtifactPath, String> {
     let pattern =
         Template::parse(line.strip_prefix('!').unwrap_or(line)).map_err(|error| error.to_string())?;
     let path = ArtifactPath { pattern, excludes: line.starts_with('!') };
-    if path.pattern.expressions().next().is_none() {
-        path.render(&Scope::default()).map_err(|error| error.to_string())?;
-    }
+    path.check().map_err(|error| error.to_string())?;
     Ok(path)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{PathPattern, Scope, Step, StepError, StepRun, Template};
+use super::{PathPattern, PatternError, Scope, Step, StepError, StepRun, Template};
 use crate::{
     blobs::BlobId,
     requests::{command::TryReport, json::JsonText},
@@ -34,6 +34,23 @@ pub struct ArtifactPath {
 }
 
 impl ArtifactPath {
+    /// Checks the text around its expressions.
+    ///
+    /// # Errors
+    /// It is no pattern, or has syntax that only a shell would expand.
+    pub fn check(&self) -> Result<(), StepError> {
+        let text = self.pattern.render_with(|_, _| Ok("…".to_owned()))?;
+        let has_bare = |sign: char| text.replace(&format!("[{sign}]"), "").contains(sign);
+        let checked = if has_bare('$') {
+            Err(PatternError::Variable)
+        } else if has_bare('{') {
+            Err(PatternError::Braces)
+        } else {
+            PathPattern::try_from((text.clone(), self.excludes)).map(drop)
+        };
+        checked.map_err(|error| StepError::Artifacts(text, error))
+    }
+
     /// The value of an expression is text, and has no wildcards.
     ///
     /// # Errors

@@ -29,6 +29,10 @@ pub enum PatternError {
     Leaves,
     #[error("is not a pattern; write ** only between slashes, and [[] for a bracket")]
     Syntax,
+    #[error("has braces; list each alternative, or write [{{] for a brace")]
+    Braces,
+    #[error("has a shell variable; write an expression such as ${{{{ item }}}}, or [$] for a dollar sign")]
+    Variable,
 }
 
 /// From its text, and whether it excludes.
