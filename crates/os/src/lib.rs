@@ -1,5 +1,6 @@
 //! File operations that the node, its store, the guardian, containers and the CLI share.
 
+pub mod acl;
 pub mod archive;
 mod disk_space;
 mod draft;

@@ -112,6 +112,17 @@ finally:
 #$ api "/cluster/v1/requests/$id/artifacts/build" | prints dist/link tar -tz
 #$ fails 401 get --insecure "https://10.0.0.11:8641/cluster/v1/requests/$id/artifacts/build"
 
+--- # bad-artifacts
+steps:
+  bad:
+    run: |
+      mkdir a b && touch a/x b/x && chmod 0 a && chmod 400 b
+      mkfifo c && ln -s /tmp d && echo kept >report
+    artifacts: .
+finally:
+  show: {inputs: [bad], run: echo "report $(cat report)"}
+#$ fails 'report kept' start
+
 --- # shared-artifacts
 workspace: true
 steps:

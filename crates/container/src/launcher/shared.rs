@@ -13,10 +13,11 @@ use std::{
     rc::Rc,
 };
 
-use capstan_os::path_of;
-use rustix::fs::{
-    AtFlags, Gid, Mode, OFlags, Uid, XattrFlags, chownat, getxattr, openat, removexattr, setxattr,
+use capstan_os::{
+    acl::{ACCESS, DEFAULT, OWNING_GROUP, plain_mode},
+    path_of,
 };
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, XattrFlags, chownat, openat, removexattr, setxattr};
 
 use crate::{
     failure::report,
@@ -25,10 +26,6 @@ use crate::{
 
 /// The further group of the container's user, to which the directory is open.
 pub(super) const GROUP: u32 = 65_533;
-
-const ACCESS: &str = "system.posix_acl_access";
-/// The ACL of the future files of a directory.
-const DEFAULT: &str = "system.posix_acl_default";
 
 /// The sticky bit marks the parent of a lent directory. A node can read its mode, but nothing in it.
 const LENT: u32 = 0o1000;
@@ -144,18 +141,6 @@ fn revoke(file: &File, metadata: &Metadata) -> io::Result<()> {
     }
     Ok(())
 }
-
-/// The mode of a file without its ACL. With one, the bits of the group show the mask.
-fn plain_mode(file: &File, metadata: &Metadata) -> u32 {
-    let mut acl = [0; 256];
-    let length = getxattr(path_of(file), ACCESS, &mut acl).unwrap_or(0);
-    let mut entries = acl[..length].get(4..).unwrap_or_default().chunks(8);
-    let group = entries.find(|entry| u32::from(entry[0]) == OWNING_GROUP).map_or(0o7, |entry| entry[2]);
-    metadata.mode() & (0o7707 | u32::from(group) << 3)
-}
-
-/// The tag of an ACL's entry for the group of the file.
-const OWNING_GROUP: u32 = 0x04;
 
 /// The format of `linux/posix_acl_xattr.h`: a version, and then tag, permissions and id of each entry.
 fn acl(mode: u32) -> Vec<u8> {

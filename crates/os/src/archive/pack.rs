@@ -2,7 +2,7 @@
 
 use std::{
     ffi::{OsStr, OsString},
-    fs::{File, Metadata},
+    fs::File,
     io::{self, Read, Write},
     os::unix::{ffi::OsStrExt, fs::MetadataExt},
     path::Path,
@@ -16,6 +16,7 @@ use rustix::{
 use tar::{Builder, EntryType, Header};
 
 use super::{ArchiveError, EntryError, MODE_MASK, PATH_DEPTH_MAX, Totals, check_link, open};
+use crate::acl::plain_mode;
 
 pub struct Packer<'a> {
     tar: Builder<GzEncoder<&'a mut dyn Write>>,
@@ -36,54 +37,49 @@ impl<'a> Packer<'a> {
         to: &'a mut dyn Write,
     ) -> Result<(u32, Option<ArchiveError>), ArchiveError> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let top = rustix::fs::open(top, flags, Mode::empty()).map_err(io::Error::from)?;
+        let top = File::from(rustix::fs::open(top, flags, Mode::empty()).map_err(io::Error::from)?);
         let tar = Builder::new(GzEncoder::new(to, Compression::fast()));
         let mut packer = Self { tar, select, totals: Totals::default(), skipped: None };
-        packer.visit_all(&top.into(), Path::new(""))?;
+        packer.visit_all(&top, &names(&top).map_err(io::Error::from)?, Path::new(""))?;
         packer.tar.into_inner()?.finish()?.flush()?;
         Ok((packer.totals.entries, packer.skipped))
     }
 
-    fn visit_all(&mut self, directory: &File, path: &Path) -> Result<(), ArchiveError> {
-        for name in names(directory)? {
-            match self.visit(directory, &name, &path.join(&name)) {
-                Err(error) if error.has_written_nothing() => _ = self.skipped.get_or_insert(error),
+    fn visit_all(&mut self, directory: &File, names: &[OsString], path: &Path) -> Result<(), ArchiveError> {
+        for name in names {
+            match self.visit(directory, name, &path.join(name)) {
+                Err(error @ ArchiveError::Entry(..)) => _ = self.skipped.get_or_insert(error),
                 visited => visited?,
             }
         }
         Ok(())
     }
 
+    /// The archive stays valid after [`ArchiveError::Entry`].
     fn visit(&mut self, parent: &File, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
         let Some(is_taken) = (self.select)(path) else { return Ok(()) };
-        let at = |error: EntryError| ArchiveError::Entry(path.to_owned(), error);
         if path.iter().count() > PATH_DEPTH_MAX {
-            return Err(at(EntryError::TooDeep));
+            return Err(at(path)(EntryError::TooDeep));
         }
         if is_taken {
-            let entry = open(parent, name, OFlags::PATH).map_err(|errno| at(errno.into()))?;
-            let metadata = entry.metadata()?;
-            self.totals.add(metadata.len(), parent)?;
-            self.append(parent, name, path, &metadata).map_err(at)?;
+            self.append(parent, name, path)?;
         }
-        match open(parent, name, OFlags::DIRECTORY) {
-            Ok(directory) => self.visit_all(&directory, path),
+        match open(parent, name, OFlags::DIRECTORY).and_then(|directory| Ok((names(&directory)?, directory)))
+        {
+            Ok((names, directory)) => self.visit_all(&directory, &names, path),
             // Other steps of a workspace may remove their files at any time.
             Err(Errno::NOTDIR | Errno::LOOP | Errno::NOENT) => Ok(()),
             Err(Errno::ACCESS) if !is_taken => Ok(()),
-            Err(errno) => Err(at(errno.into())),
+            Err(errno) => Err(at(path)(errno)),
         }
     }
 
-    fn append(
-        &mut self,
-        parent: &File,
-        name: &OsStr,
-        path: &Path,
-        metadata: &Metadata,
-    ) -> Result<(), EntryError> {
+    fn append(&mut self, parent: &File, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
+        let entry = open(parent, name, OFlags::PATH).map_err(at(path))?;
+        let metadata = entry.metadata()?;
+        self.totals.add(metadata.len(), parent)?;
         let mut header = Header::new_gnu();
-        header.set_mode(metadata.mode() & MODE_MASK);
+        header.set_mode(plain_mode(&entry, &metadata) & MODE_MASK);
         header.set_mtime(metadata.mtime().try_into().unwrap_or(0));
         header.set_uid(0);
         header.set_gid(0);
@@ -92,35 +88,33 @@ impl<'a> Packer<'a> {
             header.set_entry_type(EntryType::Directory);
             Ok(self.tar.append_data(&mut header, path, io::empty())?)
         } else if metadata.is_symlink() {
-            let target = readlinkat(parent, name, Vec::new())?;
+            let target = readlinkat(parent, name, Vec::new()).map_err(at(path))?;
             let target = Path::new(OsStr::from_bytes(target.to_bytes()));
-            check_link(path, target)?;
+            check_link(path, target).map_err(at(path))?;
             header.set_entry_type(EntryType::Symlink);
             Ok(self.tar.append_link(&mut header, path, target)?)
         } else if metadata.is_file() {
-            // A log may still grow.
-            let mut content = open(parent, name, OFlags::RDONLY)?.take(metadata.len());
+            // A log may still grow or shrink, and the entry must have the size in its header.
+            let mut content = open(parent, name, OFlags::RDONLY).map_err(at(path))?.take(metadata.len());
             header.set_entry_type(EntryType::Regular);
-            self.tar.append_data(&mut header, path, &mut content)?;
-            if content.limit() == 0 { Ok(()) } else { Err(EntryError::Truncated) }
+            self.tar.append_data(
+                &mut header,
+                path,
+                (&mut content).chain(io::repeat(0)).take(metadata.len()),
+            )?;
+            if content.limit() == 0 { Ok(()) } else { Err(at(path)(EntryError::Truncated)) }
         } else {
-            Err(EntryError::Special)
+            Err(at(path)(EntryError::Special))
         }
     }
 }
 
-impl ArchiveError {
-    fn has_written_nothing(&self) -> bool {
-        match self {
-            Self::Entry(_, EntryError::LinkLeaves(_) | EntryError::Special | EntryError::TooDeep) => true,
-            Self::Entry(_, EntryError::Io(error)) => error.kind() == io::ErrorKind::PermissionDenied,
-            _ => false,
-        }
-    }
+fn at<E: Into<EntryError>>(path: &Path) -> impl Fn(E) -> ArchiveError {
+    move |error| ArchiveError::Entry(path.to_owned(), error.into())
 }
 
 /// Sorted, so that equal files give equal archives.
-fn names(directory: &File) -> io::Result<Vec<OsString>> {
+fn names(directory: &File) -> Result<Vec<OsString>, Errno> {
     let mut names = Vec::new();
     for entry in Dir::read_from(directory)? {
         names.push(OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned());

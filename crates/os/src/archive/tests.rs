@@ -78,6 +78,21 @@ fn a_fifo_is_refused_without_a_wait_and_other_files_are_kept() {
 }
 
 #[test]
+fn a_file_that_vanishes_costs_no_other() {
+    let top = tempdir().unwrap();
+    for name in ["gone", "report"] {
+        fs::write(top.path().join(name), "").unwrap();
+    }
+    let mut remove = |_: &Path| {
+        let _ = fs::remove_file(top.path().join("gone"));
+        Some(true)
+    };
+    let (entries, skipped) = Packer::pack(top.path(), &mut remove, &mut io::sink()).unwrap();
+    assert_eq!(entries, 1);
+    assert!(skipped.unwrap().to_string().starts_with("gone: No such file"));
+}
+
+#[test]
 fn no_archive_changes_a_file_outside() {
     let around = tempdir().unwrap();
     let (top, outside) = (around.path().join("top"), around.path().join("x"));
