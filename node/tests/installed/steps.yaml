@@ -224,6 +224,19 @@ steps:
   show: test $KIND = image || test "$(stat -c %a key public team private key.a new.a | xargs)" = '600 644 664 700 600 644'
 #$ start
 
+--- # second-user
+files: [tools]
+steps:
+  make: {run: mkdir dist && echo public >dist/file, artifacts: [dist]}
+  read: {image: busybox, inputs: [make], run: su app -s /bin/sh -c 'cat dist/file tools/hello.sh'}
+  shared:
+    workspace: true
+    steps:
+      write: echo public >file
+      read_shared: {image: busybox, run: su app -s /bin/sh -c 'cat file'}
+  plain: {run: test $KIND = image || test "$(umask)" = 0027}
+#$ start
+
 --- # owners
 workspace: true
 steps:

@@ -18,7 +18,7 @@ use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{JobLaunch, Masks, job::rename_new};
+use super::{JobLaunch, Masks, directory::rename_new};
 use crate::work::cache_store::CacheStore;
 
 /// The copy of a cache, in [`TakenCache::own`].

@@ -4,9 +4,8 @@ use std::{
     collections::BTreeMap,
     env,
     ffi::OsStr,
-    fs::{self, File, OpenOptions},
-    io::{self, Read, Write},
-    os::unix::fs::OpenOptionsExt,
+    fs::{self, File},
+    io::{self, Read},
     path::{Path, PathBuf},
     process::{Command, ExitCode},
     sync::Arc,
@@ -30,6 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Caches, LaunchRequest, Masks, SecretValues, ServiceLaunch, StagedInput, StepOutputs, artifacts, caches,
+    directory::{ImageUmask, prepare_directory},
     in_image, outputs,
     program::{Program, exit_code},
 };
@@ -137,6 +137,14 @@ impl JobLaunch {
         Masks::new(self.secrets.values().chain(rests))
     }
 
+    /// Whether its files may reach an image.
+    fn shares_files(&self) -> bool {
+        self.container.is_some()
+            || self.workspace.is_some()
+            || self.caches.is_some()
+            || !self.artifacts.is_empty()
+    }
+
     fn has_transfers(&self) -> bool {
         !self.inputs.is_empty() || !self.artifacts.is_empty()
     }
@@ -160,8 +168,11 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let scratch =
         env::current_dir().map_err(|error| format!("cannot find the directory of the try: {error}"))?;
     let (program, args) = launch.command.split_first().ok_or("there is no program to run")?;
+    let mut umask = launch.shares_files().then(ImageUmask::set);
     let (top, directory) = prepare_directory(launch, &scratch)?;
     let caches = caches::restore(launch, &scratch, &directory).map_err(|error| error.to_string())?;
+    // A container has its own, and its launcher writes outside the directory of the step.
+    umask.take_if(|_| launch.container.is_some());
     // The kernel cannot run a script without `#!`.
     let is_bare_script = launch.files.iter().any(|(file, text)| {
         let is_program = program.contains('/') && directory.join(program).ends_with(&**file);
@@ -218,56 +229,6 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     write_result(launch, result, &data).map_err(|error| format!("cannot write the result: {error}"))?;
     // Without the launcher, a try that cannot start has the exit code 1.
     Ok(if matches!(end, End::NotStarted(_)) { ExitCode::FAILURE } else { exit_code(end).into() })
-}
-
-/// Writes the files, and returns their directory and the working directory.
-fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(PathBuf, PathBuf), String> {
-    let top = launch.workspace.as_ref().map_or(scratch, Path::new).join(WORK_DIRECTORY);
-    let write_all = |top: &Path| {
-        fs::create_dir(top)?;
-        for (path, text) in &launch.files {
-            let is_script = text.starts_with("#!") || path.ends_with(".sh");
-            let path = top.join(&**path);
-            path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            let mut options = OpenOptions::new();
-            options.write(true).create_new(true).mode(if is_script { 0o755 } else { 0o644 });
-            options.open(path)?.write_all(text.as_bytes())?;
-        }
-        Ok(())
-    };
-    // Tells a deleted workspace from a new one.
-    let used = launch.workspace.as_ref().map(|workspace| Path::new(workspace).join("used"));
-    if !used.as_deref().is_some_and(Path::exists) {
-        // Steps of a workspace may start side by side. The first complete directory wins.
-        let new = scratch.join("new");
-        let written: io::Result<()> = write_all(&new).and_then(|()| rename_new(&new, &top));
-        let written = written.and_then(|()| used.map_or(Ok(()), |used| fs::write(used, "")));
-        written.map_err(|error| format!("cannot write the files of the step: {error}"))?;
-    }
-    if top.is_symlink() || !top.join(".").is_dir() {
-        return Err(
-            "an earlier step has deleted or replaced the workspace, or removed its permissions".to_owned()
-        );
-    }
-    if launch.container.is_none() {
-        super::volumes::link(&launch.volumes, &top).map_err(|error| error.to_string())?;
-    }
-    artifacts::unpack(&launch.inputs, &top).map_err(|error| error.to_string())?;
-    let directory = launch.dir.as_ref().map_or(top.clone(), |dir| top.join(dir));
-    if !directory.is_dir() {
-        return Err(format!("dir: there is no directory {}", launch.dir.as_deref().unwrap_or(".")));
-    }
-    Ok((top, directory))
-}
-
-/// Renames a directory, unless the target exists. A plain rename would replace an empty one.
-pub(super) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
-    use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
-    match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
-        Ok(()) | Err(nix::errno::Errno::EEXIST) => Ok(()),
-        // Some file systems lack the flag.
-        Err(_) => fs::rename(from, to).or_else(|error| if to.is_dir() { Ok(()) } else { Err(error) }),
-    }
 }
 
 /// Runs the process to its end. If another step reads its standard output, returns the beginning: a little more than

@@ -1,0 +1,79 @@
+//! The directory with the files of a step.
+
+use std::{
+    fs::{self, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
+
+use rustix::{fs::Mode, process::umask};
+
+use super::{JobLaunch, WORK_DIRECTORY, artifacts};
+
+/// While it exists, new files get the modes that they would get in an image, whose other users must read them. No
+/// other user of the machine can enter the directory of a step.
+pub(super) struct ImageUmask(Mode);
+
+impl ImageUmask {
+    pub(super) fn set() -> Self {
+        Self(umask(Mode::WGRP | Mode::WOTH))
+    }
+}
+
+/// A forked launcher serves further tries.
+impl Drop for ImageUmask {
+    fn drop(&mut self) {
+        umask(self.0);
+    }
+}
+
+/// Writes the files, and returns their directory and the working directory.
+pub(super) fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(PathBuf, PathBuf), String> {
+    let top = launch.workspace.as_ref().map_or(scratch, Path::new).join(WORK_DIRECTORY);
+    let write_all = |top: &Path| {
+        fs::create_dir(top)?;
+        for (path, text) in &launch.files {
+            let is_script = text.starts_with("#!") || path.ends_with(".sh");
+            let path = top.join(&**path);
+            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            let mut options = OpenOptions::new();
+            options.write(true).create_new(true).mode(if is_script { 0o755 } else { 0o644 });
+            options.open(path)?.write_all(text.as_bytes())?;
+        }
+        Ok(())
+    };
+    // Tells a deleted workspace from a new one.
+    let used = launch.workspace.as_ref().map(|workspace| Path::new(workspace).join("used"));
+    if !used.as_deref().is_some_and(Path::exists) {
+        // Steps of a workspace may start side by side. The first complete directory wins.
+        let new = scratch.join("new");
+        let written: io::Result<()> = write_all(&new).and_then(|()| rename_new(&new, &top));
+        let written = written.and_then(|()| used.map_or(Ok(()), |used| fs::write(used, "")));
+        written.map_err(|error| format!("cannot write the files of the step: {error}"))?;
+    }
+    if top.is_symlink() || !top.join(".").is_dir() {
+        return Err(
+            "an earlier step has deleted or replaced the workspace, or removed its permissions".to_owned()
+        );
+    }
+    if launch.container.is_none() {
+        super::volumes::link(&launch.volumes, &top).map_err(|error| error.to_string())?;
+    }
+    artifacts::unpack(&launch.inputs, &top).map_err(|error| error.to_string())?;
+    let directory = launch.dir.as_ref().map_or(top.clone(), |dir| top.join(dir));
+    if !directory.is_dir() {
+        return Err(format!("dir: there is no directory {}", launch.dir.as_deref().unwrap_or(".")));
+    }
+    Ok((top, directory))
+}
+
+/// Renames a directory, unless the target exists. A plain rename would replace an empty one.
+pub(super) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+    use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+    match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
+        Ok(()) | Err(nix::errno::Errno::EEXIST) => Ok(()),
+        // Some file systems lack the flag.
+        Err(_) => fs::rename(from, to).or_else(|error| if to.is_dir() { Ok(()) } else { Err(error) }),
+    }
+}
