@@ -123,6 +123,18 @@ finally:
   show: {inputs: [bad], run: echo "report $(cat report)"}
 #$ fails 'report kept' start
 
+--- # artifacts-of-a-killed-step
+steps:
+  hung:
+    run: trap '' TERM; umask 077; echo half >report; echo hanging >>"$CAPSTAN_STATUS"; sleep 600
+    artifacts: [report]
+#$ id=$(detach "$ID")
+#$ await prints hanging capstan request show "$id"
+#$ capstan request stop "$id"
+#$ not capstan request wait "$id"
+#$ capstan request download "$id" --dir "$DIR"
+#$ prints half cat "$DIR/hung/report"
+
 --- # shared-artifacts
 workspace: true
 steps:

@@ -4,11 +4,12 @@
 
 use std::{
     fs::File,
+    mem,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use capstan_container::{enter_launcher_namespace, is_lent};
+use capstan_container::enter_launcher_namespace;
 use capstan_model::requests::steps::{PathPattern, Selection};
 use capstan_os::{
     Draft,
@@ -51,19 +52,34 @@ pub(super) fn unpack(inputs: &[StagedInput], top: &Path) -> Result<(), TransferE
     Ok(())
 }
 
-/// If a pattern matches nothing or a file cannot be kept, the others still are.
-pub(super) fn pack(launch: &JobLaunch, top: &Path, scratch: &Path) -> Result<(), TransferError> {
-    if launch.artifacts.is_empty() {
-        return Ok(());
+/// Packs the artifacts of a try. Each archive replaces the one before.
+pub(super) struct ArtifactPacker<'a> {
+    launch: &'a JobLaunch,
+    top: &'a Path,
+    scratch: &'a Path,
+    /// The files of containers may be closed to the work user.
+    needs_namespace: bool,
+}
+
+impl<'a> ArtifactPacker<'a> {
+    pub(super) fn new(launch: &'a JobLaunch, top: &'a Path, scratch: &'a Path) -> Self {
+        Self { launch, top, scratch, needs_namespace: launch.container.is_some() }
     }
-    if launch.container.is_some() && is_lent(top) {
-        // Until the last container in this workspace ends, the private files of the step are closed to the work user.
-        enter_launcher_namespace().map_err(ArchiveError::Io)?;
+
+    /// If a pattern matches nothing or a file cannot be kept, the others still are.
+    pub(super) fn pack(&mut self) -> Result<(), TransferError> {
+        let Self { launch, top, scratch, .. } = *self;
+        if launch.artifacts.is_empty() {
+            return Ok(());
+        }
+        if mem::take(&mut self.needs_namespace) {
+            enter_launcher_namespace().map_err(ArchiveError::Io)?;
+        }
+        let mut selection = Selection::new(&launch.artifacts);
+        write_archive(&mut selection, top, &scratch.join(PACKED))?;
+        lone_link(&launch.artifacts, top).map_or(Ok(()), |link| Err(TransferError::ThroughLink(link)))?;
+        selection.unmatched.first().map_or(Ok(()), |pattern| Err(missing(pattern, top, launch.dir.is_some())))
     }
-    let mut selection = Selection::new(&launch.artifacts);
-    write_archive(&mut selection, top, &scratch.join(PACKED))?;
-    lone_link(&launch.artifacts, top).map_or(Ok(()), |link| Err(TransferError::ThroughLink(link)))?;
-    selection.unmatched.first().map_or(Ok(()), |pattern| Err(missing(pattern, top, launch.dir.is_some())))
 }
 
 fn write_archive(selection: &mut Selection<'_>, top: &Path, to: &Path) -> Result<(), ArchiveError> {

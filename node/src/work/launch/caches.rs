@@ -121,7 +121,10 @@ impl TakenCache<'_> {
                 Some(locked) => {
                     locked?;
                     output_of(
-                        Command::new("cp").args(["-a", "."]).arg(&files).current_dir(path_of(&source)),
+                        Command::new("cp")
+                            .args(["-a", "--no-preserve=ownership", "."])
+                            .arg(&files)
+                            .current_dir(path_of(&source)),
                     )?;
                 }
                 None => self.target().and_then(|(_parent, target)| fs::rename(target, &files))?,

@@ -9,7 +9,6 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, ExitCode},
     sync::Arc,
-    time::Instant,
 };
 
 use capstan_container::PROGRAM;
@@ -21,23 +20,25 @@ use capstan_guardian::{
 };
 use capstan_model::requests::{
     command::TryEnd,
-    job::JOB_DATA_BYTES_MAX,
     json::{self, JsonMap, JsonText},
     steps::PathPattern,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Caches, LaunchRequest, Masks, SecretValues, ServiceLaunch, StagedInput, StepOutputs, artifacts, caches,
+    Caches, LaunchRequest, Masks, SecretValues, ServiceLaunch, StagedInput, StepOutputs,
+    artifacts::ArtifactPacker,
+    caches,
     directory::{ImageUmask, prepare_directory},
+    execute::{Executed, STATUS, execute},
     in_image, outputs,
-    program::{Program, exit_code},
+    program::exit_code,
 };
 use crate::work::{
     executor::{
         StartSpec,
         outcome::signal_text,
-        result_file::{self, RESULT_BYTES_MAX, STATUS_CHARS_MAX},
+        result_file::{self, RESULT_BYTES_MAX},
     },
     helper::{self, Subcommand},
 };
@@ -47,10 +48,7 @@ pub(crate) const OUTPUT: &str = "CAPSTAN_OUTPUT";
 /// The directory with the files of a step, in its workspace or its scratch directory.
 pub(crate) const WORK_DIRECTORY: &str = "work";
 const RESULT: &str = "CAPSTAN_RESULT";
-const STATUS: &str = "CAPSTAN_STATUS";
 const NO_GRACE: &str = "warning: 'grace' needs a guardian service; without one, this step ends if its node restarts or loses the cluster";
-/// The time between two masked copies of the real-time status.
-const STATUS_PERIOD_MS: u16 = 500;
 
 /// The surroundings of the process of a try.
 #[derive(Default, Serialize, Deserialize)]
@@ -150,7 +148,7 @@ impl JobLaunch {
     }
 
     /// `None` unless another step reads one.
-    fn outputs(&self) -> Option<&StepOutputs> {
+    pub(super) fn outputs(&self) -> Option<&StepOutputs> {
         self.step.as_ref().filter(|step| !step.names.is_empty())
     }
 }
@@ -195,9 +193,10 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     };
     let files = launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some());
     let _files = files.map_err(|error| error.to_string())?;
-    let (end, stdout) = execute(&command, launch, masks, &status_file)
+    let mut packer = ArtifactPacker::new(launch, &top, &scratch);
+    let Executed { end, stdout } = execute(&command, launch, masks, &status_file, &mut packer)
         .map_err(|error| format!("cannot run {program}: {error}"))?;
-    let packed = artifacts::pack(launch, &top, &scratch).map_err(|error| error.to_string());
+    let packed = packer.pack().map_err(|error| error.to_string());
     caches::save(&caches, end, masks);
     let written = read(&result_file, "the result file")?;
     let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();
@@ -229,44 +228,6 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     write_result(launch, result, &data).map_err(|error| format!("cannot write the result: {error}"))?;
     // Without the launcher, a try that cannot start has the exit code 1.
     Ok(if matches!(end, End::NotStarted(_)) { ExitCode::FAILURE } else { exit_code(end).into() })
-}
-
-/// Runs the process to its end. If another step reads its standard output, returns the beginning: a little more than
-/// an output may have.
-fn execute(
-    command: &Command,
-    launch: &JobLaunch,
-    masks: &Masks,
-    status_file: &Path,
-) -> io::Result<(End, Vec<u8>)> {
-    let keeps_stdout = launch.outputs().is_some_and(StepOutputs::reads_stdout);
-    let mut program = match Program::start_job(command, launch, masks.clone(), keeps_stdout) {
-        Ok(program) => program,
-        Err(failure) => return Ok((End::NotStarted(failure), Vec::new())),
-    };
-    program.stdout_bytes_max = if keeps_stdout { JOB_DATA_BYTES_MAX + 1 } else { 0 };
-    let (mut status, mut copied_at) = (String::new(), Instant::now());
-    while !masks.is_empty() && program.poll(STATUS_PERIOD_MS.into())?.is_none() {
-        if copied_at.elapsed().as_millis() >= STATUS_PERIOD_MS.into() {
-            copy_status(status_file, launch.variable(STATUS), &mut status, masks);
-            copied_at = Instant::now();
-        }
-    }
-    let end = program.wait()?;
-    program.flush()?;
-    Ok((end, program.stdout))
-}
-
-/// Masks a new real-time status for the node.
-fn copy_status(from: &Path, to: Option<&OsStr>, last: &mut String, masks: &Masks) {
-    if let (Ok(Some(status)), Some(to)) = (result_file::last_status(from), to)
-        && status != *last
-    {
-        let is_whole = status.chars().count() < STATUS_CHARS_MAX;
-        // The try does not depend on its status.
-        let _ = fs::write(to, masks.take(&mut status.clone().into_bytes(), is_whole));
-        *last = status;
-    }
 }
 
 /// A file of the process; empty if it has written none.

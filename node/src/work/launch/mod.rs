@@ -5,13 +5,14 @@
 //!
 //! * `program`: starts a program as a keeper does, forwards signals, and copies its output.
 //! * `secrets`: their variables and files. `mask`, `quoting`: hide them.
-//! * `job`: a try, with `directory`, `caches`, `outputs`, `volumes` and `in_image`.
+//! * `job`: a try, with `directory`, `caches`, `execute`, `outputs`, `volumes` and `in_image`.
 //! * `instance`: a process of an instance or a task.
 //! * `services`: the containers beside a try. `artifacts`: the files that it gets and keeps.
 
 mod artifacts;
 mod caches;
 mod directory;
+mod execute;
 mod in_image;
 mod instance;
 mod job;

@@ -12,6 +12,7 @@ use std::{
     },
     path::Path,
     process::Command,
+    time::Instant,
 };
 
 use capstan_guardian::{
@@ -47,6 +48,8 @@ pub(crate) struct Program {
     /// The beginning of standard output without masks, up to `stdout_bytes_max`.
     pub(super) stdout: Vec<u8>,
     pub(super) stdout_bytes_max: usize,
+    /// When it got its first SIGTERM.
+    pub(super) stopped_at: Option<Instant>,
     end: Option<End>,
     has_descendants: bool,
 }
@@ -111,6 +114,7 @@ impl Program {
             masks,
             stdout: Vec::new(),
             stdout_bytes_max: 0,
+            stopped_at: None,
             end: None,
             has_descendants: true,
         }
@@ -132,7 +136,10 @@ impl Program {
         while let Some(signal) = self.signals.read_signal()? {
             // The group may have only processes of other users.
             match Signal::try_from(signal.ssi_signo.cast_signed())? {
-                Signal::SIGTERM if self.end.is_none() => _ = killpg(self.pid, Signal::SIGTERM),
+                Signal::SIGTERM if self.end.is_none() => {
+                    self.stopped_at.get_or_insert_with(Instant::now);
+                    _ = killpg(self.pid, Signal::SIGTERM);
+                }
                 KILL_GROUP if self.end.is_none() => _ = killpg(self.pid, Signal::SIGKILL),
                 _ => self.reap()?,
             }

@@ -1,0 +1,78 @@
+//! Runs the process of a try to its end. Meanwhile it masks its status, and saves the artifacts of one that hangs.
+
+use std::{
+    ffi::OsStr,
+    fs, io,
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use capstan_guardian::protocol::End;
+use capstan_model::requests::job::JOB_DATA_BYTES_MAX;
+
+use super::{JobLaunch, Masks, StepOutputs, artifacts::ArtifactPacker, program::Program};
+use crate::work::executor::result_file::{self, STATUS_CHARS_MAX};
+
+pub(super) const STATUS: &str = "CAPSTAN_STATUS";
+/// The time between two masked copies of the real-time status.
+const STATUS_PERIOD_MS: u16 = 500;
+/// A process that runs for this long after SIGTERM may get SIGKILL, which also ends its launcher.
+const HANGS_AFTER: Duration = Duration::from_secs(2);
+/// It goes to the log, because a timeout replaces the error of the try.
+const PACKING: &str =
+    "capstan: packing the artifacts of the stopped step; they are lost if SIGKILL comes first";
+
+pub(super) struct Executed {
+    pub(super) end: End,
+    /// If another step reads it, its beginning: a little more than an output may have.
+    pub(super) stdout: Vec<u8>,
+}
+
+pub(super) fn execute(
+    command: &Command,
+    launch: &JobLaunch,
+    masks: &Masks,
+    status_file: &Path,
+    packer: &mut ArtifactPacker<'_>,
+) -> io::Result<Executed> {
+    let keeps_stdout = launch.outputs().is_some_and(StepOutputs::reads_stdout);
+    let mut program = match Program::start_job(command, launch, masks.clone(), keeps_stdout) {
+        Ok(program) => program,
+        Err(failure) => return Ok(Executed { end: End::NotStarted(failure), stdout: Vec::new() }),
+    };
+    program.stdout_bytes_max = if keeps_stdout { JOB_DATA_BYTES_MAX + 1 } else { 0 };
+    let (mut status, mut copied_at) = (String::new(), Instant::now());
+    let mut lacks_archive = !launch.artifacts.is_empty();
+    while (lacks_archive || !masks.is_empty()) && program.poll(STATUS_PERIOD_MS.into())?.is_none() {
+        if !masks.is_empty() && copied_at.elapsed().as_millis() >= STATUS_PERIOD_MS.into() {
+            copy_status(status_file, launch.variable(STATUS), &mut status, masks);
+            copied_at = Instant::now();
+        }
+        if lacks_archive && program.stopped_at.is_some_and(|at| at.elapsed() >= HANGS_AFTER) {
+            lacks_archive = false;
+            eprintln!("{PACKING}");
+            if let Err(error) = packer.pack() {
+                eprintln!("capstan: {}", masks.text(&error.to_string()));
+            }
+        }
+    }
+    let end = program.wait()?;
+    program.flush()?;
+    if lacks_archive && program.stopped_at.is_some() {
+        eprintln!("{PACKING}");
+    }
+    Ok(Executed { end, stdout: program.stdout })
+}
+
+/// Masks a new real-time status for the node.
+fn copy_status(from: &Path, to: Option<&OsStr>, last: &mut String, masks: &Masks) {
+    if let (Ok(Some(status)), Some(to)) = (result_file::last_status(from), to)
+        && status != *last
+    {
+        let is_whole = status.chars().count() < STATUS_CHARS_MAX;
+        // The try does not depend on its status.
+        let _ = fs::write(to, masks.take(&mut status.clone().into_bytes(), is_whole));
+        *last = status;
+    }
+}
