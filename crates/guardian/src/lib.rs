@@ -96,6 +96,7 @@ pub use self::{
     clock::BootTime,
     command::serve,
     lock::LOCK_FILE,
+    processes::own_children,
     protocol::key::{ProcessKey, TryKey},
     service::NODE_WAIT,
     socket::SOCKET_FILE,

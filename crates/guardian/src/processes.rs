@@ -58,7 +58,7 @@ pub(crate) fn look(pid: Pid) -> Option<Process> {
 ///
 /// # Errors
 /// `/proc` cannot be read.
-pub(crate) fn own_children() -> io::Result<Vec<Pid>> {
+pub fn own_children() -> io::Result<Vec<Pid>> {
     match fs::read_to_string("/proc/thread-self/children") {
         Ok(list) => {
             Ok(list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).map(Pid::from_raw).collect())

@@ -1,7 +1,7 @@
 //! The caches that a machine keeps for steps (ADR 57).
 //!
-//! Each copy of a cache is a directory named `BOOT_TIME_BYTES_KEY`. A try takes one by renaming it, and returns it in the
-//! same way. So no two tries have the same copy, and that of a killed try is deleted with its other files.
+//! Each copy of a cache is a directory named `BOOT_TIME_BYTES_CONDITION_KEY`. A try takes one by renaming it, and returns it
+//! in the same way. So no two tries have the same copy, and that of a killed try is deleted with its other files.
 
 use std::{
     cmp::Reverse,
@@ -26,26 +26,40 @@ pub struct CacheStore {
     pub(crate) bytes_max: u64,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CopyCondition {
+    Sound = 0,
+    /// A signal has interrupted its last try, perhaps in the middle of a write.
+    Suspect = 1,
+}
+
 struct CacheCopy {
     path: PathBuf,
     /// `None` before the last boot. Nothing syncs a copy, so a power loss may have damaged it.
     returned_at: Option<u64>,
     bytes: u64,
+    condition: CopyCondition,
     key: String,
 }
 
 impl CacheStore {
-    /// Moves the newest copy of a cache to `to`. Returns whether there was one.
-    pub(super) fn take(&self, name: &str, to: &Path) -> io::Result<bool> {
+    /// Moves the newest copy of a cache to `to`. `None` if there is no copy.
+    pub(super) fn take(&self, name: &str, to: &Path) -> io::Result<Option<CopyCondition>> {
         let key = key(name);
         let mut copies =
             self.copies()?.into_iter().filter(|copy| copy.key == key && copy.returned_at.is_some());
-        Ok(copies.any(|copy| fs::rename(copy.path, to).is_ok()))
+        Ok(copies.find(|copy| fs::rename(&copy.path, to).is_ok()).map(|copy| copy.condition))
     }
 
     /// Keeps a directory as the newest copy of a cache.
-    pub(super) fn put(&self, name: &str, from: &Path, bytes: u64) -> io::Result<()> {
-        let file = format!("{}_{}_{bytes}_{}", boot_id()?, BootTime::now().0, key(name));
+    pub(super) fn put(
+        &self,
+        name: &str,
+        from: &Path,
+        bytes: u64,
+        condition: CopyCondition,
+    ) -> io::Result<()> {
+        let file = format!("{}_{}_{bytes}_{}_{}", boot_id()?, BootTime::now().0, condition as u8, key(name));
         fs::rename(from, self.directory.join(file))
     }
 
@@ -72,7 +86,8 @@ impl CacheStore {
         let this_boot = boot_id()?;
         let parse = |entry: fs::DirEntry| {
             let name = entry.file_name();
-            let [boot, time, bytes, key] = name.to_str()?.split('_').collect::<Vec<_>>()[..] else {
+            let [boot, time, bytes, condition, key] = name.to_str()?.split('_').collect::<Vec<_>>()[..]
+            else {
                 return None;
             };
             let returned_at = time.parse().ok().filter(|_| boot == this_boot);
@@ -80,6 +95,7 @@ impl CacheStore {
                 path: entry.path(),
                 returned_at,
                 bytes: bytes.parse().ok()?,
+                condition: if condition == "0" { CopyCondition::Sound } else { CopyCondition::Suspect },
                 key: key.to_owned(),
             })
         };
@@ -102,15 +118,15 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let store = CacheStore { directory: top.path().join("caches"), bytes_max: 30 };
         let own = top.path().join("own");
-        let take = |name| store.take(name, &own).unwrap().then(|| fs::read_to_string(&own).unwrap());
-        let of_another_boot = store.directory.join(format!("0_1_0_{}", key("a")));
+        let take = |name| store.take(name, &own).unwrap().map(|_| fs::read_to_string(&own).unwrap());
+        let of_another_boot = store.directory.join(format!("0_1_0_0_{}", key("a")));
         assert_eq!(take("a"), None);
         fs::write(&of_another_boot, "damaged").unwrap();
         assert_eq!(take("a"), None);
 
         for (name, content) in [("a", "first"), ("b", "other"), ("a", "second"), ("a", "third")] {
             fs::write(&own, content).unwrap();
-            store.put(name, &own, 10).unwrap();
+            store.put(name, &own, 10, CopyCondition::Sound).unwrap();
         }
         store.evict(top.path()).unwrap();
         assert_eq!(

@@ -191,6 +191,23 @@ steps:
 #$ prints 'cannot keep the cache at deep/kept' start 'then=rm -r deep && ln -s /tmp deep'
 #$ start
 
+--- # cache-of-a-stopped-step
+args: {then: "true"}
+steps:
+  count: {cache: {runs: kept}, run: 'printf x >>kept/runs; echo "runs=$(cat kept/runs)."; eval "$then"'}
+#$ interrupt() {
+#$   id=$(detach "$ID" 'then=setsid sleep 600 & echo "hang"ing >>"$CAPSTAN_STATUS"; sleep 600')
+#$   await prints hanging capstan request show "$id"
+#$   capstan request stop "$id"
+#$   fails STOPPED capstan request wait "$id"
+#$ }
+#$ interrupt
+#$ prints 'runs=xx\.' start
+#$ fails 'runs=xxx\.' start 'then=exit 255'
+#$ interrupt
+#$ fails 'runs=xxxxx\.' start then=false
+#$ prints 'runs=x\.' start
+
 --- # cache-in-workspace
 workspace: true
 steps:

@@ -18,8 +18,8 @@ use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{JobLaunch, Masks, directory::rename_new};
-use crate::work::cache_store::CacheStore;
+use super::{JobLaunch, Masks, directory::rename_new, program::exit_code};
+use crate::work::cache_store::{CacheStore, CopyCondition};
 
 /// The copy of a cache, in [`TakenCache::own`].
 const FILES: &str = "files";
@@ -42,6 +42,40 @@ pub(super) struct TakenCache<'a> {
     directory: File,
     /// All steps that use this path in a workspace have a shared lock on it.
     users: Option<File>,
+    condition: CopyCondition,
+}
+
+/// How a try has ended its use of its caches.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum CacheUse {
+    Unused,
+    Succeeded,
+    Failed,
+    Interrupted,
+    /// It got SIGKILL, or one of its processes still runs.
+    Abandoned,
+}
+
+impl CacheUse {
+    pub(super) fn of(end: End, is_stopped: bool) -> Self {
+        // Shells and containers report a signal as 128 plus its number.
+        match (exit_code(end), is_stopped) {
+            (137, _) => Self::Abandoned,
+            (129..=192, _) | (_, true) => Self::Interrupted,
+            (0, _) => Self::Succeeded,
+            _ => Self::Failed,
+        }
+    }
+
+    /// `None` if the copy must go. So a damaged copy fails one try at most.
+    fn leaves(self, before: CopyCondition) -> Option<CopyCondition> {
+        match (self, before) {
+            (Self::Unused, _) => Some(before),
+            (Self::Succeeded, _) | (Self::Failed, CopyCondition::Sound) => Some(CopyCondition::Sound),
+            (Self::Interrupted, CopyCondition::Sound) => Some(CopyCondition::Suspect),
+            (Self::Abandoned, _) | (_, CopyCondition::Suspect) => None,
+        }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +94,15 @@ pub(super) fn restore<'a>(
         let workspace = launch.workspace.as_ref().filter(|_| path.is_relative());
         let users = workspace.map(|at| own_directory(Path::new(at), &directory.join(path).to_string_lossy()));
         let users = users.map(File::create).transpose()?;
-        let cache = TakenCache { store, name, path, own, directory: File::open(directory)?, users };
+        let mut cache = TakenCache {
+            store,
+            name,
+            path,
+            own,
+            directory: File::open(directory)?,
+            users,
+            condition: CopyCondition::Sound,
+        };
         cache.restore().map(|()| cache)
     };
     paths.iter().map(|(name, path)| take(name, path).map_err(|error| NoCache(path.clone(), error))).collect()
@@ -77,10 +119,12 @@ pub(super) fn mounts(launch: &JobLaunch, scratch: &Path) -> Vec<Bind> {
     paths.filter(|path| path.starts_with('/')).map(mount).collect()
 }
 
-/// Returns the caches, unless a signal may have interrupted a write. The step does not depend on that.
-pub(super) fn save(caches: &[TakenCache<'_>], end: End, masks: &Masks) {
-    for cache in caches.iter().filter(|_| matches!(end, End::Exited(..128) | End::NotStarted(_))) {
-        if let Err(error) = cache.save() {
+/// Returns the caches that are still of use. The step does not depend on that.
+pub(super) fn save(caches: &[TakenCache<'_>], cache_use: CacheUse, masks: &Masks) {
+    for cache in caches {
+        let condition = cache_use.leaves(cache.condition);
+        let condition = condition.ok_or_else(|| io::Error::other("an interrupted try may have damaged it"));
+        if let Err(error) = condition.and_then(|condition| cache.save(condition)) {
             let error = masks.text(&error.to_string());
             eprintln!("capstan: cannot keep the cache at {}: {error}", cache.path.display());
         }
@@ -92,12 +136,13 @@ fn own_directory(scratch: &Path, path: &str) -> PathBuf {
 }
 
 impl TakenCache<'_> {
-    fn restore(&self) -> io::Result<()> {
+    fn restore(&mut self) -> io::Result<()> {
         self.users.as_ref().map_or(Ok(()), File::lock_shared)?;
         fs::create_dir(&self.own)?;
         let files = self.own.join(FILES);
-        if !self.store.take(self.name, &files)? {
-            fs::create_dir(&files)?;
+        match self.store.take(self.name, &files)? {
+            Some(condition) => self.condition = condition,
+            None => fs::create_dir(&files)?,
         }
         if self.path.is_relative() {
             let (_parent, target) = self.target()?;
@@ -110,7 +155,7 @@ impl TakenCache<'_> {
         Ok(())
     }
 
-    fn save(&self) -> io::Result<()> {
+    fn save(&self, condition: CopyCondition) -> io::Result<()> {
         let mut files = self.own.join(FILES);
         if self.path.is_relative() {
             files.set_file_name("saved");
@@ -138,7 +183,7 @@ impl TakenCache<'_> {
                 "it has {size}, and the setting jobs.caches_max is {budget}"
             )));
         }
-        self.store.put(self.name, &files, size.as_u64())?;
+        self.store.put(self.name, &files, size.as_u64(), condition)?;
         self.store.evict(&self.own)
     }
 

@@ -11,7 +11,7 @@ use std::{
 use capstan_guardian::protocol::End;
 use capstan_model::requests::job::JOB_DATA_BYTES_MAX;
 
-use super::{JobLaunch, Masks, StepOutputs, artifacts::ArtifactPacker, program::Program};
+use super::{JobLaunch, Masks, StepOutputs, artifacts::ArtifactPacker, caches::CacheUse, program::Program};
 use crate::work::executor::result_file::{self, STATUS_CHARS_MAX};
 
 pub(super) const STATUS: &str = "CAPSTAN_STATUS";
@@ -27,6 +27,7 @@ pub(super) struct Executed {
     pub(super) end: End,
     /// If another step reads it, its beginning: a little more than an output may have.
     pub(super) stdout: Vec<u8>,
+    pub(super) cache_use: CacheUse,
 }
 
 pub(super) fn execute(
@@ -39,7 +40,13 @@ pub(super) fn execute(
     let keeps_stdout = launch.outputs().is_some_and(StepOutputs::reads_stdout);
     let mut program = match Program::start_job(command, launch, masks.clone(), keeps_stdout) {
         Ok(program) => program,
-        Err(failure) => return Ok(Executed { end: End::NotStarted(failure), stdout: Vec::new() }),
+        Err(failure) => {
+            return Ok(Executed {
+                end: End::NotStarted(failure),
+                stdout: Vec::new(),
+                cache_use: CacheUse::Unused,
+            });
+        }
     };
     program.stdout_bytes_max = if keeps_stdout { JOB_DATA_BYTES_MAX + 1 } else { 0 };
     let (mut status, mut copied_at) = (String::new(), Instant::now());
@@ -58,11 +65,15 @@ pub(super) fn execute(
         }
     }
     let end = program.wait()?;
+    // A daemon must not write to a cache that the next try has.
+    let is_in_use = launch.caches.is_some() && program.kill_descendants().is_err();
+    let cache_use =
+        if is_in_use { CacheUse::Abandoned } else { CacheUse::of(end, program.stopped_at.is_some()) };
     program.flush()?;
     if lacks_archive && program.stopped_at.is_some() {
         eprintln!("{PACKING}");
     }
-    Ok(Executed { end, stdout: program.stdout })
+    Ok(Executed { end, stdout: program.stdout, cache_use })
 }
 
 /// Masks a new real-time status for the node.

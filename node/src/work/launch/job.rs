@@ -194,10 +194,10 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let files = launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some());
     let _files = files.map_err(|error| error.to_string())?;
     let mut packer = ArtifactPacker::new(launch, &top, &scratch);
-    let Executed { end, stdout } = execute(&command, launch, masks, &status_file, &mut packer)
+    let Executed { end, stdout, cache_use } = execute(&command, launch, masks, &status_file, &mut packer)
         .map_err(|error| format!("cannot run {program}: {error}"))?;
     let packed = packer.pack().map_err(|error| error.to_string());
-    caches::save(&caches, end, masks);
+    caches::save(&caches, cache_use, masks);
     let written = read(&result_file, "the result file")?;
     let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();
     let mut result = JsonText::normalised(&written).ok().and_then(|json| json.fields()).unwrap_or_default();

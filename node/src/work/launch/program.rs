@@ -17,7 +17,7 @@ use std::{
 
 use capstan_guardian::{
     keeper::exec,
-    memory_file,
+    memory_file, own_children,
     protocol::{End, StartFailure, StartStep},
 };
 use nix::{
@@ -25,7 +25,7 @@ use nix::{
     poll::{PollFd, PollFlags, PollTimeout, poll},
     sys::{
         prctl,
-        signal::{SigSet, Signal, killpg},
+        signal::{SigSet, Signal, kill, killpg},
         signalfd::{SfdFlags, SignalFd},
     },
     unistd::{Pid, setsid},
@@ -158,6 +158,15 @@ impl Program {
             self.poll(PollTimeout::NONE)?;
         }
         self.flush()
+    }
+
+    /// Kills the processes that the ended program has left. Those below a killed one come to this process.
+    pub(super) fn kill_descendants(&mut self) -> io::Result<()> {
+        while self.has_descendants {
+            own_children()?.into_iter().try_for_each(|child| kill(child, Signal::SIGKILL))?;
+            self.poll(PollTimeout::NONE)?;
+        }
+        Ok(())
     }
 
     /// Writes the bytes that were held back.
