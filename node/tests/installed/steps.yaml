@@ -208,6 +208,16 @@ steps:
 #$ fails 'runs=xxxxx\.' start then=false
 #$ prints 'runs=x\.' start
 
+--- # cache-paths
+files: [tools]
+steps:
+  below: {dir: tools, cache: {right: tools/kept, wrong: lost}, run: touch kept/file}
+  clone: {cache: {modules: modules}, run: git clone /no/such/repository . || exit 128}
+#$ id=$(detach "$ID")
+#$ not capstan request wait "$id"
+#$ prints 'the cache at lost is empty' capstan request log "$id"
+#$ prints 'git clones only into an empty directory' capstan request log "$id"
+
 --- # cache-in-workspace
 workspace: true
 steps:

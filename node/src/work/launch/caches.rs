@@ -23,6 +23,8 @@ use crate::work::cache_store::{CacheStore, CopyCondition};
 
 /// The copy of a cache, in [`TakenCache::own`].
 const FILES: &str = "files";
+/// The exit code of git after an error.
+const GIT_FATAL: i32 = 128;
 
 #[derive(Serialize, Deserialize)]
 pub struct Caches {
@@ -38,8 +40,8 @@ pub(super) struct TakenCache<'a> {
     path: &'a Path,
     /// In the scratch directory.
     own: PathBuf,
-    /// The working directory of the step.
-    directory: File,
+    /// The top directory of the step.
+    top: File,
     /// All steps that use this path in a workspace have a shared lock on it.
     users: Option<File>,
     condition: CopyCondition,
@@ -82,24 +84,24 @@ impl CacheUse {
 #[error("cannot provide the cache at {0}: {1}")]
 pub(super) struct NoCache(Arc<str>, io::Error);
 
-/// Takes the caches of a step that runs in `directory`.
+/// Takes the caches of a step whose files are in `top`.
 pub(super) fn restore<'a>(
     launch: &'a JobLaunch,
     scratch: &Path,
-    directory: &Path,
+    top: &Path,
 ) -> Result<Vec<TakenCache<'a>>, NoCache> {
     let Some(Caches { store, paths }) = &launch.caches else { return Ok(Vec::new()) };
     let take = |name: &'a str, path: &'a str| -> io::Result<_> {
         let (own, path) = (own_directory(scratch, path), Path::new(path));
         let workspace = launch.workspace.as_ref().filter(|_| path.is_relative());
-        let users = workspace.map(|at| own_directory(Path::new(at), &directory.join(path).to_string_lossy()));
+        let users = workspace.map(|at| own_directory(Path::new(at), &path.to_string_lossy()));
         let users = users.map(File::create).transpose()?;
         let mut cache = TakenCache {
             store,
             name,
             path,
             own,
-            directory: File::open(directory)?,
+            top: File::open(top)?,
             users,
             condition: CopyCondition::Sound,
         };
@@ -127,6 +129,25 @@ pub(super) fn save(caches: &[TakenCache<'_>], cache_use: CacheUse, masks: &Masks
         if let Err(error) = condition.and_then(|condition| cache.save(condition)) {
             let error = masks.text(&error.to_string());
             eprintln!("capstan: cannot keep the cache at {}: {error}", cache.path.display());
+        }
+    }
+}
+
+/// Explains two mistakes with relative paths, which only the end of the step shows.
+pub(super) fn print_hints(launch: &JobLaunch, top: &Path, end: End) {
+    let paths = launch.caches.iter().flat_map(|caches| caches.paths.values());
+    let clones = || launch.command.join(" ").contains("git clone") && !top.join(".git").exists();
+    let is_empty = |path: &str| fs::read_dir(top.join(path)).is_ok_and(|mut files| files.next().is_none());
+    for path in paths.filter(|path| !path.starts_with('/')) {
+        if end == End::Exited(GIT_FATAL) && clones() {
+            eprintln!(
+                "capstan: git clones only into an empty directory, and the cache at {path} exists from the start\n\
+                 next: clone in an earlier step of a workspace, or use git init && git pull URL"
+            );
+        } else if end == End::Exited(0) && launch.dir.is_some() && is_empty(path) {
+            eprintln!(
+                "capstan: the cache at {path} is empty; paths begin at the top directory, not at 'dir'"
+            );
         }
     }
 }
@@ -196,9 +217,9 @@ impl TakenCache<'_> {
         Ok((parent, target))
     }
 
-    /// Opens or creates a directory below the working directory. A symlink of a container must not lead out of it.
+    /// Opens or creates a directory below the top. A symlink of a container must not lead out of it.
     fn open(&self, path: &Path) -> io::Result<OwnedFd> {
-        path.iter().try_fold(self.directory.try_clone()?.into(), |parent: OwnedFd, name| {
+        path.iter().try_fold(self.top.try_clone()?.into(), |parent: OwnedFd, name| {
             // If it is still missing, the next call reports that.
             let _ = mkdirat(&parent, name, Mode::from_raw_mode(0o755));
             Ok(openat(&parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)

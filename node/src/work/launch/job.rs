@@ -168,7 +168,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let (program, args) = launch.command.split_first().ok_or("there is no program to run")?;
     let mut umask = launch.shares_files().then(ImageUmask::set);
     let (top, directory) = prepare_directory(launch, &scratch)?;
-    let caches = caches::restore(launch, &scratch, &directory).map_err(|error| error.to_string())?;
+    let caches = caches::restore(launch, &scratch, &top).map_err(|error| error.to_string())?;
     // A container has its own, and its launcher writes outside the directory of the step.
     umask.take_if(|_| launch.container.is_some());
     // The kernel cannot run a script without `#!`.
@@ -197,6 +197,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let Executed { end, stdout, cache_use } = execute(&command, launch, masks, &status_file, &mut packer)
         .map_err(|error| format!("cannot run {program}: {error}"))?;
     let packed = packer.pack().map_err(|error| error.to_string());
+    caches::print_hints(launch, &top, end);
     caches::save(&caches, cache_use, masks);
     let written = read(&result_file, "the result file")?;
     let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();

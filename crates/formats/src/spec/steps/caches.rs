@@ -45,9 +45,9 @@ fn path_problem(path: &Path, has_image: bool) -> Option<&'static str> {
     } else if path.is_absolute() && !has_image {
         Some("an absolute path needs 'image'; use a relative one such as .cache, and pass it to your tool")
     } else if path.file_name().is_none() || path.components().any(|part| part == Component::ParentDir) {
-        Some("name a directory below the working directory or the root of the image, without '..'")
+        Some("name a directory below the step's top directory or the root of the image, without '..'")
     } else if path.starts_with("/capstan") {
-        Some("write the path relative to the working directory")
+        Some("write the path relative to the step's top directory")
     } else {
         None
     }
