@@ -31,7 +31,7 @@ mod userns;
 pub use self::{
     failure::{EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND},
     invocation::{PROGRAM, run_process, trial},
-    launcher::is_lent,
+    launcher::{SHARING_NOTE, is_lent},
     network::{AddressRange, PrivateNetwork},
     userns::enter_launcher_namespace,
 };

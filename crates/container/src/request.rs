@@ -130,8 +130,8 @@ pub enum BindSource {
     /// A directory of the work user, which the container's user may use too. The last container that ends gives
     /// its files to the work user. The file system must support POSIX ACLs, and the parent must be private.
     Shared(PathBuf),
-    /// As `Shared`, for a directory that nothing else uses meanwhile. The container's user owns its files until the
-    /// end, and needs no ACLs.
+    /// As `Shared`, for a directory that only containers use meanwhile. The user of the first one owns its files until
+    /// the last one ends. Only a container with another user needs ACLs.
     Owned(PathBuf),
 }
 

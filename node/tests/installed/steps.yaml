@@ -149,6 +149,7 @@ steps:
 #$ capstan request wait "$id"
 #$ capstan request download "$id" --dir "$DIR"
 #$ prints mine cat "$DIR/private/key"
+#$ prints 600 stat -c %a "$DIR/private/key"
 
 --- # surroundings
 files: [tools]
@@ -307,6 +308,26 @@ steps:
 #$ kill_launchers "$id"
 #$ capstan request wait "$id"
 #$ prints '755 2001' capstan request log "$id"
+
+--- # owners-side-by-side
+workspace: true
+steps:
+  make: umask 077 && mkdir -p private/below && touch private/below/key
+  both:
+    each: [a, b]
+    image: web
+    dir: private/below
+    run: |
+      touch "$item"; until test -e a -a -e b; do sleep 0.1; done
+      test "$(stat -c '%U %a' key . | xargs)" = 'app 600 app 700'
+      chmod +x a b && touch -d 2001-01-01 key
+    artifacts: [private]
+  two_users:
+    each: [web, busybox]
+    image: ${{ item }}
+    run: mkdir "$item"; until test -d web -a -d busybox; do sleep 0.1; done; echo x | tee -a web/x busybox/x private/below/key
+  after: test -O web/x -a "$(stat -c %a private/below/key)" = 600
+#$ prints 'several users share this workspace' start
 
 --- # private-files-beside-a-container
 workspace: true

@@ -46,7 +46,7 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use self::shared::Loan;
-pub use self::shared::is_lent;
+pub use self::shared::{SHARING_NOTE, is_lent};
 pub(crate) use self::{init::second_stage, shared::reclaim};
 use crate::{
     channel::{send, send_fd},

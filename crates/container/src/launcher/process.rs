@@ -106,7 +106,10 @@ impl Template {
             limits,
             pids_limit,
             group_add: launch.extras.group_add.clone(),
-            has_shared_dir: launch.mounts.iter().any(|mount| matches!(mount.source, BindSource::Shared(_))),
+            has_shared_dir: launch
+                .mounts
+                .iter()
+                .any(|mount| matches!(mount.source, BindSource::Shared(_) | BindSource::Owned(_))),
         })
     }
 

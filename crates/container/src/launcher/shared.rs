@@ -1,8 +1,8 @@
 //! Lends a directory of the work user to containers (ADR 55).
 //!
-//! A container that uses it alone becomes the owner of its files. Otherwise owners stay as they are, and POSIX ACLs let
-//! host processes and several containers use it at the same time; see acl(5). The last container that ends gives all
-//! files to the work user, and removes the ACLs.
+//! If only containers use it, the user of the first one becomes the owner of its files. Beside host processes or another
+//! user, owners stay as they are, and POSIX ACLs let all use it; see acl(5). The last container that ends gives all files
+//! to the work user, and removes the ACLs.
 
 use std::{
     ffi::OsString,
@@ -17,7 +17,9 @@ use capstan_os::{
     acl::{ACCESS, DEFAULT, OWNING_GROUP, plain_mode},
     path_of,
 };
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, XattrFlags, chownat, openat, removexattr, setxattr};
+use rustix::fs::{
+    AtFlags, Gid, Mode, OFlags, Uid, XattrFlags, chownat, getxattr, openat, removexattr, setxattr,
+};
 
 use crate::{
     failure::report,
@@ -26,6 +28,10 @@ use crate::{
 
 /// The further group of the container's user, to which the directory is open.
 pub(super) const GROUP: u32 = 65_533;
+
+/// For the log of a step that does not own all files of its workspace.
+pub const SHARING_NOTE: &str = "note: several users share this workspace, so chmod may fail and mode 600 shows as 660; \
+                                to avoid that, order the steps with needs";
 
 /// The sticky bit marks the parent of a lent directory. A node can read its mode, but nothing in it.
 const LENT: u32 = 0o1000;
@@ -45,7 +51,7 @@ pub(crate) fn reclaim(dir: &Path) -> io::Result<()> {
     hand_back(&File::open(dir)?, &File::open(dir.join(".."))?)
 }
 
-/// Makes a user of the container the owner of a lent directory.
+/// Makes a user of the container the owner of a lent directory, or shares it with the container that owns it.
 pub(super) fn give(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     let give = |file: &File| -> io::Result<()> {
         let chown = |uid, gid| chownat(file, "", uid, Some(gid), AtFlags::EMPTY_PATH);
@@ -53,10 +59,21 @@ pub(super) fn give(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
         // This namespace has no rights to a file whose group it lacks. The owner may change that group.
         Ok(to_user().or_else(|_| chown(None, Gid::ROOT).and_then(|()| to_user()))?)
     };
-    let dir = File::open(dir)?;
-    // This fails for the files of other users of the machine.
-    walk(&dir, |file, _| drop(give(file)))?;
-    give(&dir)
+    let (turn, dir) = (File::create(dir.with_extension("lock"))?, File::open(dir)?);
+    turn.lock()?;
+    match dir.metadata()?.uid() {
+        // This fails for the files of other users of the machine.
+        0 => walk(&dir, |file, _| drop(give(file))).and_then(|()| give(&dir)),
+        owner if owner == uid => Ok(()),
+        _ => share(&dir),
+    }
+}
+
+fn share(dir: &File) -> io::Result<()> {
+    report(SHARING_NOTE);
+    grant(dir, &dir.metadata()?)?;
+    // The files of other users stay closed.
+    walk(dir, |file, metadata| drop(grant(file, metadata)))
 }
 
 /// A lent directory.
@@ -79,10 +96,7 @@ impl Loan {
 
     pub(super) fn shared(dir: &Path) -> io::Result<Self> {
         let loan = Self::new(dir)?;
-        grant(&loan.dir, &loan.dir.metadata()?)?;
-        // The files of other users stay closed.
-        walk(&loan.dir, |file, metadata| drop(grant(file, metadata)))?;
-        Ok(loan)
+        share(&loan.dir).map(|()| loan)
     }
 }
 
@@ -94,7 +108,7 @@ impl Drop for Loan {
     }
 }
 
-/// While the directory has another loan, this only opens the new files to later steps.
+/// While the directory has another loan, this only opens the new files of a shared one to later steps.
 fn hand_back(dir: &File, parent: &File) -> io::Result<()> {
     let is_last = || -> io::Result<bool> {
         parent.unlock()?;
@@ -105,7 +119,9 @@ fn hand_back(dir: &File, parent: &File) -> io::Result<()> {
     };
     if !is_last()? {
         parent.lock_shared()?;
-        walk(dir, |file, metadata| drop(grant(file, metadata)))?;
+        if getxattr(path_of(dir), DEFAULT, &mut [0_u8; 256]).is_ok() {
+            walk(dir, |file, metadata| drop(grant(file, metadata)))?;
+        }
         if !is_last()? {
             return Ok(());
         }

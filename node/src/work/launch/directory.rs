@@ -62,7 +62,10 @@ pub(super) fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(P
     }
     artifacts::unpack(&launch.inputs, &top).map_err(|error| error.to_string())?;
     let directory = launch.dir.as_ref().map_or(top.clone(), |dir| top.join(dir));
-    if !directory.is_dir() {
+    // Another container may own the directories above it.
+    let is_closed =
+        |error: io::Error| launch.owns_workspace && error.kind() == io::ErrorKind::PermissionDenied;
+    if !directory.metadata().map_or_else(is_closed, |found| found.is_dir()) {
         return Err(format!("dir: there is no directory {}", launch.dir.as_deref().unwrap_or(".")));
     }
     Ok((top, directory))

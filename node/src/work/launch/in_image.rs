@@ -10,7 +10,7 @@ use std::{
 };
 
 use capstan_container::{
-    PROGRAM, is_lent,
+    PROGRAM, SHARING_NOTE, is_lent,
     request::{self, Bind, BindSource},
 };
 
@@ -53,6 +53,8 @@ pub(super) fn command(
             mount(BindSource::Owned(work.to_owned()), WORK);
         } else {
             mount(BindSource::Shared(work.to_owned()), WORK);
+        }
+        if launch.workspace.is_some() {
             // The step's own variables come later, and win.
             request.env.insert(0, safe_directories(&["*"]));
         }
@@ -85,9 +87,12 @@ pub(super) fn command(
 }
 
 /// For a host step. While a container runs beside it, the files of earlier containers still have their owners.
-pub(super) fn git_trust(launch: &JobLaunch, work: &Path) -> Option<(String, String)> {
-    let work = (launch.workspace.is_some() && is_lent(work)).then(|| work.to_string_lossy())?;
-    Some(safe_directories(&[&work, &format!("{work}/*")]))
+pub(super) fn adapt_to_loan(command: &mut Command, launch: &JobLaunch, work: &Path) {
+    if launch.workspace.is_some() && is_lent(work) {
+        eprintln!("capstan: {SHARING_NOTE}");
+        let work = work.to_string_lossy();
+        command.envs([safe_directories(&[&work, &format!("{work}/*")])]);
+    }
 }
 
 /// The variable with which git accepts repositories of other owners, as with `git -c safe.directory=PATH`.

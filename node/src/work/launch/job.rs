@@ -63,7 +63,7 @@ pub struct JobLaunch {
     pub secrets: SecretValues,
     /// A directory that exists; `None` for a new one.
     pub workspace: Option<String>,
-    /// Whether no other step uses the workspace meanwhile.
+    /// Whether only containers use the workspace meanwhile.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub owns_workspace: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -188,7 +188,8 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
         let path = if program.contains('/') { directory.join(program) } else { program.into() };
         let mut command = Command::new(if is_bare_script { Path::new("bash") } else { &path });
         command.args(is_bare_script.then_some(&path)).args(args).current_dir(&directory);
-        command.envs(in_image::git_trust(launch, &top)).envs(launch.env.iter().cloned()).envs(reports);
+        in_image::adapt_to_loan(&mut command, launch, &top);
+        command.envs(launch.env.iter().cloned()).envs(reports);
         command
     };
     let files = launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some());

@@ -1,28 +1,53 @@
-//! Finds out whether a step has its workspace to itself. Only then may its container own the files (ADR 55).
+//! Finds out whether containers have a workspace to themselves. Only then may they own its files (ADR 55).
 //!
 //! This follows from the spec and not from the steps that happen to run, so a step behaves the same each time.
 
 use super::{Action, Frame, Shape, Step, Workspace};
 use crate::{
     machine::state::State,
-    requests::{build::chain::JobPlace, request::LiveRequest},
+    requests::{build::chain::JobPlace, job::CONTAINER_JOB, request::LiveRequest},
 };
 
-/// Whether no other step of its workspace can run at the same time as this job.
-pub(super) fn runs_alone(state: &State, live: &LiveRequest, job: JobPlace) -> bool {
-    let Some(frame) = live.terms.frame.as_ref().filter(|frame| frame.runs_alone(job)) else { return false };
+/// Whether the work user needs the workspace neither beside this job, nor beside a container that may prolong its loan.
+pub(super) fn may_own(state: &State, live: &LiveRequest, job: JobPlace) -> bool {
+    let Some(frame) = live.terms.frame.as_ref().filter(|frame| frame.may_own(job)) else { return false };
     let around =
         live.terms.parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
-    frame.workspace == Workspace::Own || around.is_some_and(|(live, job)| runs_alone(state, live, job))
+    frame.workspace == Workspace::Own || around.is_some_and(|(live, job)| may_own(state, live, job))
+}
+
+/// Who uses the workspace during a step.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum WorkspaceUser {
+    Container,
+    WorkUser,
 }
 
 impl Frame {
-    fn runs_alone(&self, job: JobPlace) -> bool {
+    fn may_own(&self, job: JobPlace) -> bool {
+        let users = Vec::from_iter(
+            self.steps.iter().map(|step| step.workspace_user(self.environment.image.is_some())),
+        );
         if let Shape::Each { items, parallel, .. } = &self.shape {
-            return items.len() == 1 || *parallel == Some(1);
+            return items.len() == 1 || *parallel == Some(1) || users == [Some(WorkspaceUser::Container)];
         }
-        let own = job.0 as usize - 1;
-        // Marks the steps that wait for it, and then those that it waits for.
+        // Searches the steps that may overlap it, directly or through others. If there is one, that includes itself.
+        let mut unseen = Vec::from_iter((0..users.len()).filter(|at| users[*at].is_some()));
+        let mut pending = vec![job.0 as usize - 1];
+        while let Some(next) = pending.pop() {
+            let is_ordered = self.ordered_with(next);
+            for at in unseen.extract_if(.., |at| !is_ordered[*at]) {
+                if users[at] == Some(WorkspaceUser::WorkUser) {
+                    return false;
+                }
+                pending.push(at);
+            }
+        }
+        true
+    }
+
+    /// Marks a step, those that wait for it, and those that it waits for.
+    fn ordered_with(&self, own: usize) -> Vec<bool> {
         let mut is_ordered = vec![false; self.steps.len()];
         for (at, step) in self.steps.iter().enumerate().skip(own) {
             is_ordered[at] = at == own || step.needs.iter().any(|needed| is_ordered[*needed as usize]);
@@ -32,17 +57,23 @@ impl Frame {
                 step.needs.iter().for_each(|needed| is_ordered[*needed as usize] = true);
             }
         }
-        self.steps.iter().zip(is_ordered).all(|(step, is_ordered)| is_ordered || !step.touches_workspace())
+        is_ordered
     }
 }
 
 impl Step {
-    fn touches_workspace(&self) -> bool {
-        match &self.action {
-            Action::Group { steps, has_workspace } => {
-                !has_workspace && steps.iter().any(Self::touches_workspace)
+    fn workspace_user(&self, inherits_image: bool) -> Option<WorkspaceUser> {
+        let has_image = inherits_image || self.environment.image.is_some();
+        let is_container = match &self.action {
+            Action::Group { steps, has_workspace: false } => {
+                return steps.iter().filter_map(|step| step.workspace_user(has_image)).max();
             }
-            action => action.has_process(),
-        }
+            Action::Script(_) | Action::Program(_) => has_image,
+            action if action.has_process() => self.called() == CONTAINER_JOB,
+            _ => return None,
+        };
+        // The work user puts these into the workspace.
+        let gets_files = !self.inputs().is_empty() || self.caches.values().any(|path| !path.starts_with('/'));
+        Some(if is_container && !gets_files { WorkspaceUser::Container } else { WorkspaceUser::WorkUser })
     }
 }

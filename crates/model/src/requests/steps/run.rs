@@ -45,7 +45,7 @@ pub struct Process {
     pub dir: Option<String>,
     /// The request whose directory the step shares.
     pub workspace: Option<RequestId>,
-    /// Whether its container may own the files there, because no other step runs meanwhile.
+    /// Whether its container may own the files there, because only containers use them meanwhile.
     pub owns_workspace: bool,
     pub services: Vec<ServiceRun>,
     pub files: BTreeMap<Arc<str>, Arc<str>>,

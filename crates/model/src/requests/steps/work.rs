@@ -188,7 +188,7 @@ impl<'a> StepTry<'a> {
         let worker = || self.state.workers.get(self.live.runs_on(self.job)?.node);
         (self.environment.image.is_some() || self.step.called() == CONTAINER_JOB)
             && worker().is_none_or(|worker| worker.newest >= versions::V5)
-            && overlap::runs_alone(self.state, self.live, self.job)
+            && overlap::may_own(self.state, self.live, self.job)
     }
 
     /// Its caches, under names that no other request type has. A file that was not pushed may have any type, so it
