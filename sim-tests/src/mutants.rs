@@ -443,6 +443,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("detached-try-lost-at-once", "A try with a grace period fails with the incarnation of its host."),
         ("expired-too-soon", "The leader waits for only a part of a grace period."),
         ("shortest-grace-expires-all", "All detached tries of a machine expire with the first one."),
+        ("grace-without-service", "A step with a grace period starts on a machine whose guardian cannot keep it."),
+        ("drain-waits-for-any-workspace", "A drained owner keeps a request whose workspace is on another machine."),
         ("grace-never-ends", "A guardian lets a step run after its grace period."),
     ]),
     (Area::Lock, &[
@@ -506,6 +508,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("server-leaves-with-blobs", "A server is removed before a majority of the others has its blobs."),
         ("blob-quota-ignored", "A full blob store accepts further blobs."),
         ("blobs-fill-the-disk", "Blobs take the room that the log needs."),
+        ("full-server-fails-upload", "An upload fails at a server without room, although a majority has some."),
         ("any-blob-served", "A gateway serves blobs that no try of the worker uses."),
     ]),
     (Area::Output, &[

@@ -43,7 +43,7 @@ fn held(state: &State, node: NodeId) -> impl Iterator<Item = BlobId> {
     state.blobs.iter().filter(move |(_, blob)| blob.holders.contains(&node)).map(|(id, _)| id)
 }
 
-fn is_majority(voters: &BTreeSet<Place>, holds: impl Fn(Place) -> bool) -> bool {
+pub(super) fn is_majority(voters: &BTreeSet<Place>, holds: impl Fn(Place) -> bool) -> bool {
     2 * voters.iter().filter(|voter| holds(**voter)).count() > voters.len()
 }
 

@@ -1,6 +1,6 @@
 //! Faults of the files of blobs. They have a simulated disk of their own, because a node outlives its failures.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use capstan_model::{blobs::BlobId, ids::NodeId, sometimes};
 use capstan_node::net::blobs::FOLDER;
@@ -20,6 +20,7 @@ use crate::{
 
 /// A little more than the reserve of a disk.
 const NEARLY_FULL_BYTES: u64 = (1 << 30) + 1_000;
+pub(super) const FULL_FOR: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(25);
 /// The most blobs that are reduced to one copy at a time.
 const THINNED_MAX: usize = 12;
 
@@ -41,7 +42,7 @@ pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
             (5..7, _) => disk.fail_next([Once::Read, Once::Write, Once::Sync][rng.random_range(0..3)]),
             _ => {
                 disk.set_room(Some(NEARLY_FULL_BYTES));
-                sleep(Duration::from_secs(rng.random_range(2..25))).await;
+                sleep(rng.random_range(FULL_FOR)).await;
                 if disk.handle().space().is_ok_and(|space| space.free < NEARLY_FULL_BYTES) {
                     machines.oracle.violated("blobs leave room for the log", format!("not on node {node}"));
                 }
@@ -49,6 +50,15 @@ pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
             }
         }
     }
+}
+
+/// The servers whose disks for blobs are not full, and have not failed.
+pub(super) fn with_room(world: &World) -> Vec<Place> {
+    let has_room = |node: &Place| {
+        let disk = &world.machines.machine(*node).blob_disk;
+        !disk.has_failed() && disk.handle().space().is_ok_and(|space| space.free > NEARLY_FULL_BYTES)
+    };
+    world.serving().into_iter().filter(has_room).collect()
 }
 
 /// Strikes the first voter that has copied an upload. It counts as a holder, and may restart with a state that lacks the blob.

@@ -26,7 +26,7 @@ use http::Method;
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::Instant};
 
 pub(crate) use self::checks::settle;
 use crate::{calls::Call, console, net::Place, pipelines::Pipelines, plan::Plan, world::World};
@@ -98,14 +98,22 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
     let Some(link) = world.machines.machine(server).server_link().clone() else { return };
     let content: Bytes = (0..8 + number * 8).map(|at| (at ^ number) as u8).collect();
     let voters = world.machines.oracle.voters();
+    let (start, able) = (Instant::now(), faults::with_room(world));
     let stored =
         console::at(world, server, move |_| blobs::put(blob_caller(link), request, Arc::new(content))).await;
-    if let Some(Ok(blob)) = stored {
-        sometimes!("a blob is stored");
-        let are_voters_known = !world.are_members_changing() && voters == world.machines.oracle.voters();
-        if are_voters_known {
-            checks::check_majority(world, damaged, blob, request);
+    sometimes!("a blob is stored", matches!(stored, Some(Ok(_))));
+    match stored {
+        _ if world.are_members_changing() || voters != world.machines.oracle.voters() => {}
+        Some(Ok(blob)) => checks::check_majority(world, damaged, blob, request),
+        Some(Err(error @ BlobError::DiskFull { .. })) if start.elapsed() < faults::FULL_FOR.start => {
+            let still = faults::with_room(world);
+            if voters.iter().any(|voters| {
+                checks::is_majority(voters, |node| able.contains(&node) && still.contains(&node))
+            }) {
+                world.machines.oracle.violated("an upload needs room only on a majority", error.to_string());
+            }
         }
+        _ => {}
     }
 }
 

@@ -1,13 +1,17 @@
 //! A step runs where its volumes are, for as long as it runs. It starts only in memory that nothing else has taken.
+//! With an explicit `grace` it gets a guardian service, if a server has had one since its root was created.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_invariants::used;
+use capstan_invariants::{Committed, used};
 use capstan_model::{
-    ids::NodeId,
+    ids::{NodeId, RequestId},
     machine::{event::Event, state::State},
     processes::lrp::sandbox::Source,
-    requests::steps::StepResources,
+    requests::{
+        event::WorkflowEvent,
+        steps::{Step, StepResources},
+    },
     sometimes,
 };
 
@@ -18,11 +22,13 @@ use crate::oracle::Observation;
 pub(crate) struct StepsGetTheirResources {
     /// The MiB that the tries of each machine took after the last entry.
     taken: BTreeMap<NodeId, u64>,
+    /// The requests during whose whole life a server has had a guardian service.
+    with_service: BTreeSet<RequestId>,
 }
 
 impl Invariant for StepsGetTheirResources {
     fn name(&self) -> &'static str {
-        "a step has its volumes and its memory"
+        "a step has its volumes, its memory and its guardian service"
     }
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
@@ -53,6 +59,29 @@ impl Invariant for StepsGetTheirResources {
                     "at {} a step starts, and {taken} MiB of {cell:?} are taken",
                     committed.index
                 ));
+            }
+        }
+        self.check_grace(committed)
+    }
+}
+
+impl StepsGetTheirResources {
+    fn check_grace(&mut self, committed: &Committed) -> Result<(), String> {
+        let has_service = |state: &State| state.nodes.values().any(|server| server.guardian.is_some());
+        if !has_service(&committed.before) || !has_service(&committed.after) {
+            self.with_service.clear();
+            return Ok(());
+        }
+        for event in committed.workflow() {
+            if let WorkflowEvent::RequestCreated { request, .. } = event {
+                self.with_service.insert(request.id);
+            } else if let WorkflowEvent::TryStarted { request, job, .. } = event
+                && let Some(live) = committed.after.requests.get(request)
+                && self.with_service.contains(&live.root())
+                && live.step(*job).is_some_and(Step::has_grace)
+                && let Some(host) = live.host(*job).filter(|host| !host.survives)
+            {
+                return Err(format!("at {} a step with a grace period starts on {host:?}", committed.index));
             }
         }
         Ok(())

@@ -1,11 +1,11 @@
 //! A node that is drained, shuts down or is lost gets no request and no job. Only the steps of a workspace
 //! continue on a drained node, because they cannot move.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use capstan_model::{
     ids::{Incarnation, NodeId, RequestId},
-    machine::event::Event,
+    machine::{event::Event, versions},
     requests::{event::WorkflowEvent, placement::hosts::HostOf, steps::Workspace},
 };
 
@@ -16,7 +16,8 @@ pub(crate) struct UnavailableGetNothing {
     claims: Claims,
     nodes: BTreeMap<NodeId, Availability>,
     owners: BTreeMap<RequestId, Incarnation>,
-    in_workspace: BTreeSet<RequestId>,
+    /// For each request in a workspace, the request that holds it.
+    holders: BTreeMap<RequestId, RequestId>,
     workspaces: BTreeMap<RequestId, Option<NodeId>>,
     /// New children in the workspace of their parent, each with that parent.
     sharing: BTreeMap<RequestId, RequestId>,
@@ -57,7 +58,11 @@ impl Invariant for UnavailableGetNothing {
                 }
                 Event::Workflow(WorkflowEvent::RequestCreated { request, terms, .. }) => {
                     let workspace = terms.frame.as_ref().map_or(Workspace::None, |frame| frame.workspace);
-                    self.in_workspace.extend((workspace != Workspace::None).then_some(request.id));
+                    self.holders.extend(match workspace {
+                        Workspace::None => None,
+                        Workspace::Own => Some((request.id, request.id)),
+                        Workspace::Of(holder) | Workspace::IfAlive(holder) => Some((request.id, holder)),
+                    });
                     if let (Workspace::Of(_) | Workspace::IfAlive(_), Some(parent)) =
                         (workspace, terms.parent)
                     {
@@ -66,14 +71,15 @@ impl Invariant for UnavailableGetNothing {
                 }
                 Event::Workflow(WorkflowEvent::RequestOwned { request, owner, .. }) => {
                     let of_parent = self.sharing.remove(request).and_then(|parent| self.owners.get(&parent));
-                    let is_bound = of_parent == Some(owner);
+                    let is_inherited = of_parent == Some(owner);
                     self.owners.insert(*request, *owner);
+                    let is_bound = is_inherited && self.is_beside_workspace(committed, *request);
                     self.given(committed.index, *request, Some(owner), is_bound)?;
                 }
                 Event::Workflow(
                     WorkflowEvent::TryStarted { request, job, .. } | WorkflowEvent::JobReady { request, job },
                 ) => {
-                    let is_bound = self.in_workspace.contains(request);
+                    let is_bound = self.is_beside_workspace(committed, *request);
                     if self.claims.terms(*request).part(*job).is_none() {
                         self.given(committed.index, *request, self.owners.get(request), is_bound)?;
                     } else if let Some(host) = self.claims.host(*request, *job) {
@@ -108,6 +114,13 @@ impl UnavailableGetNothing {
         if let Some(known) = self.nodes.get_mut(&node) {
             change(known);
         }
+    }
+
+    /// Whether the owner of a request has its workspace. Before version 5, that may be anywhere.
+    fn is_beside_workspace(&self, committed: &Committed, request: RequestId) -> bool {
+        let Some(holder) = self.holders.get(&request) else { return false };
+        let host = self.workspaces.get(holder).copied().flatten();
+        host == self.owners.get(&request).map(|owner| owner.node) || !committed.after.allows(versions::V5)
     }
 
     /// `is_bound` says that the work belongs to a workspace on that node.

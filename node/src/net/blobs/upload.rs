@@ -28,7 +28,7 @@ impl BlobStore {
         chunk: Bytes,
     ) -> Result<BlobReply, BlobError> {
         let mut failure = match self.upload_own(blob, offset, chunk.clone()).await {
-            Err(full @ BlobError::DiskFull { .. }) => full,
+            Err(full @ BlobError::DiskFull { .. }) if !mutant!("full-server-fails-upload") => full,
             uploaded => return uploaded,
         };
         for voter in self.others(&self.voters()) {

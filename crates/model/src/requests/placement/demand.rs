@@ -42,6 +42,7 @@ impl Demand {
         if self.has_grace
             && state.record(node).is_some_and(|record| record.guardian.is_none())
             && state.nodes.values().any(|server| server.guardian.is_some())
+            && !mutant!("grace-without-service")
         {
             return Some(Obstacle::NoGuardianService);
         }

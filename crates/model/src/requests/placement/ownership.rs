@@ -54,7 +54,9 @@ pub(crate) fn may_run(machines: &State, live: &LiveRequest, owner: Incarnation) 
 fn has_workspace_on(machines: &State, live: &LiveRequest, node: NodeId) -> bool {
     let Some(holder) = live.workspace_holder() else { return false };
     let host = machines.requests.get(&holder).and_then(|holder| holder.hosts.get(&HostOf::Workspace));
-    host.is_some_and(|host| host.incarnation.node == node) || !machines.allows(versions::V5)
+    host.is_some_and(|host| host.incarnation.node == node)
+        || !machines.allows(versions::V5)
+        || mutant!("drain-waits-for-any-workspace")
 }
 
 impl LiveRequest {
