@@ -95,6 +95,8 @@ pub enum Observation<'a> {
     WorkerDialled { worker: Place },
     /// A server writes to the connection of a worker.
     SentToWorker { worker: Place, bytes: &'a [u8] },
+    /// A worker reports a task of another machine.
+    LiedAbout { worker: u64, task: &'a str },
     /// A worker has a new lease. All three times are readings of its monotonic clock.
     LeaseRenewed {
         worker: Incarnation,

@@ -42,6 +42,11 @@ impl Invariant for WorkersSeeOnlyTheirWork {
                 }
                 Ok(())
             }
+            // The refusal may repeat this id. The arguments of the task have another mark.
+            Observation::LiedAbout { worker, task } => {
+                self.given.insert((worker, task.to_owned()));
+                Ok(())
+            }
             Observation::SentToWorker { worker, bytes } => marks(bytes).try_for_each(|mark| {
                 sometimes!("a worker receives the mark of its work");
                 let is_own = self.given.contains(&(worker, mark.clone()));

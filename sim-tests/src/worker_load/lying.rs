@@ -17,7 +17,7 @@ use capstan_node::net::{
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 use tokio::{io::AsyncWriteExt, time::sleep};
 
-use crate::{net::Place, world::World};
+use crate::{net::Place, oracle::Observation, world::World};
 
 /// The longest pause between two lies.
 const LIES_EVERY_MAX: Duration = Duration::from_secs(2);
@@ -37,6 +37,9 @@ pub(super) async fn lie(world: World, position: usize, seed: u64) {
             continue;
         };
         let oracle = Arc::clone(&machines.oracle);
+        if let Report::TaskEnded { guid, .. } = &lie {
+            oracle.observe(&Observation::LiedAbout { worker: liar, task: guid.as_str() });
+        }
         let told = async move {
             match link.report(lie.clone()).await {
                 Ok(Reported::Accepted) => {

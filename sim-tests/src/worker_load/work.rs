@@ -127,7 +127,7 @@ pub(super) fn task(rng: &mut SmallRng) -> Value {
         "annotation": guid,
         "domain": "batch",
         "rootfs": "preloaded:sim",
-        "action": { "run": { "path": "work", "args": [ms, "0"], "user": "app" } },
+        "action": { "run": { "path": "work", "args": [ms, "0", mark(rng)], "user": "app" } },
         "where": selector(rng),
     })
 }
