@@ -265,16 +265,11 @@ steps:
 #$ start
 
 --- # second-user
+workspace: true
 files: [tools]
 steps:
-  make: {run: mkdir dist && echo public >dist/file, artifacts: [dist]}
-  read: {image: busybox, inputs: [make], run: su app -s /bin/sh -c 'cat dist/file tools/hello.sh'}
-  shared:
-    workspace: true
-    steps:
-      write: echo public >file
-      read_shared: {image: busybox, run: su app -s /bin/sh -c 'cat file'}
-  plain: {run: test $KIND = image || test "$(umask)" = 0027}
+  make: test $KIND = image || test "$(umask)" = 0027; umask 022; echo public >file
+  read: {image: busybox, run: su app -s /bin/sh -c 'cat file tools/hello.sh'}
 #$ start
 
 --- # owners

@@ -21,7 +21,6 @@ impl ImageUmask {
     }
 }
 
-/// A forked launcher serves further tries.
 impl Drop for ImageUmask {
     fn drop(&mut self) {
         umask(self.0);

@@ -135,14 +135,6 @@ impl JobLaunch {
         Masks::new(self.secrets.values().chain(rests))
     }
 
-    /// Whether its files may reach an image.
-    fn shares_files(&self) -> bool {
-        self.container.is_some()
-            || self.workspace.is_some()
-            || self.caches.is_some()
-            || !self.artifacts.is_empty()
-    }
-
     fn has_transfers(&self) -> bool {
         !self.inputs.is_empty() || !self.artifacts.is_empty()
     }
@@ -166,11 +158,11 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let scratch =
         env::current_dir().map_err(|error| format!("cannot find the directory of the try: {error}"))?;
     let (program, args) = launch.command.split_first().ok_or("there is no program to run")?;
-    let mut umask = launch.shares_files().then(ImageUmask::set);
+    let umask = ImageUmask::set();
     let (top, directory) = prepare_directory(launch, &scratch)?;
     let caches = caches::restore(launch, &scratch, &top).map_err(|error| error.to_string())?;
-    // A container has its own, and its launcher writes outside the directory of the step.
-    umask.take_if(|_| launch.container.is_some());
+    // The program may write elsewhere, so it gets the operator's umask.
+    drop(umask);
     // The kernel cannot run a script without `#!`.
     let is_bare_script = launch.files.iter().any(|(file, text)| {
         let is_program = program.contains('/') && directory.join(program).ends_with(&**file);
