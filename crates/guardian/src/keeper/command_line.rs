@@ -57,7 +57,10 @@ impl CommandLine {
     pub(super) fn execute(&self) -> StartFailure {
         let mut reported = Errno::ENOENT;
         for path in &self.paths {
-            let errno = self.execute_at(path);
+            // A failed `execve` costs several times as much as `stat`.
+            let unreachable = self.is_searched.then(|| stat(path).err()).flatten();
+            let errno = unreachable
+                .map_or_else(|| self.execute_at(path), |errno| Errno::from_raw(errno.raw_os_error()));
             let is_elsewhere = matches!(
                 errno,
                 Errno::ENOENT

@@ -7,6 +7,10 @@ const VARIED_BYTES_MAX: usize = 1024;
 
 /// The value and its forms, without the quotes around them.
 pub(super) fn forms(value: &[u8]) -> BTreeSet<Vec<u8>> {
+    // Nothing escapes these, and most tokens have no others.
+    if value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(byte)) {
+        return [value.to_vec()].into();
+    }
     let text = &*String::from_utf8_lossy(value);
     let json = serde_json::Value::from(text).to_string();
     let json = &json[1..json.len() - 1];
