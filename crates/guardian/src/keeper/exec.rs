@@ -185,13 +185,13 @@ impl<'a> Prepared<'a> {
     fn new(plan: &'a Plan, files: &'a Files) -> Result<Self, StartFailure> {
         let cgroups = plan.cgroup_procs.iter().map(|file| File::options().write(true).open(file));
         let cgroups = cgroups.collect::<io::Result<_>>().map_err(failed_io(StartStep::Limits))?;
-        let user = rights::find_user(&plan.user)?;
+        let user = Credentials::find(&plan.user)?;
         plan.make_scratch(user.as_ref()).map_err(failed_io(StartStep::Scratch))?;
         Ok(Self {
             plan,
             files,
             cgroups,
-            user: user.as_ref().map(Credentials::of).transpose().map_err(failed(StartStep::User))?,
+            user,
             directory: c_string(Path::new(&plan.scratch).join(&plan.directory))
                 .map_err(failed(StartStep::Directory))?,
             command_line: CommandLine::new(&plan.program, &plan.environment)

@@ -27,7 +27,7 @@ use nix::{
         signal::{SigSet, Signal, kill},
         wait::waitpid,
     },
-    unistd::{ForkResult, Pid, User, setsid},
+    unistd::{ForkResult, Pid, setsid},
 };
 
 use super::{
@@ -56,7 +56,7 @@ pub type Launch = fn(Environment) -> ExitCode;
 pub(super) struct Launcher {
     pub(super) pid: Pid,
     socket: UnixStream,
-    user: Option<User>,
+    user: Option<Credentials>,
     scope: Scope,
 }
 
@@ -95,15 +95,14 @@ impl Launcher {
     /// or reports the cause.
     pub(super) fn fork(plan: &Plan) -> Option<Forked> {
         let scope = Scope::of(plan)?;
-        let user = rights::find_user(&plan.user).ok()?;
-        let credentials = user.as_ref().map(Credentials::of).transpose().ok()?;
+        let user = Credentials::find(&plan.user).ok()?;
         // A module of NSS may have started a thread.
         if fs::read_dir("/proc/self/task").ok()?.count() != 1 {
             return None;
         }
         let ((socket, its_end), keeper) = (UnixStream::pair().ok()?, Pid::this());
         let ForkResult::Parent { child } = exec::fork_keeper().ok()? else {
-            if confine(plan, credentials.as_ref(), keeper).is_err() {
+            if confine(plan, user.as_ref(), keeper).is_err() {
                 process::exit(1);
             }
             return Some(Forked::InLauncher(its_end));

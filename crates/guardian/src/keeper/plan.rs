@@ -9,12 +9,10 @@ use std::{
 };
 
 use capstan_base::ids::RequestId;
-use nix::{
-    fcntl::OFlag,
-    unistd::{User, geteuid},
-};
+use nix::{fcntl::OFlag, unistd::geteuid};
 use serde::{Deserialize, Serialize};
 
+use super::rights::Credentials;
 use crate::{containers::Withheld, scratch};
 
 /// A program, with its directories, limits and user.
@@ -59,7 +57,7 @@ pub(crate) enum Isolation {
 
 impl Plan {
     /// Makes the scratch directory and gives it to the user.
-    pub(super) fn make_scratch(&self, user: Option<&User>) -> io::Result<()> {
+    pub(super) fn make_scratch(&self, user: Option<&Credentials>) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.scratch)?;
         let Some(user) = user.filter(|user| !user.uid.is_root()) else { return Ok(()) };
         let owner = Some(user.uid.as_raw());

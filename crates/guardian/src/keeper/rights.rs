@@ -1,6 +1,12 @@
 //! The user, the capabilities and the limits of a program.
 
-use std::{ffi::OsStr, io, os::fd::OwnedFd};
+use std::{
+    ffi::{OsStr, OsString},
+    io,
+    os::fd::OwnedFd,
+    sync::Mutex,
+    time::{Duration, Instant},
+};
 
 use nix::{
     errno::Errno,
@@ -22,14 +28,31 @@ use crate::{
     protocol::{StartFailure, StartStep},
 };
 
+/// A lookup in NSS reads several files, and may ask a server. So a keeper reuses its last one for this time.
+const LOOKUP_VALID: Duration = Duration::from_secs(1);
+
+static LAST_LOOKUP: Mutex<Option<(OsString, Instant, Credentials)>> = Mutex::new(None);
+
+#[derive(Clone)]
 pub(super) struct Credentials {
     pub(super) uid: Uid,
-    gid: thread::Gid,
+    pub(super) gid: thread::Gid,
     groups: Vec<thread::Gid>,
 }
 
 impl Credentials {
-    pub(super) fn of(user: &User) -> Result<Self, Errno> {
+    /// Those of the user that [`find_user`] finds.
+    pub(super) fn find(name: &OsStr) -> Result<Option<Self>, StartFailure> {
+        let mut last = LAST_LOOKUP.lock().expect("no holder panics");
+        if last.as_ref().is_none_or(|(known, at, _)| known != name || at.elapsed() > LOOKUP_VALID) {
+            let found =
+                find_user(name)?.as_ref().map(Self::of).transpose().map_err(failed(StartStep::User))?;
+            *last = found.map(|found| (name.to_owned(), Instant::now(), found));
+        }
+        Ok(last.as_ref().map(|(_, _, found)| found.clone()))
+    }
+
+    fn of(user: &User) -> Result<Self, Errno> {
         let raw = |gid: Gid| thread::Gid::from_raw(gid.as_raw());
         let groups = getgrouplist(&c_string(&user.name)?, user.gid)?.into_iter().map(raw).collect();
         Ok(Self { uid: user.uid, gid: raw(user.gid), groups })
