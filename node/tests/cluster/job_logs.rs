@@ -75,7 +75,7 @@ async fn output_that_would_fill_the_disk_harms_neither_its_step_nor_its_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn short_outputs_stay_whole_after_their_request_has_used_its_room() {
+async fn slow_short_outputs_stay_whole_after_their_request_has_used_its_room() {
     let mut cluster = Cluster::start_newest(Plan::default()).await;
     // Each item stores at least 90,000 bytes, because noise does not compress.
     let noise = "head -c 45000 /dev/urandom | base64 -w 1000";
