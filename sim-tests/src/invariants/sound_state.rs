@@ -1,7 +1,11 @@
 //! The model's own invariants. They count everything again, so they run only now and then, whenever a node is
-//! undrained, and at the end. Property tests of `model` check them after every entry.
+//! undrained or may have freed memory for a step, and at the end. Property tests of `model`
+//! check them after every entry.
 
-use capstan_model::machine::{command::Command, invariant};
+use capstan_model::{
+    machine::{command::Command, event::Event, invariant, state::State},
+    requests::job::Phase,
+};
 
 use super::Invariant;
 use crate::oracle::Observation;
@@ -25,7 +29,10 @@ impl Invariant for SoundState {
             // hide that before the next check.
             let undrains = |(command, _): &(_, _)| matches!(command, Command::UndrainNode { .. });
             let is_undrained = committed.commands.iter().any(undrains);
-            let judged = if is_undrained { invariant::check(&committed.after) } else { Ok(()) };
+            let may_free =
+                committed.events.iter().any(|event| matches!(event, Event::Lrp(_) | Event::Task(_)));
+            let is_due = is_undrained || may_free && awaits_memory(&committed.after);
+            let judged = if is_due { invariant::check(&committed.after) } else { Ok(()) };
             return judged.map_err(|violation| format!("index {}: {violation}", committed.index));
         }
         if let Observation::Settled { state, .. } = observation {
@@ -39,4 +46,14 @@ impl Invariant for SoundState {
         invariant::check(state)
             .map_err(|violation| format!("node {node}, index {}: {violation}", state.index()))
     }
+}
+
+/// Whether a step that needs memory waits on its host.
+fn awaits_memory(state: &State) -> bool {
+    state.requests.iter().filter(|live| live.terms.frame.is_some()).any(|live| {
+        let mut ready = live.chain().places().filter(|job| live.job_at(*job).phase == Phase::Ready);
+        ready.any(|job| {
+            live.host(job).is_some() && live.terms.part(job).is_some_and(|part| part.needs.memory_mb() > 0)
+        })
+    })
 }
