@@ -49,8 +49,10 @@ pub(super) fn long(rng: &mut SmallRng) -> String {
             "{{run: [work, '{ms}', '0'], needs: [], grace: {grace}s, retry: {retry}, timeout: {timeout}s}}"
         )
     });
+    // The owner starts these itself, so a drain of the owner meets one.
+    let ticks = "{each: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10], parallel: 1, sleep: 1s, needs: []}";
     format!(
-        "args: {{flag: true}}\nworkspace: {}\nsteps: {{a: {a}, b: {b}}}\nfinally: {{c: {{run: [work, '50', '0']}}}}\n",
+        "args: {{flag: true}}\nworkspace: {}\nsteps: {{a: {a}, b: {b}, ticks: {ticks}}}\nfinally: {{c: {{run: [work, '50', '0']}}}}\n",
         rng.random_bool(0.5)
     )
 }

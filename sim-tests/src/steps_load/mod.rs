@@ -12,10 +12,11 @@ use capstan_model::{
     machine::{command::Command, versions},
     requests::command::{CreateRequest, CreateWithTerms, StartChild, TryId},
 };
+use http::Method;
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 use serde_json::json;
 
-use crate::{console, pipelines::PipelineClient};
+use crate::{calls::Call, console, pipelines::PipelineClient};
 
 /// The request types of the pushed files. Each may start those before it.
 const PUSHED: [&str; 3] = ["part", "whole", "outer"];
@@ -27,6 +28,9 @@ pub(crate) fn files(specs_seed: u64) -> Vec<(String, String)> {
 }
 
 pub(crate) async fn act(client: &mut PipelineClient) {
+    if let Some(root) = with_adopted_try(client).filter(|_| client.rng.random_bool(0.3)) {
+        client.send(&Call::new(Method::PUT, format!("/api/v1/requests/{root}/stop"))).await;
+    }
     let args = json!({ "flag": client.rng.random_bool(0.7) });
     match client.rng.random_range(0..10) {
         0 => start_child_again(client).await,
@@ -36,7 +40,7 @@ pub(crate) async fn act(client: &mut PipelineClient) {
         }
         _ => {
             let is_v5 = client.state().allows(versions::V5);
-            let text = match is_v5 && client.rng.random_bool(0.15) {
+            let text = match is_v5 && client.rng.random_bool(0.25) {
                 true => file::long(&mut client.rng),
                 false => file::draw(&mut client.rng, &PUSHED[..1], is_v5),
             };
@@ -46,6 +50,16 @@ pub(crate) async fn act(client: &mut PipelineClient) {
                 .await;
         }
     }
+}
+
+/// The root of a request with a process that a later incarnation has adopted.
+fn with_adopted_try(client: &PipelineClient) -> Option<RequestId> {
+    let state = client.state();
+    client.shared.world.machines.processes.running().into_iter().find_map(|process| {
+        let live = state.requests.get(&process.key.request)?;
+        let host = live.host(live.chain().place(process.key.job)?)?;
+        (host.incarnation != process.incarnation).then(|| live.root())
+    })
 }
 
 /// Proposes a second child for a try, as an owner would that has built it twice. No fault makes an owner do
