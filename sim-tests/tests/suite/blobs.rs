@@ -1,8 +1,8 @@
-//! Runs with blobs pass, and catch the bugs that are planted in their code.
+//! Runs with blobs and logs pass, and catch the bugs that are planted in their code.
 
 use capstan_sim_tests::{
-    mutants::{self, hunt::violated},
-    plan::BLOB_SEEDS,
+    mutants::{self, Area, hunt::violated},
+    plan::{BLOB_SEEDS, Plan},
 };
 
 #[test]
@@ -14,9 +14,11 @@ fn runs_with_blobs_violate_nothing() {
 }
 
 #[test]
-fn bugs_in_the_blob_store_are_caught() {
-    for name in ["blob-not-synced", "failed-copy-counted", "used-blob-expires", "any-blob-served"] {
-        let mutant = mutants::find(name).expect("it is in the table");
-        crate::planted::assert_caught_in(BLOB_SEEDS.take(20), mutant);
+fn bugs_in_blobs_and_logs_are_caught() {
+    // The plans with logs come first. They catch most bugs of blobs too.
+    let mut seeds = Vec::from_iter(BLOB_SEEDS.take(30));
+    seeds.sort_by_cached_key(|seed| Plan::from_seed(*seed).logs.clients == 0);
+    for mutant in mutants::all().filter(|mutant| matches!(mutant.area, Area::Blob | Area::Output)) {
+        crate::planted::assert_caught_in(seeds.iter().copied(), mutant);
     }
 }

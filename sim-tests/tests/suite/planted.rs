@@ -4,17 +4,26 @@ use capstan_sim_tests::mutants::{Mutant, hunt::violated};
 
 /// The seeds that caught bugs after a long search. They only save time: if one no longer does, the others follow.
 const FIRST_TRIES: &[(&str, u64)] = &[
-    ("any-blob-served", 6_000_002),
-    ("blob-not-synced", 6_000_001),
     ("empty-volume-made", 2_000_005),
-    ("failed-copy-counted", 6_000_001),
+    ("freed-memory-not-handed-out", 2_000_021),
     ("gateway-acknowledges-alone", 3_000_017),
+    ("impaired-slot-handed-on", 3_000_007),
+    ("lagging-server-deletes-blobs", 6_000_003),
+    ("offer-not-withdrawn", 3_000_002),
     ("pending-trigger-lost", 1_000_002),
-    ("relabelled-not-evacuated", 3_000_002),
+    ("per-cell-ignored", 3_000_003),
+    ("port-given-twice", 2_000_001),
+    ("relabelled-not-evacuated", 3_000_001),
     ("report-answered-before-assignment", 3_000_010),
+    ("report-sender-unchecked", 3_000_001),
     ("revert-restarts-good", 46),
     ("revoke-ends-at-once", 3_000_005),
     ("sealed-with-dropped-key", 1_000_002),
+    ("server-leaves-with-blobs", 6_000_000),
+    ("started-before-old-ended", 2_000_006),
+    ("step-ignores-pin", 2_000_001),
+    ("step-is-no-user", 2_000_001),
+    ("step-memory-not-counted", 2_000_001),
 ];
 
 pub(crate) fn assert_caught_in(seeds: impl Iterator<Item = u64>, mutant: Mutant) {
