@@ -7,6 +7,8 @@ source "$ROOT/script/lib/deploy.sh"
 source "$ROOT/script/lib/lints.sh"
 # shellcheck source=script/lib/openapi.sh
 source "$ROOT/script/lib/openapi.sh"
+# shellcheck source=script/lib/peers.sh
+source "$ROOT/script/lib/peers.sh"
 # shellcheck source=script/lib/podman.sh
 source "$ROOT/script/lib/podman.sh"
 # shellcheck source=script/lib/tests.sh

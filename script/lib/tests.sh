@@ -104,6 +104,7 @@ prepare_containers() {
   has_namespaces || return 0
   [[ -z $INSTALLS_ALL ]] || provide "to test containers and packages" "${CONTAINER_PROGRAMS[@]}" dpkg-shlibdeps:dpkg-dev || true
   if have "${CONTAINER_PROGRAMS[@]%:*}"; then
+    use_peers
     "$ROOT/script/test-images" >/dev/null
     machine_root >/dev/null
   fi
