@@ -19,6 +19,6 @@ pub use http::{
     AddressError, ArtifactStream, AuditQuery, BackupStream, Ca, CallError, Client, ClientOptions, Connection,
     Consistency, EndpointQuery, EventQuery, EventStream, ExportStream, InvalidToken, JobOutputQuery,
     JobOutputStream, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, MachineQuery, Notice,
-    Precondition, ReadOptions, Ready, RequestPage, Stream, Tried, Variable, VariableQuery, Written,
-    is_on_this_machine,
+    Precondition, PushError, ReadOptions, Ready, RequestPage, Stream, Tried, Variable, VariableQuery,
+    Written, is_on_this_machine,
 };

@@ -26,6 +26,19 @@ pub struct Image {
 pub struct InvalidImage(&'static str);
 
 impl Image {
+    /// The reserved registry of the images in the cluster's own store.
+    pub const STORE: &str = "images.capstan";
+
+    /// Whether it is in the cluster's own store.
+    pub fn is_stored(&self) -> bool {
+        self.registry == Self::STORE
+    }
+
+    /// The 64 hex digits of a valid digest.
+    pub fn hex_of(digest: &str) -> Option<&str> {
+        digest.strip_prefix("sha256:").filter(|_| is_digest(digest))
+    }
+
     /// Reads a `rootfs` such as `docker://registry:5000/shop/web#1.8`. `None` if it has another scheme.
     pub fn from_rootfs(rootfs: &str) -> Option<Result<Self, InvalidImage>> {
         let rest = rootfs.strip_prefix(IMAGE_SCHEME)?.strip_prefix("://")?;

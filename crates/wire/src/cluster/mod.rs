@@ -11,6 +11,7 @@ mod events;
 mod exec;
 mod explanation;
 mod export;
+mod images;
 mod lrp_output;
 mod machines;
 mod members;
@@ -51,6 +52,7 @@ pub use exec::{
 };
 pub use explanation::{CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict};
 pub use export::ExportedRequest;
+pub use images::{BlobUpload, ImageEntry, ImageList, ImagePush};
 pub use lrp_output::{InstanceLine, LrpOutputRecord};
 pub use machines::{Machine, MachineKind, MachineList, MachineState, WorkerCount, WorkerHealth};
 pub use members::{

@@ -1,0 +1,103 @@
+//! Calls about the images in the cluster's own store. Clusters before version 5 have none.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Seek, SeekFrom},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use capstan_types::Image;
+use http::Method;
+
+use super::{
+    Client, ReadOptions,
+    call::{HttpRequest, Repeat},
+    error::CallError,
+    segment,
+};
+use crate::cluster::{BlobUpload, ImageEntry, ImageList, ImagePush};
+
+const IMAGES: &str = "/cluster/v1/images";
+/// The time for one chunk on a slow line, or for one turn of the servers that copy a blob.
+const CHUNK_TIME: Duration = Duration::from_secs(30);
+
+/// Why an image is not in the store. Another push continues where this one has ended.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PushError {
+    /// The cluster refused the image, or is unavailable.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// A file of the image is missing, unreadable or too short.
+    #[error("cannot read {}: {error}", .path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        error: io::Error,
+    },
+}
+
+impl Client {
+    /// Lists all images by name, and then newest first.
+    pub async fn images(&self) -> Result<Vec<ImageEntry>, CallError> {
+        let list: ImageList = self.read_json(IMAGES.to_owned(), Vec::new(), ReadOptions::default()).await?;
+        Ok(list.images)
+    }
+
+    /// Removes `images.capstan/NAME@sha256:…`. The status is 404 if there is none, and 409 while it is in use.
+    pub async fn remove_image(&self, image: &str) -> Result<(), CallError> {
+        self.call(&self.keyed(Method::DELETE, format!("{IMAGES}/{}", segment(image)?))).await.map(drop)
+    }
+
+    /// Stores the image in `dir`, which has skopeo's format `dir:`. Sends only the blobs that the cluster lacks.
+    /// `progress` gets the bytes sent so far, and all bytes to send.
+    pub async fn push_image(
+        &self,
+        name: &str,
+        dir: &Path,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<ImageEntry, PushError> {
+        let push = ImagePush::read(name, |file| at(&dir.join(file), |path| fs::read_to_string(path)))?;
+        let call = HttpRequest::new(Method::POST, IMAGES.to_owned(), Repeat::Harmless);
+        let mut entry: ImageEntry = self.call(&call.with_json(&push)).await?.json()?;
+        let mut blobs = Vec::new();
+        for digest in std::mem::take(&mut entry.missing) {
+            let hex = Image::hex_of(&digest).filter(|hex| !entry.image.ends_with(hex));
+            let file = dir.join(hex.unwrap_or(ImagePush::MANIFEST_FILE));
+            let path = format!("{IMAGES}/{}/blobs/{}", segment(&entry.image)?, segment(&digest)?);
+            blobs.push((at(&file, Path::metadata)?.len(), file, path));
+        }
+        // An upload outlasts an election, a restart, and a server that hangs.
+        let mut patient = self.clone();
+        patient.options.timeout += 2 * CHUNK_TIME;
+        patient.options.connect_patience += CHUNK_TIME;
+        let (mut sent, total) = (0, blobs.iter().map(|(bytes, ..)| bytes).sum());
+        for (bytes, file, path) in blobs {
+            let mut next = BlobUpload::default();
+            while !next.stored {
+                let mut call = HttpRequest::new(Method::PUT, path.clone(), Repeat::Harmless);
+                call.query.push(("offset", next.offset.to_string()));
+                (call.body, call.extra_time) = (at(&file, |file| read_chunk(file, next))?.into(), CHUNK_TIME);
+                next = patient.call(&call).await?.json()?;
+                progress(sent + if next.bytes == 0 { bytes } else { next.offset }, total);
+            }
+            sent += bytes;
+        }
+        Ok(entry)
+    }
+}
+
+fn read_chunk(path: &Path, wanted: BlobUpload) -> io::Result<Vec<u8>> {
+    let (mut file, mut chunk) = (File::open(path)?, Vec::new());
+    file.seek(SeekFrom::Start(wanted.offset))?;
+    if (file.take(wanted.bytes).read_to_end(&mut chunk)? as u64) < wanted.bytes {
+        return Err(io::Error::other("it is shorter than the manifest says"));
+    }
+    Ok(chunk)
+}
+
+fn at<T>(path: &Path, read: impl FnOnce(&Path) -> io::Result<T>) -> Result<T, PushError> {
+    read(path).map_err(|error| PushError::File { path: path.to_owned(), error })
+}
