@@ -4,7 +4,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use capstan_api::{Access, Credentials, Permission, Route, routes};
 use capstan_model::auth::Operation::{
-    self, Administer, Endpoints, ExecInLrps, Metrics, Read, ReadRequests, Start, Stop, WriteCluster,
+    self, Administer, Endpoints, ExecInLrps, Ingress, Metrics, Read, ReadRequests, Start, Stop, WriteCluster,
     WriteLrps, WriteSecrets, WriteSpecs, WriteVariables,
 };
 use futures::StreamExt;
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The operations of each role, without those that every known caller may do.
-const ROLES: [(&str, &[Operation]); 13] = [
+const ROLES: [(&str, &[Operation]); 14] = [
     (
         "admin",
         &[
@@ -33,6 +33,7 @@ const ROLES: [(&str, &[Operation]); 13] = [
             WriteCluster,
             WriteSpecs,
             WriteSecrets,
+            Ingress,
             Administer,
         ],
     ),
@@ -50,6 +51,7 @@ const ROLES: [(&str, &[Operation]); 13] = [
     ("cluster:write", &[WriteCluster]),
     ("specs:write", &[WriteSpecs]),
     ("secrets:write", &[WriteSecrets]),
+    ("ingress", &[Ingress]),
     ("dba", &[]),
 ];
 

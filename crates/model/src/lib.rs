@@ -97,6 +97,7 @@ pub mod auth;
 pub mod blobs;
 pub mod cluster;
 pub mod history;
+pub mod ingress;
 pub mod machine;
 #[cfg(feature = "simulation")]
 pub mod mutants;

@@ -334,7 +334,8 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::InvalidLabels { .. } => Rejection::NameTaken { name: "db-7".into(), node },
         Rejection::NameTaken { .. } => Rejection::SystemLrpScaled { guid: guid() },
         Rejection::SystemLrpScaled { .. } => Rejection::LrpKindChanged { guid: guid() },
-        Rejection::LrpKindChanged { .. } => return None,
+        Rejection::LrpKindChanged { .. } => Rejection::InvalidRoute { guid: guid(), reason: "taken".into() },
+        Rejection::InvalidRoute { .. } => return None,
     })
 }
 

@@ -415,7 +415,7 @@ fn announcement() -> Announcement {
 
 fn changeable(instances: u32) -> Changeable {
     let routes = BTreeMap::from([("cf-router".into(), r#"[{"port":8080}]"#.into())]);
-    Changeable { instances, routes, annotation: "note".into() }
+    Changeable { instances, routes, annotation: "note".into(), ..Changeable::default() }
 }
 
 fn egress_rules() -> Vec<EgressRule> {

@@ -17,7 +17,8 @@ use crate::{Action, Container, DesiredLrpCreate, EnvironmentVariable, Image, Run
 
 /// The `rootfs` of a host process.
 pub const HOST_ROOTFS: &str = "preloaded:host";
-const DEFAULT_DOMAIN: &str = "default";
+/// The domain of a manifest that names none.
+pub const DEFAULT_DOMAIN: &str = "default";
 /// Every machine has this user, and every cell allows it. A cell that is not root ignores the name.
 const DEFAULT_USER: &str = "nobody";
 

@@ -256,6 +256,7 @@ impl ApiError {
                 Rejection::NoSuchCell { .. } => NO_SUCH_CELL,
                 Rejection::SystemLrpScaled { .. } => (S::CONFLICT, "system_lrp_scaled"),
                 Rejection::LrpKindChanged { .. } => (S::CONFLICT, "lrp_kind_changed"),
+                Rejection::InvalidRoute { .. } => (S::UNPROCESSABLE_ENTITY, "invalid_route"),
                 Rejection::OneInstanceOnly { .. } => (S::CONFLICT, "one_instance_only"),
                 Rejection::NodeHasVolumes { .. } => (S::CONFLICT, "node_has_volumes"),
                 Rejection::TooManyServers => (S::CONFLICT, "too_many_servers"),

@@ -18,8 +18,8 @@ pub struct Create {
     #[arg(long)]
     name: String,
     /// Roles of the caller, separated by commas: admin, operator, reader, read, endpoints, metrics,
-    /// variables:write, lrps:write, lrps:exec, secrets:write, cluster:write, specs:write, or roles of your
-    /// specs
+    /// variables:write, lrps:write, lrps:exec, secrets:write, cluster:write, specs:write, ingress, or roles
+    /// of your specs
     #[arg(long = "role", value_name = "ROLE", value_delimiter = ',', required = true)]
     roles: Vec<String>,
     /// Time until the token expires, in whole seconds [default: never]

@@ -43,6 +43,8 @@ pub enum Operation {
     WriteSecrets,
     /// Running commands in instances.
     ExecInLrps,
+    /// Reading the configuration of the proxy, with the private keys of all sites.
+    Ingress,
 }
 
 /// The role that may read everything.
@@ -52,7 +54,7 @@ pub(super) const OPERATOR: &str = "operator";
 
 impl Operation {
     /// In the order of the documentation.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::ReadRequests,
         Self::Start,
         Self::Stop,
@@ -65,6 +67,7 @@ impl Operation {
         Self::WriteSecrets,
         Self::WriteCluster,
         Self::WriteSpecs,
+        Self::Ingress,
         Self::Administer,
     ];
 
@@ -84,6 +87,7 @@ impl Operation {
             Self::Endpoints => "endpoints",
             Self::WriteSecrets => "secrets:write",
             Self::ExecInLrps => "lrps:exec",
+            Self::Ingress => "ingress",
         }
     }
 
@@ -106,6 +110,7 @@ impl Operation {
             | Self::Administer
             | Self::WriteSecrets
             | Self::ExecInLrps
+            | Self::Ingress
             | Self::Endpoints => None,
         }
     }
@@ -237,7 +242,7 @@ fn of_workers(command: &WorkersCommand) -> Option<Operation> {
 
 /// Whether these are only the roles of monitoring systems and proxies.
 pub(super) fn only_monitor(roles: &[Arc<str>]) -> bool {
-    let monitors = [Operation::Metrics.name(), Operation::Endpoints.name()];
+    let monitors = [Operation::Metrics.name(), Operation::Endpoints.name(), Operation::Ingress.name()];
     !roles.is_empty() && roles.iter().all(|role| monitors.contains(&&**role))
 }
 
@@ -255,6 +260,7 @@ pub fn roles_that_grant(operation: Operation) -> &'static [&'static str] {
         Operation::WriteCluster => &[OPERATOR, "cluster:write"],
         Operation::WriteSecrets => &[OPERATOR, "secrets:write"],
         Operation::WriteSpecs => &["specs:write"],
+        Operation::Ingress => &["ingress"],
     }
 }
 

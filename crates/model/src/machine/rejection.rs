@@ -341,6 +341,8 @@ pub enum Rejection {
     SystemLrpScaled { guid: ProcessGuid },
     #[error("an update cannot add or remove everywhere: remove LRP {guid} first, or choose another name")]
     LrpKindChanged { guid: ProcessGuid },
+    #[error("LRP {guid}: {reason}")]
+    InvalidRoute { guid: ProcessGuid, reason: String },
 }
 
 impl Rejection {

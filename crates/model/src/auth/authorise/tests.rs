@@ -84,24 +84,25 @@ fn roles_grant_the_operations_in_the_table() {
     let columns = Operation::ALL;
     let table = [
         // requests:read, start, stop, read, metrics, endpoints, variables, lrps, exec, secrets, cluster, specs,
-        // admin
-        ("admin", "x x x x x x x x x x x x x"),
-        ("operator", "x x x x x x x x x x x . ."),
-        ("reader", "x x x x x x . . . . . . ."),
-        ("read", "x x x x . x . . . . . . ."),
-        ("metrics", "x x x . x . . . . . . . ."),
-        ("endpoints", "x x x . . x . . . . . . ."),
-        ("variables:write", "x x x . . . x . . . . . ."),
-        ("lrps:write", "x x x . . . . x . . . . ."),
-        ("lrps:exec", "x x x . . . . . x . . . ."),
-        ("secrets:write", "x x x . . . . . . x . . ."),
-        ("cluster:write", "x x x . . . . . . . x . ."),
-        ("specs:write", "x x x . . . . . . . . x ."),
+        // ingress, admin
+        ("admin", "x x x x x x x x x x x x x x"),
+        ("operator", "x x x x x x x x x x x . . ."),
+        ("reader", "x x x x x x . . . . . . . ."),
+        ("read", "x x x x . x . . . . . . . ."),
+        ("metrics", "x x x . x . . . . . . . . ."),
+        ("endpoints", "x x x . . x . . . . . . . ."),
+        ("variables:write", "x x x . . . x . . . . . . ."),
+        ("lrps:write", "x x x . . . . x . . . . . ."),
+        ("lrps:exec", "x x x . . . . . x . . . . ."),
+        ("secrets:write", "x x x . . . . . . x . . . ."),
+        ("cluster:write", "x x x . . . . . . . x . . ."),
+        ("specs:write", "x x x . . . . . . . . x . ."),
+        ("ingress", "x x x . . . . . . . . . x ."),
         // Roles without a meaning outside specs. Two of them have the name of an operation that no role
         // grants.
-        ("requests:start", "x x x . . . . . . . . . ."),
-        ("auth:admin", "x x x . . . . . . . . . ."),
-        ("dba", "x x x . . . . . . . . . ."),
+        ("requests:start", "x x x . . . . . . . . . . ."),
+        ("auth:admin", "x x x . . . . . . . . . . ."),
+        ("dba", "x x x . . . . . . . . . . ."),
     ];
     for (role, row) in table {
         let marks: Vec<&str> = row.split(' ').collect();

@@ -89,10 +89,13 @@ pub enum RestartPolicy {
 pub struct Changeable {
     /// Indices below this number have to run. In a system LRP, it counts the desired indices.
     pub instances: u32,
-    /// By name, each a JSON value as compact text. Capstan reads only `names`: see [`super::endpoints`].
+    /// By name, each a JSON value as compact text. [`super::endpoints`] and [`crate::ingress`] read some.
     pub routes: BTreeMap<Arc<str>, Arc<str>>,
     /// Any text of the owner's, at most 10,240 bytes.
     pub annotation: Arc<str>,
+    /// Set by the cluster: see [`crate::ingress::routes`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub host_ranks: BTreeMap<Arc<str>, u64>,
 }
 
 /// A change by the owner. A field that is `None` stays as it is, and any other is replaced as a whole.
@@ -131,11 +134,12 @@ impl Changeable {
 
     /// The part after a change.
     pub(super) fn updated(&self, update: &Update) -> Self {
-        let Self { instances, routes, annotation } = self;
+        let Self { instances, routes, annotation, host_ranks } = self;
         Self {
             instances: update.instances.unwrap_or(*instances),
             routes: update.routes.as_ref().unwrap_or(routes).clone(),
             annotation: update.annotation.as_ref().unwrap_or(annotation).clone(),
+            host_ranks: host_ranks.clone(),
         }
     }
 }

@@ -59,7 +59,7 @@ impl Desired {
 
     /// The manifest that would create this LRP as it is now.
     pub fn manifest(&self) -> DesiredLrpCreate {
-        let Changeable { instances, routes, annotation } = &self.changeable;
+        let Changeable { instances, routes, annotation, .. } = &self.changeable;
         DesiredLrpCreate {
             process_guid: self.guid.to_string(),
             instances: (*instances).into(),

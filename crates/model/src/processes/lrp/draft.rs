@@ -13,6 +13,7 @@ use super::{
     tag::{ModificationTag, Purpose},
 };
 use crate::{
+    ingress::routes,
     machine::{state::State, versions},
     time::Timestamp,
 };
@@ -38,7 +39,12 @@ impl Draft {
         self.events
     }
 
-    pub(super) fn record(&mut self, event: LrpEvent) {
+    pub(super) fn record(&mut self, mut event: LrpEvent) {
+        if let LrpEvent::DesiredCreated(after) | LrpEvent::DesiredChanged { after, .. } = &mut event
+            && self.allows(versions::V5)
+        {
+            routes::rank(&self.lrps, after);
+        }
         self.lrps.apply_to_copy(&event);
         self.events.push(event);
     }

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     ids::{Incarnation, NodeId},
+    ingress::routes::HostClaims,
     processes::volumes::VolumeName,
     time::Timestamp,
 };
@@ -46,6 +47,7 @@ pub(super) struct Indexes {
     pub(super) addresses: OrdSet<(u32, Presence)>,
     /// Desired LRPs by their volumes.
     pub(super) mounts: OrdSet<(VolumeName, ProcessGuid)>,
+    pub(super) hosts: HostClaims,
     /// The desired system LRPs.
     pub(super) system: OrdSet<ProcessGuid>,
     /// The incarnations with records that take no work: drained, unreachable, restarting or ended ones.
@@ -60,6 +62,7 @@ impl Indexes {
     pub(super) fn add_desired(&mut self, desired: &Desired) {
         let Desired { guid, definition, .. } = desired;
         self.counts.desired_instances += u64::from(desired.instances());
+        self.hosts.add(desired);
         if desired.is_system() {
             self.system.insert(guid.clone());
         }
@@ -72,6 +75,7 @@ impl Indexes {
     pub(super) fn remove_desired(&mut self, desired: &Desired) {
         let Desired { guid, definition, .. } = desired;
         self.counts.desired_instances -= u64::from(desired.instances());
+        self.hosts.remove(desired);
         if desired.is_system() {
             self.system.remove(guid);
         }

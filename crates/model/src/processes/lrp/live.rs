@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     ids::{Incarnation, NodeId},
+    ingress::routes::HostClaims,
     machine::rows::RowSink,
     processes::volumes::VolumeName,
     time::Timestamp,
@@ -86,6 +87,10 @@ impl Lrps {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let guids = self.indexes.down.range::<_, str>((from, Bound::Unbounded));
         guids.filter_map(|(guid, _)| self.desired.get(guid))
+    }
+
+    pub(crate) fn host_claims(&self) -> &HostClaims {
+        &self.indexes.hosts
     }
 
     pub fn desired_len(&self) -> usize {

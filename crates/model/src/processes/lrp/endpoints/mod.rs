@@ -55,8 +55,8 @@ pub struct List {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Instance {
-    net: Arc<NetInfo>,
+pub(crate) struct Instance {
+    pub(crate) net: Arc<NetInfo>,
     node: NodeId,
 }
 
@@ -115,7 +115,7 @@ fn place(list: &List, key: &ActualKey) -> (Arc<str>, ActualKey) {
 
 /// The instance of an index, if callers may use it: the copy that clients see is healthy, has a port, and
 /// does not have to stop.
-fn listed(lrps: &Lrps, key: &ActualKey) -> Option<Instance> {
+pub(crate) fn listed(lrps: &Lrps, key: &ActualKey) -> Option<Instance> {
     let (_, actual) = lrps.group(key).filter(|_| lrps.is_desired(key))?.resolved(None)?;
     let Phase::Running { instance, net, stopping: None } = &actual.phase else { return None };
     let mut net = net.clone();

@@ -115,7 +115,7 @@ fn desired(lrp: usize, routes: usize, instances: u32) -> Arc<Desired> {
     Arc::new(Desired {
         guid: guid(lrp),
         definition: Arc::default(),
-        changeable: Changeable { instances, routes: routes.into_iter().collect(), annotation: "".into() },
+        changeable: Changeable { instances, routes: routes.into_iter().collect(), ..Changeable::default() },
         tag: ModificationTag { epoch: 1, index: 0 },
     })
 }

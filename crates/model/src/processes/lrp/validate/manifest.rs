@@ -77,7 +77,7 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
     faults.none()?;
     let ValidDesired { process_guid, definition, changeable } =
         desired.expect("an LRP without faults has a guid");
-    let Changeable { instances, routes, annotation } = changeable;
+    let Changeable { instances, routes, annotation, .. } = changeable;
     let changeable = Update {
         instances: own.instances.filter(|_| definition.everywhere.is_none()).map(|_| instances),
         routes: Some(routes),

@@ -100,8 +100,12 @@ fn checked(lrp: &DesiredLrpCreate, extras: &Extras, faults: &mut Faults) -> Opti
     {
         faults.downloads(field, action, &lrp.secrets);
     }
-    let changeable =
-        Changeable { instances, routes: compacted(&lrp.routes), annotation: lrp.annotation.convert() };
+    let changeable = Changeable {
+        instances,
+        routes: compacted(&lrp.routes),
+        annotation: lrp.annotation.convert(),
+        ..Changeable::default()
+    };
     Some(ValidDesired { process_guid: process_guid?, definition, changeable })
 }
 

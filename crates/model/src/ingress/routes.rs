@@ -1,0 +1,156 @@
+//! The route table. A host belongs to the domain that named it first, for as long as one of its LRPs names it.
+//!
+//! Diego's API accepts a host of another domain. Such a claim waits behind the earlier ones, with a *rank* that its
+//! LRP stores. Nearly all claims have the rank 0, which is not stored.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_types::short::DEFAULT_DOMAIN;
+use imbl::OrdSet;
+
+pub use super::declared::is_host_name;
+use super::declared::{self, HOSTS, Route, RouteError};
+use crate::{
+    machine::{rejection::Rejection, state::State},
+    processes::lrp::{
+        Lrps, command::Apply, definition::Definition, desired::Desired, endpoints, guid::ProcessGuid,
+    },
+};
+
+/// An index over the desired LRPs.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct HostClaims {
+    /// By host and rank.
+    claims: OrdSet<(Arc<str>, u64, ProcessGuid)>,
+    /// The LRPs that declare a route, even a wrong one.
+    routed: OrdSet<ProcessGuid>,
+}
+
+impl HostClaims {
+    pub(crate) fn add(&mut self, desired: &Desired) {
+        if declared::all(&desired.changeable).next().is_some() {
+            self.routed.insert(desired.guid.clone());
+            self.claims.extend(ranks(desired).map(|(host, rank)| (host, rank, desired.guid.clone())));
+        }
+    }
+
+    pub(crate) fn remove(&mut self, desired: &Desired) {
+        if self.routed.remove(&desired.guid).is_some() {
+            for (host, rank) in ranks(desired) {
+                self.claims.remove(&(host, rank, desired.guid.clone()));
+            }
+        }
+    }
+}
+
+fn ranks(desired: &Desired) -> impl Iterator<Item = (Arc<str>, u64)> {
+    declared::all(&desired.changeable).flatten().map(|route| {
+        let rank = desired.changeable.host_ranks.get(&route.site.host).copied().unwrap_or(0);
+        (route.site.host, rank)
+    })
+}
+
+/// The LRPs that name a host, with their ranks. The domain of the first has it.
+fn claimants<'a>(lrps: &'a Lrps, host: &Arc<str>) -> impl DoubleEndedIterator<Item = (u64, &'a Desired)> {
+    let at = |rank: u64| (host.clone(), rank, ProcessGuid::lowest());
+    let claims = lrps.host_claims().claims.range(at(0)..at(u64::MAX));
+    claims.filter_map(move |(_, rank, guid)| Some((*rank, &**lrps.desired(guid.as_str())?)))
+}
+
+/// Sets the ranks of an LRP that is about to be stored.
+pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<Desired>) {
+    let is_ally = |other: &Desired| other.definition.domain == desired.definition.domain;
+    let before = lrps.desired(desired.guid.as_str()).filter(|before| is_ally(before));
+    let kept: BTreeMap<_, _> = before.into_iter().flat_map(|before| ranks(before)).collect();
+    let rank = |host: &Arc<str>| {
+        let others = || claimants(lrps, host).filter(|(_, other)| other.guid != desired.guid);
+        // Before cluster version 5, a waiting claim got the rank 0 too.
+        let ally =
+            others().enumerate().find(|(place, (rank, other))| is_ally(other) && (*place == 0 || *rank > 0));
+        let shared = ally.map(|(_, (rank, _))| rank);
+        kept.get(host)
+            .copied()
+            .or(shared)
+            .unwrap_or_else(|| others().next_back().map_or(0, |(last, _)| last + 1))
+    };
+    let ranked = ranks(desired).map(|(host, _)| (host.clone(), rank(&host)));
+    let ranked: BTreeMap<_, _> = ranked.filter(|(_, rank)| *rank > 0).collect();
+    if ranked != desired.changeable.host_ranks {
+        Arc::make_mut(desired).changeable.host_ranks = ranked;
+    }
+}
+
+/// All routes, ordered by LRP.
+pub fn all(lrps: &Lrps) -> impl Iterator<Item = (&Desired, Result<Route, RouteError>)> {
+    let routed = lrps.host_claims().routed.iter().filter_map(move |guid| lrps.desired(guid.as_str()));
+    routed.flat_map(move |desired| of(lrps, desired).map(move |route| (&**desired, route)))
+}
+
+pub fn of(lrps: &Lrps, desired: &Desired) -> impl Iterator<Item = Result<Route, RouteError>> {
+    declared::all(&desired.changeable)
+        .map(move |route| admit(lrps, &desired.guid, &desired.definition, route?))
+}
+
+/// The hosts that need a certificate.
+pub fn hosts(state: &State) -> BTreeSet<String> {
+    all(&state.lrps).filter_map(|(_, route)| Some(route.ok()?.site.host.to_string())).collect()
+}
+
+fn admit(
+    lrps: &Lrps,
+    guid: &ProcessGuid,
+    definition: &Definition,
+    route: Route,
+) -> Result<Route, RouteError> {
+    // An LRP that moves to another domain loses its rank.
+    let stays = |other: &Desired| other.guid != *guid || other.definition.domain == definition.domain;
+    let owner = claimants(lrps, &route.site.host).find(|(_, other)| stays(other));
+    if let Some((_, owner)) = owner.filter(|(_, owner)| owner.definition.domain != definition.domain) {
+        let (lrp, domain) = (owner.guid.to_string(), owner.definition.domain.clone());
+        return Err(RouteError::Taken { host: route.site.host, lrp, domain });
+    }
+    let fixed: BTreeSet<u16> =
+        definition.publish.iter().filter(|it| it.is_endpoint()).map(|it| it.port).collect();
+    match route.port {
+        None if definition.ports.is_empty() && fixed.len() != 1 => Err(RouteError::NoPort(route.site)),
+        Some(port) if !definition.ports.contains(&port) && !fixed.contains(&port) => {
+            Err(RouteError::NoSuchPort(route.site, port))
+        }
+        _ => Ok(route),
+    }
+}
+
+/// Refuses a manifest with a wrong entry in `routes.hosts`.
+pub(crate) fn check(lrps: &Lrps, apply: &Apply) -> Result<(), Rejection> {
+    let Apply { guid, definition, changeable, .. } = apply;
+    let check = |route: Result<Route, RouteError>| {
+        let Route { site, .. } = admit(lrps, guid, definition, route?)?;
+        // Unrelated applications have the default domain, so there a second LRP is a mistake.
+        let has_it = |other: &Desired| of(lrps, other).flatten().any(|route| route.site == site);
+        if &*definition.domain != DEFAULT_DOMAIN || lrps.desired(guid.as_str()).is_some_and(|own| has_it(own))
+        {
+            return Ok(());
+        }
+        let other = claimants(lrps, &site.host).find(|(_, other)| has_it(other));
+        other.map_or(Ok(()), |(_, other)| Err(RouteError::Duplicate { site, lrp: other.guid.to_string() }))
+    };
+    let json = changeable.routes.iter().filter_map(|routes| routes.get(HOSTS));
+    let checked: Result<(), RouteError> =
+        json.flat_map(|json| declared::read(HOSTS, json)).try_for_each(check);
+    checked.map_err(|error| Rejection::InvalidRoute { guid: guid.clone(), reason: error.to_string() })
+}
+
+/// `ADDRESS:PORT` of each instance that takes the requests of a route.
+pub fn backends(lrps: &Lrps, guid: &ProcessGuid, route: &Route) -> Vec<String> {
+    let listed = lrps.groups_of(guid).filter_map(|(key, _)| {
+        let net = endpoints::listed(lrps, key)?.net;
+        let port =
+            net.ports.iter().find(|it| route.port.is_none_or(|port| port == it.container_port))?.host_port;
+        let address = &net.address;
+        Some(if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") })
+    });
+    listed.collect()
+}
