@@ -46,6 +46,7 @@ pub use self::{
     },
     openapi::manifest_schema,
     ops::{
+        certificates::{host_certificates, is_certificate_failing},
         requests::create::{build as build_request, generate_request_id},
         status::diagnosis::blob_store,
         volumes::{lost_volumes, stranded_lrps},

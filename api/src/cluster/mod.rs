@@ -6,6 +6,7 @@ pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod bundle;
 pub(crate) mod cells;
+pub(crate) mod certificates;
 pub(crate) mod endpoints;
 pub(crate) mod error;
 pub(crate) mod events;

@@ -66,17 +66,8 @@ pub(crate) async fn put(
     let idempotency = headers::idempotency(head, b"")?;
     for _ in 0..ATTEMPTS_MAX {
         let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-        let key = match view.state().secrets.current_key() {
-            Some(current) => api.parts.secret_keys.get(current).await.ok(),
-            None => None,
-        };
-        // There is no key before the first secret, and after the restore of a backup without keys.
-        let Some(key) = key else {
-            match use_new_key(api, head, view.state()).await {
-                Ok(_) | Err(ApiError::Refused(Rejection::SecretsChanged)) => continue,
-                Err(error) => return Err(error),
-            }
-        };
+        super::certificates::check_own(api, view.state(), &name, value)?;
+        let Some(key) = usable_key(api, head, view.state()).await? else { continue };
         let revision = view.state().secrets.get(name.as_str()).map_or(0, |old| old.revision) + 1;
         let sealed = seal(api, &key, (&name, revision), value);
         match commit(
@@ -133,7 +124,7 @@ pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, A
         let key = &key;
         try_join_all(batch.iter().map(|(name, secret)| async move {
             let sealed =
-                seal(api, key, (name, secret.revision), &api.parts.secret_keys.reveal(state, name).await?);
+                seal(api, key, (name, secret.revision), &api.parts.secret_keys.decrypt(state, name).await?);
             let (name, before) = ((*name).clone(), secret.sealed.clone());
             commit(api, head, SecretsCommand::Reseal { name, before, key: key.id(), sealed }, None).await
         }))
@@ -151,6 +142,24 @@ pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, A
         left: count(all.len() - resealed),
     };
     Ok(at_index(response::json(StatusCode::OK, &rotated), index))
+}
+
+/// The current key; `None` if it had to be replaced, so that the state is out of date.
+pub(super) async fn usable_key(
+    api: &Context,
+    head: &Head<'_>,
+    state: &State,
+) -> Result<Option<Key>, ApiError> {
+    if let Some(current) = state.secrets.current_key()
+        && let Ok(key) = api.parts.secret_keys.get(current).await
+    {
+        return Ok(Some(key));
+    }
+    // There is no key before the first secret, and after the restore of a backup without keys.
+    match use_new_key(api, head, state).await {
+        Ok(_) | Err(ApiError::Refused(Rejection::SecretsChanged)) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 async fn use_new_key(api: &Context, head: &Head<'_>, state: &State) -> Result<Key, ApiError> {

@@ -17,6 +17,7 @@ use capstan_model::{
         build::graph::{CreateCall, Created},
         spec::Specs,
     },
+    secrets::SecretName,
     time::Timestamp,
 };
 use capstan_raft_store::peer::PeerError;
@@ -200,4 +201,9 @@ pub trait LogLines: Send + Sync + 'static {
 pub trait Authorities: Send + Sync + 'static {
     /// Draws a new key. Clients that trust only the `former` authority trust the new one too.
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority;
+
+    /// Checks the chain and the key in an operator's secret for a host. The error is for that operator.
+    fn check_own(&self, _name: &SecretName, _host: &str, _pem: &[u8], _now: Timestamp) -> Result<(), String> {
+        Ok(())
+    }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod cells;
+pub(crate) mod certificates;
 pub(crate) mod events;
 pub(crate) mod instance_output;
 pub(crate) mod job_output;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
+    certificates::{Source, plan},
     machine::state::State,
     processes::lrp::desired::Desired,
     requests::spec::{Sequence, Specs},
@@ -24,6 +25,14 @@ const USERS_MAX: usize = 100;
 
 pub(crate) fn list(state: &State, specs: &Specs) -> SecretList {
     let (mut users, mut outdated) = (users(state, specs), outdated(state));
+    // These do not prevent a removal, which returns them to another issuer.
+    for host in plan::hosts(state) {
+        if let Some(Source::Own { secret, .. }) = plan::source(state, &host) {
+            let of_secret = users.entry(secret).or_default();
+            of_secret.push(format!("host {host}"));
+            of_secret.truncate(USERS_MAX);
+        }
+    }
     let entry =
         |(name, secret): (&SecretName, &std::sync::Arc<capstan_model::secrets::Secret>)| SecretEntry {
             name: name.to_string(),
@@ -32,7 +41,7 @@ pub(crate) fn list(state: &State, specs: &Specs) -> SecretList {
             used_by: users.remove(name).unwrap_or_default(),
             outdated: outdated.remove(name).unwrap_or_default(),
         };
-    SecretList { secrets: state.secrets.iter().map(entry).collect() }
+    SecretList { secrets: state.secrets.iter().filter(|(name, _)| !name.is_managed()).map(entry).collect() }
 }
 
 /// The users of each secret, such as `request migrate`.

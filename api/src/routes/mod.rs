@@ -24,6 +24,7 @@ macro_rules! serve {
     };
 }
 
+mod certificates;
 mod cluster;
 mod endpoints;
 mod exec;
@@ -135,9 +136,10 @@ const fn json<T: JsonSchema>() -> Content {
 }
 
 /// The rows of all APIs.
-const APIS: [&[Route]; 8] = [
+const APIS: &[&[Route]] = &[
     cluster::ROUTES,
     pipelines::ROUTES,
+    certificates::ROUTES,
     updates::ROUTES,
     volumes::ROUTES,
     exec::ROUTES,
@@ -148,7 +150,7 @@ const APIS: [&[Route]; 8] = [
 
 /// The calls for programs.
 pub fn routes() -> impl Iterator<Item = &'static Route> {
-    APIS.into_iter().flatten()
+    APIS.iter().copied().flatten()
 }
 
 /// All rows of the table.

@@ -18,6 +18,7 @@ The last column is the value of the label `operation` in the [metrics](metrics.m
 const TITLES: [&str; APIS.len() + 1] = [
     "The cluster",
     "Steps, triggers and secrets",
+    "Certificates of the ingress",
     "Versions of processes",
     "Volumes",
     "Commands in instances",
@@ -30,7 +31,7 @@ const TITLES: [&str; APIS.len() + 1] = [
 #[test]
 fn the_reference_of_routes_is_current() {
     let mut page = HEAD.to_owned();
-    for (title, routes) in TITLES.into_iter().zip(APIS.into_iter().chain([ui::ROUTES])) {
+    for (title, routes) in TITLES.into_iter().zip(APIS.iter().copied().chain([ui::ROUTES])) {
         write!(
             page,
             "\n## {title}\n\n| call | purpose | needs | largest body | counted as |\n|---|---|---|---|---|\n"

@@ -43,6 +43,9 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::Build(_)
             | InputError::CreateTimeout { .. }
             | InputError::NoSuchVariable { .. }
+            | InputError::NoSuchHost { .. }
+            | InputError::NoInternalCa
+            | InputError::NoSuchChallenge
             | InputError::NoSuchSpecs { .. }
             | InputError::SpecsUnusable { .. }
             | InputError::NoSuchNode { .. }

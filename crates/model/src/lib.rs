@@ -10,7 +10,7 @@
 //! | [`requests`] | specs, steps, triggers, and live and finished requests |
 //! | [`processes`] | LRPs, tasks and volumes |
 //! | [`placement`] | the auction, and the work of each machine |
-//! | [`auth`], [`blobs`], [`secrets`], [`variables`] | further parts of State |
+//! | [`auth`], [`blobs`], [`certificates`], [`secrets`], [`variables`] | further parts of State |
 //! | [`history`] | public events, read from rows |
 //!
 //! Each part of State has its handlers, its `evolve` and its rows in one place.
@@ -95,6 +95,7 @@ macro_rules! failpoint {
 
 pub mod auth;
 pub mod blobs;
+pub mod certificates;
 pub mod cluster;
 pub mod history;
 pub mod ingress;

@@ -116,6 +116,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::Adoption(_)
         | Command::SetImpaired { .. }
         | Command::Secrets(_)
+        | Command::Certificates(_)
         | Command::Trigger(_)
         | Command::Volume(_)
         | Command::Workers(_)

@@ -15,7 +15,7 @@ use capstan_raft_store::{
 use super::alarm::Alarm;
 use crate::{
     actors::callbacks::Callbacks,
-    net::{blobs::BlobStore, gateway::Roster},
+    net::{blobs::BlobStore, gateway::Roster, tls::issuer::Issuer},
     work::{cell::CellTools, executor::Executor, jobs::JobTypes},
 };
 
@@ -39,6 +39,8 @@ pub struct Tools {
     /// `None` if this node is not a cell.
     pub cell: Option<CellTools>,
     pub callbacks: Arc<dyn Callbacks>,
+    /// For the certificates of the ingress.
+    pub issuer: Arc<dyn Issuer>,
     /// For new ids.
     pub entropy: Arc<dyn Entropy>,
     /// Silence after which a node's requests go to other nodes; see `Timing::owner_lost_after`.

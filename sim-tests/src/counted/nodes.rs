@@ -139,6 +139,7 @@ fn tools(parts: &Parts, jobs: &JobTypes) -> Tools {
         clock: Arc::clone(&parts.clock),
         cell: None,
         callbacks: Arc::new(HttpCallbacks::default()),
+        issuer: Arc::new(capstan_node::net::tls::issuer::RealIssuer::default()),
         entropy: Arc::clone(&parts.entropy),
         owner_lost_after: timing.owner_lost_after,
         kill: timing.kill,

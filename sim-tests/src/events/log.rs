@@ -201,6 +201,7 @@ impl EventLog {
                 ("trigger", "trigger_missed", json!({ "trigger": &**name, "count": missed.count }))
             }
             Event::Secrets(_)
+            | Event::Certificate(_)
             | Event::Trigger(_)
             | Event::Volume(_)
             | Event::Blob(_)

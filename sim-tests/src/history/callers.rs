@@ -9,6 +9,7 @@ use capstan_model::{
         sign_in::{CHILDREN_MAX, CODE_MAX, CreateCode, OpenSession, SESSION_MAX},
         token::TokenId,
     },
+    certificates::CertificateCommand,
     cluster::{members::MembersCommand, workers::WorkersCommand},
     machine::{
         command::Command,
@@ -314,6 +315,10 @@ fn right(command: &Command) -> Option<&'static str> {
         Command::StopRequest(_) | Command::PauseRequest(_) | Command::ResumeRequest(_) => "requests:stop",
         Command::PushSpecs(_) | Command::RevertSpecs(_) => "specs:write",
         Command::Secrets(_) => "secrets:write",
+        Command::Certificates(command) if matches!(**command, CertificateCommand::Retry { .. }) => {
+            "lrps:write"
+        }
+        Command::Certificates(_) => "auth:admin",
         Command::Trigger(command) if !matches!(command, TriggerCommand::Declare { .. }) => "requests:start",
         Command::Lrp(
             LrpCommand::Desire(_)

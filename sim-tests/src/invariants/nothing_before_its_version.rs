@@ -50,6 +50,8 @@ const LATER_TABLES: &[(Table, u32)] = &[
     (Table::Labels, V4),
     (Table::Host, V4),
     (Table::Blob, V5),
+    (Table::Ingress, V5),
+    (Table::Certificate, V5),
 ];
 
 /// A cluster begins at the first version. Its version changes only in an entry without commands, and no
@@ -147,6 +149,7 @@ fn since(command: &Command) -> u32 {
         Command::ReportBudget { .. } | Command::StartChild(_) | Command::Secrets(_) | Command::Trigger(_) => {
             V4
         }
+        Command::Certificates(_) => V5,
         Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => V4,
         Command::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => V5,
         Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => V4,

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_invariants::claims::Claims;
 use capstan_model::{
+    certificates::CertificateEvent,
     machine::{encoding, event::Event, rows::RowChange},
     requests::event::WorkflowEvent,
     secrets::{Key, KeyId, SecretsEvent},
@@ -63,7 +64,9 @@ impl SecretsStaySecret {
         for event in &committed.events {
             match event {
                 Event::Workflow(event) => self.note_use(committed.index, event),
-                Event::Secrets(event) => self.change(committed.index, event)?,
+                Event::Secrets(event) | Event::Certificate(CertificateEvent::Secret(event)) => {
+                    self.change(committed.index, event)?;
+                }
                 _ => {}
             }
         }

@@ -208,6 +208,7 @@ impl NodeParts {
             blobs: blobs.clone(),
             clock: Arc::clone(&self.clock) as _,
             cell: Some(cell),
+            issuer: Arc::new(capstan_node::net::tls::issuer::RealIssuer::default()),
             callbacks: Arc::new(Owners { entropy: Arc::clone(&entropy) }),
             entropy: Arc::clone(&entropy) as _,
             owner_lost_after: self.ground.timing.owner_lost_after,

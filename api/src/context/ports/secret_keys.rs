@@ -14,6 +14,8 @@ use crate::http::error::SecretError;
 pub enum KeyError {
     #[error("no member that responds has key {0}")]
     Missing(KeyId),
+    #[error("no member has key {0}")]
+    Lost(KeyId),
     #[error("node {node} cannot store its keys: {error}")]
     NotStored { node: NodeId, error: std::io::Error },
     #[error("only {count} of {voters} voters could store a new key")]
@@ -51,7 +53,18 @@ impl dyn SecretKeys {
     /// # Errors
     /// See [`SecretError`].
     pub async fn reveal(&self, state: &State, name: &SecretName) -> Result<Vec<u8>, SecretError> {
-        let secret = state.secrets.get(name.as_str()).ok_or_else(|| SecretError::Missing(name.clone()))?;
+        if name.is_managed() {
+            return Err(SecretError::Missing(name.clone()));
+        }
+        self.decrypt(state, name).await
+    }
+
+    /// As `reveal`, and also for managed secrets.
+    ///
+    /// # Errors
+    /// See [`SecretError`].
+    pub async fn decrypt(&self, state: &State, name: &SecretName) -> Result<Vec<u8>, SecretError> {
+        let secret = state.secrets.stored(name).ok_or_else(|| SecretError::Missing(name.clone()))?;
         let key = self.get(secret.key).await?;
         key.open(name, secret).ok_or_else(|| SecretError::Damaged(name.clone()))
     }

@@ -67,6 +67,12 @@ pub(crate) enum InputError {
     CreateTimeout { wait_max: Duration },
     #[error("there is no variable {name}")]
     NoSuchVariable { name: String },
+    #[error("the ingress does not serve the host {}: capstan ingress ls lists its hosts", quoted(.host))]
+    NoSuchHost { host: String },
+    #[error("there is no internal CA yet: capstan ingress enable creates it")]
+    NoInternalCa,
+    #[error("there is no such challenge")]
+    NoSuchChallenge,
     #[error("there is no version {version} of the request specs: {reason}")]
     NoSuchSpecs {
         /// As sent.

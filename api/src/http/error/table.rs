@@ -122,6 +122,9 @@ impl ApiError {
                 InputError::NoSuchCode => (S::NOT_FOUND, "no_such_code"),
                 InputError::NoSession => (S::CONFLICT, "no_session"),
                 InputError::HookRefused => UNAUTHENTICATED,
+                InputError::NoSuchHost { .. } => (S::NOT_FOUND, "no_such_host"),
+                InputError::NoInternalCa => (S::NOT_FOUND, "no_internal_ca"),
+                InputError::NoSuchChallenge => (S::NOT_FOUND, "no_such_challenge"),
                 InputError::SecretInUse { .. } => (S::CONFLICT, "secret_in_use"),
                 InputError::SecretMissing { .. } => (S::BAD_REQUEST, "secret_missing"),
                 InputError::Workflow(e) => match e {

@@ -18,7 +18,11 @@ use capstan_types::{
 
 use crate::{
     context::Context,
-    ops::{lrps::shapes::placement_error, volumes},
+    ops::{
+        certificates::{host_certificates, is_certificate_failing},
+        lrps::shapes::placement_error,
+        volumes,
+    },
 };
 
 /// A request that has waited for less time may just be moving to another node.
@@ -27,6 +31,8 @@ const WAITS_MIN: Duration = Duration::from_secs(60);
 const VOTERS_MIN: usize = 3;
 /// The most requests, instances, LRPs, volumes or schedules that are counted.
 const COUNTED_MAX: usize = 1_000;
+/// Each is a finding of its own.
+const CERTIFICATES_NAMED: usize = 10;
 
 pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
     let cluster = &api.parts.cluster;
@@ -57,6 +63,11 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
                 .map(|(name, volume)| (name, format!("it was on {}", cell_id(volume.node)))),
         ),
         missed_schedules: counted(state.triggers.missing().map(|(name, missed)| (name, &missed.reason))),
+        failing_certificates: host_certificates(state)
+            .into_iter()
+            .filter(|certificate| is_certificate_failing(certificate, api.parts.clock.wall()))
+            .take(CERTIFICATES_NAMED)
+            .collect(),
         unmatched_requests: counted(unmatched.into_iter()),
         servers_max: Some(SERVERS_MAX as u64),
         blobs: (state.blobs.count() > 0).then(|| blob_store(state, &cluster.status().voters)),

@@ -6,6 +6,7 @@ mod artifacts;
 mod auth;
 mod backup;
 mod call;
+mod certificates;
 mod cluster;
 mod connect;
 mod endpoints;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AuthCommand, acl::AclOperation};
 use crate::{
+    certificates::CertificateCommand,
     cluster::{members::MembersCommand, workers::WorkersCommand},
     machine::command::Command,
     processes::{lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand},
@@ -135,6 +136,11 @@ impl Operation {
             Command::Workers(command) => return of_workers(command),
             Command::Release => Self::Administer,
             Command::Secrets(_) => Self::WriteSecrets,
+            Command::Certificates(command) => match **command {
+                CertificateCommand::Configure { .. } => Self::Administer,
+                CertificateCommand::Retry { .. } => Self::WriteLrps,
+                _ => return None,
+            },
             Command::Trigger(
                 TriggerCommand::Fire(_) | TriggerCommand::Pause { .. } | TriggerCommand::Resume { .. },
             ) => Self::Start,

@@ -3,6 +3,7 @@
 use super::AuthCommand;
 use crate::{
     auth::PolicyChange,
+    certificates::CertificateCommand,
     cluster::{
         labels::MachineNames,
         members::{MembersCommand, Role},
@@ -46,6 +47,12 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::Members(command) => of_members(command, names),
         Command::Workers(command) => of_workers(command, names),
         Command::Release => "released the cluster".to_owned(),
+        Command::Certificates(command) => match &**command {
+            CertificateCommand::Configure { config: Some(_), .. } => "configured the ingress".to_owned(),
+            CertificateCommand::Configure { config: None, .. } => "disabled the ingress".to_owned(),
+            CertificateCommand::Retry { host } => format!("retried the certificate of {host}"),
+            _ => String::new(),
+        },
         Command::Secrets(SecretsCommand::Put { name, .. }) => format!("set secret {name}"),
         Command::Secrets(SecretsCommand::Delete { name }) => format!("removed secret {name}"),
         Command::Secrets(SecretsCommand::UseKey { key, .. }) => format!("made key {key} the key of secrets"),

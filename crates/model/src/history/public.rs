@@ -219,6 +219,7 @@ impl PublicEvent {
             Event::Secrets(SecretsEvent::Deleted { name }) => Self::Secret(SecretNews { name: name.clone(), revision: None }),
             Event::Lrp(_)
             | Event::Trigger(_)
+            | Event::Certificate(_)
             | Event::Secrets(_)
             | Event::Volume(_)
 | Event::Blob(_)

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     blobs::BlobCommand,
+    certificates::CertificateCommand,
     cluster::{labels::MachineNames, workers::WorkersCommand},
     ids::{NodeId, RequestId},
     machine::{command::Command, event::Event, rejection::Rejection, rows::Table, state::State, versions},
@@ -237,6 +238,9 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
     match command {
         Command::PutVariable { name, value, .. } => {
             state.variables.get(name).is_none_or(|old| old.value.len() < value.len())
+        }
+        Command::Certificates(command) => {
+            matches!(&**command, CertificateCommand::Begin { host, .. } if state.certificates.issued(host).is_none())
         }
         Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
         // A blob outlives its request.

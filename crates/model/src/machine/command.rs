@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     auth::{AuthCommand, Author},
     blobs::BlobCommand,
+    certificates::CertificateCommand,
     cluster::{
         members::{KeyHash, MembersCommand, Raise},
         settings::Setting,
@@ -158,6 +159,7 @@ pub enum Command {
     },
     Blobs(BlobCommand),
     Adoption(AdoptionCommand),
+    Certificates(Box<CertificateCommand>),
 }
 
 /// A condition that a variable must meet for a write.
@@ -386,6 +388,7 @@ impl Command {
             | Self::PushSpecs(_)
             | Self::RevertSpecs(_)
             | Self::Secrets(_)
+            | Self::Certificates(_)
             | Self::Release => false,
             Self::Trigger(command) => command.has_natural_key(),
             Self::Volume(command) => command.is_report(),
@@ -443,6 +446,7 @@ impl Command {
             Self::Members(command) => command.since(),
             Self::Blobs(_) => versions::V5,
             Self::Release => versions::MEMBERS,
+            Self::Certificates(_) => versions::V5,
             Self::Trigger(command) => command.since(),
             Self::ReportBudget { .. }
             | Self::StartChild(_)

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::{
     auth::AuthEvent,
     blobs::BlobEvent,
+    certificates::CertificateEvent,
     cluster::{
         Cluster, labels::Labels, members::MembersEvent, new_cluster::Unreleased, settings::Setting,
         workers::Worker,
@@ -111,6 +112,7 @@ pub enum Event {
         at: Timestamp,
     },
     Secrets(SecretsEvent),
+    Certificate(CertificateEvent),
     Trigger(TriggerEvent),
     Volume(VolumeEvent),
     Blob(BlobEvent),

@@ -54,6 +54,10 @@ fn check_content(state: &State) -> Result<(), Violation> {
     spec_store::check(state)
         .map_err(|found| violation("versions of specs agree with their texts and their requests", found))?;
     state.secrets.check().map_err(|found| violation("members keep the key of each secret", found))?;
+    state
+        .certificates
+        .check(&state.secrets)
+        .map_err(|found| violation("each certificate has its secret", found))?;
     volumes::check(state).map_err(|found| violation("pinned work is on its cell", found))?;
     task::check(&state.tasks).map_err(|found| violation("tasks agree with their indexes", found))?;
     auth::check(&state.auth).map_err(|found| violation("tokens and policy keep their bounds", found))?;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     auth::Auth,
     blobs::Blobs,
+    certificates::Certificates,
     cluster::{
         self, Cluster,
         labels::LabelTable,
@@ -79,6 +80,7 @@ pub struct State {
     /// The members, invitations and the certificate authority.
     pub members: Members,
     pub secrets: Secrets,
+    pub certificates: Certificates,
     pub triggers: Triggers,
     pub volumes: Volumes,
     pub blobs: Blobs,
@@ -323,6 +325,7 @@ impl State {
                 self.members.load_row(table, key, value)?;
             }
             Table::Secret | Table::SecretKeys => self.secrets.load_row(table, key, value)?,
+            Table::Ingress | Table::Certificate => self.certificates.load_row(table, key, value)?,
             Table::Triggers | Table::Trigger | Table::PendingTrigger => {
                 self.triggers.load_row(table, key, value)?;
             }
@@ -389,6 +392,7 @@ impl State {
                 }
             }
             Event::Secrets(event) => self.secrets.evolve(event, sink),
+            Event::Certificate(event) => self.certificates.evolve(event, &mut self.secrets, sink),
             Event::Trigger(event) => self.triggers.evolve(event, sink),
             Event::Blob(event) => self.blobs.evolve(event, sink),
             Event::Volume(event) => self.volumes.evolve(event, sink),
@@ -439,6 +443,7 @@ impl State {
         self.specs.dump(sink);
         self.members.dump(sink);
         self.secrets.dump(sink);
+        self.certificates.dump(sink);
         self.triggers.dump(sink);
         self.volumes.dump(sink);
         self.blobs.dump(sink);

@@ -99,7 +99,7 @@ pub(crate) fn handle(
         }
         SecretsCommand::Reseal { name, before, key, sealed } => {
             check_sealed(secrets, name, *key, sealed)?;
-            secrets.get(name.as_str()).filter(|old| old.sealed == *before).map(|old| {
+            secrets.stored(name).filter(|old| old.sealed == *before).map(|old| {
                 let secret = Arc::new(Secret { key: *key, sealed: sealed.clone(), ..(**old).clone() });
                 SecretsEvent::Resealed { name: name.clone(), secret }
             })
@@ -117,7 +117,12 @@ pub(crate) fn handle(
     })
 }
 
-fn check_sealed(secrets: &Secrets, name: &SecretName, key: KeyId, sealed: &[u8]) -> Result<(), Rejection> {
+pub(crate) fn check_sealed(
+    secrets: &Secrets,
+    name: &SecretName,
+    key: KeyId,
+    sealed: &[u8],
+) -> Result<(), Rejection> {
     if secrets.current_key() != Some(key) && !mutant!("sealed-with-dropped-key") {
         sometimes!("a secret was sealed with a key that is no longer current");
         return Err(Rejection::SecretsChanged);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::handle::handle;
+pub(crate) use self::handle::{check_sealed, handle};
 pub use self::{
     handle::{SecretsCommand, SecretsEvent},
     key::{Key, KeyId},
@@ -37,6 +37,9 @@ pub const SECRETS_MAX: usize = 10_000;
 pub const SECRETS_USED_MAX: usize = 64;
 /// Nodes keep a key for this time after its last use, for backups that were begun before.
 pub const RETIRED_KEY_KEPT: Duration = Duration::from_secs(24 * 3_600);
+
+/// Begins the names of managed secrets. Those of users have no colon.
+const MANAGED: &str = "ingress:";
 
 /// Such as `shop/db`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -88,11 +91,17 @@ pub struct Secrets {
 }
 
 impl Secrets {
+    /// A secret of a user.
     pub fn get(&self, name: &str) -> Option<&Arc<Secret>> {
+        self.by_name.get(name).filter(|_| !name.starts_with(MANAGED))
+    }
+
+    /// Also a managed secret.
+    pub fn stored(&self, name: &SecretName) -> Option<&Arc<Secret>> {
         self.by_name.get(name)
     }
 
-    /// By name.
+    /// By name, with the managed ones.
     pub fn iter(&self) -> impl Iterator<Item = (&SecretName, &Arc<Secret>)> {
         self.by_name.iter()
     }
@@ -147,7 +156,9 @@ impl Secrets {
             self.keys = Some(rows::decode(key, value)?);
             return Ok(());
         }
-        let name = str::from_utf8(KeyReader::new(key).rest()).ok().and_then(|name| name.parse().ok());
+        let name = str::from_utf8(KeyReader::new(key).rest())
+            .ok()
+            .and_then(|name| Arc::<str>::from(name).try_into().ok());
         self.by_name.insert(name.ok_or_else(|| LoadError::unknown_key(key))?, rows::decode(key, value)?);
         Ok(())
     }
@@ -187,25 +198,26 @@ impl SecretRefs {
 impl SecretName {
     pub const LEN_MAX: usize = 256;
 
+    pub(crate) fn managed(name: &str) -> Self {
+        Self(format!("{MANAGED}{name}").into())
+    }
+
+    /// Whether it is one of [`crate::certificates`], which no caller and no process can use.
+    pub fn is_managed(&self) -> bool {
+        self.0.starts_with(MANAGED)
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
+/// Reads a stored name. Those from users are parsed.
 impl TryFrom<Arc<str>> for SecretName {
     type Error = InvalidId;
 
     fn try_from(text: Arc<str>) -> Result<Self, InvalidId> {
-        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-        let is_part = |part: &str| !matches!(part, "" | "." | "..") && part.bytes().all(is_legal);
-        // `rotate` is a route beside the names.
-        if text.len() <= Self::LEN_MAX && text.split('/').all(is_part) && &*text != "rotate" {
-            return Ok(Self(text));
-        }
-        Err(crate::ids::invalid(
-            &text,
-            "a secret name such as shop/db: up to 256 characters of A-Z a-z 0-9 . _ - and / between them, not rotate",
-        ))
+        if text.starts_with(MANAGED) { Ok(Self(text)) } else { text.parse() }
     }
 }
 
@@ -213,7 +225,16 @@ impl FromStr for SecretName {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        Arc::<str>::from(text).try_into()
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        let is_part = |part: &str| !matches!(part, "" | "." | "..") && part.bytes().all(is_legal);
+        // `rotate` is a route beside the names.
+        if text.len() <= Self::LEN_MAX && text.split('/').all(is_part) && text != "rotate" {
+            return Ok(Self(text.into()));
+        }
+        Err(crate::ids::invalid(
+            text,
+            "a secret name such as shop/db: up to 256 characters of A-Z a-z 0-9 . _ - and / between them, not rotate",
+        ))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::WorkerHealth;
+use super::{HostCertificate, WorkerHealth};
 use crate::{doctor::Problem, spin_cycle::UtcTime};
 
 /// What the responding node knows about itself, its machine, and work that waits.
@@ -67,6 +67,9 @@ pub struct Diagnosis {
     /// Requests with jobs that wait because no available machine matches; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unmatched_requests: Option<Waiting>,
+    /// The first hosts of the ingress that get no certificate, or whose own one expires; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failing_certificates: Vec<HostCertificate>,
     /// The problems of workers; absent except on the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workers: Option<WorkerHealth>,

@@ -4,6 +4,7 @@ mod artifacts;
 mod auth;
 mod causes;
 mod cells;
+mod certificates;
 mod course;
 mod diagnosis;
 mod endpoints;
@@ -36,6 +37,7 @@ pub use auth::{
 };
 pub use causes::{CrashCause, PlacementError, PlacementErrorKind, UpdateFailure};
 pub use cells::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited};
+pub use certificates::{CertificateIssuer, HostCertificate, IngressConfig};
 pub use course::Course;
 pub use diagnosis::{
     AlarmStatus, BackupStatus, BlobStoreStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode,

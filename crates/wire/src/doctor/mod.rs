@@ -8,11 +8,12 @@
 //! * `members`: the leader, the voters and silent nodes. `machines`: clocks, disks and software.
 //! * `access`: encryption and authentication. `work`: backups, and work that waits.
 //! * `containers`: images, volumes and pins. `workers`: their heartbeats, and the limit of servers.
-//! * `alarms`: what nodes report themselves. `blobs`: the blob store.
+//! * `alarms`: what nodes report themselves. `blobs`: the blob store. `certificates`: those of the ingress.
 
 mod access;
 mod alarms;
 mod blobs;
+mod certificates;
 mod containers;
 mod machines;
 mod members;
@@ -65,7 +66,7 @@ pub enum Problem {
     VersionBlocked,
     /// Other machines call without encryption.
     PlainHttp,
-    /// An operator's certificate expires soon.
+    /// An operator's certificate expires soon, or a host of the ingress gets none.
     CertificateExpires,
     /// Calls need no token, although other machines can reach the nodes.
     AuthOff,
@@ -214,6 +215,7 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     let mut found: Vec<Finding> = all.into_iter().flat_map(|find| find(&seen)).collect();
     found.extend(alarms::unexplained(&seen, &found));
     // These share their codes with alarms, but explain none.
+    found.extend(certificates::find(&seen));
     found.extend(blobs::find(&seen));
     found
 }

@@ -3,6 +3,7 @@
 //! If one of them proposes a change after that, apply or the log refuses it.
 
 pub mod auctioneer;
+mod certifier;
 pub mod converger;
 mod expirer;
 pub mod liveness;
@@ -33,6 +34,7 @@ struct LeaderActors {
     converger: Addr<Converger>,
     placer: JoinHandle<()>,
     expirer: JoinHandle<()>,
+    certifier: JoinHandle<()>,
     resolver: Addr<Resolver>,
     scheduler: Addr<Scheduler>,
     steward: Addr<Steward>,
@@ -48,6 +50,7 @@ impl LeaderActors {
             converger: Converger::new(tools.clone(), changes.clone()).start(),
             placer: actix::spawn(placer::run(tools.clone())),
             expirer: actix::spawn(expirer::run(tools.clone())),
+            certifier: actix::spawn(certifier::run(tools.clone())),
             resolver: Resolver::new(tools.clone(), changes.clone()).start(),
             scheduler: Scheduler::new(tools.clone()).start(),
             steward: Steward::new(term, tools.clone()).start(),
@@ -61,6 +64,7 @@ impl LeaderActors {
         self.converger.do_send(ConvergerMessage::TermEnded);
         self.placer.abort();
         self.expirer.abort();
+        self.certifier.abort();
         self.resolver.do_send(ResolverMessage::TermEnded);
         self.scheduler.do_send(scheduler::TermEnded);
         self.steward.do_send(StewardMessage::TermEnded);

@@ -166,11 +166,15 @@ impl SecretKeys for Keyring {
             if let Some(key) = ring.own(id) {
                 return Ok(key);
             }
-            let mut found = ring
-                .call_others(&GET_KEY, &id)
-                .filter_map(|(_, key)| ready(key.filter(|key| key.id() == id)));
-            let key = found.next().await.ok_or(KeyError::Missing(id))?;
-            ring.store(key.clone()).await.map(|()| key)
+            let members = ring.0.cluster.view().state().members.present().count();
+            let (mut replies, mut lacking) = (ring.call_others(&GET_KEY, &id), 1);
+            while let Some((_, key)) = replies.next().await {
+                if let Some(key) = key.filter(|key| key.id() == id) {
+                    return ring.store(key.clone()).await.map(|()| key);
+                }
+                lacking += 1;
+            }
+            Err(if lacking == members { KeyError::Lost(id) } else { KeyError::Missing(id) })
         }
         .boxed()
     }

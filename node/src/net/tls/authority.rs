@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use capstan_api::ports::Authorities;
-use capstan_model::{cluster::members::Authority, time::Timestamp};
+use capstan_model::{cluster::members::Authority, secrets::SecretName, time::Timestamp};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SerialNumber, date_time_ymd,
@@ -47,6 +47,10 @@ impl Authorities for RealAuthorities {
             former: former.map(|former| (former.certificate.clone(), now.after(FORMER_LISTED))),
             signed_by_former,
         }
+    }
+
+    fn check_own(&self, name: &SecretName, host: &str, pem: &[u8], now: Timestamp) -> Result<(), String> {
+        super::issuer::check(&format!("secret {name}"), host, pem, now).map(drop)
     }
 }
 

@@ -4,6 +4,7 @@
 
 pub mod authority;
 pub mod http;
+pub mod issuer;
 mod key;
 
 pub use self::key::NodeKey;

@@ -2,16 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use capstan_api::{blob_store, lost_volumes, metrics::Metric, ports::NodeHealth, stranded_lrps};
+use capstan_api::{
+    blob_store, host_certificates, is_certificate_failing, lost_volumes, metrics::Metric, ports::NodeHealth,
+    stranded_lrps,
+};
 use capstan_client::cluster::WorkerHealth;
 use capstan_model::{
     cluster::members::SERVERS_MAX,
     machine::{budget::Part, state::State},
     requests::request::RequestState,
 };
-use capstan_raft_store::handle::{ClusterHandle, RaftStatus, Role};
+use capstan_raft_store::{
+    handle::{ClusterHandle, RaftStatus, Role},
+    ports::Clock,
+};
 
-use crate::server::health::Health;
+use crate::{os::clock::SystemClock, server::health::Health};
 
 const VERSION: Metric = Metric::gauge("capstan_cluster_version", &[], "Version of the cluster");
 const HELD: Metric =
@@ -34,6 +40,16 @@ const STRANDED: Metric = Metric::gauge(
     "capstan_lrps_stranded",
     &[],
     "LRPs that are pinned to a cell that is unreachable, lost or drained",
+);
+const CERTIFICATES_FAILING: Metric = Metric::gauge(
+    "capstan_ingress_certificates_failing",
+    &[],
+    "Hosts that get no certificate, or whose own one expires within 14 days",
+);
+const CERTIFICATE_EXPIRES: Metric = Metric::gauge(
+    "capstan_ingress_certificate_expires_seconds",
+    &[],
+    "Unix time at which the first certificate of a host expires; 0 without any",
 );
 const LOST_VOLUMES: Metric = Metric::gauge("capstan_volumes_lost", &[], "Volumes whose node was removed");
 const BLOBS: Metric =
@@ -73,6 +89,8 @@ pub(super) const OF_CLUSTER: &[Metric] = &[
     WAITING,
     MISSED,
     STRANDED,
+    CERTIFICATES_FAILING,
+    CERTIFICATE_EXPIRES,
     LOST_VOLUMES,
     BLOBS,
     BLOB_BYTES,
@@ -190,6 +208,11 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     WAITING.as_gauge(&[]).set(unowned.filter(|live| live.may_begin()).count() as f64);
     MISSED.as_gauge(&[]).set(state.triggers.missing().count() as f64);
     STRANDED.as_gauge(&[]).set(stranded_lrps(state).len() as f64);
+    let (certificates, now) = (host_certificates(state), SystemClock.wall());
+    let failing = certificates.iter().filter(|certificate| is_certificate_failing(certificate, now));
+    CERTIFICATES_FAILING.as_gauge(&[]).set(failing.count() as f64);
+    let first_end = certificates.iter().filter_map(|certificate| certificate.expires_at).min();
+    CERTIFICATE_EXPIRES.as_gauge(&[]).set(first_end.map_or(0.0, |end| end.unix_nanos() as f64 / 1e9));
     LOST_VOLUMES.as_gauge(&[]).set(lost_volumes(state).count() as f64);
     let blobs = blob_store(state, &raft.voters);
     let enough = blobs.count - blobs.underreplicated - blobs.lost;

@@ -185,6 +185,7 @@ fn tools(
         clock: Arc::new(SystemClock),
         cell,
         callbacks: Arc::new(HttpCallbacks::default()),
+        issuer: Arc::new(tls::issuer::RealIssuer::default()),
         entropy: Arc::new(SystemEntropy),
         owner_lost_after: config.timing.owner_lost_after,
         kill: config.timing.kill,

@@ -15,7 +15,7 @@ mod once;
 mod panics;
 
 use crate::{
-    auth, blobs,
+    auth, blobs, certificates,
     cluster::{self, members, new_cluster, nodes, settings, workers},
     history,
     ids::CommandId,
@@ -126,6 +126,10 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
             secrets::handle(&state.secrets, at, command)
                 .map(|event| event.map(Event::Secrets).into_iter().collect()),
         ),
+        Command::Certificates(command) => done(
+            certificates::handle(state, at, command)
+                .map(|events| events.into_iter().map(Event::Certificate).collect()),
+        ),
         Command::Trigger(command) => triggers::handle(state, at, command),
         Command::Blobs(command) => done(
             blobs::handle(state, at, command).map(|events| events.into_iter().map(Event::Blob).collect()),
@@ -205,6 +209,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         | Event::VersionRaised { .. }
         | Event::Members(_)
         | Event::Secrets(_)
+        | Event::Certificate(_)
         | Event::Trigger(_)
         | Event::Volume(_)
         | Event::Blob(_)

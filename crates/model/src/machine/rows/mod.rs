@@ -125,6 +125,10 @@ pub enum Table {
     Labels = 0x3d,
     /// By SHA-256, size: the users and the holders of a blob.
     Blob = 0x3e,
+    /// One row: the configuration and the public keys of the ingress.
+    Ingress = 0x40,
+    /// By host: its certificate, and the attempts to get one.
+    Certificate = 0x41,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -169,7 +173,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 68] = [
+    const ALL: [Self; 70] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -219,6 +223,8 @@ impl Table {
         Self::Volume,
         Self::Labels,
         Self::Blob,
+        Self::Ingress,
+        Self::Certificate,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

@@ -17,7 +17,7 @@ struct Element<'a> {
 }
 
 /// The time after which clients refuse the certificate; `None` if it is malformed.
-pub(super) fn of(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
+pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
     let mut rest: &[u8] = certificate;
     let mut certificate = sequence(&mut rest)?;
     let mut signed = sequence(&mut certificate)?;

@@ -138,18 +138,44 @@ impl OwnCertificate {
     }
 
     fn prepare(&self, pair: &Pair, sessions: &Arc<ServerSessionMemoryCache>) -> Result<Prepared, String> {
-        let (certificate, key) = (self.certificate.display(), self.key.display());
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pair.certificate).collect();
+        let (certificate, key) = (self.certificate.to_string_lossy(), self.key.to_string_lossy());
+        PemPair::read((&*certificate, &pair.certificate[..]), (&*key, &pair.key[..]))?.prepare(sessions)
+    }
+}
+
+/// A chain that is not empty, and a key.
+pub(crate) struct PemPair<'a> {
+    pub(crate) chain: Vec<CertificateDer<'static>>,
+    pub(crate) key: PrivateKeyDer<'static>,
+    /// Where each is from, for errors.
+    origins: (&'a str, &'a str),
+}
+
+impl<'a> PemPair<'a> {
+    /// Takes the origin and the text of each.
+    pub(crate) fn read(
+        (certificate, chain_pem): (&'a str, &[u8]),
+        (key, key_pem): (&'a str, &[u8]),
+    ) -> Result<Self, String> {
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain_pem).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());
         let chain = chain.ok_or_else(|| format!("{certificate} has no certificate in PEM"))?;
         // The headers of PKCS#8, and of OpenSSL's traditional format.
-        let text = String::from_utf8_lossy(&pair.key);
+        let text = String::from_utf8_lossy(key_pem);
         if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
             return Err(format!("the key in {key} is encrypted: remove its passphrase with openssl pkey"));
         }
-        let private = PrivateKeyDer::from_pem_slice(&pair.key);
+        let private = PrivateKeyDer::from_pem_slice(key_pem);
         let private = private.map_err(|_| format!("{key} has no private key in PEM"))?;
-        prepare(chain, private, sessions).map_err(|error| match error {
+        Ok(Self { chain, key: private, origins: (certificate, key) })
+    }
+
+    pub(in crate::net::tls) fn prepare(
+        &self,
+        sessions: &Arc<ServerSessionMemoryCache>,
+    ) -> Result<Prepared, String> {
+        let (certificate, key) = self.origins;
+        prepare(self.chain.clone(), self.key.clone_key(), sessions).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => {
                 format!("the key in {key} does not belong to the first certificate in {certificate}")
             }

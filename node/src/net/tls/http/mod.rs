@@ -4,8 +4,8 @@
 //! renews it without waiting for others, also after weeks without power. [`OwnCertificate`] reads one that
 //! the operator provides instead.
 
-mod expiry;
-mod files;
+pub(super) mod expiry;
+pub(super) mod files;
 mod names;
 
 use std::{error::Error, sync::Arc, time::Duration};
@@ -91,7 +91,7 @@ pub async fn follow(cluster: ClusterHandle, key: Arc<NodeKey>, names: Vec<String
 }
 
 /// A certificate with its key, ready for clients.
-struct Prepared {
+pub(super) struct Prepared {
     config: Arc<ServerConfig>,
     expires_at: Option<Timestamp>,
 }

@@ -1,0 +1,149 @@
+//! The configuration and the certificates of the ingress, and the responses to ACME's challenges.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_model::{
+    certificates::{CertificateCommand, Config, OWN_PREFIX, plan},
+    machine::{command::Command, state::State, versions::V5},
+    secrets::{KeyId, SecretName},
+};
+use capstan_raft_store::handle::Consistency;
+use capstan_types::cluster::{IngressConfig, member_names};
+use http::{StatusCode, Uri};
+use serde_json::{Map, Value};
+use tokio::time::timeout;
+use tokio_rustls::rustls::{
+    RootCertStore,
+    pki_types::{CertificateDer, pem::PemObject},
+};
+
+use super::secrets;
+use crate::{
+    context::{Context, auth, ports::KeyError, read},
+    http::{
+        error::{ApiError, InputError},
+        json_body,
+        quote::quoted,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
+    },
+    ops::certificates::host_certificates,
+};
+
+/// The leader generates the internal CA within a second of the first configuration.
+const CA_AWAITED: Duration = Duration::from_secs(3);
+
+pub(crate) async fn config(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    let config = view.state().certificates.config().cloned().map(IngressConfig::from);
+    Ok(at_index(response::json(StatusCode::OK, &config), view.index()))
+}
+
+pub(crate) async fn enable(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+    let config = Some(read_config(body)?);
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    // The leader needs a key to store certificates.
+    if view.state().allows(V5) {
+        secrets::usable_key(api, head, view.state()).await?;
+    }
+    let lost_keys = lost_keys(api, view.state()).await;
+    commit(api, head, CertificateCommand::Configure { config, lost_keys }, body).await
+}
+
+pub(crate) async fn disable(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    let lost_keys = lost_keys(api, view.state()).await;
+    commit(api, head, CertificateCommand::Configure { config: None, lost_keys }, b"").await
+}
+
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    Ok(at_index(response::json(StatusCode::OK, &host_certificates(view.state())), view.index()))
+}
+
+pub(crate) async fn retry(api: &Context, head: &Head<'_>, host: &str) -> Result<Response, ApiError> {
+    let host = decode_segment(host)?.to_ascii_lowercase();
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    if !plan::hosts(view.state()).contains(&host) {
+        return Err(InputError::NoSuchHost { host }.into());
+    }
+    commit(api, head, CertificateCommand::Retry { host }, b"").await
+}
+
+pub(crate) async fn ca(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let cluster = &api.parts.cluster;
+    if read::view(cluster, head).await?.state().certificates.config().is_some() {
+        _ = timeout(CA_AWAITED, read::until(cluster, |state| state.certificates.keys().is_some())).await;
+    }
+    let view = cluster.view();
+    let keys = view.state().certificates.keys().ok_or(InputError::NoInternalCa)?;
+    Ok(at_index(response::json(StatusCode::OK, &keys.ca), view.index()))
+}
+
+/// HTTP-01 (RFC 8555, 8.3). The response is of use only to the holder of the account key, so any token gets one.
+pub(crate) fn challenge(api: &Context, token: &str) -> Result<Response, ApiError> {
+    let view = api.parts.cluster.view();
+    let all = &view.state().certificates;
+    let is_base64url = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
+    let keys = all.config().and(all.keys()).filter(|_| is_base64url).ok_or(InputError::NoSuchChallenge)?;
+    Ok(response::with_body(StatusCode::OK, response::TEXT, format!("{token}.{}", keys.thumbprint)))
+}
+
+/// Refuses an own certificate that the leader would refuse. Without the ingress it is a secret like any other.
+pub(super) fn check_own(
+    api: &Context,
+    state: &State,
+    name: &SecretName,
+    pem: &[u8],
+) -> Result<(), InputError> {
+    let Some(host) = state.certificates.config().and(name.as_str().strip_prefix(OWN_PREFIX)) else {
+        return Ok(());
+    };
+    let checked = api.parts.authorities.check_own(name, host, pem, api.parts.clock.wall());
+    checked.map_err(|reason| InputError::Body { reason })
+}
+
+fn read_config(body: &[u8]) -> Result<Config, InputError> {
+    let refused = |reason: String| InputError::Body { reason };
+    // The type ignores unknown fields, because clients read it too.
+    let (fields, known) = (json_body::read::<Map<String, Value>>(body)?, member_names::<IngressConfig>());
+    if let Some(field) = fields.keys().find(|field| !known.contains(&field.as_str())) {
+        return Err(refused(format!("unknown field {}: use {}", quoted(field), known.join(", "))));
+    }
+    let given: IngressConfig = json_body::read(body)?;
+    let (url, ca) = (&given.acme_directory, &given.acme_ca);
+    if url.len() > 1_024 || !url.parse::<Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https")) {
+        return Err(refused(format!("acme_directory: {} is not a URL with https://", quoted(url))));
+    }
+    let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(ca.as_bytes()).collect();
+    let (usable, _) = RootCertStore::empty().add_parsable_certificates(roots.unwrap_or_default());
+    if (usable == 0 && !ca.is_empty()) || ca.contains("PRIVATE KEY") {
+        return Err(refused("acme_ca must have certificates in PEM, and no key".to_owned()));
+    }
+    Config::try_from(given).map_err(refused)
+}
+
+/// The keys of managed secrets that no member has, as after the restore of a backup without keys.
+async fn lost_keys(api: &Context, state: &State) -> Vec<KeyId> {
+    let used: BTreeSet<KeyId> =
+        state.secrets.iter().filter(|(name, _)| name.is_managed()).map(|(_, secret)| secret.key).collect();
+    let mut lost = Vec::new();
+    for key in used {
+        if matches!(api.parts.secret_keys.get(key).await, Err(KeyError::Lost(_))) {
+            lost.push(key);
+        }
+    }
+    lost
+}
+
+async fn commit(
+    api: &Context,
+    head: &Head<'_>,
+    command: CertificateCommand,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    let options = auth::options(head, body)?;
+    let committed = api.parts.cluster.propose(Command::Certificates(Box::new(command)), options).await?;
+    committed.reply?;
+    Ok(at_index(response::empty(StatusCode::NO_CONTENT), committed.index))
+}

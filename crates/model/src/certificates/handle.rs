@@ -1,0 +1,184 @@
+//! The commands about certificates, and the decisions on them.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Attempts, Config, HostRecord, Issued, PublicKeys, Setup, Source, host_secret, keys_secret,
+    plan::{self, back_off},
+};
+use crate::{
+    machine::{rejection::Rejection, state::State},
+    secrets::{Key, KeyId, Secret, SecretName, SecretsEvent, check_sealed},
+    time::Timestamp,
+};
+
+/// Only apply replaces a managed secret, so it needs no other revision.
+const REVISION: u64 = 1;
+
+/// Users propose the first two, and the leader the others. New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CertificateCommand {
+    /// `None` disables the ingress. Drops what was encrypted with `lost_keys`, so that the leader replaces it.
+    Configure {
+        config: Option<Config>,
+        lost_keys: Vec<KeyId>,
+    },
+    /// Ends the back-off of a host.
+    Retry {
+        host: String,
+    },
+    /// Changes nothing if there are keys.
+    SetKeys {
+        public: PublicKeys,
+        private: SealedValue,
+    },
+    /// Precedes each attempt. Refused unless one is due.
+    Begin {
+        host: String,
+        source: Source,
+    },
+    Fail {
+        host: String,
+        source: Source,
+        error: String,
+    },
+    /// `lifetime` counts from now, so that a wrong log time causes no early renewals.
+    Store {
+        host: String,
+        source: Source,
+        expires_at: Timestamp,
+        lifetime: Duration,
+        pem: SealedValue,
+    },
+    /// See [`plan::unused`].
+    Forget {
+        hosts: Vec<String>,
+    },
+}
+
+/// The value of a managed secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedValue {
+    key: KeyId,
+    sealed: Bytes,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum CertificateEvent {
+    Setup(Arc<Setup>),
+    Host {
+        host: String,
+        now: Option<Arc<HostRecord>>,
+    },
+    /// Of a managed secret, so it is not public.
+    Secret(SecretsEvent),
+}
+
+impl SealedValue {
+    pub fn new(key: &Key, name: &SecretName, value: &[u8], random: u128) -> Self {
+        let nonce = *random.to_be_bytes().first_chunk().expect("a nonce has 12 bytes");
+        Self { key: key.id(), sealed: key.seal(name, REVISION, value, nonce) }
+    }
+
+    fn put(&self, state: &State, at: Timestamp, name: SecretName) -> Result<CertificateEvent, Rejection> {
+        check_sealed(&state.secrets, &name, self.key, &self.sealed)?;
+        let secret =
+            Secret { revision: REVISION, key: self.key, sealed: self.sealed.clone(), changed_at: at };
+        Ok(CertificateEvent::Secret(SecretsEvent::Put { name, secret: Arc::new(secret) }))
+    }
+}
+
+pub(crate) fn handle(
+    state: &State,
+    at: Timestamp,
+    command: &CertificateCommand,
+) -> Result<Vec<CertificateEvent>, Rejection> {
+    let all = &state.certificates;
+    let is_wanted = |host: &str, source: &Source| plan::source(state, host).as_ref() == Some(source);
+    Ok(match command {
+        CertificateCommand::Configure { config, lost_keys } => configure(state, config.as_ref(), lost_keys),
+        CertificateCommand::Retry { host } => {
+            Vec::from_iter(all.by_host.contains_key(host).then(|| with_attempts(state, host, None)))
+        }
+        CertificateCommand::SetKeys { .. } if all.keys().is_some() => vec![],
+        CertificateCommand::SetKeys { public, private } => {
+            vec![private.put(state, at, keys_secret())?, setup(all.config(), Some(public))]
+        }
+        CertificateCommand::Begin { host, source } => {
+            if !is_wanted(host, source)
+                || plan::next_attempt(state, host, source).is_none_or(|next| at < next)
+            {
+                return Err(Rejection::SecretsChanged);
+            }
+            let before = all.attempts(host, source);
+            let count = before.map_or(1, |before| before.count.saturating_add(1));
+            // The next leader repeats an interrupted attempt soon, but not two in a row.
+            let is_repeat = before.is_some_and(|before| before.is_open);
+            sometimes!("an interrupted order is repeated", is_repeat);
+            let next_at = at.after(back_off(if is_repeat { count } else { 1 }));
+            let error = before.and_then(|before| before.error.clone());
+            let attempts = Attempts { source: source.clone(), count, is_open: true, next_at, error };
+            vec![with_attempts(state, host, Some(attempts))]
+        }
+        CertificateCommand::Fail { host, source, error } => {
+            Vec::from_iter(all.attempts(host, source).map(|before| {
+                let (next_at, error) = (at.after(back_off(before.count)), Some(error.clone()));
+                with_attempts(
+                    state,
+                    host,
+                    Some(Attempts { is_open: false, next_at, error, ..before.clone() }),
+                )
+            }))
+        }
+        CertificateCommand::Store { host, source, expires_at, lifetime, pem } => {
+            if !is_wanted(host, source) || !all.by_host.contains_key(host) {
+                return Ok(vec![]);
+            }
+            sometimes!("a certificate is renewed", all.issued(host).is_some_and(|old| old.source == *source));
+            let renew_at = (!source.is_own()).then(|| at.after((*lifetime / 3 * 2).max(back_off(1))));
+            let issued = Some(Issued { source: source.clone(), expires_at: *expires_at, renew_at });
+            let now = Some(Arc::new(HostRecord { issued, attempts: None }));
+            vec![pem.put(state, at, host_secret(host))?, CertificateEvent::Host { host: host.clone(), now }]
+        }
+        CertificateCommand::Forget { hosts } => hosts.iter().flat_map(|host| forget(state, host)).collect(),
+    })
+}
+
+fn configure(state: &State, config: Option<&Config>, lost_keys: &[KeyId]) -> Vec<CertificateEvent> {
+    let all = &state.certificates;
+    let is_lost =
+        |name: SecretName| state.secrets.stored(&name).is_some_and(|secret| lost_keys.contains(&secret.key));
+    let is_ca_lost = is_lost(keys_secret());
+    let mut events = vec![setup(config, all.keys().filter(|_| !is_ca_lost))];
+    events.extend(is_ca_lost.then(|| delete(keys_secret())));
+    for (host, record) in all.iter() {
+        let is_internal = record.issued.as_ref().is_some_and(|issued| issued.source == Source::Internal);
+        if is_lost(host_secret(host)) || (is_ca_lost && is_internal) {
+            events.extend(forget(state, host));
+        } else if record.attempts.is_some() && (is_ca_lost || config != all.config()) {
+            events.push(with_attempts(state, host, None));
+        }
+    }
+    events
+}
+
+fn setup(config: Option<&Config>, keys: Option<&PublicKeys>) -> CertificateEvent {
+    CertificateEvent::Setup(Arc::new(Setup { config: config.cloned(), keys: keys.cloned() }))
+}
+
+fn with_attempts(state: &State, host: &str, attempts: Option<Attempts>) -> CertificateEvent {
+    let record = HostRecord { issued: state.certificates.issued(host).cloned(), attempts };
+    CertificateEvent::Host { host: host.to_owned(), now: Some(Arc::new(record)) }
+}
+
+fn forget(state: &State, host: &str) -> Vec<CertificateEvent> {
+    let secret = state.certificates.issued(host).map(|_| delete(host_secret(host)));
+    secret.into_iter().chain([CertificateEvent::Host { host: host.to_owned(), now: None }]).collect()
+}
+
+fn delete(name: SecretName) -> CertificateEvent {
+    CertificateEvent::Secret(SecretsEvent::Deleted { name })
+}

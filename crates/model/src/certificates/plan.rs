@@ -1,0 +1,101 @@
+//! Decides which hosts need a certificate, and which certificates nobody needs.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{CERTIFICATES_MAX, HostRecord, OWN_PREFIX, Source};
+use crate::{
+    ingress::{PROXY, routes},
+    machine::state::State,
+    processes::lrp::guid::ProcessGuid,
+    time::Timestamp,
+};
+
+/// The seconds after each failure; the last one repeats. Let's Encrypt allows five failures an hour for a host. These
+/// make four, and leave one for a new leader or for the user.
+const BACK_OFF_SECONDS: [u64; 6] = [15, 120, 600, 3_000, 2 * 3_600, 6 * 3_600];
+/// A running proxy has read its configuration after this time.
+const PROXY_SETTLES: Duration = Duration::from_secs(3);
+/// DNS may name any proxy, so orders wait so long after the first for the others.
+const PROXIES_AWAITED: Duration = Duration::from_secs(60);
+/// A host keeps its back-off if its route returns within this time.
+const ATTEMPTS_KEPT: Duration = Duration::from_secs(3_600);
+
+/// `count` counts the attempts from 1.
+pub(super) fn back_off(count: u32) -> Duration {
+    let count = if mutant!("orders-do-not-back-off") { 1 } else { count as usize };
+    Duration::from_secs(BACK_OFF_SECONDS[count.clamp(1, BACK_OFF_SECONDS.len()) - 1])
+}
+
+/// The hosts that should have a certificate.
+pub fn hosts(state: &State) -> BTreeSet<String> {
+    state.certificates.config().map(|_| routes::hosts(state)).unwrap_or_default()
+}
+
+/// `None` while the ingress is disabled.
+pub fn source(state: &State, host: &str) -> Option<Source> {
+    let config = state.certificates.config()?;
+    let own = |name: &str| {
+        let name = format!("{OWN_PREFIX}{name}");
+        let value = state.secrets.get(&name)?;
+        Some(Source::Own {
+            secret: name.parse().ok()?,
+            revision: value.revision,
+            changed_at: value.changed_at,
+        })
+    };
+    own(host)
+        .or_else(|| own(&format!("_.{}", host.split_once('.')?.1)))
+        .or_else(|| config.is_internal(host).then_some(Source::Internal))
+        .or_else(|| Some(Source::Acme { directory: config.acme_directory.clone() }))
+}
+
+/// The earliest log time of the next attempt; `None` if there will be none.
+pub fn next_attempt(state: &State, host: &str, source: &Source) -> Option<Timestamp> {
+    let all = &state.certificates;
+    match (all.attempts(host, source), all.issued(host)) {
+        (Some(attempts), _) => Some(attempts.next_at),
+        (None, Some(issued)) if issued.source == *source => issued.renew_at,
+        _ => all.has_room_for(host).then_some(Timestamp::ZERO),
+    }
+}
+
+/// The log time from which the proxies respond to challenges; `None` while none runs.
+pub fn proxies_ready_at(state: &State) -> Option<Timestamp> {
+    let guid: ProcessGuid = PROXY.parse().expect("the guid of the proxy is valid");
+    let records = state.lrps.groups_of(&guid).flat_map(|(_, group)| group.records());
+    let starts: Vec<_> = records.map(|(_, actual)| actual.is_running().then_some(actual.since)).collect();
+    let latest = starts.iter().flatten().min()?.after(PROXIES_AWAITED);
+    starts.iter().map(|start| start.map_or(latest, |start| start.after(PROXY_SETTLES).min(latest))).max()
+}
+
+/// The attempts to begin, those with the fewest failures first.
+pub fn due(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<(String, Source)> {
+    if state.is_held() || state.certificates.keys().is_none() {
+        return Vec::new();
+    }
+    let can_order = proxies_ready_at(state).is_some_and(|at| at <= now);
+    let if_due = |host: &String| {
+        let source = source(state, host).filter(|source| can_order || !source.is_acme())?;
+        (next_attempt(state, host, &source)? <= now).then(|| (host.clone(), source))
+    };
+    let mut due: Vec<_> = hosts.iter().filter_map(if_due).collect();
+    due.sort_by_key(|(host, source)| {
+        state.certificates.attempts(host, source).map(|attempts| attempts.count)
+    });
+    due
+}
+
+/// The hosts to forget. One without a route keeps its certificate until it expires, because CAs limit duplicates.
+pub fn unused(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<String> {
+    let kept_until = |record: &HostRecord| {
+        let issued = record.issued.as_ref().filter(|issued| !issued.source.is_own());
+        let attempts = record.attempts.as_ref().map(|attempts| attempts.next_at.after(ATTEMPTS_KEPT));
+        issued.map(|issued| issued.expires_at).max(attempts)
+    };
+    let unrouted = state.certificates.iter().filter(|(host, _)| !hosts.contains(*host) && !state.is_held());
+    let mut unrouted: Vec<_> = unrouted.map(|(host, record)| (kept_until(record), host)).collect();
+    unrouted.sort_unstable();
+    let expired = unrouted.partition_point(|(until, _)| *until <= Some(now));
+    let excess = (hosts.len() + unrouted.len()).saturating_sub(CERTIFICATES_MAX);
+    unrouted.into_iter().take(expired.max(excess)).map(|(_, host)| host.to_owned()).collect()
+}

@@ -1,0 +1,86 @@
+//! The configuration and the certificates of the ingress.
+
+use serde::{Deserialize, Serialize};
+
+use crate::spin_cycle::UtcTime;
+
+/// The body of `/cluster/v1/ingress/config`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct IngressConfig {
+    /// The contact of the ACME account; may be empty.
+    pub email: String,
+    /// The URL of the ACME directory; by default that of Let's Encrypt.
+    pub acme_directory: String,
+    /// The CAs that sign the HTTPS of that directory, in PEM; empty for those that the leader's machine trusts.
+    pub acme_ca: String,
+    /// Domains that the internal CA signs for, beside those that no public CA does, such as `internal`.
+    pub internal_domains: Vec<String>,
+    /// Domains that use ACME although they would be internal.
+    pub acme_domains: Vec<String>,
+    /// The port of the proxies for HTTP.
+    pub http_port: u16,
+    /// The port of the proxies for HTTPS.
+    pub https_port: u16,
+}
+
+impl Default for IngressConfig {
+    fn default() -> Self {
+        Self {
+            email: String::new(),
+            acme_directory: "https://acme-v02.api.letsencrypt.org/directory".to_owned(),
+            acme_ca: String::new(),
+            internal_domains: Vec::new(),
+            acme_domains: Vec::new(),
+            http_port: 80,
+            https_port: 443,
+        }
+    }
+}
+
+/// One element of the body of `GET /cluster/v1/ingress/certificates`, which is ordered by host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct HostCertificate {
+    /// The host name.
+    pub host: String,
+    /// Where its next certificate comes from.
+    pub issuer: CertificateIssuer,
+    /// The end of the certificate in use; null without one.
+    pub expires_at: Option<UtcTime>,
+    /// The time of the renewal, or of the attempt after a failure; null if none is scheduled.
+    pub next_attempt_at: Option<UtcTime>,
+    /// Why the last attempt failed; null after a success.
+    pub error: Option<String>,
+    /// Whether nothing can be ordered, because no proxy runs.
+    pub waits_for_proxy: bool,
+}
+
+/// Where a certificate comes from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CertificateIssuer {
+    /// The ACME directory.
+    #[default]
+    Acme,
+    /// The internal CA.
+    Internal,
+    /// A secret below `ingress/own`.
+    Own,
+}
+
+impl CertificateIssuer {
+    /// As in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Acme => "acme",
+            Self::Internal => "internal",
+            Self::Own => "own",
+        }
+    }
+}

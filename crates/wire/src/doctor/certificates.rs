@@ -1,0 +1,39 @@
+//! Hosts of the ingress that get no certificate.
+
+use super::{Finding, NextStep, Problem, seen::Observations};
+use crate::{
+    cluster::{CertificateIssuer, HostCertificate},
+    spin_cycle::UtcTime,
+    words,
+};
+
+pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
+    let all = seen.best.diagnosis.iter().flat_map(|facts| &facts.failing_certificates);
+    all.map(|certificate| finding(certificate, seen.now)).collect()
+}
+
+fn finding(certificate: &HostCertificate, now: UtcTime) -> Finding {
+    let host = &certificate.host;
+    let problem = match certificate.expires_at.map(|end| words::between(now, end)) {
+        None => format!("{host} has no certificate"),
+        Some(None) => format!("the certificate of {host} has expired"),
+        Some(Some(left)) => format!("the certificate of {host} expires in {}", words::duration(left)),
+    };
+    let retry = NextStep::run(format!("capstan ingress retry {host}"));
+    let (reason, next) = match certificate.issuer {
+        CertificateIssuer::Own => (
+            "Capstan does not renew an own certificate",
+            "replace its secret below ingress/own with a new chain and key, or remove that secret".into(),
+        ),
+        _ if certificate.waits_for_proxy => ("no proxy runs", NextStep::run("capstan ingress ls")),
+        CertificateIssuer::Acme => (
+            "its renewal is overdue",
+            retry.after("check that servers reach the CA, and that DNS leads it to port 80 of a proxy"),
+        ),
+        CertificateIssuer::Internal => ("its renewal is overdue", retry),
+    };
+    let wait = certificate.next_attempt_at.and_then(|at| words::between(now, at));
+    let again = wait.map(|wait| format!("; next attempt in {}", words::duration(wait))).unwrap_or_default();
+    let evidence = format!("{}{again}", certificate.error.as_deref().unwrap_or(reason));
+    Finding::new(Problem::CertificateExpires, problem, evidence, next)
+}

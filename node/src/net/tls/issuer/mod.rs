@@ -1,0 +1,133 @@
+//! Gets the certificates of the ingress: from [`acme`], from the internal CA, or from an operator.
+
+mod acme;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use capstan_api::ports::Authorities;
+use capstan_model::{
+    certificates::{Config, PublicKeys, Source},
+    cluster::members::Authority,
+    time::Timestamp,
+};
+use capstan_types::spin_cycle::UtcTime;
+use futures::future::LocalBoxFuture;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
+use rustls::{
+    client::verify_server_name,
+    pki_types::{PrivateKeyDer, ServerName},
+    server::{ParsedCertificate, ServerSessionMemoryCache},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    authority::{self, RealAuthorities},
+    http::{expiry, files::PemPair},
+};
+
+pub struct CertificateOrder {
+    pub host: String,
+    pub source: Source,
+    pub config: Config,
+    /// The value of an own secret, or else the private keys from [`Issuer::generate_keys`].
+    pub secret: Vec<u8>,
+    /// On the wall clock.
+    pub now: Timestamp,
+}
+
+pub struct CertifiedPem {
+    /// The chain, and then the key.
+    pub pem: String,
+    pub expires_at: Timestamp,
+}
+
+pub trait Issuer: Send + Sync {
+    /// The keys of the ACME account and of the internal CA: their public and their private halves.
+    fn generate_keys(&self, now: Timestamp) -> (PublicKeys, Vec<u8>);
+
+    /// The error is for users.
+    fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, String>>;
+}
+
+#[derive(Default)]
+pub struct RealIssuer(acme::AcmeClient);
+
+/// Stored, as JSON.
+#[derive(Serialize, Deserialize)]
+struct PrivateKeys {
+    /// P-256 in PKCS#8. It serves all directories.
+    account: Vec<u8>,
+    ca: Authority,
+}
+
+impl Issuer for RealIssuer {
+    fn generate_keys(&self, now: Timestamp) -> (PublicKeys, Vec<u8>) {
+        let (account, ca) = (new_key(), RealAuthorities.make(None, now));
+        let public =
+            PublicKeys { ca: to_pem("CERTIFICATE", &ca.certificate), thumbprint: acme::thumbprint(&account) };
+        let private = PrivateKeys { account: account.serialize_der(), ca };
+        (public, serde_json::to_vec(&private).expect("keys are plain data"))
+    }
+
+    fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, String>> {
+        Box::pin(async move {
+            let CertificateOrder { host, source, config, secret, now } = order;
+            let keys = || {
+                serde_json::from_slice::<PrivateKeys>(&secret)
+                    .map_err(|_| "the keys of the ingress are malformed".to_owned())
+            };
+            let pem = match source {
+                Source::Own { secret: name, .. } => {
+                    return check(&format!("secret {name}"), &host, &secret, now);
+                }
+                Source::Acme { .. } => self.0.order(&config, keys()?.account, &host).await?,
+                Source::Internal => {
+                    let key = new_key();
+                    let chain = authority::sign(&keys()?.ca, &key, vec![host.clone()], now)
+                        .map_err(|error| format!("the internal CA cannot sign: {error}"))?;
+                    to_pem("CERTIFICATE", &chain[0]) + &key.serialize_pem()
+                }
+            };
+            check("the response of the CA", &host, pem.as_bytes(), now)
+        })
+    }
+}
+
+/// Checks that clients of a host can accept a chain with its key, if they trust its CA. `origin` names the text in
+/// the error. The host `_.DOMAIN` needs a wildcard.
+pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<CertifiedPem, String> {
+    let pair = PemPair::read((origin, pem), (origin, pem))?;
+    pair.prepare(&ServerSessionMemoryCache::new(1))?;
+    let name = host.strip_prefix("_.").map_or_else(|| host.to_owned(), |domain| format!("any-host.{domain}"));
+    let name =
+        ServerName::try_from(name).ok().filter(|_| host == host.trim_end_matches('.').to_ascii_lowercase());
+    let name = name.ok_or_else(|| format!("{origin} must end with a host name in lower case"))?;
+    if ParsedCertificate::try_from(&pair.chain[0]).and_then(|leaf| verify_server_name(&leaf, &name)).is_err()
+    {
+        let host = host.replacen("_.", "*.", 1);
+        return Err(format!("the first certificate in {origin} is not for {host}: check its subjectAltName"));
+    }
+    let expires_at = pair.chain.iter().map(expiry::of).min().flatten();
+    let expires_at = expires_at.ok_or_else(|| format!("a certificate in {origin} is malformed"))?;
+    if expires_at <= now {
+        return Err(format!(
+            "a certificate in {origin} expired at {}",
+            UtcTime::from_unix_nanos(expires_at.0)
+        ));
+    }
+    let label = match pair.key {
+        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+        _ => "PRIVATE KEY",
+    };
+    let chain: String = pair.chain.iter().map(|certificate| to_pem("CERTIFICATE", certificate)).collect();
+    Ok(CertifiedPem { pem: chain + &to_pem(label, pair.key.secret_der()), expires_at })
+}
+
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("the kernel has random numbers")
+}
+
+fn to_pem(label: &str, der: &[u8]) -> String {
+    let lines: Vec<String> = der.chunks(48).map(|line| BASE64_STANDARD.encode(line)).collect();
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
+}
