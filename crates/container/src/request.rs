@@ -140,6 +140,9 @@ pub struct FileContent {
     pub path: String,
     pub base64: String,
     pub mode: u32,
+    /// A file with the content, instead of `base64`. Only the launcher sets it.
+    #[serde(skip)]
+    pub source: Option<PathBuf>,
 }
 
 /// A port of the cell that leads into the container.

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     ffi::{OsStr, OsString},
     fs::{self, File, Permissions},
-    io::{self, Write},
+    io::{self, Read},
     os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown, fchown},
     path::{Component, Path, PathBuf},
 };
@@ -12,7 +12,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use capstan_types::PathOptions;
 use nix::unistd::geteuid;
-use ring::digest::{SHA256, digest};
+use ring::digest::{self, SHA256};
 use rustix::{
     fs::{AtFlags, Mode, OFlags, mkdirat, openat, renameat, syncfs, unlinkat},
     io::Errno,
@@ -55,8 +55,7 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
     let (lock, mut record) = open_record(volume)?;
     let mut changed = false;
     for file in files {
-        let content = file.content()?;
-        let version = format!("{:o} {}", file.mode, STANDARD.encode(digest(&SHA256, &content)));
+        let version = format!("{:o} {}", file.mode, file.hash()?);
         // A new mode alone must not discard the changes of a program.
         let known = record.files.get(&file.path).and_then(|known| known.split_once(' '));
         if let Some((mode, _)) = known.filter(|(_, hash)| version.ends_with(hash)) {
@@ -66,7 +65,7 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
                 changed |= record.files.insert(file.path.clone(), version).is_some();
             }
         } else {
-            write_below(volume, file, &content).cannot(format_args!(
+            write_below(volume, file).cannot(format_args!(
                 "write {} in the volume {}",
                 file.path,
                 volume.display()
@@ -74,6 +73,9 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
             record.files.insert(file.path.clone(), version);
             changed = true;
         }
+    }
+    if changed && files.iter().any(|file| file.source.is_some()) {
+        syncfs(File::open(volume)?)?;
     }
     if changed { save(&lock, &record) } else { Ok(()) }
 }
@@ -138,8 +140,21 @@ impl Seed<'_> {
 }
 
 impl FileContent {
-    pub(crate) fn content(&self) -> io::Result<Vec<u8>> {
-        STANDARD.decode(&self.base64).map_err(io::Error::other).cannot(format_args!("decode {}", self.path))
+    pub(crate) fn content(&self) -> io::Result<Box<dyn Read>> {
+        if let Some(source) = &self.source {
+            return Ok(Box::new(File::open(source)?));
+        }
+        let decoded = STANDARD.decode(&self.base64).map_err(io::Error::other);
+        Ok(Box::new(io::Cursor::new(decoded.cannot(format_args!("decode {}", self.path))?)))
+    }
+
+    fn hash(&self) -> io::Result<String> {
+        let (mut content, mut hash, mut buffer) =
+            (self.content()?, digest::Context::new(&SHA256), [0; 1 << 14]);
+        while let count @ 1.. = content.read(&mut buffer)? {
+            hash.update(&buffer[..count]);
+        }
+        Ok(STANDARD.encode(hash.finish()))
     }
 }
 
@@ -222,7 +237,7 @@ fn set_mode(volume: &Path, file: &FileContent) -> io::Result<()> {
 }
 
 /// Replaces a file.
-fn write_below(volume: &Path, file: &FileContent, content: &[u8]) -> io::Result<()> {
+fn write_below(volume: &Path, file: &FileContent) -> io::Result<()> {
     let (dir, name) = open_parent(volume, file.path.as_ref())?;
     // A killed launcher may have left it.
     let _ = unlinkat(&dir, PARTIAL, AtFlags::empty());
@@ -232,11 +247,13 @@ fn write_below(volume: &Path, file: &FileContent, content: &[u8]) -> io::Result<
         OFlags::CLOEXEC | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL,
         Mode::RUSR,
     )?);
-    new.write_all(content)?;
+    io::copy(&mut file.content()?, &mut new)?;
     hand_over(volume, &new, file.mode)?;
-    new.sync_all()?;
+    // One sync of the file system is faster than two for each of thousands of files.
+    let sync = |written: &File| if file.source.is_some() { Ok(()) } else { written.sync_all() };
+    sync(&new)?;
     renameat(&dir, PARTIAL, &dir, name)?;
-    dir.sync_all()
+    sync(&dir)
 }
 
 #[cfg(test)]
@@ -246,7 +263,10 @@ mod tests {
     use super::*;
 
     fn copy(volume: &Path, path: &str, text: &str) -> io::Result<()> {
-        copy_files(volume, &[FileContent { path: path.into(), base64: STANDARD.encode(text), mode: 0o640 }])
+        copy_files(
+            volume,
+            &[FileContent { path: path.into(), base64: STANDARD.encode(text), mode: 0o640, source: None }],
+        )
     }
 
     #[test]
@@ -270,8 +290,11 @@ mod tests {
         fs::create_dir(&volume).unwrap();
         copy(&volume, "a", "one").unwrap();
         fs::write(&file, "edited").unwrap();
-        copy_files(&volume, &[FileContent { path: "a".into(), base64: STANDARD.encode("one"), mode: 0o600 }])
-            .unwrap();
+        copy_files(
+            &volume,
+            &[FileContent { path: "a".into(), base64: STANDARD.encode("one"), mode: 0o600, source: None }],
+        )
+        .unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), "edited");
         assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o600);
     }

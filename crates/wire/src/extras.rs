@@ -109,6 +109,10 @@ pub struct PathOptions {
     /// The group, likewise.
     #[serde(skip_serializing_if = "is_default")]
     pub gid: Option<u16>,
+    /// For a volume, or with `mount`: an image in the cluster's store, with one layer. Its file or directory `/files`
+    /// counts as `files` at this path. What root owns there gets the container's user.
+    #[serde(skip_serializing_if = "is_default")]
+    pub image: String,
 }
 
 /// A manifest with its further fields. In JSON, all are in one object.
@@ -130,6 +134,11 @@ impl Extras {
         is_default(self)
     }
 
+    /// The images that `paths` names.
+    pub fn images(&self) -> impl Iterator<Item = &str> {
+        self.paths.values().map(|options| &*options.image).filter(|image| !image.is_empty())
+    }
+
     /// The paths of `image_volumes` that these fields of the same manifest do not cover.
     pub fn kept_paths(&self, volumes: &[Mount], container: Option<&Container>) -> Vec<&str> {
         let is_covered = |path: &Path| {
@@ -143,6 +152,9 @@ impl Extras {
 }
 
 impl PathOptions {
+    /// The only entry at the top of the layer of `image`.
+    pub const IMAGE_ENTRY: &str = "files";
+
     /// The value of `mode`; `None` if it is empty or invalid.
     pub fn permissions(&self) -> Option<u32> {
         u32::from_str_radix(&self.mode, 8).ok().filter(|mode| *mode <= 0o7777)

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, Permissions},
-    io,
+    io::{self, Read},
     os::unix::fs::{PermissionsExt, chown},
     path::{Path, PathBuf},
 };
@@ -14,7 +14,7 @@ use rustix::{fs::OFlags, mount::mount_bind_recursive};
 use super::{
     INIT, Plan, access,
     mounts::{BUNDLE, ROOT, open_in_root},
-    shared,
+    packed, shared,
 };
 use crate::{
     enter::Identity,
@@ -38,15 +38,22 @@ struct Bundle<'a> {
     staged: Vec<Staged>,
     /// The default owner of further files.
     owner: (u32, u32),
-    /// The paths of read-only directories in memory, and their sources.
+    /// The paths of read-only directories, and their sources.
     trees: Vec<(&'a str, PathBuf)>,
+    /// The directory for what is too large for memory.
+    disk: PathBuf,
 }
 
 /// Fills the volumes, and stages all sources. Of two with the same path, the later one counts.
 pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
-    let launch = &plan.launch;
-    let mut bundle =
-        Bundle { launch, staged: Vec::new(), owner: (CONTAINER_ROOT, CONTAINER_ROOT), trees: Vec::new() };
+    let launch = &packed::expanded(plan)?;
+    let mut bundle = Bundle {
+        launch,
+        staged: Vec::new(),
+        owner: (CONTAINER_ROOT, CONTAINER_ROOT),
+        trees: Vec::new(),
+        disk: plan.changes(),
+    };
     for (path, text) in network::files(launch) {
         bundle.write(path, text.as_bytes(), 0o644, launch.container.read_only)?;
     }
@@ -55,7 +62,7 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
     }
     if launch.extras.like_docker {
         // Entrypoints test for it.
-        bundle.write("/.dockerenv", b"", 0o755, launch.container.read_only)?;
+        bundle.write("/.dockerenv", io::empty(), 0o755, launch.container.read_only)?;
     }
     bundle.owner = (user.uid + CONTAINER_ROOT, user.gid + CONTAINER_ROOT);
     for path in launch.tmpfs_paths().filter(|path| launch.options(path).mount == "ro") {
@@ -72,7 +79,7 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
         let mount = launch.options(&file.path).mount;
         let read_only = if mount.is_empty() { launch.container.read_only } else { mount == "ro" };
         bundle
-            .write(&file.path, &file.content()?, file.mode, read_only)
+            .write(&file.path, file.content()?, file.mode, read_only)
             .cannot(format_args!("create {}", file.path))?;
     }
     for file in &plan.copies {
@@ -80,7 +87,7 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
             launch.extras.paths.iter().filter(|(_, it)| file.path.rsplit('/').next() == Some(&it.secret));
         let usual = moved.clone().next().is_none().then_some(&file.path);
         for path in moved.map(|(path, _)| path).chain(usual) {
-            bundle.write(path, &file.content()?, file.mode, true)?;
+            bundle.write(path, file.content()?, file.mode, true)?;
         }
     }
     bundle.create_mount_points();
@@ -97,7 +104,7 @@ impl Launch {
     }
 
     /// The deepest mount at or above a path, and the rest of the path.
-    fn holder<'a>(&self, path: &'a Path) -> Option<(&str, &'a Path)> {
+    pub(super) fn holder<'a>(&self, path: &'a Path) -> Option<(&str, &'a Path)> {
         let tops = self.mounts.iter().map(|mount| &*mount.path).chain(self.tmpfs_paths());
         tops.filter_map(|top| Some((top, path.strip_prefix(top).ok()?)))
             .min_by_key(|(_, rest)| rest.as_os_str().len())
@@ -209,7 +216,7 @@ impl<'a> Bundle<'a> {
 
     /// Stages a read-only directory. [`Self::write`] adds its files.
     fn tree(&mut self, top: &'a str) -> io::Result<()> {
-        let source = self.add(top, true);
+        let source = self.create(top, true, true)?;
         for (path, rest) in [(top, Path::new(""))].into_iter().chain(self.launch.directories(top)) {
             fs::create_dir_all(source.join(rest))?;
             self.hand_over(&source.join(rest), path, 0o755)?;
@@ -253,12 +260,23 @@ impl<'a> Bundle<'a> {
         source
     }
 
-    fn write(&mut self, path: &str, content: &[u8], mode: u32, read_only: bool) -> io::Result<()> {
-        let file = match self.in_tree(path).filter(|_| self.launch.options(path).mount != "rw") {
+    /// As [`Self::add`], but the files of an image get a place on disk.
+    fn create(&mut self, path: &str, read_only: bool, is_dir: bool) -> io::Result<PathBuf> {
+        if self.launch.options(path).image.is_empty() {
+            return Ok(self.add(path, read_only));
+        }
+        let source = self.disk.join(format!("m{}", self.staged.len()));
+        if is_dir { fs::create_dir(&source) } else { fs::write(&source, "") }?;
+        self.bind(&source, path, read_only)
+    }
+
+    fn write(&mut self, path: &str, mut content: impl Read, mode: u32, read_only: bool) -> io::Result<()> {
+        let options = self.launch.options(path);
+        let file = match self.in_tree(path).filter(|_| options.mount != "rw" && options.image.is_empty()) {
             Some((tree, rest)) => volume::create_mount_point(tree, &rest, false).map(|()| tree.join(rest))?,
-            None => self.add(path, read_only),
+            None => self.create(path, read_only, false)?,
         };
-        fs::write(&file, content)?;
+        io::copy(&mut content, &mut File::create(&file)?)?;
         self.hand_over(&file, path, mode)
     }
 

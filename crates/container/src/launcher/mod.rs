@@ -11,6 +11,7 @@ mod filter_cache;
 mod init;
 mod mounts;
 mod oci;
+mod packed;
 mod process;
 mod program;
 mod seccomp;
@@ -73,6 +74,8 @@ struct Plan {
     layers: Vec<PathBuf>,
     /// The files of [`BindSource::CopyOf`].
     copies: Vec<FileContent>,
+    /// Each path whose files come in an image, and the layer with them.
+    packed: Vec<(String, PathBuf)>,
 }
 
 /// Returns the exit code.
@@ -98,7 +101,16 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
             "note: the image's --start-period has no effect; failed checks count only after the first success"
         ));
     }
-    run(&Plan::new(launch, &image.config, image.layers.clone())?, entrance)
+    let (mut plan, mut in_use) = (Plan::new(launch, &image.config, image.layers.clone())?, Vec::new());
+    for (path, options) in plan.launch.extras.paths.iter().filter(|(_, it)| !it.image.is_empty()) {
+        let files = image::acquire(&plan.launch.store, &options.image).map_err(io::Error::other)?;
+        let [layer] = &files.layers[..] else {
+            return Err(io::Error::other(format!("the image of {path} must have one layer")));
+        };
+        plan.packed.push((path.clone(), layer.clone()));
+        in_use.push(files);
+    }
+    run(&plan, entrance)
 }
 
 /// Runs catatonit in an empty image.
@@ -127,7 +139,7 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
         range: Default::default(),
     };
     let command = vec![INIT.into(), "--version".into()];
-    run(&Plan { launch, command, layers: vec![layer], copies: Vec::new() }, entrance)
+    run(&Plan { launch, command, layers: vec![layer], copies: Vec::new(), packed: Vec::new() }, entrance)
 }
 
 impl Plan {
@@ -163,7 +175,7 @@ impl Plan {
                 copies.extend(files.cannot(format_args!("copy the files for {}", mount.path))?);
             }
         }
-        Ok(Self { launch, command, layers, copies })
+        Ok(Self { launch, command, layers, copies, packed: Vec::new() })
     }
 
     /// The directory on disk for the changes to the root file system.
@@ -190,7 +202,7 @@ fn command(container: &Container, image: &ImageConfig) -> io::Result<Vec<String>
 fn read_files(dir: &str, path: &str) -> io::Result<Vec<FileContent>> {
     let read = |entry: fs::DirEntry| {
         let path = format!("{path}/{}", entry.file_name().display());
-        Ok(FileContent { path, base64: STANDARD.encode(fs::read(entry.path())?), mode: 0o444 })
+        Ok(FileContent { path, base64: STANDARD.encode(fs::read(entry.path())?), mode: 0o444, source: None })
     };
     fs::read_dir(dir)?.map(|entry| read(entry?)).collect()
 }

@@ -15,7 +15,7 @@ use tar::{Builder, Header};
 use super::cell::{Cell, NOBODY, ROOT, bind, stdout};
 
 fn file(path: &str, text: &str) -> FileContent {
-    FileContent { path: path.into(), base64: STANDARD.encode(text), mode: 0o600 }
+    FileContent { path: path.into(), base64: STANDARD.encode(text), mode: 0o600, source: None }
 }
 
 #[test]

@@ -51,6 +51,7 @@ impl Work<'_> {
             path: path.to_string(),
             base64: STANDARD.encode(content),
             mode: *mode,
+            source: None,
         };
         Ok(Contents {
             name: guid.to_owned(),

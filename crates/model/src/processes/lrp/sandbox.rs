@@ -89,6 +89,7 @@ impl Sandbox {
             extras.paths.iter().filter(|(_, it)| it.mount == "rw" && extras.image_volumes.is_some());
         // A mounted file replaces a `VOLUME` at its path.
         kept.retain(|path| !self.files.iter().any(|file| *file.path == **path));
+        kept.retain(|path| extras.paths.get(*path).is_none_or(|options| options.image.is_empty()));
         kept.extend(writable.map(|(path, _)| &**path));
         kept
     }

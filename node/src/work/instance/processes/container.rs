@@ -4,6 +4,7 @@
 //! container before its first step. Each of its programs then enters the container, as health commands do.
 
 use std::{
+    collections::BTreeSet,
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     sync::Arc,
@@ -43,6 +44,10 @@ impl HostDriver {
     ) -> Result<Option<Health>, DriverError> {
         let images = self.images()?;
         let pulled = self.pull(images, &contents.image, &scope.at(StepId::ROOT.named("pull"))).await?;
+        for files in BTreeSet::from_iter(contents.extras.images()) {
+            let image = files.parse().map_err(|fault| DriverError::Rootfs(files.into(), fault))?;
+            self.pull(images, &image, &scope.at(StepId::ROOT.named(files))).await?;
+        }
         if contents.network.is_some() {
             // Programs such as nginx resolve names only at their start.
             images.networks.refresh().await;

@@ -45,7 +45,9 @@ impl HostDriver {
             image: image.to_string(),
             reason: reason.to_string(),
         };
-        let file = self.share("pull", Vec::new(), 0o622).await.map_err(|error| failed(&error))?;
+        // An instance may need several images of the store.
+        let name = image.digest.as_deref().filter(|_| image.is_stored()).unwrap_or("pull");
+        let file = self.share(name, Vec::new(), 0o622).await.map_err(|error| failed(&error))?;
         let request = ImageRequest::Pull {
             store: images.store.clone(),
             image: image.to_string(),

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, path::Path};
 
-use capstan_types::{Extras, PathOptions};
+use capstan_types::{Extras, Image, PathOptions};
 
 use super::{
     faults::{Faults, quote},
@@ -34,6 +34,7 @@ impl Faults {
             self.path("a key of paths", path, true);
             self.path_options(path, options, extras, sent);
         }
+        self.entries("the images of paths", &Vec::from_iter(extras.images()), MOUNTS_MAX);
         for (_, (name, value)) in self.entries("sysctls", &Vec::from_iter(&extras.sysctls), MOUNTS_MAX) {
             let is_own = is_host_name(name) && NAMESPACED.iter().any(|start| name.starts_with(start));
             let form = "a parameter of the container's namespaces such as net.core.somaxconn";
@@ -103,12 +104,13 @@ impl Faults {
 
     /// Refuses options that would have no effect at their path.
     fn path_options(&mut self, path: &str, options: &PathOptions, extras: &Extras, sent: &Sent<'_>) {
-        let PathOptions { subpath, nocopy, mount, directory, secret, mode, uid, gid, .. } = options;
+        let PathOptions { subpath, nocopy, mount, directory, secret, mode, uid, gid, image, .. } = options;
         let tmpfs =
             || sent.container.iter().flat_map(|it| &it.tmpfs).filter_map(|tmpfs| tmpfs.split(':').next());
         let is_volume =
             sent.volumes.iter().any(|it| it.path.trim_end_matches('/') == path && !it.name.is_empty());
-        let is_file = sent.files.iter().any(|file| file.path == path);
+        let is_file = sent.files.iter().any(|file| file.path == path)
+            || !image.is_empty() && tmpfs().all(|it| it != path);
         let is_mounted =
             is_file && mount == "rw" || mount == "ro" && (is_file || tmpfs().any(|it| it == path));
         let is_below = |top: &str| Path::new(path).starts_with(top);
@@ -119,7 +121,13 @@ impl Faults {
         let has_mode = is_volume || *directory || !secret.is_empty() || is_mounted && !is_file;
         let is_plain =
             subpath.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'));
+        let is_stored = image.parse().is_ok_and(|image: Image| image.is_stored() && image.digest.is_some());
         let rules = [
+            (
+                "image",
+                image.is_empty() || is_stored && (is_volume || is_mounted),
+                "the form images.capstan/NAME@sha256:…, and mount or a named volume there",
+            ),
             (
                 "subpath",
                 subpath.is_empty() || is_volume && is_plain,

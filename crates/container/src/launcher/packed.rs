@@ -1,0 +1,53 @@
+//! Files that are too large for a manifest, and come in an image ([`PathOptions::image`]). They are copied like the
+//! others. A mount of the layer could give them neither the container's user nor a new modification time.
+
+use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
+
+use capstan_types::PathOptions;
+
+use super::Plan;
+use crate::{
+    failure::Context,
+    request::{FileContent, Launch},
+    userns::CONTAINER_ROOT,
+};
+
+/// The launch as if its manifest listed all these files and directories.
+pub(super) fn expanded(plan: &Plan) -> io::Result<Launch> {
+    let mut launch = plan.launch.clone();
+    for (path, layer) in &plan.packed {
+        let source = layer.join(PathOptions::IMAGE_ENTRY);
+        add(&source, path, &plan.launch, &mut launch).cannot(format_args!("read the image of {path}"))?;
+    }
+    Ok(launch)
+}
+
+/// The image is not trusted, so this follows no symlink.
+fn add(source: &Path, path: &str, given: &Launch, launch: &mut Launch) -> io::Result<()> {
+    if given.files.iter().any(|file| file.path == path) {
+        return Ok(());
+    }
+    let found = fs::symlink_metadata(source)?;
+    let (mode, mut options) = (found.mode() & 0o1777, PathOptions::default());
+    if found.uid() != CONTAINER_ROOT {
+        let inside = |id: u32| u16::try_from(id.checked_sub(CONTAINER_ROOT)?).ok();
+        (options.uid, options.gid) = (inside(found.uid()), inside(found.gid()));
+    }
+    if found.is_file() {
+        let source = Some(source.to_owned());
+        launch.files.push(FileContent { path: path.to_owned(), base64: String::new(), mode, source });
+    } else if found.is_dir() && given.holder(path.as_ref()).is_some() {
+        let children = fs::read_dir(source)?.collect::<io::Result<Vec<_>>>()?;
+        options.directory = children.is_empty() || mode != 0o755 || options.uid.is_some();
+        options.mode = format!("{mode:o}");
+        for child in children {
+            add(&child.path(), &format!("{path}/{}", child.file_name().display()), given, launch)?;
+        }
+    } else {
+        return Err(io::Error::other(format!(
+            "{path} must be a file, or a directory in a volume or a tmpfs"
+        )));
+    }
+    launch.extras.paths.entry(path.to_owned()).or_insert(options);
+    Ok(())
+}
