@@ -35,6 +35,7 @@ mod endpoints;
 mod event;
 mod exec;
 mod failure;
+mod image;
 mod keys;
 mod login;
 mod lrp;
@@ -70,6 +71,7 @@ use context::Store;
 pub use context::current_context;
 pub use failure::EXIT_CODES;
 use failure::Failure;
+pub use image::is_image_archive;
 pub use options::CallOptions;
 use ports::SpecTools;
 pub use reference::{ReferenceCommand, commands_page, help_and_default};
@@ -121,6 +123,9 @@ pub enum Command {
     /// Run the services of a compose file
     #[command(after_help = EXIT_CODES)]
     Compose(CalledAlone<compose::Compose>),
+    /// Upload, list and delete the images that the cluster stores
+    #[command(after_help = EXIT_CODES)]
+    Image(Called<image::ImageCommand>),
     /// Run a command in an instance
     #[command(after_help = exec::EXIT_CODES)]
     Exec(CalledAlone<exec::Exec>),
@@ -178,6 +183,7 @@ impl Command {
             Self::Event(called) => &mut called.options,
             Self::Lrp(called) => &mut called.options,
             Self::Compose(called) => &mut called.options,
+            Self::Image(called) => &mut called.options,
             Self::Exec(called) => &mut called.options,
             Self::Endpoints(called) => &mut called.options,
             Self::Task(called) => &mut called.options,
@@ -303,6 +309,7 @@ async fn dispatch(
         Command::Event(called) => event::run(called.command, &called.options, console).await,
         Command::Lrp(called) => lrp::run(called.command, &called.options, console).await,
         Command::Compose(called) => compose::run(called.command, &called.options, console).await,
+        Command::Image(called) => image::run(called.command, &called.options, console).await,
         Command::Exec(called) => exec::run(called.command, &called.options, console).await,
         Command::Endpoints(called) => endpoints::run(&called.command, &called.options, console).await,
         Command::Task(called) => task::run(called.command, &called.options, console).await,

@@ -71,7 +71,8 @@ impl Machine {
         let drained = drained
             .map(|(node, since)| DrainedNode { id: node.0, since: UtcTime::from_unix_nanos(since.0) })
             .collect();
-        Diagnosis { disk, drained, work_is_admin: self.work_is_admin, ..Diagnosis::default() }
+        let platform = Some(format!("linux/{}", capstan_container::image::go_architecture()));
+        Diagnosis { disk, drained, platform, work_is_admin: self.work_is_admin, ..Diagnosis::default() }
     }
 
     fn seen(&self) -> MutexGuard<'_, MachineSamples> {

@@ -6,10 +6,10 @@ use capstan_client::receptor::Task;
 
 use super::{
     classic,
-    convert::Condition,
+    convert::{Condition, Project},
     deployed::{self, DeployedLrp},
+    images::read_unless_built,
     load::Selection,
-    planner::{read_tag, without_digest},
     ps,
     starter::{self, Start, StartKind},
     up::Patience,
@@ -158,14 +158,32 @@ pub(super) async fn pull(
     {
         let tag = &service.manifest.lrp.rootfs;
         if !digests.contains_key(tag) {
-            digests.insert(tag, read_tag(&client, service).await?);
+            digests.insert(tag, read_unless_built(&client, service).await?);
         }
-        found.insert(&service.name, digests[tag].clone());
+        match &digests[tag] {
+            Some(rootfs) => drop(found.insert(&service.name, rootfs.clone())),
+            None => console.note(&format!("note: {} has no image to pull; up builds it", service.name))?,
+        }
     }
+    keep_for_up(&project, found, pull.quiet, options, console).await
+}
+
+/// Stores the next `rootfs` of some services in the markers, and shows it.
+pub(super) async fn keep_for_up(
+    project: &Project,
+    found: BTreeMap<&String, String>,
+    is_quiet: bool,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let client = options.client()?;
     for mut deployed in deployed::named(&client, &project.name, &[]).await? {
         let marker = &mut deployed.marker;
-        for rootfs in marker.tasks.keys().chain([&marker.service]).filter_map(|name| found.get(name)) {
-            marker.pulled.retain(|earlier| without_digest(earlier) != without_digest(rootfs));
+        for (name, rootfs) in
+            marker.tasks.keys().chain([&marker.service]).filter_map(|name| found.get_key_value(name))
+        {
+            let service = project.service(name)?;
+            marker.pulled.retain(|earlier| !service.may_run(earlier));
             marker.pulled.insert(rootfs.clone());
         }
         deployed.store(&client, None).await?;
@@ -173,7 +191,7 @@ pub(super) async fn pull(
     if options.output == Output::Json {
         return Ok(console.json(&found)?);
     }
-    for (name, rootfs) in found.iter().filter(|_| !pull.quiet) {
+    for (name, rootfs) in found.iter().filter(|_| !is_quiet) {
         console.line(format!("{name}: {}", image(rootfs).unwrap_or_default()))?;
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! `capstan compose`: runs the services of a compose file (compose-spec.io) as LRPs and tasks.
 //!
-//! `load` merges the files, `convert` makes manifests of them, `place` chooses cells, `plan` compares the
-//! result with the cluster, and `starter` executes that for `up`. The cluster stores no project: a project
+//! `load` merges the files, `convert` makes manifests of them, `place` chooses cells, `images` builds, `plan`
+//! compares the result with the cluster, and `starter` executes that for `up`. The cluster stores no project: a project
 //! is a domain, and `deployed` keeps what later commands need in the annotations of its LRPs.
 
 mod classic;
@@ -12,9 +12,11 @@ mod deployed;
 mod down;
 mod due;
 mod finding;
+mod images;
 mod load;
 mod logs;
 mod one_off;
+mod pack;
 mod place;
 mod plan;
 mod planner;
@@ -34,6 +36,7 @@ use std::{
 use capstan_client::short::yaml;
 use serde_json::{Value, json};
 
+pub(crate) use self::load::joined;
 use self::{
     convert::Project,
     finding::{Findings, Origin},
@@ -78,6 +81,8 @@ enum ComposeCommand {
     Stop(control::Targets),
     /// Start the services that have stopped
     Start(control::Targets),
+    /// Build and upload the images, for the next `up`
+    Build(images::BuildImages),
     /// Read the tags of the images again, for the next `up`
     Pull(control::Pull),
     /// Check the files, and print them as one; needs no cluster
@@ -119,6 +124,7 @@ pub(crate) async fn run(
         ComposeCommand::Stop(args) => {
             control::stop(args, &project_name(selection, console)?, options, console).await
         }
+        ComposeCommand::Build(args) => images::run(args, selection, options, console).await,
         ComposeCommand::Pull(args) => control::pull(args, selection, options, console).await,
         ComposeCommand::Config(args) => config::run(args, selection, options.output, console),
         ComposeCommand::Ps(args) => {

@@ -16,6 +16,7 @@ use super::{
     deployed::{self, Marker},
     down,
     due::Activity,
+    images::BuildWishes,
     load::Selection,
     plan::Wishes,
     up::{self, Patience},
@@ -84,6 +85,8 @@ pub(super) struct RunOnce {
     /// Accepted as in Docker; the container is always removed
     #[arg(long = "rm")]
     _rm: bool,
+    #[command(flatten)]
+    images: BuildWishes,
     #[command(flatten)]
     patience: Patience,
     #[command(flatten)]
@@ -161,6 +164,7 @@ pub(super) async fn run(
         services: vec![name.clone()],
         no_deps: args.no_deps,
         only_prepares: true,
+        images: args.images,
         ..Wishes::default()
     };
     let plan = up::execute(&wishes, wait_max, args.consent, selection, &client, console).await?;

@@ -15,6 +15,7 @@ use super::{
     deployed::{self, DeployedLrp},
     due::{self, Activity, Decisions, Demand, ServiceAction, ServiceFacts},
     finding::Findings,
+    images::{BuildWishes, Uploads},
     load::Selection,
     place::{Placement, Survey, place},
     planner::{Planner, digests},
@@ -48,6 +49,8 @@ pub(super) struct Wishes {
     /// Number of instances of a service; may be repeated
     #[arg(long, value_name = "SERVICE=N", value_parser = parse_scale)]
     pub(super) scale: Vec<(String, u32)>,
+    #[command(flatten)]
+    pub(super) images: BuildWishes,
     /// Whether the named services only get their manifests, volumes and secrets, as for `run`.
     #[arg(skip)]
     pub(super) only_prepares: bool,
@@ -63,6 +66,7 @@ pub(super) struct ProjectPlan {
     pub(super) survey: Survey,
     /// The LRPs whose services are no longer in the file.
     pub(super) orphans: Vec<DeployedLrp>,
+    pub(super) uploads: Uploads,
     facts: BTreeMap<String, ServiceFacts>,
 }
 
@@ -275,7 +279,9 @@ pub(super) async fn make(
         .services
         .iter_mut()
         .filter(|service| selected.contains(&service.name) && !findings.has_errors());
-    let (effects, mut facts) = examine(planner, services.collect(), &classic, &wishes, &findings).await?;
+    let mut services: Vec<&mut Service> = services.collect();
+    let uploads = wishes.images.prepare(&mut services, wishes.pull, &survey, client, console).await?;
+    let (effects, mut facts) = examine(planner, services, &classic, &wishes, &findings).await?;
     for own in facts.values_mut() {
         own.marker.one_network = one_network;
     }
@@ -290,8 +296,16 @@ pub(super) async fn make(
     if !is_old {
         classic::explain(&project, one_network, console)?;
     }
-    let mut plan =
-        ProjectPlan { project, placement, effects, decisions: Decisions::default(), survey, orphans, facts };
+    let mut plan = ProjectPlan {
+        project,
+        placement,
+        effects,
+        decisions: Decisions::default(),
+        survey,
+        orphans,
+        uploads,
+        facts,
+    };
     plan.decide(&secrets);
     Ok(plan)
 }
@@ -329,6 +343,7 @@ async fn examine(
             .service(&name)
             .ok()
             .filter(|classic| was_classic && !classic.has_errors && demand != Demand::Recreated)
+            .filter(|classic| classic.manifest.lrp.rootfs == service.manifest.lrp.rootfs)
             .cloned();
         let planned =
             if is_prepared { planner.complete(service).await } else { planner.add(service, classic).await };

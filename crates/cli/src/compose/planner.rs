@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
-    Client, Image,
+    CallError, Client, Image,
     cluster::{LrpManifest, LrpPlan, OwnMembers},
     receptor::DesiredLrpCreate,
 };
@@ -34,7 +34,7 @@ pub(super) fn without_digest(rootfs: &str) -> Option<String> {
 }
 
 /// The `rootfs` with the digest that the registry has now. The whole manifest could get an earlier one from a cell.
-pub(super) async fn read_tag(client: &Client, service: &Service) -> Result<String, Failure> {
+pub(super) async fn read_tag(client: &Client, service: &Service) -> Result<String, CallError> {
     let DesiredLrpCreate { process_guid, domain, rootfs, everywhere, .. } = service.manifest.lrp.clone();
     let lrp = DesiredLrpCreate { process_guid, domain, rootfs, everywhere, ..DesiredLrpCreate::default() };
     Ok(client.plan_lrp(&LrpManifest { lrp, own: OwnMembers::default() }, None).await?.after.lrp.rootfs)

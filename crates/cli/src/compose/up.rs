@@ -1,6 +1,6 @@
 //! `capstan compose up`: executes a plan. Each step can be repeated, so an interrupted `up` can be too.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use capstan_client::Client;
 
@@ -33,9 +33,6 @@ pub(super) struct Up {
     /// Accepted as in Docker; up always waits
     #[arg(long = "wait")]
     _wait: bool,
-    /// Accepted as in Docker; up never builds
-    #[arg(long = "no-build")]
-    _no_build: bool,
 }
 
 #[derive(Debug, Clone, Copy, clap::Args)]
@@ -79,6 +76,7 @@ pub(super) async fn execute(
     if plan.warn_of_left_data(console)? {
         confirm::ask("Start without this data?", consent, console)?;
     }
+    mem::take(&mut plan.uploads).push(client, console).await?;
     for (name, secret) in &plan.project.secrets {
         if let Some(value) = secret.value.clone() {
             client.put_secret_if_changed(name, value).await?;

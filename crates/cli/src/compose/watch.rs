@@ -136,7 +136,7 @@ impl Watch {
         }
         if let Some(pull) = &late.pull {
             self.starts_since = None;
-            return format!("{guid}/{} {}", late.index, words::pull(pull));
+            return format!("{guid}/{} {}", late.index, words::pull_progress(pull));
         }
         if late.state == ActualLrpState::Claimed {
             let reason = |line: OutputLine| match line.event_or_inferred() {

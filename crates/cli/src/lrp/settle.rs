@@ -180,7 +180,7 @@ async fn follow(
 pub(crate) async fn pulls(client: &Client, guid: &str) -> Vec<String> {
     let records = client.explain_lrp(guid).await.map(|explained| explained.records).unwrap_or_default();
     let line = |record: &ExplainedRecord| {
-        Some(format!("{guid}/{} {}", record.index, words::pull(record.pull.as_ref()?)))
+        Some(format!("{guid}/{} {}", record.index, words::pull_progress(record.pull.as_ref()?)))
     };
     records.iter().filter_map(line).collect()
 }

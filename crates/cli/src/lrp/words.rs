@@ -97,13 +97,22 @@ pub(super) fn mount(mount: &Mount) -> String {
 }
 
 /// The pull that an instance waits for, with the reason if it fails.
-pub(crate) fn pull(pull: &ImagePull) -> String {
+fn pull(pull: &ImagePull) -> String {
     let image = pull
         .image
         .parse()
         .map_or_else(|_| pull.image.clone(), |image: Image| image.without_digest().to_string());
     let error = pull.error.as_ref().map(|error| format!("; the cell retries after an error: {error}"));
     format!("waits for the pull of {image}{}", error.unwrap_or_default())
+}
+
+/// The same, but with the cell's newest report if all is well.
+pub(crate) fn pull_progress(running: &ImagePull) -> String {
+    if running.error.is_some() || running.progress.is_empty() {
+        return pull(running);
+    }
+    let name = running.image.split('@').next().unwrap_or_default();
+    format!("waits for its image: {}", running.progress.replace(&running.image, name))
 }
 
 /// `names` are those that DNS cannot express.

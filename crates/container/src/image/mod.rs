@@ -23,7 +23,7 @@ use std::{
 use capstan_types::Image;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-pub use self::{config::ImageConfig, store::LocalImage, unpack::unpack};
+pub use self::{config::ImageConfig, pull::go_architecture, store::LocalImage, unpack::unpack};
 use crate::{
     PROGRAM,
     launcher::reclaim,

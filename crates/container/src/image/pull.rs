@@ -290,7 +290,7 @@ fn read_download(dir: &Path) -> io::Result<Record> {
 }
 
 /// The name that images use for this machine's architecture.
-fn go_architecture() -> &'static str {
+pub fn go_architecture() -> &'static str {
     match ARCH {
         "x86_64" => "amd64",
         "x86" => "386",

@@ -52,6 +52,9 @@ pub struct Diagnosis {
     pub alarms: Vec<AlarmStatus>,
     /// Whether jobs, tasks or instances of this node can read its keys and tokens.
     pub work_is_admin: bool,
+    /// The platform of the node's machine, such as `linux/amd64`; absent from nodes of older releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub platform: Option<String>,
     /// The images that the node's cell is pulling; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pulls: Vec<ImagePull>,

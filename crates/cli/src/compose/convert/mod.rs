@@ -2,6 +2,7 @@
 //!
 //! Each mapping is read by a `match` over its keys, whose last arm is an error. So no key is dropped silently.
 
+mod build;
 mod deploy;
 mod mounts;
 mod networks;
@@ -26,7 +27,7 @@ use capstan_model::{
 };
 
 use self::order::Dependency;
-pub(super) use self::{order::Condition, values::split_words};
+pub(super) use self::{build::Build, mounts::LocalEntry, order::Condition, values::split_words};
 use super::{
     finding::{Checked, Finding, Origin},
     load::{Document, Loader, Node},
@@ -62,6 +63,10 @@ pub(super) struct Service {
     pub(super) is_task: bool,
     pub(super) dependencies: Vec<Dependency>,
     pub(super) pin: Pin,
+    /// The build of its image, which may be that of another service.
+    pub(super) build: Option<Build>,
+    /// The local files that do not fit into the manifest, by path in the container.
+    pub(super) packed: BTreeMap<String, Vec<LocalEntry>>,
 }
 
 /// `x-capstan.cell` of a service.
@@ -216,6 +221,7 @@ impl<'a> Converter<'a> {
             self.loader.findings.keep(service.check(&services));
             services.push(service);
         }
+        build::share(&mut services);
         services
     }
 
@@ -232,8 +238,17 @@ impl<'a> Converter<'a> {
         manifest.extras.like_docker = true;
         "dnsrr".clone_into(&mut manifest.extras.endpoint_mode);
         let (name, at) = (node.name.clone(), node.at.clone());
-        let mut service =
-            Service { name, at, manifest, has_errors: false, is_task, dependencies, pin: Pin::Unset };
+        let mut service = Service {
+            name,
+            at,
+            manifest,
+            has_errors: false,
+            is_task,
+            dependencies,
+            pin: Pin::Unset,
+            build: None,
+            packed: BTreeMap::new(),
+        };
         service.add_name(&node.name);
         service
     }
@@ -382,6 +397,10 @@ impl Service {
         }
         let (mut task, mut manifest) = (self.task(), self.manifest.clone());
         lrp::cell::assume_known(if self.is_task { &mut task.cell } else { &mut manifest.lrp.cell });
+        // A build has no digest yet.
+        if let Some(build) = &self.build {
+            (task.rootfs, manifest.lrp.rootfs) = (build.tag.rootfs(), build.tag.rootfs());
+        }
         let faults = match self.is_task {
             // The missing image has been reported.
             _ if self.manifest.lrp.rootfs.is_empty() => None,

@@ -12,10 +12,9 @@ pub(super) use capstan_client::TIME_ZONE_PATHS;
 use capstan_client::{File, Mount, PathOptions, receptor::DesiredLrpCreate};
 use capstan_model::processes::lrp::validate::MOUNTS_MAX;
 
+pub(crate) use self::local::LocalEntry;
 use self::local::{DirVolumes, LocalMount};
-use super::{
-    Converter, MANIFEST_BYTES_MAX, Project, Service, Volume, VolumeKind, no_effect, unsupported, values,
-};
+use super::{Converter, Project, Service, Volume, VolumeKind, no_effect, unsupported, values};
 use crate::compose::{
     finding::Checked,
     load::{Node, Value, joined},
@@ -219,14 +218,7 @@ impl<'a> Converter<'a> {
                 format!("{}-{}", lrp.process_guid, slug(target))
             }
             MountSource::Local(path, may_be_missing) => {
-                let mut local = LocalMount {
-                    converter: self,
-                    item,
-                    writable,
-                    service,
-                    project,
-                    bytes_left: MANIFEST_BYTES_MAX,
-                };
+                let mut local = LocalMount { converter: self, item, writable, service, project };
                 return local.add(path, *may_be_missing);
             }
         };

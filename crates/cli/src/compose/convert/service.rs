@@ -8,11 +8,13 @@ use capstan_client::{
 use capstan_model::requests::spec::did_you_mean;
 
 use super::{
-    Converter, Pin, Service, needs_version_5, no_effect, unsupported,
+    Converter, Pin, Service,
+    build::forbids_pull,
+    needs_version_5, no_effect, unsupported,
     values::{Port, duration, mebibytes},
 };
 use crate::compose::{
-    finding::{Checked, Finding},
+    finding::Checked,
     load::{Node, Value, Variables},
 };
 
@@ -35,7 +37,7 @@ const EXTRA_KEYS: [&str; 9] = [
 pub(super) const HOST_NAMESPACE: &str = "containers share none of the cell's namespaces";
 const HOST_PROCESS: &str = "remove it, or run a host process with an LRP";
 /// The keys that a misspelled one is compared with.
-const SUGGESTED: &str = "image command entrypoint environment env_file ports volumes depends_on healthcheck \
+const SUGGESTED: &str = "image build command entrypoint environment env_file ports volumes depends_on healthcheck \
     restart networks secrets configs container_name working_dir profiles deploy read_only mem_limit";
 
 impl Converter<'_> {
@@ -54,7 +56,8 @@ impl Converter<'_> {
                     return Err(field.at.note("has no effect, because the service runs as a task"));
                 }
                 "image" => lrp.rootfs = image(field)?.rootfs(),
-                "build" => return Err(build(node, field)),
+                "build" | "platform" if node.get("build").is_some() => {}
+                "pull_policy" if node.get("build").is_some() && forbids_pull(node) => {}
                 "pull_policy" => return Err(field.at.note("has no effect; up --pull reads the tags again")),
                 "ports" => self.each(field.items()?, |item| {
                     for port in self.ports(item)? {
@@ -109,10 +112,10 @@ impl Converter<'_> {
         service.manifest.lrp.container =
             Some(container).filter(|container| *container != Container::default());
         service.manifest.lrp.env = self.environment(node);
-        if node.get("build").is_none() {
-            node.required("image")?;
+        match node.get("build") {
+            Some(keys) => self.build(node, keys, service),
+            None => node.required("image").map(drop),
         }
-        Ok(())
     }
 
     fn extra_key(&self, field: &Node, extras: &mut Extras) -> Checked {
@@ -217,7 +220,7 @@ impl Converter<'_> {
         Ok(())
     }
 
-    fn ulimit(&self, limit: &Node) -> Checked<Ulimit> {
+    pub(super) fn ulimit(&self, limit: &Node) -> Checked<Ulimit> {
         if let Value::Text(_) = limit.value {
             return limit.number().map(|both| Ulimit { soft: both, hard: both });
         }
@@ -297,16 +300,6 @@ fn image(node: &Node) -> Checked<Image> {
     let text = node.text()?;
     text.parse()
         .map_err(|reason| node.at.error(format!("\"{text}\": {reason}"), "name an image such as postgres:16"))
-}
-
-fn build(service: &Node, build: &Node) -> Finding {
-    let policy = service.get("pull_policy").and_then(|policy| policy.text().ok());
-    if service.get("image").is_some() && !matches!(policy, Some("build" | "never")) {
-        return build.at.note("has no effect; the cells pull the image");
-    }
-    let policy = if policy.is_some() { ", without pull_policy" } else { "" };
-    let next = format!("push the image to a registry, and name it in {}.image{policy}", service.at.key);
-    build.at.error("Capstan does not build images", next)
 }
 
 /// An empty command turns the check off.

@@ -6,7 +6,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use super::{Loader, Node, Value, joined};
+use super::{Loader, Node, Value, is_remote, joined};
 use crate::compose::finding::{Checked, Origin};
 
 /// The longest chain of `include` or `extends`. It also ends cycles.
@@ -52,6 +52,12 @@ impl Loader<'_> {
             self.included.insert(self.shown(path), inner.clone());
         }
         root.remove("name");
+        for build in root.children_of("services").filter_map(|service| service.entry_mut("build")) {
+            if matches!(build.value, Value::Mapping(_)) && build.get("context").is_none() {
+                let context = build.with("context", Value::Text(dir.display().to_string()));
+                build.merge(build.with("build", Value::Mapping(vec![context])));
+            }
+        }
         Ok(root)
     }
 
@@ -111,6 +117,7 @@ impl Loader<'_> {
             let node = if item.text().is_ok() { Some(item) } else { item.entry_mut(key) };
             if let Some(Value::Text(path)) = node.map(|node| &mut node.value)
                 && !path.starts_with(['/', '~'])
+                && !is_remote(path)
             {
                 *path = format!("{}/{path}", prefix.display());
             }
@@ -122,6 +129,12 @@ impl Loader<'_> {
         for service in file.children_of("services") {
             service.children_of("env_file").for_each(|item| rebase(item, "path"));
             service.children_of("volumes").filter(is_bind).for_each(|item| rebase(item, "source"));
+            if let Some(build) = service.entry_mut("build") {
+                rebase(build, "context");
+                for key in ["additional_contexts", "ssh"] {
+                    build.children_of(key).for_each(|item| rebase(item, ""));
+                }
+            }
         }
         for kind in ["secrets", "configs"] {
             file.children_of(kind).for_each(|declared| rebase(declared, "file"));

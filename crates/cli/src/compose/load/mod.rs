@@ -243,8 +243,14 @@ pub(super) fn checked_name(name: &str, at: &Origin) -> Checked<String> {
     Err(at.error(text, "give another name with -p"))
 }
 
+/// Whether the context of a build is no path of this machine.
+pub(super) fn is_remote(context: &str) -> bool {
+    context.contains("://")
+        || ["git@", "github.com/", "service:"].iter().any(|start| context.starts_with(start))
+}
+
 /// Joins two paths, and resolves `.` and `..` without the file system.
-pub(super) fn joined(base: &Path, path: &Path) -> PathBuf {
+pub(crate) fn joined(base: &Path, path: &Path) -> PathBuf {
     let mut joined = PathBuf::new();
     for component in base.join(path).components() {
         if component == Component::ParentDir {

@@ -10,8 +10,9 @@ use capstan_formats::{
 
 use crate::compose::finding::{Checked, Finding, Origin};
 
-/// The keys of a service that are mappings, but may be written as lists.
-const MAPPINGS: [&str; 5] = ["environment", "labels", "sysctls", "depends_on", "networks"];
+/// The keys of a service or its build that are mappings, but may be written as lists.
+const MAPPINGS: [&str; 8] =
+    ["args", "additional_contexts", "ssh", "environment", "labels", "sysctls", "depends_on", "networks"];
 /// The keys of a service that are lists, but may be written as one string.
 const LISTS: [&str; 4] = ["dns", "dns_search", "env_file", "tmpfs"];
 /// The lists that a later file replaces. It appends to all others.
@@ -145,13 +146,23 @@ impl Node {
 
     /// Gives one form to the keys that have two, so that files with different forms can be merged.
     pub(crate) fn normalize(&mut self) {
-        for key in self.children_of("services").flat_map(Self::children_mut) {
+        for service in self.children_of("services") {
+            service.normalize_keys();
+            service.entry_mut("build").into_iter().for_each(Self::normalize_keys);
+        }
+    }
+
+    fn normalize_keys(&mut self) {
+        for key in self.children_mut() {
             key.value = match mem::take(&mut key.value) {
                 Value::List(items) if MAPPINGS.contains(&&*key.name) => {
                     Value::Mapping(items.into_iter().map(Self::into_entry).collect())
                 }
                 value @ Value::Text(_) if LISTS.contains(&&*key.name) => {
                     Value::List(vec![key.with("", value)])
+                }
+                value @ Value::Text(_) if key.name == "build" => {
+                    Value::Mapping(vec![key.with("context", value)])
                 }
                 Value::Mapping(hosts) if key.name == "extra_hosts" => {
                     Value::List(hosts.iter().flat_map(Self::as_items).collect())

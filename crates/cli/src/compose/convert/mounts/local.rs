@@ -1,5 +1,5 @@
-//! Mounts of local paths. A container runs on another machine, so files travel in the manifest, and the outermost
-//! writable directories become volumes. Each local file lives in one volume, for all services.
+//! Mounts of local paths. A container runs on another machine, so files travel in the manifest or in an image, and
+//! the outermost writable directories become volumes. Each local file lives in one volume, for all services.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,13 +7,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_client::Mount;
+use capstan_client::{Image, Mount, PathOptions};
+use capstan_model::processes::lrp::validate::{FILES_MAX, MANIFEST_BYTES_MAX, PATHS_MAX};
 
 use super::{Converter, MountItem, Project, Service, Volume, VolumeKind, add_tmpfs, add_volume, file, slug};
-use crate::compose::{finding::Checked, load::Entry};
+use crate::compose::{
+    finding::{Checked, Finding},
+    load::Entry,
+};
 
-/// What an entry of a directory adds to a manifest, beside its path and content.
-const ENTRY_BYTES: usize = 32;
+/// The most files and directories of one local path.
+const ENTRIES_MAX: usize = 200_000;
+/// The room in a manifest for what follows the files: further mounts, digests and the annotation.
+const SPARE_BYTES: usize = 8 * 1024;
 /// Ends the name of a volume that was created around older ones, and has nothing at their paths. Without it, the
 /// nested volumes are from 0.3.0, where each had data of its own.
 const REST: &str = ".rest";
@@ -53,6 +59,17 @@ impl Converter<'_> {
     }
 }
 
+/// A file or directory at or below a mounted path.
+#[derive(Debug, Clone)]
+pub(crate) struct LocalEntry {
+    pub(crate) path: PathBuf,
+    /// What follows the mounted path: nothing, or a slash and more.
+    pub(crate) below: String,
+    /// `None` for a directory.
+    pub(crate) file_mode: Option<u32>,
+    pub(crate) options: PathOptions,
+}
+
 /// Adds one item to a service.
 pub(super) struct LocalMount<'a> {
     pub(super) converter: &'a Converter<'a>,
@@ -60,7 +77,6 @@ pub(super) struct LocalMount<'a> {
     pub(super) writable: &'a DirVolumes,
     pub(super) service: &'a mut Service,
     pub(super) project: &'a mut Project,
-    pub(super) bytes_left: usize,
 }
 
 impl LocalMount<'_> {
@@ -78,6 +94,7 @@ impl LocalMount<'_> {
         // 0.3.0 copied such a file into the volume below it, which has the program's changes.
         if is_file
             && !read_only
+            && !self.service.packed.contains_key(target)
             && loader.existing.copied.contains(&(lrp.process_guid.clone(), target.clone()))
             && let Some(below) = lrp.volumes.iter().rfind(|mount| Path::new(target).starts_with(&mount.path))
             && !below.name.is_empty()
@@ -153,57 +170,108 @@ impl LocalMount<'_> {
 
     /// Adds a local file, or all files below a local directory.
     fn copy(&mut self, path: &Path, target: &str) -> Checked {
-        if self.is_hidden(target) {
+        let (loader, before, mut entries) =
+            (self.converter.loader, self.service.manifest.clone(), Vec::new());
+        self.walk(path, String::new(), &mut entries)?;
+        if self.inline(&entries)? {
+            for entry in entries.iter().filter(|entry| entry.file_mode.is_some_and(|mode| mode & 0o044 == 0))
+            {
+                self.note(format!(
+                    "{} is private, but the role read shows it; use secrets",
+                    loader.shown(&entry.path)
+                ));
+            }
             return Ok(());
         }
-        let (loader, node) = (self.converter.loader, self.item.node);
-        let (disk, shown) = (loader.disk, loader.shown(path));
-        let too_large = || {
-            let next =
-                "put the files into the image, or use a named volume and fill it with capstan exec and tar";
-            node.at.error(format!("{shown} does not fit into the 256 KiB of a manifest"), next)
+        self.service.manifest = before;
+        if self.converter.is_classic {
+            let text = format!("{} does not fit into the 256 KiB of a manifest", loader.shown(path));
+            return Err(self
+                .item
+                .node
+                .at
+                .error(text, "upgrade all servers, and run capstan cluster finalize"));
+        }
+        self.note(format!(
+            "{} does not fit into the manifest, so up uploads it as an image",
+            loader.shown(path)
+        ));
+        let options = self.service.options(target);
+        options.clone_from(&entries[0].options);
+        options.image = format!("{}/not-uploaded@sha256:{:064}", Image::STORE, 0);
+        self.service.packed.insert(target.to_owned(), entries);
+        Ok(())
+    }
+
+    /// Puts the entries into the manifest, and returns whether they fit.
+    fn inline(&mut self, entries: &[LocalEntry]) -> Checked<bool> {
+        let (is_classic, mut total) = (self.converter.is_classic, 0);
+        for LocalEntry { path, below, file_mode, options } in entries {
+            let target = format!("{}{below}", self.item.target);
+            if *options != PathOptions::default() {
+                self.service.options(&target).clone_from(options);
+            }
+            let Some(mode) = *file_mode else { continue };
+            let bytes = match self.converter.loader.disk.read(path) {
+                Err(error) if error.kind() == io::ErrorKind::FileTooLarge => return Ok(false),
+                read => read.map_err(|error| self.unreadable(path, &error))?,
+            };
+            total += target.len() + bytes.len();
+            if total > MANIFEST_BYTES_MAX {
+                return Ok(false);
+            }
+            let classic = if mode & 0o100 == 0 { 0o644 } else { 0o755 };
+            let mode = if is_classic { classic } else { mode };
+            self.service.manifest.lrp.files.push(file(&target, bytes, (mode != 0o644).then_some(mode)));
+        }
+        let manifest = &self.service.manifest;
+        let bytes = serde_json::to_vec(manifest).map_or(0, |json| json.len()) + SPARE_BYTES;
+        let has_room = manifest.lrp.files.len() <= FILES_MAX && manifest.extras.paths.len() <= PATHS_MAX;
+        Ok(is_classic || (has_room && bytes <= MANIFEST_BYTES_MAX))
+    }
+
+    /// Lists a path, and then all that is below it in the order of the names.
+    fn walk(&self, path: &Path, below: String, entries: &mut Vec<LocalEntry>) -> Checked {
+        let (loader, disk) = (self.converter.loader, self.converter.loader.disk);
+        if entries.len() == ENTRIES_MAX {
+            let text = format!("has more than {ENTRIES_MAX} files and directories");
+            return Err(self
+                .item
+                .node
+                .at
+                .error(text, "use a named volume, and fill it with capstan volume import"));
+        }
+        let unreadable = |error: io::Error| self.unreadable(path, &error);
+        let (file_mode, children) = match disk.entry(path).map_err(unreadable)? {
+            Entry::File { mode } => (Some(mode & 0o777), BTreeSet::new()),
+            Entry::Directory => (None, disk.list(path).map_err(unreadable)?),
+            Entry::Special => return Err(unreadable(io::Error::other("it is not a file or a directory"))),
         };
-        let unreadable = |error: io::Error| match error.kind() {
-            io::ErrorKind::FileTooLarge => too_large(),
-            _ => node.at.error(format!("cannot read {shown}: {error}"), "create it, or correct its path"),
-        };
-        self.bytes_left = self.bytes_left.checked_sub(target.len() + ENTRY_BYTES).ok_or_else(too_large)?;
         // The project's owner stands for the container's user. Any other owner was chosen for the container.
-        let access = disk.access(path);
+        let (access, mut options) = (disk.access(path), PathOptions::default());
         let owner = access.filter(|(uid, ..)| disk.access(&loader.dir).is_some_and(|(own, ..)| own != *uid));
         if let Some((uid, gid, _)) = owner {
-            let options = self.service.options(target);
             (options.uid, options.gid) = (uid.try_into().ok(), gid.try_into().ok());
         }
-        match disk.entry(path).map_err(unreadable)? {
-            Entry::File { mode } => {
-                let bytes = disk.read(path).map_err(unreadable)?;
-                self.bytes_left = self.bytes_left.checked_sub(bytes.len()).ok_or_else(too_large)?;
-                if mode & 0o044 == 0 {
-                    self.note(format!("{shown} is private, but the role read shows it; use secrets"));
-                }
-                let classic = if mode & 0o100 == 0 { 0o644 } else { 0o755 };
-                let mode = if self.converter.is_classic { classic } else { mode & 0o777 };
-                self.service.manifest.lrp.files.push(file(target, bytes, (mode != 0o644).then_some(mode)));
+        let mode = access.map(|(.., mode)| mode).filter(|mode| *mode != 0o755);
+        if file_mode.is_none() && (children.is_empty() || mode.is_some() || owner.is_some()) {
+            options.directory = !below.is_empty();
+            options.mode = mode.map(|mode| format!("{mode:04o}")).unwrap_or_default();
+        }
+        entries.push(LocalEntry { path: path.to_owned(), below: below.clone(), file_mode, options });
+        for child in children {
+            let name = child.file_name().and_then(|name| name.to_str());
+            let name = name.ok_or_else(|| unreadable(io::Error::other("a name in it is not UTF-8")))?;
+            if !self.is_hidden(&format!("{}{below}/{name}", self.item.target)) {
+                self.walk(&child, format!("{below}/{name}"), entries)?;
             }
-            Entry::Directory => {
-                let children = disk.list(path).map_err(unreadable)?;
-                let mode = access.map(|(.., mode)| mode).filter(|mode| *mode != 0o755);
-                if children.is_empty() || mode.is_some() || owner.is_some() {
-                    let options = self.service.options(target);
-                    options.directory = target != self.item.target;
-                    options.mode = mode.map(|mode| format!("{mode:04o}")).unwrap_or_default();
-                }
-                for child in children {
-                    let name = child.file_name().and_then(|name| name.to_str());
-                    let name =
-                        name.ok_or_else(|| unreadable(io::Error::other("a name in it is not UTF-8")))?;
-                    self.copy(&child, &format!("{target}/{name}"))?;
-                }
-            }
-            Entry::Special => return Err(unreadable(io::Error::other("it is not a file or a directory"))),
         }
         Ok(())
+    }
+
+    fn unreadable(&self, path: &Path, error: &io::Error) -> Finding {
+        let text = format!("cannot read {}: {error}", self.converter.loader.shown(path));
+        self.item.node.at.error(text, "create it, or correct its path")
     }
 
     fn note(&self, text: String) {
