@@ -34,7 +34,7 @@ check_scripts() {
   mapfile -t scripts < <(cd "$ROOT" && grep -rlIE --exclude-dir={target,.git} --exclude='*.md' '^(#!/.*sh|# shellcheck shell=bash)$' .)
   (cd "$ROOT" && shellcheck --external-sources "${scripts[@]}")
 
-  mapfile -t scripts < <(find "$ROOT/tools" -name target -prune -o -name '*.py' -print)
+  mapfile -t scripts < <(find "$ROOT"/{examples,node/tests/installed,tools} -name target -prune -o -name '*.py' -print)
   pyflakes3 "${scripts[@]}"
   # Their libraries are optional, and so may be missing.
   mypy --cache-dir /dev/null --strict --ignore-missing-imports --allow-untyped-decorators "${scripts[@]}"

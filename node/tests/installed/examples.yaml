@@ -1,4 +1,4 @@
-# Each file of examples/, unchanged. table.rs describes this file.
+# Each file of examples/, unchanged, except those that online/run has. table.rs describes this file.
 
 --- # specs/build-and-test.yaml
 #$ serve_project
@@ -92,7 +92,7 @@
 #$ await prints '^1.t' get "$(endpoint shop-proxy)/orders"
 #$ capstan compose -f examples/stack/compose.yaml down
 
---- # edge/compose.yaml
-#$ capstan compose -f examples/edge/compose.yaml up
+--- # haproxy
+#$ capstan compose -f node/tests/installed/haproxy/compose.yaml up
 #$ await prints 'hello from' get -H 'Host: hello.example.com' "$(endpoint edge-proxy)"
-#$ capstan compose -f examples/edge/compose.yaml down
+#$ capstan compose -f node/tests/installed/haproxy/compose.yaml down

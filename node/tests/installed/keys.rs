@@ -10,6 +10,17 @@ use super::{
 };
 use crate::harness::{program, without_settings};
 
+/// `online/run` runs these.
+const ONLINE_EXAMPLES: [&str; 7] = [
+    "backup/backup-postgres.yaml",
+    "backup/backup-volume.yaml",
+    "backup/restic.yaml",
+    "backup/restore-postgres.yaml",
+    "backup/restore-volume.yaml",
+    "guestbook/compose.yaml",
+    "guestbook/deploy.yaml",
+];
+
 #[test]
 fn every_key_has_a_row() {
     for (table, format) in [(Table::Steps, "steps"), (Table::Manifests, "manifest")] {
@@ -37,7 +48,8 @@ fn every_example_has_a_row() {
     let files = fs::read_dir(&top).unwrap().flat_map(|folder| fs::read_dir(folder.unwrap().path())).flatten();
     let paths = files.map(|file| file.unwrap().path().strip_prefix(&top).unwrap().display().to_string());
     let examples: BTreeSet<_> = paths.filter(|path| path.ends_with(".yaml")).collect();
-    assert_eq!(Table::Examples.rows().into_iter().map(|row| row.name).collect::<BTreeSet<_>>(), examples);
+    let rows = Table::Examples.rows().into_iter().map(|row| row.name).filter(|name| name.ends_with(".yaml"));
+    assert_eq!(rows.chain(ONLINE_EXAMPLES.map(String::from)).collect::<BTreeSet<_>>(), examples);
 }
 
 /// The fields of an object, or the elements of a list with their indexes.

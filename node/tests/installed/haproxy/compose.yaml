@@ -1,7 +1,4 @@
-# An edge proxy on port 80 that follows the endpoints of LRPs, whichever project or manifest they are from.
-#
-#   capstan compose -f examples/edge/compose.yaml up
-#   curl -H 'Host: hello.example.com' http://ADDRESS/       # up prints the address
+# HAProxy follows the SRV records of an LRP, as in docs/guides/endpoints.md.
 name: edge
 services:
   # With deploy: {replicas: N}, each of N cells gets a proxy.
