@@ -74,10 +74,20 @@ get() {
   curl --silent --show-error --fail --max-time 10 "$@"
 }
 
+# Sends the signal $3 to the unit $2 of the machine $1.
+signal() {
+  on "$1" systemctl kill --kill-whom=main --signal="$3" "$2"
+}
+
+# Makes the shared directory $1 a git repository that a file server can serve.
+commit_all() {
+  on s1 sh -ec "cd $1; git init -qb main; git add .; git -c user.name=Ann -c user.email=ann@example.com commit -qm First; git update-server-info"
+}
+
 # Serves project/ as a git repository at http://10.0.0.1:8000/$ID/project/.git.
 serve_project() {
   cp -r node/tests/installed/project "$DIR/"
-  on s1 sh -ec "cd $DIR/project; git init -qb main; git add .; git -c user.name=Ann -c user.email=ann@example.com commit -qm Sum; git update-server-info"
+  commit_all "$DIR/project"
   cp "$DIR"/project/.git/info/refs{,'?service=git-upload-pack'}
 }
 
@@ -92,9 +102,9 @@ kill_launchers() {
   on "$MACHINE" sh -c "kill -KILL $(launchers "$1" | xargs)"
 }
 
-# Reads a path of the API as the admin.
+# Reads a path of the API as the admin. Further arguments go to curl.
 api() {
-  get --insecure --header "Authorization: Bearer $(on s1 cat /var/lib/capstan/admin-token)" "https://10.0.0.11:8641$1"
+  get --insecure --header "Authorization: Bearer $(on s1 cat /var/lib/capstan/admin-token)" "https://10.0.0.11:8641$1" "${@:2}"
 }
 
 # Prints HOST:PORT of an instance of the LRP $1.

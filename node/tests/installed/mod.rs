@@ -4,6 +4,7 @@
 //! * `keys` checks that no key and no example lacks a row.
 //! * `files` is a web server for the rows.
 //! * `outage.sh` comes last, as the row `outage`, because it restarts all nodes.
+//! * `online/run` tests ingress, deployments and backups of data, on a cluster of its own.
 //!
 //! `ROWS=workspace` runs only the rows with this string in their names. In the shell of `script/cluster` the test
 //! uses that cluster, so you can look around afterwards.
@@ -60,6 +61,20 @@ fn every_key_and_example_works_as_installed_and_with_the_previous_cli() {
     let (passed, other): (Vec<_>, Vec<_>) = printed.lines().partition(|line| line.contains(PASSED));
     println!("{}", passed.join("\n"));
     assert!(output.status.success() && printed.contains(DONE), "{}", other.join("\n"));
+}
+
+#[test]
+fn slow_an_application_goes_online_stays_there_and_gets_its_data_back() {
+    let programs = ["dpkg-shlibdeps", "curl", "jq", "openssl", "pebble", "traefik", "weed"];
+    if !require_container_programs() || !require_programs(&programs) {
+        return;
+    }
+    let mut cluster = Command::new(checkout().join("script/cluster"));
+    cluster.arg(own_file("online/run")).env("CAPSTAN_BIN", program()).stdin(Stdio::null());
+    let output = cluster.output().unwrap();
+    let printed = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    assert!(output.status.success(), "{printed}");
+    println!("{printed}");
 }
 
 /// The places and the examples run side by side, each with one row at a time.

@@ -6,10 +6,6 @@ install -d -m 777 /run/shared/outage
 cp node/tests/installed/outage/* "$SPECS"
 capstan spec push --yes "$SPECS" >/dev/null
 
-signal() {
-  on "$1" systemctl kill --kill-whom=main --signal="$3" "$2"
-}
-
 has_state() {
   api "/cluster/v1/requests/$1/outline" | jq --exit-status "any(.. | objects; .name == \"$2\" and .state == \"$3\")"
 }
