@@ -504,6 +504,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("blobs-not-repaired", "A server never fetches the blobs that it lacks."),
         ("damaged-blob-served", "A server sends a chunk without checking it."),
         ("used-blob-expires", "A blob expires while its request is live."),
+        ("used-image-removed", "An image is removed while a live request names it."),
         ("lagging-server-deletes-blobs", "A restarted server deletes the blobs that its old state does not list."),
         ("server-leaves-with-blobs", "A server is removed before a majority of the others has its blobs."),
         ("blob-quota-ignored", "A full blob store accepts further blobs."),

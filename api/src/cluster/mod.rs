@@ -15,6 +15,7 @@ pub(crate) mod explain;
 pub(crate) mod export;
 pub(crate) mod health;
 pub(crate) mod hooks;
+pub(crate) mod images;
 pub(crate) mod lrps;
 pub(crate) mod machines;
 pub(crate) mod members;

@@ -62,7 +62,7 @@ pub struct Parts {
     /// Makes the certificate authority that replaces the present one.
     pub authorities: Arc<dyn Authorities>,
     pub secret_keys: Arc<dyn ports::SecretKeys>,
-    pub blobs: Arc<dyn ports::BlobReader>,
+    pub blobs: Arc<dyn ports::BlobTransfers>,
     /// The source of the time in new request ids.
     pub clock: Arc<dyn Clock>,
     /// The source of new ids and secrets.

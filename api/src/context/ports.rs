@@ -6,11 +6,11 @@ mod job_output;
 mod output;
 mod secret_keys;
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use capstan_model::{
-    blobs::{BlobError, BlobId},
+    blobs::{BlobError, BlobId, ImageId},
     cluster::members::Authority,
     ids::{JobId, NodeId, RequestId, TryNo},
     requests::{
@@ -35,10 +35,19 @@ pub use self::{
 };
 pub use crate::http::error::{ExecError, OutputError, SecretError};
 
-/// Reads blobs from any server that has them.
-pub trait BlobReader: Send + Sync + 'static {
+/// Reads and writes blobs, at any server.
+pub trait BlobTransfers: Send + Sync + 'static {
     /// The last chunk comes only if the whole content matches its id.
     fn read(&self, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>>;
+
+    /// Continues the upload of a blob of an image. Returns the bytes to send next; `None` once it is stored.
+    fn put_chunk(
+        &self,
+        image: ImageId,
+        sha256: [u8; 32],
+        offset: u64,
+        chunk: Bytes,
+    ) -> BoxFuture<'static, Result<Option<Range<u64>>, BlobError>>;
 }
 
 /// Provides the specs of this node, which are in use until the cluster has its own.

@@ -29,6 +29,7 @@ mod cluster;
 mod endpoints;
 mod exec;
 mod filter;
+mod images;
 pub(crate) mod parameters;
 mod pipelines;
 mod receptor;
@@ -141,6 +142,7 @@ const APIS: &[&[Route]] = &[
     pipelines::ROUTES,
     certificates::ROUTES,
     updates::ROUTES,
+    images::ROUTES,
     volumes::ROUTES,
     exec::ROUTES,
     endpoints::ROUTES,

@@ -58,9 +58,19 @@ pub(crate) const SEGMENTS: &[Segment] = &[
     segment("asset", "A script or a style, with the hash of its content in its name", "a.js"),
     segment("cell_id", "The machine: its name, node id or cell id", "cell-1"),
     segment("challenge", "The token of a challenge, in base64url", "abc"),
+    segment(
+        "digest",
+        "The digest of a blob of the image",
+        "sha256:0000000000000000000000000000000000000000000000000000000000000000",
+    ),
     segment("domain", "The domain", "d"),
     segment("folder", "The first part of the name of a secret", "shop"),
     segment("host", "A host name of the ingress", "shop.example.com"),
+    segment(
+        "image",
+        "The whole reference of the image, with %2F for each /",
+        "images.capstan%2Fweb@sha256:0000000000000000000000000000000000000000000000000000000000000000",
+    ),
     segment("index", "The index of the instance, counted from 0", "0"),
     segment("invitation_id", "The invitation: 16 hexadecimal digits", "0000000000000000"),
     segment("job_id", "The job: four characters", "abcd"),
@@ -108,6 +118,8 @@ pub(super) const AFTER: Parameter =
     query("after", Form::Text, "Begin after this element: `next` of the page before");
 pub(super) const LIMIT: Parameter =
     query("limit", Form::From(1), "The most elements of the page; more than 1,000 count as 1,000");
+pub(super) const CHUNK_OFFSET: Parameter =
+    query("offset", Form::From(0), "The position of the chunk in its blob");
 pub(super) const PREFIX: Parameter = query("prefix", Form::Text, "Only names with this prefix");
 
 pub(super) const IF_REVISION: Parameter = header(

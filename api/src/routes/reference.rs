@@ -20,6 +20,7 @@ const TITLES: [&str; APIS.len() + 1] = [
     "Steps, triggers and secrets",
     "Certificates of the ingress",
     "Versions of processes",
+    "Images",
     "Volumes",
     "Commands in instances",
     "Healthy endpoints",

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
+    time::Duration,
 };
 
 use capstan_types::{Container, Extras};
@@ -42,6 +43,33 @@ pub struct Store {
     pub insecure_registries: Vec<String>,
     /// Logins, in the format of `containers-auth.json`.
     pub auth_file: Option<PathBuf>,
+    /// Where the node serves a [`ChunkRequest`].
+    #[serde(default)]
+    pub socket: Option<PathBuf>,
+}
+
+/// Reads a part of a blob of an image in the cluster's own store. A pull sends it in JSON, and closes its half of the
+/// connection. The node responds with a [`ChunkResponse`] on one line. Pulls outlive upgrades of their node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkRequest {
+    pub image: String,
+    pub digest: String,
+    pub offset: u64,
+}
+
+impl ChunkRequest {
+    /// The node closes the connection after this time.
+    pub const TIMEOUT: Duration = Duration::from_secs(30);
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChunkResponse {
+    /// So many bytes follow; none at the end of the blob.
+    Bytes(usize),
+    Refused(String),
+    /// Only another push helps.
+    Incomplete(String),
+    Unavailable(String),
 }
 
 /// `capstan __image`.

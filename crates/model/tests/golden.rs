@@ -7,6 +7,7 @@ use std::{fmt::Debug, iter::successors, sync::Arc};
 
 use capstan_model::{
     auth::{AuthCommand, Denied, DeniedBecause, NotAuthenticated, Operation, PolicyChange, token::TokenId},
+    blobs::BlobError,
     cluster::{
         members::InvitationId,
         settings::{PlainHttp, ReadConsistency, Setting},
@@ -336,7 +337,8 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::NameTaken { .. } => Rejection::SystemLrpScaled { guid: guid() },
         Rejection::SystemLrpScaled { .. } => Rejection::LrpKindChanged { guid: guid() },
         Rejection::LrpKindChanged { .. } => Rejection::InvalidRoute { guid: guid(), reason: "taken".into() },
-        Rejection::InvalidRoute { .. } => return None,
+        Rejection::InvalidRoute { .. } => Rejection::Blobs(BlobError::NoSuchImage(text())),
+        Rejection::Blobs(_) => return None,
     })
 }
 
@@ -363,7 +365,8 @@ fn setting_after(setting: &Setting) -> Option<Setting> {
         Setting::ForgetAfterHours(_) => Some(Setting::PlainHttp(PlainHttp::Loopback)),
         Setting::PlainHttp(_) => Some(Setting::ArtifactDays(300)),
         Setting::ArtifactDays(_) => Some(Setting::BlobQuotaMb(300)),
-        Setting::BlobQuotaMb(_) => None,
+        Setting::BlobQuotaMb(_) => Some(Setting::UnusedImageMinutes(300)),
+        Setting::UnusedImageMinutes(_) => None,
     }
 }
 

@@ -28,10 +28,17 @@ pub struct InvalidImage(&'static str);
 impl Image {
     /// The reserved registry of the images in the cluster's own store.
     pub const STORE: &str = "images.capstan";
+    /// As in Docker. The options of an overlay mount must fit into one page.
+    pub const LAYERS_MAX: usize = 127;
 
     /// Whether it is in the cluster's own store.
     pub fn is_stored(&self) -> bool {
         self.registry == Self::STORE
+    }
+
+    /// Whether a machine runs the images of an architecture, both in Go's words. `unknown` is for images with only data.
+    pub fn runs_on(architecture: &str, machine: &str) -> bool {
+        architecture == machine || matches!((architecture, machine), ("unknown", _) | ("386", "amd64"))
     }
 
     /// The 64 hex digits of a valid digest.

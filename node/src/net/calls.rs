@@ -11,7 +11,7 @@ use capstan_api::ports::{
 };
 use capstan_model::{
     auth::Author,
-    blobs::{BlobError, BlobId},
+    blobs::{BlobError, BlobId, ImageId},
     ids::{NodeId, RequestId},
     secrets::{Key, KeyId},
 };
@@ -101,6 +101,10 @@ pub enum BlobReply {
     Wanted(Range<u64>),
     Committed,
     Chunk(Bytes),
+    Declared {
+        image: ImageId,
+        missing: Vec<BlobId>,
+    },
 }
 
 /// A call with a request of type `Q` and a reply of type `A`.

@@ -2,18 +2,25 @@
 
 use std::sync::Arc;
 
-use capstan_api::ports::{ImageTags, ResolveError};
+use capstan_api::ports::{BlobTransfers, ImageTags, ResolveError};
 use capstan_model::{
+    blobs::{BlobError, ImageId},
     ids::NodeId,
     machine::{state::State, versions},
     processes::lrp::cell::Cell,
 };
 use capstan_raft_store::{handle::ClusterHandle, peer::Transport};
 use capstan_types::cluster::{ImageDefaults, RESOLVE_TIME_MAX};
-use futures::future::{BoxFuture, FutureExt, ready};
+use futures::{
+    TryStreamExt,
+    future::{BoxFuture, FutureExt, ready},
+};
 
 use crate::{
-    net::calls::{INSPECT_IMAGE, PeerCall, RESOLVE_IMAGE},
+    net::{
+        blobs::BlobStore,
+        calls::{INSPECT_IMAGE, PeerCall, RESOLVE_IMAGE},
+    },
     work::{cell::Drivers, images::ImageQuery},
 };
 
@@ -32,6 +39,7 @@ impl ImageQuery {
 #[derive(Clone)]
 pub struct TagResolver {
     pub cluster: ClusterHandle,
+    pub blobs: BlobStore,
     /// `None` if the node is no cell.
     pub drivers: Option<Arc<dyn Drivers>>,
     pub transport: Arc<dyn Transport>,
@@ -111,12 +119,27 @@ fn is_absent(state: &State, cell: &Cell) -> bool {
     cell.silent || state.lrps.is_away(cell.incarnation)
 }
 
+/// An image of the cluster's own store needs no cell.
+async fn inspect_stored(store: BlobStore, image: ImageId) -> Result<ImageDefaults, ResolveError> {
+    let failed = |error: BlobError| match error {
+        BlobError::Unavailable(_) | BlobError::Io(_) => ResolveError::Unreachable(error.to_string()),
+        _ => ResolveError::Refused(error.to_string()),
+    };
+    let blob = store.look_up(|blobs| blobs.whole_image(&image)?.config().ok_or(BlobError::NotInImage)).await;
+    let chunks: Vec<_> = store.read(blob.map_err(failed)?).try_collect().await.map_err(failed)?;
+    let defaults = capstan_container::image::defaults(image.digest(), &chunks.concat());
+    defaults.map_err(|error| failed(BlobError::InvalidImage(format!("its configuration: {error}"))))
+}
+
 impl ImageTags for TagResolver {
     fn resolve(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
         self.clone().ask_cells(ImageQuery::Digest, image).boxed()
     }
 
     fn inspect(&self, image: String) -> BoxFuture<'static, Result<ImageDefaults, ResolveError>> {
+        if let Ok(stored) = image.parse() {
+            return inspect_stored(self.blobs.clone(), stored).boxed();
+        }
         let unreadable = |error| ResolveError::Refused(format!("cannot read its configuration: {error}"));
         let json = self.clone().ask_cells(ImageQuery::Defaults, image);
         json.map(move |json| serde_json::from_str(&json?).map_err(unreadable)).boxed()

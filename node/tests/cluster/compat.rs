@@ -61,7 +61,7 @@ const VERSIONS: [(u32, &[Table]); 4] = [
     ),
 ];
 /// The tables of the version that is not released yet.
-const UNRELEASED: &[Table] = &[Table::Blob, Table::Ingress, Table::Certificate];
+const UNRELEASED: &[Table] = &[Table::Blob, Table::Image, Table::Ingress, Table::Certificate];
 /// The directory of the worker, from version 4 on.
 pub(crate) const WORKER: &str = "worker";
 /// The admin token in the data of version 1. It is valid only there.

@@ -16,7 +16,13 @@ pub(crate) struct SimContainers;
 impl Containers for SimContainers {
     fn of_job(&self, image: &JobImage, name: String) -> Launch {
         Launch {
-            store: Store { dir: PathBuf::new(), bytes_max: 0, insecure_registries: vec![], auth_file: None },
+            store: Store {
+                dir: PathBuf::new(),
+                bytes_max: 0,
+                insecure_registries: vec![],
+                auth_file: None,
+                socket: None,
+            },
             image: image.image.to_string(),
             dir: PathBuf::new(),
             name,

@@ -50,6 +50,7 @@ const LATER_TABLES: &[(Table, u32)] = &[
     (Table::Labels, V4),
     (Table::Host, V4),
     (Table::Blob, V5),
+    (Table::Image, V5),
     (Table::Ingress, V5),
     (Table::Certificate, V5),
 ];
@@ -134,7 +135,11 @@ fn since(command: &Command) -> u32 {
         Command::Members(_)
         | Command::Release
         | Command::Auth(AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_)) => MEMBERS,
-        Command::SetSetting(setting) if matches!(setting.name(), "artifact_days" | "blob_quota_mb") => V5,
+        Command::SetSetting(setting)
+            if matches!(setting.name(), "artifact_days" | "blob_quota_mb" | "unused_image_minutes") =>
+        {
+            V5
+        }
         Command::SetSetting(setting) if FIRST_SETTINGS.iter().all(|(name, _)| *name != setting.name()) => {
             MEMBERS
         }

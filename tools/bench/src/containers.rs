@@ -98,8 +98,13 @@ fn compare(args: &ContainersArgs, program: &Path, dir: &Path) -> anyhow::Result<
 
 /// Pulls the image, and returns the command that runs the shell in it.
 fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> {
-    let store =
-        Store { dir: dir.join("images"), bytes_max: u64::MAX, insecure_registries: vec![], auth_file: None };
+    let store = Store {
+        dir: dir.join("images"),
+        bytes_max: u64::MAX,
+        insecure_registries: vec![],
+        auth_file: None,
+        socket: None,
+    };
     let pull = ImageRequest::Pull { store: store.clone(), image: image.to_owned(), progress: None };
     let output = capstan(program, pull.invocation()).stderr(Stdio::inherit()).output()?;
     let pulled: Pulled = serde_json::from_slice(&output.stdout).context("the pull has failed")?;

@@ -1,6 +1,7 @@
 //! The HTTP API over a store, without the rest of a node.
 
 use std::{
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU16, Ordering},
@@ -12,16 +13,16 @@ use bytes::Bytes;
 use capstan_api::{
     HEARTBEAT_AFTER, Parts,
     ports::{
-        Authorities, BlobReader, ClusterStatus, ExecAccepted, ExecError, ExecInput, ExecOutput, ExecResult,
-        ExecSessions, ExecStart, ImageTags, InstanceOutput, InstanceUsage, JobOutput, JobOutputPiece,
-        JobOutputRead, JobTypes, KeyError, LiveStatus, LogLines, MeasuredInstance, MetricsPage, NodeHealth,
-        OtherNodes, OutputError, OutputPage, OutputPlace, ReadJobLog, ReadJobOutput, ReadOutput,
-        ResolveError, RpcError, SecretKeys, SessionKey, TryStatus, Workflows,
+        Authorities, BlobTransfers, ClusterStatus, ExecAccepted, ExecError, ExecInput, ExecOutput,
+        ExecResult, ExecSessions, ExecStart, ImageTags, InstanceOutput, InstanceUsage, JobOutput,
+        JobOutputPiece, JobOutputRead, JobTypes, KeyError, LiveStatus, LogLines, MeasuredInstance,
+        MetricsPage, NodeHealth, OtherNodes, OutputError, OutputPage, OutputPlace, ReadJobLog, ReadJobOutput,
+        ReadOutput, ResolveError, RpcError, SecretKeys, SessionKey, TryStatus, Workflows,
     },
 };
 use capstan_model::{
     auth::Author,
-    blobs::{BlobError, BlobId},
+    blobs::{BlobError, BlobId, ImageId},
     cluster::members::{Authority, KeyHash},
     ids::{NodeId, RequestId},
     requests::{
@@ -94,10 +95,20 @@ impl SecretKeys for FixedKeys {
 #[derive(Default)]
 pub struct FixedBlobs(pub Vec<Bytes>);
 
-impl BlobReader for FixedBlobs {
+impl BlobTransfers for FixedBlobs {
     fn read(&self, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>> {
         let content = self.0.iter().find(|content| BlobId::of(blob.request, content) == blob);
         Box::pin(stream::iter([content.cloned().ok_or(BlobError::Lost)]))
+    }
+
+    fn put_chunk(
+        &self,
+        image: ImageId,
+        _: [u8; 32],
+        _: u64,
+        _: Bytes,
+    ) -> BoxFuture<'static, Result<Option<Range<u64>>, BlobError>> {
+        Box::pin(async move { Err(BlobError::NoSuchImage(image.to_string())) })
     }
 }
 

@@ -5,6 +5,7 @@
 //! (429, 503, 507, with `Retry-After`), or check the outcome, which is unknown (504).
 
 use capstan_model::{
+    blobs::BlobError,
     machine::rejection::Rejection,
     requests::build::{
         graph::{self, BuildError},
@@ -262,6 +263,24 @@ impl ApiError {
                 Rejection::InvalidRoute { .. } => (S::UNPROCESSABLE_ENTITY, "invalid_route"),
                 Rejection::OneInstanceOnly { .. } => (S::CONFLICT, "one_instance_only"),
                 Rejection::NodeHasVolumes { .. } => (S::CONFLICT, "node_has_volumes"),
+                Rejection::Blobs(e) => match e {
+                    BlobError::InvalidImage(_) | BlobError::ImageReference(_) | BlobError::Mismatch => {
+                        (S::BAD_REQUEST, "invalid_image")
+                    }
+                    BlobError::NoSuchImage(_) => (S::NOT_FOUND, "image_not_stored"),
+                    BlobError::NotInImage | BlobError::Expired | BlobError::Lost => {
+                        (S::NOT_FOUND, "no_such_blob")
+                    }
+                    BlobError::ImageIncomplete(_) => (S::CONFLICT, "image_incomplete"),
+                    BlobError::ImageInUse(_) => (S::CONFLICT, "image_in_use"),
+                    BlobError::Quota { .. } => (S::CONFLICT, "blob_quota"),
+                    BlobError::Refused(_) | BlobError::NotAssigned => (S::CONFLICT, "blob_refused"),
+                    BlobError::TooLarge { .. } => TOO_LARGE,
+                    BlobError::DiskFull { .. } => (S::INSUFFICIENT_STORAGE, "blob_disk_full"),
+                    BlobError::Unavailable(_) | BlobError::Io(_) => {
+                        (S::SERVICE_UNAVAILABLE, "blobs_unavailable")
+                    }
+                },
                 Rejection::TooManyServers => (S::CONFLICT, "too_many_servers"),
                 Rejection::OtherKind => (S::CONFLICT, "other_kind"),
                 Rejection::BeingRemoved { .. } => (S::CONFLICT, "node_leaving"),

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use capstan_model::{machine::versions, processes::lrp::command::Apply};
+use capstan_model::{blobs::BlobError, machine::versions, processes::lrp::command::Apply};
 use capstan_types::{
     Extended, Image, LrpManifest,
     cluster::{ImageDefaults, RESOLVE_TIME_MAX},
@@ -25,6 +25,9 @@ pub(crate) async fn add_digest(api: &Context, apply: &mut Apply) -> Result<(), I
         return Ok(());
     };
     let image = tagged.to_string();
+    if tagged.is_stored() {
+        return Err(InputError::Body { reason: BlobError::ImageReference(image).to_string() });
+    }
     let resolved = timeout(RESOLVE_TIME_MAX, api.parts.image_tags.resolve(image.clone())).await;
     let mut resolved = resolved.map_err(late).flatten();
     // As with Docker, a present image will do. It must not replace a stored digest, which may be newer.
@@ -64,7 +67,7 @@ pub(crate) async fn add_volumes(
     if extras.image_volumes.is_some() {
         return Ok(None);
     }
-    let image = image.to_string();
+    let (is_stored, image) = (image.is_stored(), image.to_string());
     match timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone())).await.map_err(late).flatten()
     {
         Ok(defaults) => {
@@ -73,6 +76,9 @@ pub(crate) async fn add_volumes(
         }
         // The plan says that no cell takes the instances.
         Err(ResolveError::NoCell) if is_plan => Ok(None),
+        // A plan comes before the push.
+        Err(ResolveError::Refused(_)) if is_stored && is_plan => Ok(None),
+        Err(ResolveError::Refused(reason)) if is_stored => Err(InputError::Body { reason }),
         Err(error) => Err(failure(image, error)),
     }
 }

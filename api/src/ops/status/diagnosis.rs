@@ -88,6 +88,9 @@ pub fn blob_store(state: &State, voters: &[NodeId]) -> BlobStoreStatus {
     (status.count, status.count_max) = (blobs.count() as u64, BLOBS_MAX as u64);
     status.underreplicated = blobs.underreplicated(&voters.iter().copied().collect()).count() as u64;
     status.lost = blobs.iter().filter(|(_, blob)| blob.is_lost()).count() as u64;
+    status.lost_of_images =
+        blobs.iter().filter(|(_, blob)| blob.is_lost() && blob.is_of_image()).count() as u64;
+    status.lost_images = blobs.lost_images().take(COUNTED_MAX).map(|(id, _)| id.to_string()).collect();
     status
 }
 

@@ -195,7 +195,7 @@ fn unfinished(node: &NamedNode, left: &str, waited: Duration) -> Failure {
 fn left(status: &ClusterStatus, node: &NamedNode) -> Option<String> {
     let member = status.members.iter().find(|member| member.id == node.id)?;
     let requests = status.nodes.iter().find(|found| found.id == node.id).map_or(0, |found| found.requests);
-    let blobs = status.diagnosis.as_ref().and_then(|facts| facts.blobs).unwrap_or_default();
+    let blobs = status.diagnosis.as_ref().and_then(|facts| facts.blobs.clone()).unwrap_or_default();
     Some(match requests {
         0 if member.votes => "its vote".to_owned(),
         0 if blobs.underreplicated > 0 => "its instances, tasks and artifacts".to_owned(),

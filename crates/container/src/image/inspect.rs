@@ -28,18 +28,25 @@ pub(super) fn print(store: &Store, reference: &str) -> Result<(), ImageError> {
         given => given,
     };
     let digest = digest.ok_or_else(|| ImageError::Temporary("the cell does not have it".to_owned()))?;
-    let config = if let Some(local) = store.open(&digest)? {
-        local.config.clone()
-    } else {
-        let blob = serde_json::from_slice::<ConfigBlob>(&skopeo::config(store, &image, TIME_MAX)?);
-        blob.map_err(io::Error::from)?.config.unwrap_or_default()
+    let found = match store.open(&digest)? {
+        Some(local) => defaults_of(digest, local.config.clone()),
+        None => defaults(digest, &skopeo::config(store, &image, TIME_MAX)?)?,
     };
+    Ok(writeln!(io::stdout(), "{}", serde_json::json!(found))?)
+}
+
+/// Reads the configuration blob of the image with this digest.
+pub fn defaults(digest: String, blob: &[u8]) -> io::Result<ImageDefaults> {
+    Ok(defaults_of(digest, serde_json::from_slice::<ConfigBlob>(blob)?.config.unwrap_or_default()))
+}
+
+fn defaults_of(digest: String, config: ImageConfig) -> ImageDefaults {
     let volumes: BTreeSet<String> = config.volumes.iter().filter_map(|path| absolute(path)).collect();
     let mut defaults = ImageDefaults::default();
     (defaults.has_healthcheck, defaults.volumes) = (config.health().is_some(), Vec::from_iter(volumes));
     (defaults.entrypoint, defaults.cmd) = (config.entrypoint, config.cmd);
     defaults.digest = digest;
-    Ok(writeln!(io::stdout(), "{}", serde_json::json!(defaults))?)
+    defaults
 }
 
 /// Cleans a path as Docker does. `None` for the root.

@@ -1,9 +1,11 @@
 //! `capstan __image`: pulls, unpacks and deletes images.
 //!
-//! skopeo downloads an image, and [`unpack()`] turns each layer into a directory for overlayfs. An image appears in
-//! the [`store`] whole or not at all. Any number of processes may use one store at the same time.
+//! skopeo downloads an image from a registry, and `cluster` one from the node. [`unpack()`] turns each layer into a
+//! directory for overlayfs. An image appears in the [`store`] whole or not at all.
+//! Any number of processes may use one store at the same time.
 
 mod archive;
+mod cluster;
 mod config;
 mod inspect;
 mod pull;
@@ -23,7 +25,9 @@ use std::{
 use capstan_types::Image;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-pub use self::{config::ImageConfig, pull::go_architecture, store::LocalImage, unpack::unpack};
+pub use self::{
+    config::ImageConfig, inspect::defaults, pull::go_architecture, store::LocalImage, unpack::unpack,
+};
 use crate::{
     PROGRAM,
     launcher::reclaim,
@@ -47,6 +51,9 @@ pub enum ImageError {
     Refused(String),
     #[error("{0}")]
     Temporary(String),
+    /// The cluster lacks blobs of its image.
+    #[error("{0}")]
+    Incomplete(String),
     /// A typing error, unless the cell has pulled from this host before.
     #[error("{0}")]
     UnknownHost(String),
@@ -132,7 +139,12 @@ fn pull_in_child(store: &Store, image: &Image) -> Result<Pulled, ImageError> {
 
 fn parse(reference: &str) -> Result<Image, ImageError> {
     let image = Image::from_rootfs(reference).unwrap_or_else(|| reference.parse());
-    image.map_err(|error| ImageError::Refused(error.to_string()))
+    let image = image.map_err(|error| ImageError::Refused(error.to_string()))?;
+    if image.is_stored() && image.digest.is_none() {
+        let reason = "the cluster's images have no tags: add the digest that capstan image ls shows";
+        return Err(ImageError::Refused(reason.into()));
+    }
+    Ok(image)
 }
 
 fn resolve(store: &Store, reference: &str) -> Result<(), ImageError> {
@@ -156,11 +168,13 @@ fn resolve(store: &Store, reference: &str) -> Result<(), ImageError> {
 }
 
 fn pull(store: &Store, reference: &str, progress: Option<&Path>) -> Result<(), ImageError> {
+    // An instance starts as soon as its image is back. A step, which has no such file, should not hang.
+    let awaits_push = progress.is_some();
     let progress: Box<dyn Write> = match progress {
         Some(path) => Box::new(OpenOptions::new().append(true).open(path).map_err(at(path))?),
         None => Box::new(io::stderr()),
     };
-    let local = pull::Pull::new(store, parse(reference)?, progress).run()?;
+    let local = pull::Pull::new(store, parse(reference)?, progress).run(awaits_push)?;
     let pulled = Pulled { digest: local.digest.clone(), health: local.config.health() };
     Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&pulled).map_err(io::Error::from)?)?)
 }
@@ -195,6 +209,9 @@ fn mib(bytes: u64) -> String {
 
 /// In hex.
 pub(crate) fn sha256(bytes: &[u8]) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+    hex(ring::digest::digest(&ring::digest::SHA256, bytes))
+}
+
+fn hex(digest: ring::digest::Digest) -> String {
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -15,15 +15,13 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use super::{
-    ImageConfig, ImageError, LocalImage, RETRY_PREFIX, at, mib, own_container_files, sha256, skopeo,
+    ImageConfig, ImageError, LocalImage, RETRY_PREFIX, at, cluster, mib, own_container_files, sha256, skopeo,
     store::{Layer, Record, Scratch, layer_bytes, remove_all},
     tag,
     unpack::unpack_file,
 };
 use crate::request::Store;
 
-/// As in Docker. The options of an overlay mount must fit into one page.
-const LAYERS_MAX: usize = 127;
 /// The wait between attempts doubles from a second up to this.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const REPORT_EVERY: Duration = Duration::from_secs(5);
@@ -52,11 +50,14 @@ impl<'a> Pull<'a> {
     }
 
     /// Ends only with an image or a refusal.
-    pub(super) fn run(mut self) -> Result<LocalImage, ImageError> {
+    pub(super) fn run(mut self, awaits_push: bool) -> Result<LocalImage, ImageError> {
         let mut wait = Duration::from_secs(1);
         loop {
             let error = match self.attempt() {
                 result @ (Ok(_) | Err(ImageError::Refused(_))) => return result,
+                Err(ImageError::Incomplete(reason)) if !awaits_push => {
+                    return Err(ImageError::Refused(reason));
+                }
                 Err(error) => error,
             };
             if let Some(local) = self.store.last_image(&self.image)? {
@@ -128,8 +129,8 @@ impl<'a> Pull<'a> {
         if let Some(local) = self.store.open(digest)? {
             return Ok(local);
         }
-        self.download(digest, &dir)?;
-        let record = read_download(&dir)?;
+        let manifest = self.download(digest, &dir)?;
+        let record = read_download(&dir.join("blobs/sha256"), &manifest)?;
         say(&mut self.progress, format!("unpacking {}", self.image));
         let _in_use = self.add_layers(&record.layers, &dir)?;
         self.store.write_record(digest, &record)?;
@@ -140,7 +141,8 @@ impl<'a> Pull<'a> {
         Ok(local)
     }
 
-    fn download(&mut self, digest: &str, dir: &Path) -> Result<(), ImageError> {
+    /// Returns the hash of the manifest for this machine, in hex.
+    fn download(&mut self, digest: &str, dir: &Path) -> Result<String, ImageError> {
         let (store, image, progress) = (self.store, &self.image, &mut self.progress);
         say(progress, format!("pulling {image}"));
         // skopeo writes a blob into `layout`, and moves it to `blobs` when it has checked the digest.
@@ -155,7 +157,7 @@ impl<'a> Pull<'a> {
             }
         }
         let mut reported = Instant::now();
-        skopeo::download(store, image, digest, dir, || {
+        let report = || {
             // In this order, a blob that moves meanwhile does not count twice.
             let bytes = file_bytes(&blobs) + file_bytes(&layout);
             if reported.elapsed() >= REPORT_EVERY {
@@ -163,7 +165,12 @@ impl<'a> Pull<'a> {
                 reported = Instant::now();
             }
             check_size(store, bytes).and_then(|()| store.check_room(0)).map(|()| bytes)
-        })
+        };
+        if image.is_stored() {
+            return cluster::download(store, image, &blobs, report);
+        }
+        skopeo::download(store, image, digest, dir, report)?;
+        Ok(read::<Index>(&layout.join("index.json"))?.manifests.0.hex()?)
     }
 
     /// Unpacks the missing layers, and moves them into the store if all are sound.
@@ -245,43 +252,51 @@ impl Descriptor {
     }
 }
 
-/// Reads the manifest and the configuration that skopeo has written, and checks that this machine can run them.
-fn read_download(dir: &Path) -> io::Result<Record> {
-    #[derive(Deserialize)]
-    struct Index {
-        manifests: (Descriptor,),
-    }
-    #[derive(Deserialize)]
-    struct Manifest {
-        config: Descriptor,
-        layers: Vec<Descriptor>,
-    }
-    #[derive(Deserialize)]
-    struct Configuration {
-        os: String,
-        architecture: String,
-        config: Option<Value>,
-    }
-    fn invalid(error: serde_json::Error) -> io::Error {
-        io::Error::other(format!("it is not a valid OCI or Docker image: {error}"))
-    }
-    fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
-        serde_json::from_slice(&fs::read(path).map_err(at(path))?).map_err(invalid)
-    }
+#[derive(Deserialize)]
+struct Index {
+    manifests: (Descriptor,),
+}
 
-    let blobs = dir.join("blobs/sha256");
-    let index: Index = read(&dir.join("layout/index.json"))?;
-    let manifest: Manifest = read(&blobs.join(index.manifests.0.hex()?))?;
+#[derive(Deserialize)]
+struct Manifest {
+    config: Descriptor,
+    layers: Vec<Descriptor>,
+}
+
+#[derive(Deserialize)]
+struct Configuration {
+    os: String,
+    architecture: String,
+    config: Option<Value>,
+}
+
+fn invalid(error: serde_json::Error) -> io::Error {
+    io::Error::other(format!("it is not a valid OCI or Docker image: {error}"))
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    serde_json::from_slice(&fs::read(path).map_err(at(path))?).map_err(invalid)
+}
+
+/// The name of the configuration that a manifest in `blobs` has.
+pub(super) fn config_of(blobs: &Path, manifest: &str) -> io::Result<String> {
+    read::<Manifest>(&blobs.join(manifest))?.config.hex()
+}
+
+/// Reads a manifest and its configuration in `blobs`, and checks that this machine can run them.
+pub(super) fn read_download(blobs: &Path, manifest: &str) -> io::Result<Record> {
+    let manifest: Manifest = read(&blobs.join(manifest))?;
     let Configuration { os, architecture, config } = read(&blobs.join(manifest.config.hex()?))?;
     let (found, wanted) = (format!("{os}/{architecture}"), format!("linux/{}", go_architecture()));
-    if found != wanted && (&*found, &*wanted) != ("linux/386", "linux/amd64") {
+    if os != "linux" || !Image::runs_on(&architecture, go_architecture()) {
         let found = found.escape_debug().to_string();
         return Err(io::Error::other(format!("the image is for {found:.50}, and this cell is {wanted}")));
     }
     let count = manifest.layers.len();
-    if !(1..=LAYERS_MAX).contains(&count) {
+    if !(1..=Image::LAYERS_MAX).contains(&count) {
         return Err(io::Error::other(format!(
-            "the image has {count} layers, and may have 1 to {LAYERS_MAX}"
+            "the image has {count} layers, and may have 1 to {}",
+            Image::LAYERS_MAX
         )));
     }
     let config = config.unwrap_or_else(|| json!({}));

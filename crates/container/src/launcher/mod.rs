@@ -120,7 +120,13 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
     let layer = dir.join("empty");
     DirBuilder::new().recursive(true).mode(0o755).create(&layer)?;
     let launch = Launch {
-        store: Store { dir: dir.clone(), bytes_max: 0, insecure_registries: Vec::new(), auth_file: None },
+        store: Store {
+            dir: dir.clone(),
+            bytes_max: 0,
+            insecure_registries: Vec::new(),
+            auth_file: None,
+            socket: None,
+        },
         image: String::new(),
         dir,
         name: "trial".into(),

@@ -47,8 +47,13 @@ impl Cell {
             install.arg(env!("CARGO_BIN_EXE_container-stand-in")).arg(dir.path().join("binary"));
             assert!(install.status().expect("install").success());
             let images = dir.path().join("images");
-            let store =
-                Store { dir: images, bytes_max: 1 << 30, insecure_registries: vec![], auth_file: None };
+            let store = Store {
+                dir: images,
+                bytes_max: 1 << 30,
+                insecure_registries: vec![],
+                auth_file: None,
+                socket: None,
+            };
             Self { store, registry: Registry::start(), dir }
         })
     }

@@ -81,6 +81,7 @@ impl Cell {
                 bytes_max: 1 << 30,
                 insecure_registries: vec![],
                 auth_file: None,
+                socket: None,
             },
             image: self.image.clone(),
             dir: self.at(name),

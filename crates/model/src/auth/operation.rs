@@ -28,7 +28,7 @@ pub enum Operation {
     Metrics,
     /// Setting and removing variables.
     WriteVariables,
-    /// Changing LRPs, tasks and domains.
+    /// Changing LRPs, tasks, images and domains.
     WriteLrps,
     /// Draining nodes and changing settings.
     WriteCluster,
@@ -134,6 +134,7 @@ impl Operation {
             Command::Auth(command) => return of_auth(command),
             Command::Members(command) => return of_members(command),
             Command::Workers(command) => return of_workers(command),
+            Command::Blobs(command) if command.is_of_user() => Self::WriteLrps,
             Command::Release => Self::Administer,
             Command::Secrets(_) => Self::WriteSecrets,
             Command::Certificates(command) => match **command {

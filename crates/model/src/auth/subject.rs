@@ -3,6 +3,7 @@
 use super::AuthCommand;
 use crate::{
     auth::PolicyChange,
+    blobs::BlobCommand,
     certificates::CertificateCommand,
     cluster::{
         labels::MachineNames,
@@ -46,6 +47,8 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::Auth(command) => of_auth(command),
         Command::Members(command) => of_members(command, names),
         Command::Workers(command) => of_workers(command, names),
+        Command::Blobs(BlobCommand::DeclareImage(new)) => format!("pushed image {}", new.id),
+        Command::Blobs(BlobCommand::RemoveImage(id)) => format!("removed image {id}"),
         Command::Release => "released the cluster".to_owned(),
         Command::Certificates(command) => match &**command {
             CertificateCommand::Configure { config: Some(_), .. } => "configured the ingress".to_owned(),

@@ -11,7 +11,7 @@ pub enum BlobError {
     #[error("the blob store is unavailable: {0}")]
     Unavailable(String),
     #[error(
-        "the blob store would have {} MiB, and its quota is {} MiB: raise the setting blob_quota_mb, or lower artifact_days",
+        "the blob store would have {} MiB, and its quota is {} MiB: raise the setting blob_quota_mb, lower artifact_days, or remove unused images",
         .bytes.div_ceil(MIB),
         .bytes_max / MIB
     )]
@@ -26,7 +26,7 @@ pub enum BlobError {
     Lost,
     #[error("its content does not match its SHA-256: it has changed during the transfer")]
     Mismatch,
-    #[error("no running step of this machine uses it")]
+    #[error("no work of this machine uses it")]
     NotAssigned,
     /// The message of another rejection by apply.
     #[error("{0}")]
@@ -34,6 +34,20 @@ pub enum BlobError {
     /// A file cannot be read or written.
     #[error("{0}")]
     Io(String),
+    #[error("the image is invalid: {0}")]
+    InvalidImage(String),
+    #[error(
+        "{0} must be images.capstan/NAME@sha256:…, because the cluster's images have no tags: capstan image ls lists them"
+    )]
+    ImageReference(String),
+    #[error("the cluster has no image {0}: build or push it, or choose one from capstan image ls")]
+    NoSuchImage(String),
+    #[error("the blobs of the image {0} are lost, or its push has not finished: build or push it again")]
+    ImageIncomplete(String),
+    #[error("the image is in use by {0}; an LRP also keeps the images of its earlier versions")]
+    ImageInUse(String),
+    #[error("the manifest of the image has no such digest")]
+    NotInImage,
 }
 
 impl BlobError {

@@ -1,10 +1,10 @@
-//! The commands about blobs, and the decisions on them. Repeats change nothing.
+//! The commands about blobs, and the decisions on them.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{BLOB_BYTES_MAX, BLOBS_MAX, Blob, BlobId};
+use super::{BLOB_BYTES_MAX, BLOBS_MAX, Blob, BlobId, ImageId, NewImage, StoredImage, image_changes};
 use crate::{
     ids::{NodeId, RequestId},
     machine::{rejection::Rejection, state::State},
@@ -26,20 +26,33 @@ pub enum BlobCommand {
     Report { node: NodeId, held: Vec<BlobId>, missing: Vec<BlobId> },
     /// Removes blobs that are [`expired`]. Proposed by the leader.
     Expire,
+    /// Begins or resumes a push. The image is whole once all its blobs are committed.
+    DeclareImage(Arc<NewImage>),
+    /// Removes an image that nothing uses.
+    RemoveImage(ImageId),
+    /// Applies [`super::sweep_images`]. Proposed by the leader.
+    SweepImages,
+}
+
+impl BlobCommand {
+    /// Whether users may propose it. Repeats of the others change nothing.
+    pub fn is_of_user(&self) -> bool {
+        matches!(self, Self::DeclareImage(_) | Self::RemoveImage(_))
+    }
 }
 
 /// A row was added, changed, or removed (`None`).
 #[derive(Debug, Clone, PartialEq)]
-pub struct BlobEvent {
-    pub id: BlobId,
-    pub now: Option<Arc<Blob>>,
+pub enum BlobEvent {
+    Blob { id: BlobId, now: Option<Arc<Blob>> },
+    Image { id: ImageId, now: Option<Arc<StoredImage>> },
 }
 
 impl BlobEvent {
     pub(super) fn changed(id: BlobId, before: &Blob, change: impl FnOnce(&mut Blob)) -> Self {
         let mut now = before.clone();
         change(&mut now);
-        Self { id, now: Some(Arc::new(now)) }
+        Self::Blob { id, now: Some(Arc::new(now)) }
     }
 }
 
@@ -73,22 +86,26 @@ pub(crate) fn handle(
             held.chain(missing).collect()
         }
         BlobCommand::Expire => {
-            expired(state, at).take(BATCH_BLOBS).map(|id| BlobEvent { id, now: None }).collect()
+            expired(state, at).take(BATCH_BLOBS).map(|id| BlobEvent::Blob { id, now: None }).collect()
         }
+        BlobCommand::DeclareImage(new) => image_changes::declare(state, at, new)?,
+        BlobCommand::RemoveImage(id) => image_changes::remove(state, id)?,
+        BlobCommand::SweepImages => image_changes::sweep_images(state, at),
     })
 }
 
 fn reserve(state: &State, at: Timestamp, id: BlobId) -> Result<BlobEvent, Rejection> {
-    let root = requests::run::handle::find(state, id.request)?.root();
     let known = state.blobs.get(id);
+    let root = match known {
+        Some(blob) if blob.is_of_image() => None,
+        _ => Some(requests::run::handle::find(state, id.request)?.root()),
+    };
     if known.is_none_or(Blob::is_lost) {
         check_room(state, id)?;
     }
-    let (holders, requests) = Default::default();
-    let new = Blob { is_committed: false, holders, requests, used_at: at };
-    Ok(BlobEvent::changed(id, known.unwrap_or(&new), |blob| {
+    Ok(BlobEvent::changed(id, known.unwrap_or(&Blob::new(at)), |blob| {
         blob.is_committed = !blob.holders.is_empty();
-        blob.requests.insert(root);
+        blob.requests.extend(root);
     }))
 }
 
@@ -110,7 +127,7 @@ fn check_room(state: &State, id: BlobId) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The blobs that no live request uses, and whose retention is over. An upload that failed has none.
+/// The artifacts that no live request uses, and whose retention is over. An upload that failed has none.
 pub fn expired(state: &State, now: Timestamp) -> impl Iterator<Item = BlobId> {
     let is_live =
         move |request: &RequestId| state.requests.get(request).is_some() && !mutant!("used-blob-expires");
@@ -118,5 +135,5 @@ pub fn expired(state: &State, now: Timestamp) -> impl Iterator<Item = BlobId> {
         let retention = if blob.is_committed { state.settings.artifact_age_max() } else { Duration::ZERO };
         state.has_waited(blob.used_at, retention, now) && !blob.requests.iter().any(is_live)
     };
-    state.blobs.iter().filter(move |(_, blob)| is_expired(blob)).map(|(id, _)| id)
+    state.blobs.iter().filter(move |(_, blob)| !blob.is_of_image() && is_expired(blob)).map(|(id, _)| id)
 }

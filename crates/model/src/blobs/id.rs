@@ -13,7 +13,8 @@ use crate::{
 /// wrong size cannot take the place of the real content.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BlobId {
-    /// The request whose step has uploaded it. No other one can claim it as its artifact.
+    /// The request whose step has uploaded it. No other one can claim it as its artifact. The blob of an
+    /// image has the log index of its first push here.
     pub request: RequestId,
     pub sha256: [u8; 32],
     pub bytes: u64,
@@ -27,9 +28,7 @@ impl BlobId {
 
 impl fmt::Display for BlobId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-", self.request)?;
-        self.sha256.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        write!(f, "-{}", self.bytes)
+        write!(f, "{}-{}-{}", self.request, super::hex(self.sha256), self.bytes)
     }
 }
 

@@ -3,10 +3,15 @@
 //! State has a row for each: the requests that use it, and the servers that have it. An upload *reserves* its
 //! row within the quota, and *commits* it once a majority of the voters has the file. Only then may anything refer
 //! to the blob. A file without a row is garbage (`docs/design/adr/0052-the-blob-store.md`).
+//!
+//! A blob is the artifact of a step, or a part of images. An image has a row that lists its blobs.
 
 mod error;
 mod handle;
 mod id;
+mod image;
+mod image_changes;
+pub mod image_users;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,6 +23,8 @@ pub use self::{
     error::BlobError,
     handle::{BATCH_BLOBS, BlobCommand, BlobEvent, expired},
     id::{BlobHasher, BlobId},
+    image::{IMAGE_METADATA_BYTES_MAX, ImageId, NewImage, StoredImage, hex, parse_digest},
+    image_changes::{IMAGES_MAX, sweep_images},
 };
 use crate::{
     cluster::members::{Member, MembersEvent},
@@ -43,6 +50,15 @@ pub struct Blob {
 }
 
 impl Blob {
+    fn new(at: Timestamp) -> Self {
+        Self { is_committed: false, holders: BTreeSet::new(), requests: BTreeSet::new(), used_at: at }
+    }
+
+    /// Such a blob stays while any image lists it.
+    pub fn is_of_image(&self) -> bool {
+        self.requests.is_empty()
+    }
+
     pub fn is_lost(&self) -> bool {
         self.is_committed && self.holders.is_empty()
     }
@@ -58,6 +74,7 @@ pub struct Blobs {
     by_id: OrdMap<BlobId, Arc<Blob>>,
     by_request: OrdSet<(RequestId, BlobId)>,
     bytes: u64,
+    images: OrdMap<ImageId, Arc<StoredImage>>,
 }
 
 impl Blobs {
@@ -99,8 +116,49 @@ impl Blobs {
             && !mutant!("server-leaves-with-blobs")
     }
 
-    pub(crate) fn evolve(&mut self, BlobEvent { id, now }: &BlobEvent, sink: &mut RowSink) {
-        sink.replace(&row_key(*id), self.set(*id, now.clone()).as_ref(), now.as_ref());
+    pub fn images(&self) -> impl Iterator<Item = (&ImageId, &StoredImage)> {
+        self.images.iter().map(|(id, image)| (id, &**image))
+    }
+
+    /// # Errors
+    /// There is none.
+    pub fn image(&self, id: &ImageId) -> Result<&StoredImage, BlobError> {
+        self.images.get(id).map(|image| &**image).ok_or_else(|| BlobError::NoSuchImage(id.to_string()))
+    }
+
+    /// # Errors
+    /// There is none, or it lacks blobs.
+    pub fn whole_image(&self, id: &ImageId) -> Result<&StoredImage, BlobError> {
+        let image = self.image(id)?;
+        self.missing(image).next().map_or(Ok(image), |_| Err(BlobError::ImageIncomplete(id.to_string())))
+    }
+
+    /// The blobs of an image that are lost, or not uploaded yet.
+    pub fn missing(&self, image: &StoredImage) -> impl Iterator<Item = BlobId> {
+        image.blobs.iter().copied().filter(move |id| self.stored(*id).is_err())
+    }
+
+    /// The images that have lost blobs, also if a second push of a used one has not finished.
+    pub fn lost_images(&self) -> impl Iterator<Item = (&ImageId, &StoredImage)> {
+        self.images().filter(move |(_, image)| {
+            self.missing(image)
+                .any(|id| image.unused_since.is_none() || self.get(id).is_some_and(Blob::is_lost))
+        })
+    }
+
+    pub(crate) fn evolve(&mut self, event: &BlobEvent, sink: &mut RowSink) {
+        match event {
+            BlobEvent::Blob { id, now } => {
+                sink.replace(&row_key(*id), self.set(*id, now.clone()).as_ref(), now.as_ref());
+            }
+            BlobEvent::Image { id, now } => {
+                let before = match now {
+                    Some(now) => self.images.insert(id.clone(), now.clone()),
+                    None => self.images.remove(id),
+                };
+                sink.replace(&image_key(id), before.as_ref(), now.as_ref());
+            }
+        }
     }
 
     /// A retry inherits the blobs of its request. The end of a request starts their retention.
@@ -170,12 +228,24 @@ impl Blobs {
         parts.end()
     }
 
+    pub(crate) fn load_image(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let mut parts = KeyReader::new(key);
+        let id = ImageId { name: parts.text()?.into(), sha256: parts.fixed()? };
+        self.images.insert(id, rows::decode(key, value)?);
+        parts.end()
+    }
+
     /// Writes every row as if it were new.
     pub(crate) fn dump(&self, sink: &mut RowSink) {
         self.iter().for_each(|(id, blob)| sink.replace(&row_key(id), None, Some(blob)));
+        self.images().for_each(|(id, image)| sink.replace(&image_key(id), None, Some(image)));
     }
 }
 
 fn row_key(id: BlobId) -> Key {
     Key::new(Table::Blob).fixed(&id.request.0).fixed(&id.sha256).u64(id.bytes)
+}
+
+fn image_key(id: &ImageId) -> Key {
+    Key::new(Table::Image).text(&id.name).fixed(&id.sha256)
 }

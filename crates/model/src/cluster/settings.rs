@@ -190,8 +190,10 @@ settings! {
     plain_http: PlainHttp(PlainHttp) = PlainHttp::Anywhere, Bounds::Words(&["loopback", "anywhere"]);
     /// Days for which artifacts are kept after the end of their request
     artifact_days: ArtifactDays(u32) = 7, Bounds::Numbers(0..=3_650);
-    /// MiB of artifacts that the blob store takes; each server keeps all of them
+    /// MiB of artifacts and images that the blob store takes; each server keeps all of them
     blob_quota_mb: BlobQuotaMb(u32) = 10_240, Bounds::Numbers(0..=100_000_000);
+    /// Minutes for which an image stays in the blob store after its last push or use
+    unused_image_minutes: UnusedImageMinutes(u32) = 4_320, Bounds::Numbers(1..=5_256_000);
 }
 
 /// Hours and days are counted in log time.
@@ -252,6 +254,10 @@ impl Settings {
 
     pub fn artifact_age_max(&self) -> Duration {
         DAY * self.artifact_days
+    }
+
+    pub fn unused_image_age_max(&self) -> Duration {
+        Duration::from_secs(60) * self.unused_image_minutes
     }
 
     pub fn blob_quota_bytes(&self) -> u64 {
@@ -315,7 +321,7 @@ impl Setting {
             | Self::VoterSilentMinutes(_)
             | Self::ForgetAfterHours(_)
             | Self::PlainHttp(_) => versions::MEMBERS,
-            Self::ArtifactDays(_) | Self::BlobQuotaMb(_) => versions::V5,
+            Self::ArtifactDays(_) | Self::BlobQuotaMb(_) | Self::UnusedImageMinutes(_) => versions::V5,
         }
     }
 
@@ -422,7 +428,8 @@ mod tests {
                 "forget_after_hours",
                 "plain_http",
                 "artifact_days",
-                "blob_quota_mb"
+                "blob_quota_mb",
+                "unused_image_minutes"
             ]
         );
     }

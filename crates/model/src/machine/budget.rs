@@ -245,6 +245,7 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
         Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
         // A blob outlives its request.
         Command::Blobs(BlobCommand::Reserve { blob }) => state.blobs.get(*blob).is_none(),
+        Command::Blobs(BlobCommand::DeclareImage(new)) => state.blobs.image(&new.id).is_err(),
         Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.is_ok(),
         Command::Volume(VolumeCommand::Create { .. })
         | Command::Workers(WorkersCommand::Invite(_) | WorkersCommand::Admit(_)) => !events.is_empty(),

@@ -372,7 +372,6 @@ impl Command {
             | Self::AcceptTry(_)
             | Self::Adoption(_)
             | Self::SetImpaired { .. }
-            | Self::Blobs(_)
             | Self::Expire(_) => true,
             Self::PutVariable { .. }
             | Self::DeleteVariable { .. }
@@ -391,6 +390,7 @@ impl Command {
             | Self::Certificates(_)
             | Self::Release => false,
             Self::Trigger(command) => command.has_natural_key(),
+            Self::Blobs(command) => !command.is_of_user(),
             Self::Volume(command) => command.is_report(),
             Self::Lrp(command) => command.has_natural_key(),
             Self::Task(command) => command.has_natural_key(),

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::{Denied, NotAuthenticated, token::TokenId},
+    blobs::BlobError,
     cluster::labels::MachineNames,
     ids::{DiskId, Epoch, Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
     machine::budget::Overrun,
@@ -343,6 +344,8 @@ pub enum Rejection {
     LrpKindChanged { guid: ProcessGuid },
     #[error("LRP {guid}: {reason}")]
     InvalidRoute { guid: ProcessGuid, reason: String },
+    #[error(transparent)]
+    Blobs(#[from] BlobError),
 }
 
 impl Rejection {

@@ -329,6 +329,7 @@ impl State {
             Table::Triggers | Table::Trigger | Table::PendingTrigger => {
                 self.triggers.load_row(table, key, value)?;
             }
+            Table::Image => self.blobs.load_image(key, value)?,
             Table::Blob => self.blobs.load_row(key, value)?,
             Table::Volume => self.volumes.load_row(key, value)?,
             Table::Worker | Table::HighestWorker => self.workers.load_row(table, key, value)?,

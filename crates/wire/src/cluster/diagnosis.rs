@@ -79,13 +79,13 @@ pub struct Diagnosis {
     /// The most servers that the cluster admits; absent from nodes of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub servers_max: Option<u64>,
-    /// The blob store, which keeps artifacts; absent while it is empty.
+    /// The blob store, which keeps artifacts and images; absent while it is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blobs: Option<BlobStoreStatus>,
 }
 
 /// The size and the health of the blob store.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
@@ -102,6 +102,10 @@ pub struct BlobStoreStatus {
     pub underreplicated: u64,
     /// The number of blobs that no server has.
     pub lost: u64,
+    /// The number of those that belong to images.
+    pub lost_of_images: u64,
+    /// The references of the first 1,000 images that have lost blobs.
+    pub lost_images: Vec<String>,
 }
 
 /// An image that a cell is pulling.

@@ -359,6 +359,15 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         "copy the directory blobs",
     ),
     (
+        |all| {
+            let lost_images = vec!["images.capstan/web".to_owned()];
+            facts(&mut all[0]).blobs =
+                Some(BlobStoreStatus { lost: 3, lost_of_images: 3, lost_images, ..blob_store() });
+        },
+        Problem::Alarm,
+        "push each again",
+    ),
+    (
         |all| facts(&mut all[0]).lost_volumes = Some(waiting("data", "it was on cell-4")),
         Problem::LostVolume,
         "capstan volume move data --cell",

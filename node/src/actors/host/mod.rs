@@ -62,15 +62,15 @@ pub async fn run(tools: HostTools) {
 
 /// On a server, `owner` gets the ends of the tries that are not placed.
 pub(super) async fn run_beside(tools: HostTools, owner: Option<&Addr<Owner>>) {
-    let networks = tools.cell.as_ref().map(|cell| cell.drivers.follow_networks(Arc::clone(&tools.link)));
-    let networks = async {
-        OptionFuture::from(networks).await;
+    let serving = tools.cell.as_ref().map(|cell| cell.drivers.serve_containers(Arc::clone(&tools.link)));
+    let serving = async {
+        OptionFuture::from(serving).await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
         biased;
         () = dispatch(tools, owner) => {}
-        () = networks => {}
+        () = serving => {}
     }
 }
 

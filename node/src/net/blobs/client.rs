@@ -5,11 +5,12 @@ use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, sync::Arc, time::Dura
 
 use bytes::Bytes;
 use capstan_model::{
-    blobs::{BLOB_BYTES_MAX, BlobError, BlobHasher, BlobId},
+    blobs::{BLOB_BYTES_MAX, BlobError, BlobHasher, BlobId, IMAGE_METADATA_BYTES_MAX, ImageId, hex},
     ids::RequestId,
     sometimes,
 };
 use capstan_raft_store::runtime;
+use capstan_types::cluster::ImagePush;
 use futures::{
     StreamExt,
     future::BoxFuture,
@@ -25,6 +26,9 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// Makes one attempt at a call.
 pub type BlobCaller = Arc<dyn Fn(BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> + Send + Sync>;
+
+/// Opens a file of an image in skopeo's format `dir:`, by its name. It may block.
+pub type ImageFiles = Arc<dyn Fn(&str) -> io::Result<Arc<dyn BlobSource>> + Send + Sync>;
 
 /// The content of an upload, which may be read several times. Both functions may block.
 pub trait BlobSource: Send + Sync + 'static {
@@ -65,16 +69,49 @@ pub async fn put(
     source: Arc<dyn BlobSource>,
 ) -> Result<BlobId, BlobError> {
     let blob = hash(request, &source).await?;
+    upload(&caller, &source, blob.bytes, |offset, chunk| BlobCall::Put { blob, offset, chunk }).await?;
+    Ok(blob)
+}
+
+/// Stores an image. Sends only the blobs that the cluster lacks.
+///
+/// # Errors
+/// See [`BlobError`].
+pub async fn put_image(caller: BlobCaller, name: &str, open: ImageFiles) -> Result<ImageId, BlobError> {
+    let (name, files) = (name.to_owned(), Arc::clone(&open));
+    let text = move |file: &str| -> io::Result<String> {
+        let source = files(file)?;
+        let bytes = source.read_range(0..source.size()?.min(IMAGE_METADATA_BYTES_MAX as u64 + 1))?;
+        String::from_utf8(bytes.to_vec()).map_err(io::Error::other)
+    };
+    let push = blocking(move || ImagePush::read(&name, text)).await?;
+    let declared = retried(&caller, BlobCall::DeclareImage(push), UNAVAILABLE_MAX).await?;
+    let BlobReply::Declared { image, missing } = declared else { return Err(unexpected()) };
+    for BlobId { sha256, bytes, .. } in missing {
+        let file = if sha256 == image.sha256 { ImagePush::MANIFEST_FILE.to_owned() } else { hex(sha256) };
+        let open = Arc::clone(&open);
+        let source = blocking(move || open(&file)).await?;
+        let call = |offset, chunk| BlobCall::PutImage { image: image.clone(), sha256, offset, chunk };
+        upload(&caller, &source, bytes, call).await?;
+    }
+    Ok(image)
+}
+
+/// Sends the chunks that the server wants, until it has committed the blob.
+async fn upload(
+    caller: &BlobCaller,
+    source: &Arc<dyn BlobSource>,
+    bytes: u64,
+    call: impl Fn(u64, Bytes) -> BlobCall,
+) -> Result<(), BlobError> {
     let mut wanted = 0..0;
     loop {
         let offset = wanted.start;
-        let chunk = with_source(&source, move |source| source.read_range(wanted)).await?;
-        match retried(&caller, BlobCall::Put { blob, offset, chunk }, UNAVAILABLE_MAX).await? {
-            BlobReply::Committed => return Ok(blob),
-            BlobReply::Wanted(next) if next.start <= next.end && next.end <= blob.bytes => wanted = next,
-            BlobReply::Wanted(_) | BlobReply::Chunk(_) => {
-                return Err(unexpected());
-            }
+        let chunk = with_source(source, move |source| source.read_range(wanted)).await?;
+        match retried(caller, call(offset, chunk), UNAVAILABLE_MAX).await? {
+            BlobReply::Committed => return Ok(()),
+            BlobReply::Wanted(next) if next.start <= next.end && next.end <= bytes => wanted = next,
+            _ => return Err(unexpected()),
         }
     }
 }
@@ -146,7 +183,13 @@ fn with_source<T: Send + 'static>(
     read: impl FnOnce(&dyn BlobSource) -> io::Result<T> + Send + 'static,
 ) -> BoxFuture<'static, Result<T, BlobError>> {
     let source = Arc::clone(source);
-    let read = runtime::spawn_blocking(move || read(&*source));
+    blocking(move || read(&*source))
+}
+
+fn blocking<T: Send + 'static>(
+    read: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> BoxFuture<'static, Result<T, BlobError>> {
+    let read = runtime::spawn_blocking(read);
     Box::pin(async {
         read.await.flatten().map_err(|error| BlobError::Io(format!("cannot read it: {error}")))
     })

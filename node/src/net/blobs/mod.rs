@@ -2,23 +2,25 @@
 //!
 //! * `client`: [`put`] and [`get`], on any machine. `upload`: the server that takes a blob, and commits it.
 //! * `files`: the directory of one server. `repair`: keeps it equal to the state.
+//! * `images`: finds the blobs of an image for these.
 //!
 //! Content moves one chunk per call, so a transfer needs constant memory. Calls carry their offset and may be
 //! repeated. So there are no sessions, and a transfer continues after a broken connection.
 
 mod client;
 mod files;
+mod images;
 mod repair;
 #[cfg(test)]
 mod tests;
 mod upload;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use capstan_api::ports::BlobReader;
+use capstan_api::ports::BlobTransfers;
 use capstan_model::{
-    blobs::{BlobCommand, BlobError, BlobId},
+    blobs::{BlobCommand, BlobError, BlobId, ImageId},
     ids::NodeId,
     machine::{command::Command, rejection::Rejection},
 };
@@ -28,12 +30,13 @@ use capstan_raft_store::{
     peer::{Channel, Opaque, PeerReply, Transport},
     runtime,
 };
+use capstan_types::cluster::ImagePush;
 use futures::{FutureExt, future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use self::files::{BlobFiles, FileError};
 pub use self::{
-    client::{BlobCaller, BlobSource, get, put},
+    client::{BlobCaller, BlobSource, ImageFiles, get, put, put_image},
     files::FOLDER,
 };
 pub use crate::net::calls::BlobReply;
@@ -51,6 +54,12 @@ pub enum BlobCall {
     Put { blob: BlobId, offset: u64, chunk: Bytes },
     /// Reads from an offset to the end of its chunk.
     Read { blob: BlobId, offset: u64 },
+    /// Begins or resumes the push of an image.
+    DeclareImage(ImagePush),
+    /// As `Put`, for a blob of an image.
+    PutImage { image: ImageId, sha256: [u8; 32], offset: u64, chunk: Bytes },
+    /// As `Read`, for a blob of an image. The chunk at its end is empty.
+    ReadImage { image: ImageId, sha256: [u8; 32], offset: u64 },
 }
 
 /// The store on one server. Cheap to clone.
@@ -79,6 +88,13 @@ impl BlobStore {
             match call {
                 BlobCall::Put { blob, offset, chunk } => store.upload_any(blob, offset, chunk).await,
                 BlobCall::Read { blob, offset } => store.read_any(blob, offset).await.map(BlobReply::Chunk),
+                BlobCall::DeclareImage(push) => store.declare_image(&push).await,
+                BlobCall::PutImage { image, sha256, offset, chunk } => {
+                    store.upload_image(&image, sha256, offset, chunk).await
+                }
+                BlobCall::ReadImage { image, sha256, offset } => {
+                    store.read_image(&image, sha256, offset).await.map(BlobReply::Chunk)
+                }
             }
         }
         .boxed()
@@ -162,6 +178,7 @@ impl BlobStore {
         match committed.map_err(BlobError::unavailable)?.reply {
             Ok(_) => Ok(()),
             Err(Rejection::TooLarge { bytes, bytes_max, .. }) => Err(BlobError::Quota { bytes, bytes_max }),
+            Err(Rejection::Blobs(error)) => Err(error),
             Err(rejection) => Err(BlobError::Refused(rejection.to_string())),
         }
     }
@@ -186,10 +203,23 @@ impl BlobStore {
     }
 }
 
-impl BlobReader for BlobStore {
+impl BlobTransfers for BlobStore {
     fn read(&self, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>> {
         let store = self.clone();
         // A person waits for it.
         client::download(Arc::new(move |call| store.serve(call)), blob, Duration::from_secs(2))
+    }
+
+    fn put_chunk(
+        &self,
+        image: ImageId,
+        sha256: [u8; 32],
+        offset: u64,
+        chunk: Bytes,
+    ) -> BoxFuture<'static, Result<Option<Range<u64>>, BlobError>> {
+        let wanted = |reply| if let BlobReply::Wanted(next) = reply { Some(next) } else { None };
+        self.serve(BlobCall::PutImage { image, sha256, offset, chunk })
+            .map(move |reply| reply.map(wanted))
+            .boxed()
     }
 }

@@ -23,10 +23,11 @@ impl BlobStore {
     /// Repairs until the node stops.
     pub fn follow(self, clock: Arc<dyn Clock>) -> BoxFuture<'static, ()> {
         async move {
-            let mut has_failed = false;
+            let (mut has_failed, mut swept) = (false, Instant::now());
             loop {
                 let until = Instant::now() + ROUND;
-                let repaired = self.repair(&*clock, until).await;
+                let repaired =
+                    self.sweep_images(&*clock, &mut swept).await.and(self.repair(&*clock, until).await);
                 if let (Err(error), false) = (&repaired, has_failed) {
                     tracing::warn!(%error, "cannot bring the blobs of this server up to date: retrying");
                 }

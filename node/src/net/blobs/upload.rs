@@ -20,6 +20,24 @@ use crate::net::calls::{COPY_BLOB, PUT_BLOB};
 const COPY_TURN: Duration = Duration::from_secs(2);
 
 impl BlobStore {
+    /// One server must get all chunks, but a load balancer may send each to another one.
+    pub(super) async fn upload_at_leader(
+        &self,
+        blob: BlobId,
+        offset: u64,
+        chunk: Bytes,
+    ) -> Result<BlobReply, BlobError> {
+        let leader = self.cluster.status().leader_id.filter(|leader| *leader != self.cluster.node_id());
+        if let Some(leader) = leader {
+            match self.call(leader, &PUT_BLOB, (blob, offset, chunk.clone()), COPY_TURN + 2 * READ_MAX).await
+            {
+                Err(BlobError::DiskFull { .. } | BlobError::Io(_)) => {}
+                uploaded => return uploaded,
+            }
+        }
+        self.upload_any(blob, offset, chunk).await
+    }
+
     /// A server without room passes each chunk on, to the first voter that takes it.
     pub(super) async fn upload_any(
         &self,

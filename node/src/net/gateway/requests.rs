@@ -84,7 +84,10 @@ impl Request {
     /// How many times its bytes count against the rate.
     pub(super) fn weight(&self) -> usize {
         match self {
-            Self::Report(Report::TryEnded { .. }) | Self::Secret(_) | Self::Endpoints(_) => 1,
+            Self::Report(Report::TryEnded { .. })
+            | Self::Secret(_)
+            | Self::Endpoints(_)
+            | Self::Blob(BlobCall::DeclareImage(_)) => 1,
             Self::Report(_) => SMALL_REPORT_WEIGHT,
             // Chunks do not enter the log. The rate of requests bounds a worker to 50 MiB a second.
             Self::Blob(_) => 0,
@@ -187,13 +190,21 @@ impl Shared {
         (!runs).then(|| (Reported::Rejected(Rejection::TryOver { job, try_no }), view.index()))
     }
 
-    /// A worker reads only the inputs of its tries, and uploads only for tries with artifacts.
+    /// A worker reads only the inputs and images of its work, and uploads only for tries with artifacts and for builds.
     fn may_call(&self, from: Incarnation, sent: &Assignment, call: &BlobCall) -> bool {
         let assigned = trusted_with(self.parts.cluster.view().state(), from, sent);
-        assigned.tries.values().any(|given| match call {
-            BlobCall::Put { blob, .. } => given.id.request == blob.request && given.job.has_artifacts(),
-            BlobCall::Read { blob, .. } => given.job.inputs().any(|input| input == *blob),
-        }) || mutant!("any-blob-served")
+        let mut tries = assigned.tries.values();
+        let is_needed = match call {
+            BlobCall::Put { blob, .. } => {
+                tries.any(|given| given.id.request == blob.request && given.job.has_artifacts())
+            }
+            BlobCall::Read { blob, .. } => tries.any(|given| given.job.inputs().any(|input| input == *blob)),
+            BlobCall::DeclareImage(_) | BlobCall::PutImage { .. } => {
+                tries.any(|given| given.job.pushes_images())
+            }
+            BlobCall::ReadImage { image, .. } => assigned.has_image(image),
+        };
+        is_needed || mutant!("any-blob-served")
     }
 
     async fn secret(

@@ -271,9 +271,12 @@ impl Drivers for HostDrivers {
         self.range().of_instances()
     }
 
-    fn follow_networks(&self, link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
+    fn serve_containers(&self, link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
         let Some(images) = self.cell.images.clone() else { return ready(()).boxed() };
-        async move { images.networks.follow(link).await }.boxed()
+        async move {
+            tokio::join!(images.networks.follow(Arc::clone(&link)), images.socket.serve(&*link));
+        }
+        .boxed()
     }
 
     fn exec(&self, guid: u128, process: ExecProcess) -> BoxFuture<'static, Result<Running, DriverError>> {

@@ -119,8 +119,9 @@ pub trait Drivers: Send + Sync {
         0..0
     }
 
-    /// Keeps the files in which containers find the members of their networks, as long as the future is polled.
-    fn follow_networks(&self, _link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
+    /// Keeps the files in which containers find the members of their networks, and serves the images of the
+    /// cluster to pulls, as long as the future is polled.
+    fn serve_containers(&self, _link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
         ready(()).boxed()
     }
 

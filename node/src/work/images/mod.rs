@@ -5,9 +5,11 @@
 //!
 //! * `networks` keeps the files in which containers look up each other's names.
 //! * `pulls` lists the running pulls, for the status of the node.
+//! * `socket` serves them the images of the cluster's own store.
 
 mod networks;
 pub(crate) mod pulls;
+mod socket;
 
 use std::{
     io,
@@ -28,7 +30,7 @@ use capstan_raft_store::ports::Entropy;
 use capstan_types::Container;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use self::{networks::NetworkFiles, pulls::Pulls};
+use self::{networks::NetworkFiles, pulls::Pulls, socket::ImageSocket};
 use crate::{
     config::CellSettings,
     os::{
@@ -58,6 +60,7 @@ pub struct Images {
     pub(crate) user: WorkUser,
     pub(crate) networks: NetworkFiles,
     pub(crate) pulls: Pulls,
+    pub(crate) socket: ImageSocket,
     /// The turn of [`Self::discard`]. It comes after the trial, because a starting node ends each process of its
     /// guardian that it does not know.
     discarding: Semaphore,
@@ -71,7 +74,7 @@ impl Images {
     /// `cluster_dns` is the node's DNS server and its zone.
     ///
     /// # Errors
-    /// The directory of the networks cannot be created.
+    /// The directory of the networks or the socket cannot be created.
     pub fn new(
         settings: &CellSettings,
         range: AddressRange,
@@ -79,11 +82,13 @@ impl Images {
         user: WorkUser,
         cluster_dns: Option<(SocketAddr, String)>,
     ) -> io::Result<Self> {
+        let socket = ImageSocket::bind(&directory.join("pulls"))?;
         let store = Store {
             dir: directory.join("images"),
             bytes_max: settings.images_max.as_u64(),
             insecure_registries: settings.insecure_registries.clone(),
             auth_file: settings.auth_file.clone(),
+            socket: Some(socket.path.clone()),
         };
         let networks = NetworkFiles::open(&directory.join("networks"))?;
         Ok(Self {
@@ -91,6 +96,7 @@ impl Images {
             user,
             networks,
             pulls: Pulls::default(),
+            socket,
             discarding: Semaphore::new(0),
             cluster_dns,
             link_local: settings.link_local,

@@ -20,13 +20,9 @@ use capstan_model::{
     requests::placement::adoption::Adoption,
 };
 use capstan_os::Draft;
-use capstan_raft_store::ports::Entropy;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::{
-    net::link::Link,
-    os::{entropy::SystemEntropy, files::make_unlisted},
-};
+use crate::{net::link::Link, os::files::secret_directory};
 
 /// The shortest time between two passes over all networks.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -43,13 +39,7 @@ pub(crate) struct NetworkFiles {
 impl NetworkFiles {
     /// Keeps the directory of an earlier incarnation, whose containers may still run.
     pub(super) fn open(above: &Path) -> io::Result<Self> {
-        make_unlisted(above)?;
-        let directory = match fs::read_dir(above)?.next() {
-            Some(entry) => entry?.path(),
-            None => above.join(format!("{:032x}", SystemEntropy.u128())),
-        };
-        make_unlisted(&directory)?;
-        Ok(Self { directory, link: OnceLock::new(), written: Arc::default() })
+        Ok(Self { directory: secret_directory(above)?, link: OnceLock::new(), written: Arc::default() })
     }
 
     pub(crate) fn file(&self, network: &str) -> PathBuf {

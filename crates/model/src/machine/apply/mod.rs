@@ -66,6 +66,7 @@ type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 
 /// The dispatch table: reads State, decides, changes nothing. `at` is the log time of the entry.
 fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
+    blobs::image_users::check(state, command)?;
     match command {
         Command::FoundCluster { cluster } => cluster::found(state, at, *cluster),
         Command::NodeJoined(joined) => done(nodes::join(state, joined)),

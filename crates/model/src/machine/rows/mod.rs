@@ -125,6 +125,8 @@ pub enum Table {
     Labels = 0x3d,
     /// By SHA-256, size: the users and the holders of a blob.
     Blob = 0x3e,
+    /// By name, SHA-256: the blobs of an image.
+    Image = 0x3f,
     /// One row: the configuration and the public keys of the ingress.
     Ingress = 0x40,
     /// By host: its certificate, and the attempts to get one.
@@ -173,7 +175,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 70] = [
+    const ALL: [Self; 71] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -223,6 +225,7 @@ impl Table {
         Self::Volume,
         Self::Labels,
         Self::Blob,
+        Self::Image,
         Self::Ingress,
         Self::Certificate,
         Self::FinishedRequest,

@@ -29,6 +29,7 @@ pub use self::{
     tries::{AssignedJob, AssignedTry, JobInput},
 };
 use crate::{
+    blobs::{ImageId, image_users},
     ids::{Incarnation, JobId, NodeId, RequestId},
     machine::{encoding, state::State, versions},
     processes::{
@@ -175,6 +176,20 @@ impl Assignment {
         let of_tasks = self.tasks.values().map(|task| task.definition.secret_refs());
         let of_tries = self.tries.values().filter_map(|given| given.job.secret_refs().cloned());
         of_instances.chain(of_tasks).chain(of_tries).any(|refs| refs.names().any(|used| used == name))
+    }
+
+    /// Whether any of its work may need an image. A worker may read no other. Only a Dockerfile names the bases of a build.
+    pub fn has_image(&self, image: &ImageId) -> bool {
+        let of_instances = self.programs.values().map(|it| (&it.definition.rootfs, &it.definition.sandbox));
+        let of_tasks = self.tasks.values().map(|it| (&it.definition.rootfs, &it.definition.sandbox));
+        let named =
+            of_instances.chain(of_tasks).flat_map(|(rootfs, sandbox)| image_users::named_by(rootfs, sandbox));
+        named.flatten().any(|named| named == *image)
+            || self.tries.values().any(|given| {
+                given.job.pushes_images()
+                    || image_users::hashes_in(&encoding::encode(&given.job.input))
+                        .any(|hash| hash == image.sha256)
+            })
     }
 
     /// A hash of everything but the index.

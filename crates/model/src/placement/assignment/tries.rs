@@ -113,6 +113,10 @@ impl AssignedJob {
         run.into_iter().flat_map(StepRun::inputs).flat_map(|(_, blobs)| blobs)
     }
 
+    pub fn pushes_images(&self) -> bool {
+        &*self.job_type == "step/build"
+    }
+
     pub fn has_artifacts(&self) -> bool {
         matches!(&self.input, JobInput::Step(run) if !run.step.artifacts().is_empty())
     }

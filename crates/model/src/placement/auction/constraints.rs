@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use crate::{
+    blobs::image_users,
     cluster::labels::Selector,
     ids::NodeId,
     machine::{rejection::Rejection, state::State, versions},
     processes::{
         lrp::{
             actual::ActualKey, bindings::Bindings, definition::Definition, guid::ProcessGuid,
-            publish::Publish,
+            publish::Publish, sandbox::Sandbox,
         },
         task::definition::TaskDefinition,
         volumes,
@@ -24,7 +25,7 @@ pub struct Constraints {
     pub ports: Vec<Publish>,
     pub selector: Selector,
     pub per_cell: Option<PerCell>,
-    /// Whether the work has fields that a worker of 0.3.0 would ignore.
+    /// Whether the work has fields that a worker of 0.3.0 would ignore, or an image that it cannot pull.
     pub has_extras: bool,
 }
 
@@ -46,6 +47,10 @@ pub enum Pin {
     Nowhere(Arc<str>),
 }
 
+fn needs_v5(rootfs: &str, sandbox: &Sandbox) -> bool {
+    sandbox.extras.is_some() || !image_users::named_by(rootfs, sandbox).is_empty()
+}
+
 impl Constraints {
     pub fn of(state: &State, bindings: Option<&Bindings>) -> Self {
         let Some(bindings) = bindings else { return Self::default() };
@@ -59,7 +64,7 @@ impl Constraints {
     pub fn of_task(state: &State, definition: &TaskDefinition) -> Self {
         Self {
             selector: definition.sandbox.selector.clone(),
-            has_extras: definition.sandbox.extras.is_some(),
+            has_extras: needs_v5(&definition.rootfs, &definition.sandbox),
             ..Self::of(state, definition.bindings().as_deref())
         }
     }
@@ -80,7 +85,7 @@ impl Constraints {
             constraints.pin = Pin::To(NodeId(key.index.into()));
             constraints.selector = target.definition.selector().clone();
         }
-        constraints.has_extras = definition.sandbox.extras.is_some();
+        constraints.has_extras = needs_v5(&definition.rootfs, &definition.sandbox);
         // Neither a short silence nor a lack of room is a reason to leave the data behind.
         if constraints.pin == Pin::Anywhere
             && !definition.sandbox.kept_paths().is_empty()

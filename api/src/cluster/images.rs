@@ -1,0 +1,98 @@
+//! `/cluster/v1/images`. A push declares an image, and then uploads the blobs that the cluster lacks.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use bytes::Bytes;
+use capstan_model::{
+    blobs::{self, BlobCommand, BlobError, ImageId, NewImage, StoredImage, image_users},
+    machine::{command::Command, rejection::Rejection, state::State},
+};
+use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_types::{
+    cluster::{BlobUpload, ImageEntry, ImageList, ImagePush},
+    spin_cycle::UtcTime,
+};
+use http::StatusCode;
+
+use super::refused;
+use crate::{
+    context::{Context, auth, busy, read},
+    http::{
+        error::{ApiError, ArchiveError},
+        json_body, query,
+        request::{Head, Params, decode_segment},
+        response::{self, Response, at_index},
+    },
+};
+
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    let listed = busy::elsewhere(move || {
+        let (state, mut list) = (view.state(), ImageList::default());
+        let (mut users, mut images) = (image_users::all(state), Vec::from_iter(state.blobs.images()));
+        images.sort_by_key(|&(id, image)| (&id.name, Reverse(image.pushed_at)));
+        for (id, image) in images {
+            let mut entry = to_wire(state, id, image);
+            entry.used_by = users.remove(id).unwrap_or_default();
+            list.images.push(entry);
+        }
+        at_index(response::json(StatusCode::OK, &list), view.index())
+    });
+    Ok(listed.await.map_err(ArchiveError::from)?)
+}
+
+pub(crate) async fn declare(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+    let push: ImagePush = json_body::read(body)?;
+    let new = Arc::new(NewImage::of(&push).map_err(Rejection::from)?);
+    let (cluster, command) =
+        (&api.parts.cluster, Command::Blobs(BlobCommand::DeclareImage(Arc::clone(&new))));
+    let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
+    if let Err(rejection) = reply {
+        return Ok(refused(api, rejection, index));
+    }
+    let view = cluster.read(Consistency::AtLeast(index)).await?;
+    let image = view.state().blobs.image(&new.id).map_err(Rejection::from)?;
+    Ok(at_index(response::json(StatusCode::OK, &to_wire(view.state(), &new.id, image)), view.index()))
+}
+
+pub(crate) async fn upload(
+    api: &Context,
+    head: &Head<'_>,
+    [image, digest]: Params<'_>,
+    chunk: Bytes,
+) -> Result<Response, ApiError> {
+    let image = image_id(image)?;
+    let sha256 =
+        blobs::parse_digest(&decode_segment(digest)?).ok_or(Rejection::Blobs(BlobError::NotInImage))?;
+    let offset = query::first(head.query, "offset").unwrap_or("0".into());
+    let offset: u64 =
+        offset.parse().map_err(|_| query::refused("offset", &offset, "is not a number of bytes"))?;
+    let mut next = BlobUpload::default();
+    match api.parts.blobs.put_chunk(image, sha256, offset, chunk).await.map_err(Rejection::from)? {
+        Some(wanted) => (next.offset, next.bytes) = (wanted.start, wanted.end - wanted.start),
+        None => next.stored = true,
+    }
+    Ok(response::json(StatusCode::OK, &next))
+}
+
+pub(crate) async fn remove(api: &Context, head: &Head<'_>, image: &str) -> Result<Response, ApiError> {
+    let command = Command::Blobs(BlobCommand::RemoveImage(image_id(image)?));
+    let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
+    Ok(match reply {
+        Err(rejection) => refused(api, rejection, index),
+        Ok(_) => at_index(response::empty(StatusCode::NO_CONTENT), index),
+    })
+}
+
+fn image_id(segment: &str) -> Result<ImageId, ApiError> {
+    Ok(decode_segment(segment)?.parse::<ImageId>().map_err(Rejection::from)?)
+}
+
+fn to_wire(state: &State, id: &ImageId, image: &StoredImage) -> ImageEntry {
+    let pushed_at = UtcTime::from_unix_nanos(image.pushed_at.0);
+    let mut entry = ImageEntry::new(id.to_string(), format!("linux/{}", image.architecture), pushed_at);
+    entry.bytes = image.blobs.iter().map(|blob| blob.bytes).sum();
+    entry.missing =
+        state.blobs.missing(image).map(|blob| format!("sha256:{}", blobs::hex(blob.sha256))).collect();
+    entry
+}

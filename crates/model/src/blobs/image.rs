@@ -1,0 +1,175 @@
+//! An image in the store: its reference, its row, and the reader of its manifest.
+
+use std::{fmt, str::FromStr, sync::Arc};
+
+use capstan_types::{Image, cluster::ImagePush};
+use serde::{Deserialize, Serialize};
+
+use super::{BLOB_BYTES_MAX, BlobError, BlobId};
+use crate::{ids, machine::sha256, time::Timestamp};
+
+/// The manifest and the configuration together. They travel in one message.
+pub const IMAGE_METADATA_BYTES_MAX: usize = 512 * 1024;
+
+/// Written as `images.capstan/NAME@sha256:HEX`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ImageId {
+    pub name: Arc<str>,
+    /// Of its manifest.
+    pub sha256: [u8; 32],
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredImage {
+    /// Such as `amd64`.
+    pub architecture: Arc<str>,
+    /// The manifest, the configuration, and the layers. Each has a row.
+    pub blobs: Vec<BlobId>,
+    pub pushed_at: Timestamp,
+    /// `None` if the last sweep has found a user.
+    pub unused_since: Option<Timestamp>,
+}
+
+/// An image whose push begins.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewImage {
+    pub id: ImageId,
+    pub architecture: Arc<str>,
+    /// The hash and the size of each of [`StoredImage::blobs`].
+    pub contents: Vec<([u8; 32], u64)>,
+}
+
+/// The hash in `sha256:HEX`.
+pub fn parse_digest(digest: &str) -> Option<[u8; 32]> {
+    ids::from_hex(Image::hex_of(digest)?)
+}
+
+pub fn hex(sha256: [u8; 32]) -> String {
+    sha256.map(|byte| format!("{byte:02x}")).concat()
+}
+
+impl ImageId {
+    /// # Errors
+    /// It is in a registry, or has no digest.
+    pub fn of(image: &Image) -> Result<Self, BlobError> {
+        let sha256 = image.digest.as_deref().filter(|_| image.is_stored()).and_then(parse_digest);
+        let sha256 = sha256.ok_or_else(|| BlobError::ImageReference(image.to_string()))?;
+        Ok(Self { name: image.repository.as_str().into(), sha256 })
+    }
+
+    pub fn digest(&self) -> String {
+        format!("sha256:{}", hex(self.sha256))
+    }
+}
+
+impl FromStr for ImageId {
+    type Err = BlobError;
+
+    fn from_str(text: &str) -> Result<Self, BlobError> {
+        let invalid = |_| BlobError::ImageReference(text.escape_debug().take(400).collect());
+        Self::of(&text.parse::<Image>().map_err(invalid)?)
+    }
+}
+
+impl fmt::Display for ImageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}@{}", Image::STORE, self.name, self.digest())
+    }
+}
+
+impl StoredImage {
+    /// # Errors
+    /// None of its blobs has this hash.
+    pub fn blob(&self, sha256: [u8; 32]) -> Result<BlobId, BlobError> {
+        self.blobs.iter().copied().find(|blob| blob.sha256 == sha256).ok_or(BlobError::NotInImage)
+    }
+
+    pub fn config(&self) -> Option<BlobId> {
+        self.blobs.get(1).copied()
+    }
+}
+
+#[derive(Deserialize)]
+struct Manifest {
+    config: Descriptor,
+    layers: Vec<Descriptor>,
+}
+
+#[derive(Deserialize)]
+struct Descriptor {
+    digest: String,
+    size: u64,
+}
+
+#[derive(Deserialize)]
+struct Platform {
+    os: String,
+    architecture: String,
+}
+
+impl NewImage {
+    /// # Errors
+    /// [`BlobError::InvalidImage`].
+    pub fn of(push: &ImagePush) -> Result<Self, BlobError> {
+        Self::read(push).map_err(|reason| BlobError::InvalidImage(format!("{reason:.400}")))
+    }
+
+    fn read(ImagePush { name, manifest, config, .. }: &ImagePush) -> Result<Self, String> {
+        if !format!("{}/{name}", Image::STORE).parse::<Image>().is_ok_and(|image| image.repository == *name) {
+            return Err(
+                "its name must be like shop/web: at most 240 of a-z 0-9 . _ - and /, without a tag".into()
+            );
+        }
+        if manifest.len() + config.len() > IMAGE_METADATA_BYTES_MAX {
+            return Err(format!(
+                "its manifest and configuration exceed {} KiB",
+                IMAGE_METADATA_BYTES_MAX / 1024
+            ));
+        }
+        let listed: Manifest = serde_json::from_str(manifest)
+            .map_err(|error| format!("expected the OCI or Docker manifest of one platform: {error}"))?;
+        let mut contents = Vec::from([manifest, config].map(|text| (sha256::of(text), text.len() as u64)));
+        if listed.config.content()? != contents[1] {
+            return Err("its configuration does not match its manifest; build or export it again".into());
+        }
+        let Platform { os, architecture } =
+            serde_json::from_str(config).map_err(|error| format!("its configuration: {error}"))?;
+        let is_word =
+            (1..=16).contains(&architecture.len()) && architecture.bytes().all(|b| b.is_ascii_alphanumeric());
+        if os != "linux" || !is_word {
+            let found = format!("{os}/{architecture}");
+            return Err(format!(
+                "it is for {}; build it for a platform such as linux/amd64",
+                found.escape_debug()
+            ));
+        }
+        if !(1..=Image::LAYERS_MAX).contains(&listed.layers.len()) {
+            return Err(format!(
+                "it has {} layers, and may have 1 to {}",
+                listed.layers.len(),
+                Image::LAYERS_MAX
+            ));
+        }
+        for layer in &listed.layers {
+            let content = layer.content()?;
+            match contents.iter().find(|known| known.0 == content.0) {
+                None => contents.push(content),
+                Some(known) if *known == content => {}
+                Some(_) => return Err(format!("its manifest has two sizes for {}", layer.digest)),
+            }
+        }
+        let id = ImageId { name: name.as_str().into(), sha256: contents[0].0 };
+        Ok(Self { id, architecture: architecture.into(), contents })
+    }
+}
+
+impl Descriptor {
+    fn content(&self) -> Result<([u8; 32], u64), String> {
+        let Self { digest, size } = self;
+        let sha256 = parse_digest(digest).ok_or("its manifest has a digest that is not SHA-256")?;
+        if !(1..=BLOB_BYTES_MAX).contains(size) {
+            return Err(format!("{digest} has {size} bytes, and may have 1 to {BLOB_BYTES_MAX}"));
+        }
+        Ok((sha256, *size))
+    }
+}

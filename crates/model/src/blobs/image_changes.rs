@@ -1,0 +1,98 @@
+//! The decisions on images: a push declares one, and a user or a sweep removes it
+//! (`docs/design/adr/0060-images-are-blobs.md`).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use super::{BLOBS_MAX, Blob, BlobError, BlobEvent, BlobId, ImageId, NewImage, StoredImage, image_users};
+use crate::{
+    ids::RequestId,
+    machine::{rejection::Rejection, state::State},
+    time::Timestamp,
+};
+
+pub const IMAGES_MAX: usize = 5_000;
+/// An unfinished push has at least this time, whatever the setting says.
+const PUSH_TIME: Duration = Duration::from_secs(60 * 60);
+/// One sweep changes so many images. Further ones follow.
+const BATCH_IMAGES: usize = 256;
+
+/// Adds the image, and reserves those of its blobs that no other image has, or that are lost.
+pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Vec<BlobEvent>, Rejection> {
+    let (store, known) = (&state.blobs, state.blobs.image(&new.id).ok());
+    let shared = store.iter().filter(|(_, blob)| blob.is_of_image());
+    let shared: BTreeMap<_, _> = shared.map(|(id, _)| ((id.sha256, id.bytes), id)).collect();
+    // The id of a removed blob never returns, so a late command cannot count its deleted files.
+    let mut request = RequestId([0; 12]);
+    request.0[4..].copy_from_slice(&state.index().to_be_bytes());
+    let blobs: Vec<BlobId> = new
+        .contents
+        .iter()
+        .map(|&(sha256, bytes)| {
+            shared.get(&(sha256, bytes)).copied().unwrap_or(BlobId { request, sha256, bytes })
+        })
+        .collect();
+    let wanted: Vec<BlobId> =
+        blobs.iter().copied().filter(|id| store.get(*id).is_none_or(Blob::is_lost)).collect();
+
+    let bytes = wanted.iter().map(|id| id.bytes).fold(store.bytes(), u64::saturating_add);
+    let bytes_max = state.settings.blob_quota_bytes();
+    if bytes > bytes_max && !wanted.is_empty() {
+        return Err(BlobError::Quota { bytes, bytes_max }.into());
+    }
+    let counts =
+        [("images", store.images.len() + 1, IMAGES_MAX), ("blobs", store.count() + wanted.len(), BLOBS_MAX)];
+    if let Some((what, _, max)) = counts.into_iter().find(|(_, count, max)| known.is_none() && count > max) {
+        let what = format!("{what}: remove unused images with capstan image rm");
+        return Err(Rejection::TooMany { what, count_max: max as u64 });
+    }
+
+    let unused_since = known.is_none_or(|known| known.unused_since.is_some()).then_some(at);
+    let image = StoredImage { architecture: new.architecture.clone(), blobs, pushed_at: at, unused_since };
+    let reserved = wanted.into_iter().map(|id| BlobEvent::Blob { id, now: Some(Arc::new(Blob::new(at))) });
+    Ok(reserved.chain([BlobEvent::Image { id: new.id.clone(), now: Some(Arc::new(image)) }]).collect())
+}
+
+pub(super) fn remove(state: &State, id: &ImageId) -> Result<Vec<BlobEvent>, BlobError> {
+    state.blobs.image(id)?;
+    match image_users::all(state).get(id) {
+        Some(users) => Err(BlobError::ImageInUse(users.join(", "))),
+        None => Ok(removal(state, &BTreeSet::from([id]))),
+    }
+}
+
+/// Notes which images have no user, and removes those that have had none for long enough.
+pub fn sweep_images(state: &State, at: Timestamp) -> Vec<BlobEvent> {
+    let (users, mut events, mut expired) = (image_users::all(state), Vec::new(), BTreeSet::new());
+    for (id, image) in state.blobs.images() {
+        let is_used = users.contains_key(id);
+        let least = if state.blobs.missing(image).next().is_some() { PUSH_TIME } else { Duration::ZERO };
+        let retention = state.settings.unused_image_age_max().max(least);
+        if is_used == image.unused_since.is_some() {
+            let now = StoredImage { unused_since: (!is_used).then_some(at), ..image.clone() };
+            events.push(BlobEvent::Image { id: id.clone(), now: Some(Arc::new(now)) });
+        } else if image.unused_since.is_some_and(|since| state.has_waited(since, retention, at)) {
+            sometimes!("an unused image expires");
+            expired.insert(id);
+        }
+        if events.len() + expired.len() == BATCH_IMAGES {
+            break;
+        }
+    }
+    events.extend(removal(state, &expired));
+    events
+}
+
+/// Removes images with the blobs that no other image has.
+fn removal(state: &State, ids: &BTreeSet<&ImageId>) -> Vec<BlobEvent> {
+    let (gone, kept): (Vec<_>, Vec<_>) = state.blobs.images().partition(|(id, _)| ids.contains(id));
+    let mut blobs: BTreeSet<BlobId> = gone.iter().flat_map(|(_, image)| &image.blobs).copied().collect();
+    for shared in kept.iter().flat_map(|(_, image)| &image.blobs) {
+        blobs.remove(shared);
+    }
+    let images = gone.into_iter().map(|(id, _)| BlobEvent::Image { id: id.clone(), now: None });
+    images.chain(blobs.into_iter().map(|id| BlobEvent::Blob { id, now: None })).collect()
+}

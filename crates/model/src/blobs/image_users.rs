@@ -1,0 +1,106 @@
+//! The work that names images of the store.
+//!
+//! LRPs and tasks have fields for that. A step may compute its image from any value, or write it into a manifest. So a
+//! request or a spec uses each image whose hash occurs anywhere in it, as in Nix's scan for references.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_types::Image;
+
+use super::{BlobError, ImageId};
+use crate::{
+    ids,
+    machine::{command::Command, encoding, state::State, versions},
+    processes::{
+        lrp::{command::LrpCommand, sandbox::Sandbox},
+        task::command::TaskCommand,
+    },
+    requests::request::LiveRequest,
+};
+
+/// So many users of an image are named.
+const USERS_NAMED: usize = 10;
+
+/// The images of the store that a manifest names. A reference without a digest is an error.
+pub fn named_by(rootfs: &str, sandbox: &Sandbox) -> Vec<Result<ImageId, BlobError>> {
+    let mounted = sandbox.extras.iter().flat_map(|extras| extras.images()).map(str::parse::<Image>);
+    let images = Image::from_rootfs(rootfs).into_iter().chain(mounted);
+    images.flatten().filter(Image::is_stored).map(|image| ImageId::of(&image)).collect()
+}
+
+/// The hashes that occur in hex in a text, or in an encoded value. There a few bytes beside one may look like digits.
+pub(crate) fn hashes_in(bytes: &[u8]) -> impl Iterator<Item = [u8; 32]> {
+    let runs = bytes.split(|byte| !byte.is_ascii_hexdigit()).filter(|run| run.len() < 80);
+    runs.flat_map(|run| run.windows(64)).filter_map(|digits| ids::from_hex(str::from_utf8(digits).ok()?))
+}
+
+fn hashes_of(live: &LiveRequest) -> BTreeSet<[u8; 32]> {
+    // Many jobs share the same data.
+    let mut seen = BTreeSet::new();
+    let maps = live.jobs().flat_map(|(spec, job)| [&spec.args, &*job.data]);
+    let values = maps.filter(|map| seen.insert(std::ptr::from_ref(*map))).flat_map(|map| map.values());
+    let values = values.chain(live.created.args.iter().map(|arg| &arg.value));
+    let mut hashes: BTreeSet<_> = values.flat_map(|value| hashes_in(value.as_str().as_bytes())).collect();
+    hashes.extend(hashes_in(&encoding::encode(&live.terms)));
+    hashes
+}
+
+/// The images that have users, with the first of those. It reads all work of the cluster.
+pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
+    let mut users = BTreeMap::<ImageId, Vec<String>>::new();
+    let mut add = |image: &ImageId, user: String| {
+        let named = users.entry(image.clone()).or_default();
+        if named.len() < USERS_NAMED && named.last() != Some(&user) {
+            named.push(user);
+        }
+    };
+    for lrp in state.lrps.all_desired() {
+        let versions = state.lrps.versions_of(&lrp.guid).map(|(_, version)| &version.definition);
+        for image in
+            versions.chain([&lrp.definition]).flat_map(|it| named_by(&it.rootfs, &it.sandbox)).flatten()
+        {
+            add(&image, format!("lrp {}", lrp.guid));
+        }
+    }
+    for task in state.tasks.iter().filter(|task| task.completed().is_none()) {
+        for image in named_by(&task.definition.rootfs, &task.definition.sandbox).iter().flatten() {
+            add(image, format!("task {}", task.guid));
+        }
+    }
+    let mut by_hash = BTreeMap::<[u8; 32], Vec<&ImageId>>::new();
+    for (id, _) in state.blobs.images() {
+        by_hash.entry(id.sha256).or_default().push(id);
+    }
+    for live in state.requests.iter().filter(|_| !mutant!("used-image-removed")) {
+        for image in hashes_of(live).iter().filter_map(|hash| by_hash.get(hash)).flatten() {
+            add(image, format!("request {}", live.root()));
+        }
+    }
+    for (path, text) in state.specs.current().into_iter().flat_map(|version| state.specs.files(version)) {
+        for image in hashes_in(text.as_bytes()).filter_map(|hash| by_hash.get(&hash)).flatten() {
+            add(image, format!("spec {path}"));
+        }
+    }
+    users
+}
+
+/// Refuses new work whose image no cell could pull. An LRP may keep a lost image, because its cells may still have it.
+pub(crate) fn check(state: &State, command: &Command) -> Result<(), BlobError> {
+    let (named, before) = match command {
+        Command::Lrp(LrpCommand::Desire(it)) => {
+            (named_by(&it.definition.rootfs, &it.definition.sandbox), None)
+        }
+        Command::Task(TaskCommand::Desire(it)) => {
+            (named_by(&it.definition.rootfs, &it.definition.sandbox), None)
+        }
+        Command::Lrp(LrpCommand::Apply(it)) => {
+            (named_by(&it.definition.rootfs, &it.definition.sandbox), state.lrps.desired(it.guid.as_str()))
+        }
+        _ => return Ok(()),
+    };
+    let kept = before.map(|it| named_by(&it.definition.rootfs, &it.definition.sandbox)).unwrap_or_default();
+    for image in named.into_iter().filter(|image| state.allows(versions::V5) && !kept.contains(image)) {
+        state.blobs.whole_image(&image?)?;
+    }
+    Ok(())
+}
