@@ -9,7 +9,7 @@ use std::{
 use capstan_model::{
     blobs::BlobId,
     cluster::{members::Member, settings::Setting},
-    ids::{NodeId, RequestId},
+    ids::NodeId,
     machine::state::State,
     sometimes,
 };
@@ -17,7 +17,7 @@ use capstan_node::net::blobs::FOLDER;
 use capstan_raft_store::engine::Disk;
 use tokio::time::{Instant, sleep};
 
-use super::{Damaged, read, set};
+use super::{Damaged, images, read, set};
 use crate::{disk::SimDisk, net::Place, world::World};
 
 /// Shorter than the time between two changes of members.
@@ -47,16 +47,15 @@ pub(super) fn is_majority(voters: &BTreeSet<Place>, holds: impl Fn(Place) -> boo
     2 * voters.iter().filter(|voter| holds(**voter)).count() > voters.len()
 }
 
-/// Call it when an upload has succeeded.
-pub(super) fn check_majority(world: &World, damaged: &Damaged, blob: BlobId, request: RequestId) {
+/// Call it when an upload has succeeded, and its blob is still in use.
+pub(super) fn check_majority(world: &World, damaged: &Damaged, blob: BlobId) {
     let oracle = &world.machines.oracle;
     let holds = |node: Place| {
         !world.machines.is_sound(node)
             || damaged.borrow().contains(&(node, blob))
             || has(&*durable(world, node), blob)
     };
-    let is_used = oracle.committed_state().requests.get(&request).is_some();
-    if is_used && !oracle.voters().iter().any(|voters| is_majority(voters, holds)) {
+    if !oracle.voters().iter().any(|voters| is_majority(voters, holds)) {
         oracle.violated("an uploaded blob is durable on a majority", blob.to_string());
     }
 }
@@ -130,6 +129,14 @@ pub(crate) async fn settle(world: &World) {
         }
         if !state.settings.artifact_age_max().is_zero() {
             set(world, servers[0], Setting::ArtifactDays(0)).await;
+        }
+        for (id, image) in state.blobs.images() {
+            // An unfinished push would stay for an hour.
+            if state.blobs.missing(image).next().is_some() {
+                images::remove(world, servers[0], id).await;
+            } else if state.settings.unused_image_age_max().as_secs() > 60 {
+                set(world, servers[0], Setting::UnusedImageMinutes(1)).await;
+            }
         }
         sleep(POLL_EVERY).await;
     }

@@ -5,6 +5,7 @@
 
 mod checks;
 mod faults;
+mod images;
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
@@ -40,6 +41,8 @@ const CONTENTS: u64 = 40;
 #[serde(deny_unknown_fields)]
 pub struct BlobLoad {
     pub clients: u64,
+    #[serde(default)]
+    pub images: bool,
 }
 
 /// The copies that the simulator has damaged.
@@ -57,6 +60,9 @@ pub(crate) fn operate(operators: &mut JoinSet<()>, world: &World, plan: &Plan, s
         sometimes!("a run has blobs");
         if plan.members.is_on() && !plan.is_faultless() {
             operators.spawn_local(faults::thin_out(world.clone(), Rc::clone(&damaged), rng.random()));
+        }
+        if plan.blobs.images {
+            operators.spawn_local(images::call(world.clone(), Rc::clone(&damaged), rng.random()));
         }
         operators.spawn_local(checks::watch(world.clone(), damaged));
     }
@@ -104,7 +110,9 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
     sometimes!("a blob is stored", matches!(stored, Some(Ok(_))));
     match stored {
         _ if world.are_members_changing() || voters != world.machines.oracle.voters() => {}
-        Some(Ok(blob)) => checks::check_majority(world, damaged, blob, request),
+        Some(Ok(blob)) if world.machines.oracle.committed_state().requests.get(&request).is_some() => {
+            checks::check_majority(world, damaged, blob);
+        }
         Some(Err(error @ BlobError::DiskFull { .. })) if start.elapsed() < faults::FULL_FOR.start => {
             let still = faults::with_room(world);
             if voters.iter().any(|voters| {

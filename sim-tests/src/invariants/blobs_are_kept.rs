@@ -1,4 +1,5 @@
-//! A blob stays while a request that has uploaded it is live, and no new blob exceeds the quota.
+//! A blob stays while a request that has uploaded it is live, and no new blob exceeds the quota. An image stays
+//! while a live request names it, and keeps the rows of its blobs.
 
 use super::Invariant;
 use crate::oracle::Observation;
@@ -18,6 +19,17 @@ impl Invariant for BlobsAreKept {
             if let Some(request) = blob.requests.iter().find(|request| after.requests.get(request).is_some())
             {
                 return Err(format!("index {index} removes {id} of the live request {request}"));
+            }
+        }
+        for (id, _) in before.blobs.images().filter(|(id, _)| after.blobs.image(id).is_err()) {
+            let mut live = before.requests.iter().filter(|live| after.requests.get(&live.id()).is_some());
+            if let Some(live) = live.find(|live| format!("{live:?}").contains(&id.to_string())) {
+                return Err(format!("index {index} removes {id} of the live request {}", live.id()));
+            }
+        }
+        for (id, image) in after.blobs.images() {
+            if let Some(blob) = image.blobs.iter().find(|blob| after.blobs.get(**blob).is_none()) {
+                return Err(format!("index {index} leaves {id} without {blob}"));
             }
         }
         let has_new = after.blobs.iter().any(|(id, _)| before.blobs.get(id).is_none());

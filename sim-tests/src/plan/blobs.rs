@@ -24,7 +24,12 @@ pub(super) fn draw(seed: u64) -> Plan {
         3 => narrow::draw(seed, Moment::Backups),
         _ => with_logs(swarm::draw(seed)),
     };
-    Plan { blobs: BlobLoad { clients: 2 }, auth: AuthLoad::default(), specs: SpecLoad::default(), ..plan }
+    Plan {
+        blobs: BlobLoad { clients: 2, images: !seed.is_multiple_of(3) },
+        auth: AuthLoad::default(),
+        specs: SpecLoad::default(),
+        ..plan
+    }
 }
 
 /// The cluster deletes some of the requests with logs, and keeps others to the end.
