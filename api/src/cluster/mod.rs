@@ -16,6 +16,7 @@ pub(crate) mod export;
 pub(crate) mod health;
 pub(crate) mod hooks;
 pub(crate) mod images;
+pub(crate) mod ingress;
 pub(crate) mod lrps;
 pub(crate) mod machines;
 pub(crate) mod members;

@@ -5,6 +5,7 @@ pub(crate) mod auth;
 pub(crate) mod cells;
 pub(crate) mod certificates;
 pub(crate) mod events;
+pub(crate) mod ingress;
 pub(crate) mod instance_output;
 pub(crate) mod job_output;
 pub(crate) mod lrps;

@@ -30,6 +30,7 @@ mod endpoints;
 mod exec;
 mod filter;
 mod images;
+mod ingress;
 pub(crate) mod parameters;
 mod pipelines;
 mod receptor;
@@ -146,6 +147,7 @@ const APIS: &[&[Route]] = &[
     volumes::ROUTES,
     exec::ROUTES,
     endpoints::ROUTES,
+    ingress::ROUTES,
     spin_cycle::ROUTES,
     receptor::ROUTES,
 ];

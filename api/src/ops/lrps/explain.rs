@@ -32,6 +32,7 @@ use crate::{
     http::times::unix_nanos,
     ops::{
         cells::isolation,
+        ingress,
         lrps::shapes::{self, cell_id, placement_error},
         machines,
     },
@@ -74,6 +75,7 @@ pub(crate) fn explained(state: &State, guid: &ProcessGuid) -> Option<LrpExplanat
         records,
         one_more: desired.filter(|desired| !desired.is_system()).map(|desired| one_more(state, desired)),
         update: desired.and_then(|desired| versions::update(state, desired)),
+        routes: desired.map(|desired| ingress::routes_of(state, desired)).unwrap_or_default(),
         only_http: desired.map(|desired| only_http(desired)).unwrap_or_default(),
     })
 }

@@ -83,6 +83,11 @@ pub(crate) async fn add_volumes(
     }
 }
 
+pub(super) async fn inspect(api: &Context, image: &Image) -> Result<ImageDefaults, InputError> {
+    let read = timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.to_string())).await;
+    read.map_err(late).flatten().map_err(|error| failure(image.to_string(), error))
+}
+
 fn late(_: Elapsed) -> ResolveError {
     ResolveError::Unreachable(format!("no response within {}s", RESOLVE_TIME_MAX.as_secs()))
 }

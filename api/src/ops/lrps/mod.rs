@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod enforcement;
 pub(crate) mod explain;
+pub(crate) mod hosts;
 pub(crate) mod images;
 mod pulls;
 pub(crate) mod shapes;

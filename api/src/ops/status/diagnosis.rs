@@ -6,6 +6,7 @@ use capstan_model::{
     blobs::BLOBS_MAX,
     cluster::{members::SERVERS_MAX, nodes::Nodes, settings::Settings},
     ids::NodeId,
+    ingress::routes,
     machine::state::State,
     processes::lrp::{cell::cell_id, guid::ProcessGuid},
     requests::request::{LiveRequest, RequestState},
@@ -20,6 +21,7 @@ use crate::{
     context::Context,
     ops::{
         certificates::{host_certificates, is_certificate_failing},
+        ingress,
         lrps::shapes::placement_error,
         volumes,
     },
@@ -69,6 +71,12 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
             .take(CERTIFICATES_NAMED)
             .collect(),
         unmatched_requests: counted(unmatched.into_iter()),
+        wrong_routes: state.certificates.config().and_then(|_| {
+            counted(
+                routes::all(&state.lrps).filter_map(|(desired, route)| Some((&desired.guid, route.err()?))),
+            )
+        }),
+        proxy_problem: ingress::proxy_problem(state),
         servers_max: Some(SERVERS_MAX as u64),
         blobs: (state.blobs.count() > 0).then(|| blob_store(state, &cluster.status().voters)),
         fsync_ms,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Client, ReadOptions, call::HttpRequest, error::CallError, segment};
-use crate::cluster::EndpointList;
+use crate::cluster::{EndpointList, IngressRoute};
 
 /// Selects a version of a list. The default is the present one of the first node that responds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -17,6 +17,11 @@ pub struct EndpointQuery {
 }
 
 impl Client {
+    /// Lists the routes of the ingress, also those that it leaves out.
+    pub async fn ingress_routes(&self) -> Result<Vec<IngressRoute>, CallError> {
+        self.read_json("/cluster/v1/ingress/routes".to_owned(), Vec::new(), ReadOptions::default()).await
+    }
+
     /// Reads the healthy endpoints under a name. The status is 404 if no LRP has the name.
     pub async fn endpoints(&self, name: &str, query: EndpointQuery) -> Result<EndpointList, CallError> {
         let EndpointQuery { after, wait, max_stale } = query;

@@ -28,6 +28,9 @@ pub struct ImageConfig {
     /// The paths of `VOLUME`.
     #[serde(deserialize_with = "keys")]
     pub volumes: Vec<String>,
+    /// Each is `PORT` or `PORT/PROTOCOL`.
+    #[serde(deserialize_with = "keys")]
+    pub exposed_ports: Vec<String>,
     healthcheck: Option<Healthcheck>,
 }
 

@@ -243,7 +243,16 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
         Some(html! { (size(mib)) " of " (what) " each" })
     };
     let ports: Vec<String> = lrp.ports.iter().map(ToString::to_string).collect();
-    let routes = lrp.routes.iter().map(|(name, value)| route(name, value.get()));
+    let served = &shown.explanation.routes;
+    let urls = served.iter().map(|route| match &route.url {
+        Some(url) => html! { a href=(url) rel="noreferrer" { (url) } },
+        None => html! { "not routed: " (route.problem.as_deref().unwrap_or_default()) },
+    });
+    let routes = lrp
+        .routes
+        .iter()
+        .filter(|(name, _)| served.is_empty() || !["hosts", "cf-router"].contains(&name.as_str()))
+        .map(|(name, value)| route(name, value.get()));
     let routes: Vec<String> = routes.collect();
     let has_image = matches!(Image::from_rootfs(&lrp.rootfs), Some(Ok(_)));
     let facts = [
@@ -257,7 +266,7 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
         (!routes.is_empty()).then(|| html! { "routes: " (routes.join(", ")) }),
         Some(html! { a href="?manifest" { "manifest" } }),
     ];
-    facts.into_iter().flatten().collect()
+    urls.chain(facts.into_iter().flatten()).collect()
 }
 
 /// The cells that may run it; `None` if all may, without a limit.

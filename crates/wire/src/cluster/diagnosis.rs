@@ -73,6 +73,12 @@ pub struct Diagnosis {
     /// The first hosts of the ingress that get no certificate, or whose own one expires; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failing_certificates: Vec<HostCertificate>,
+    /// Routes that the ingress leaves out; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wrong_routes: Option<Waiting>,
+    /// Why no proxy of the enabled ingress follows its routes; absent if one does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy_problem: Option<String>,
     /// The problems of workers; absent except on the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workers: Option<WorkerHealth>,

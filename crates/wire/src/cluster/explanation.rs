@@ -26,6 +26,9 @@ pub struct LrpExplanation {
     /// are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub only_http: Vec<String>,
+    /// Its routes in the ingress; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<super::IngressRoute>,
 }
 
 /// The requirements of an LRP.

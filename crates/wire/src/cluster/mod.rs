@@ -13,6 +13,7 @@ mod exec;
 mod explanation;
 mod export;
 mod images;
+mod ingress;
 mod lrp_output;
 mod machines;
 mod members;
@@ -55,6 +56,7 @@ pub use exec::{
 pub use explanation::{CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict};
 pub use export::ExportedRequest;
 pub use images::{BlobUpload, ImageEntry, ImageList, ImagePush};
+pub use ingress::IngressRoute;
 pub use lrp_output::{InstanceLine, LrpOutputRecord};
 pub use machines::{Machine, MachineKind, MachineList, MachineState, WorkerCount, WorkerHealth};
 pub use members::{

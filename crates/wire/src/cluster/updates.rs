@@ -212,6 +212,9 @@ pub struct ImageDefaults {
     pub cmd: Vec<String>,
     /// The absolute paths of `VOLUME`.
     pub volumes: Vec<String>,
+    /// The TCP ports of `EXPOSE`; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<u16>,
     /// Whether it has a `HEALTHCHECK`.
     pub has_healthcheck: bool,
 }

@@ -15,6 +15,7 @@ mod alarms;
 mod blobs;
 mod certificates;
 mod containers;
+mod ingress;
 mod machines;
 mod members;
 mod seen;
@@ -216,6 +217,7 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     found.extend(alarms::unexplained(&seen, &found));
     // These share their codes with alarms, but explain none.
     found.extend(certificates::find(&seen));
+    found.extend(ingress::find(&seen));
     found.extend(blobs::find(&seen));
     found
 }

@@ -106,6 +106,7 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
         }),
         update: None,
         only_http: vec![],
+        routes: vec![],
     };
     Process {
         explanation,

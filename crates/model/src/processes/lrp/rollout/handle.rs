@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Rollout, Rules, Stage, UpdateStep, change::Change};
 use crate::{
+    ingress::routes,
     machine::{rejection::Rejection, reply::CommandOutput, state::State, versions},
     processes::lrp::{
         Lrps,
@@ -23,6 +24,9 @@ use crate::{
 /// the good version. So an update that is taken back touches no instance that still has the good version.
 pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Decision {
     let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label } = apply;
+    if state.certificates.config().is_some() {
+        routes::check(&state.lrps, apply)?;
+    }
     let Some(desired) = state.lrps.desired(guid.as_str()) else { return create(state, at, apply) };
     check_version(state, guid, *if_version)?;
     if mutant!("older-apply-wins") && state.lrps.indexes.updates.contains_key(guid) {

@@ -1,0 +1,48 @@
+//! `/cluster/v1/ingress`: the configuration of the proxies, and its routes.
+
+mod traefik;
+
+use capstan_model::ingress::routes;
+use capstan_raft_store::handle::Consistency;
+use http::{HeaderValue, StatusCode, header::CACHE_CONTROL};
+
+use crate::{
+    context::{Context, busy, read},
+    http::{
+        error::{ApiError, ArchiveError},
+        query,
+        request::Head,
+        response::{self, Response, at_index},
+    },
+    ops::{certificates, ingress},
+};
+
+/// Traefik keeps its configuration after an error, so an error is better than an old or partial one.
+pub(crate) async fn configuration(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let (cluster, is_managed) = (&api.parts.cluster, query::bare_flag(head.query, "managed")?);
+    let view = if is_managed {
+        // These proxies ask the servers in turn, and must never go back in time.
+        cluster.read(Consistency::Linearizable).await?
+    } else {
+        api.endpoints.reach(cluster, 0).await?;
+        cluster.view()
+    };
+    let served = certificates::served(api, view.state()).await?;
+    let response = busy::elsewhere(move || {
+        let body = traefik::configuration(view.state(), &served, is_managed);
+        at_index(response::json(StatusCode::OK, &body), view.index())
+    });
+    let mut response = response.await.map_err(ArchiveError::Task)?;
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
+}
+
+pub(crate) async fn list_routes(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    let response = busy::elsewhere(move || {
+        let state = view.state();
+        let all = routes::all(&state.lrps).map(|(desired, route)| ingress::to_wire(state, desired, route));
+        at_index(response::json(StatusCode::OK, &all.collect::<Vec<_>>()), view.index())
+    });
+    Ok(response.await.map_err(ArchiveError::Task)?)
+}

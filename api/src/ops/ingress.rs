@@ -1,0 +1,49 @@
+//! The routes and the proxy of the ingress, for people.
+
+use capstan_model::{
+    ingress::{
+        PROXY,
+        declared::{HOSTS, Route, RouteError, Site},
+        routes, token_secret,
+    },
+    machine::state::State,
+    processes::lrp::desired::Desired,
+};
+use capstan_types::cluster::IngressRoute;
+
+/// Without the ingress, Diego's routes are for another router.
+pub(crate) fn routes_of(state: &State, desired: &Desired) -> Vec<IngressRoute> {
+    if state.certificates.config().is_none() && !desired.changeable.routes.contains_key(HOSTS) {
+        return Vec::new();
+    }
+    routes::of(&state.lrps, desired).map(|route| to_wire(state, desired, route)).collect()
+}
+
+pub(crate) fn to_wire(state: &State, desired: &Desired, route: Result<Route, RouteError>) -> IngressRoute {
+    let mut shown = IngressRoute::default();
+    shown.process_guid = desired.guid.to_string();
+    match (route, state.certificates.config()) {
+        (Err(error), _) => shown.problem = Some(error.to_string()),
+        (Ok(route), None) => shown.problem = Some(format!("{} needs capstan ingress enable", route.site)),
+        (Ok(route), Some(config)) => {
+            let Site { host, path } = &route.site;
+            let port =
+                if config.https_port == 443 { String::new() } else { format!(":{}", config.https_port) };
+            (shown.host, shown.url) = (Some(host.to_string()), Some(format!("https://{host}{port}{path}")));
+            shown.instances = routes::backends(&state.lrps, &desired.guid, &route).len() as u64;
+        }
+    }
+    shown
+}
+
+pub(crate) fn proxy_problem(state: &State) -> Option<String> {
+    state.certificates.config().filter(|_| !state.is_held())?;
+    let Some(proxy) = state.lrps.desired(PROXY) else { return Some(format!("there is no LRP {PROXY}")) };
+    let tokens = state.auth.tokens().filter(|token| &*token.caller == PROXY);
+    let mut secrets = tokens.map(|token| token_secret(&token.id.to_string()));
+    if !secrets.any(|secret| proxy.definition.secrets.values().any(|name| name.as_str() == secret)) {
+        return Some(format!("the token of {PROXY} was revoked"));
+    }
+    let mut records = state.lrps.groups_of(&proxy.guid).flat_map(|(_, group)| group.records());
+    (!records.any(|(_, actual)| actual.is_running())).then(|| format!("no instance of {PROXY} is healthy"))
+}

@@ -1,0 +1,28 @@
+//! The calls about the routes of the ingress.
+
+use capstan_model::auth::Operation::{Ingress, Read};
+use capstan_types::cluster::IngressRoute;
+use serde_json::{Map, Value};
+
+use super::{Route, get, json, parameters::MANAGED};
+use crate::{cluster::ingress, context::auth::permission::Permission::Granted};
+
+pub(super) const ROUTES: &[Route] = &[
+    get(
+        "get_ingress",
+        "/cluster/v1/ingress",
+        Granted(Ingress),
+        "Get the configuration for Traefik, with private keys",
+    )
+    .local()
+    .counted_as("read_lrp")
+    .with(&[MANAGED])
+    .responses(&[(200, json::<Map<String, Value>>())])
+    .refuses(&[503])
+    .by(serve!(|api, call| ingress::configuration(api, call.head).await)),
+    get("list_ingress_routes", "/cluster/v1/ingress/routes", Granted(Read), "List the routes of all LRPs")
+        .counted_as("read_lrp")
+        .reads()
+        .responses(&[(200, json::<Vec<IngressRoute>>())])
+        .by(serve!(|api, call| ingress::list_routes(api, call.head).await)),
+];

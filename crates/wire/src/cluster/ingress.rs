@@ -1,0 +1,20 @@
+//! The routes of the ingress.
+
+use serde::{Deserialize, Serialize};
+
+/// One element of the body of `GET /cluster/v1/ingress/routes`, which is ordered by LRP.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct IngressRoute {
+    /// The LRP that declares it.
+    pub process_guid: String,
+    /// The host name; null if the ingress leaves the route out.
+    pub host: Option<String>,
+    /// The URL, with the path prefix; null in the same case.
+    pub url: Option<String>,
+    /// The number of instances that take its requests.
+    pub instances: u64,
+    /// Why the ingress leaves it out; null if it does not.
+    pub problem: Option<String>,
+}
