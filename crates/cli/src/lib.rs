@@ -36,6 +36,7 @@ mod event;
 mod exec;
 mod failure;
 mod image;
+mod ingress;
 mod keys;
 mod login;
 mod lrp;
@@ -132,6 +133,9 @@ pub enum Command {
     /// Show the healthy instances under a name, or keep a file for a proxy up to date
     #[command(after_help = EXIT_CODES)]
     Endpoints(CalledAlone<endpoints::Endpoints>),
+    /// Serve LRPs under their host names, with HTTPS
+    #[command(after_help = EXIT_CODES)]
+    Ingress(Called<ingress::IngressCommand>),
     /// Create, show and cancel tasks, which run once
     #[command(after_help = EXIT_CODES)]
     Task(Called<task::TaskCommand>),
@@ -186,6 +190,7 @@ impl Command {
             Self::Image(called) => &mut called.options,
             Self::Exec(called) => &mut called.options,
             Self::Endpoints(called) => &mut called.options,
+            Self::Ingress(called) => &mut called.options,
             Self::Task(called) => &mut called.options,
             Self::Volume(called) => &mut called.options,
             Self::Cell(called) => &mut called.options,
@@ -312,6 +317,7 @@ async fn dispatch(
         Command::Image(called) => image::run(called.command, &called.options, console).await,
         Command::Exec(called) => exec::run(called.command, &called.options, console).await,
         Command::Endpoints(called) => endpoints::run(&called.command, &called.options, console).await,
+        Command::Ingress(called) => ingress::run(called.command, &called.options, console).await,
         Command::Task(called) => task::run(called.command, &called.options, console).await,
         Command::Volume(called) => volume::run(called.command, &called.options, console).await,
         Command::Cell(called) => cell::run(called.command, &called.options, console).await,

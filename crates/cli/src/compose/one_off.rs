@@ -215,6 +215,7 @@ impl RunOnce {
         service.manifest.own = OwnMembers::default();
         let (lrp, extras) = (&mut service.manifest.base.lrp, &mut service.manifest.extras);
         extras.image_volumes = None;
+        lrp.routes.clear();
         lrp.process_guid.push_str(&suffix);
         lrp.annotation =
             Marker { service: format!("{}{suffix}", service.name), one_off: true, ..Marker::default() }

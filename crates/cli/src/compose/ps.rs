@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use capstan_client::{
     Client,
+    cluster::{IngressRoute, LrpExplanation},
     receptor::{ActualLrp, ActualLrpState, Rollout, Task},
 };
 use capstan_model::processes::lrp::publish::Publish;
@@ -13,6 +14,7 @@ use super::deployed::{self, DeployedLrp};
 use crate::{
     console::{Console, Shade},
     failure::Failure,
+    ingress,
     lrp::words::image,
     machines::CellNames,
     options::{CallOptions, Output},
@@ -30,6 +32,10 @@ struct ServiceStatus {
     rootfs: String,
     /// Each is `ADDRESS:HOST_PORT->PORT`. They are in the order of the cells.
     ports: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    urls: Vec<String>,
+    #[serde(skip)]
+    routes: Vec<IngressRoute>,
 }
 
 #[derive(Debug, Default, clap::Args)]
@@ -67,6 +73,7 @@ pub(super) async fn list(
         return Err(deployed::no_service(project, name));
     }
     services.retain(|it| ps.services.is_empty() || ps.services.contains(&it.service));
+    services.iter().try_for_each(|it| ingress::note_problems(&it.routes, console))?;
     if options.output == Output::Json {
         return Ok(console.json(&services)?);
     } else if ps.quiet {
@@ -80,7 +87,7 @@ pub(super) async fn list(
     let names = CellNames::read(&client, cells).await;
     let header = ["SERVICE", "STATE", "CELLS", "IMAGE", "PORTS"];
     let mut table = Table::with(&header, &["MACHINES"], !names.is_empty());
-    for ServiceStatus { service, state, shade, cells, rootfs, ports, .. } in services {
+    for ServiceStatus { service, state, shade, cells, rootfs, ports, urls, .. } in services {
         let state = Cell::text(state).shaded(shade);
         let machines = cells.iter().filter_map(|cell| names.get(cell)).map(str::to_owned).collect();
         let row = [
@@ -88,7 +95,7 @@ pub(super) async fn list(
             state,
             listed(Vec::from_iter(cells)),
             Cell::maybe(image(&rootfs)),
-            listed(ports),
+            listed([urls, ports].concat()),
         ];
         table.row_with(row, (!names.is_empty()).then(|| [listed(machines)]));
     }
@@ -105,7 +112,7 @@ async fn of_lrp(
         actual.iter().filter(|instance| instance.process_guid == lrp.process_guid).cloned().collect();
     instances.sort_by(|one, other| one.cell_id.cmp(&other.cell_id));
     let rollout = Rollout::of_lrp(&lrp, &instances);
-    let records = client.explain_lrp(&lrp.process_guid).await?.records;
+    let LrpExplanation { records, routes, .. } = client.explain_lrp(&lrp.process_guid).await?;
     let (state, shade) = match rollout {
         Rollout { wanted: 0, leaving: 0, .. } => ("stopped".to_owned(), Shade::Dim),
         _ if rollout.is_done() && records.iter().all(|record| record.idle) => {
@@ -154,6 +161,8 @@ async fn of_lrp(
         cells,
         rootfs: lrp.rootfs,
         ports,
+        urls: routes.iter().filter_map(|route| route.url.clone()).collect(),
+        routes,
     })
 }
 
@@ -166,5 +175,15 @@ fn of_task((service, task): (String, Task)) -> ServiceStatus {
     };
     let cells = [task.cell_id].into_iter().filter(|cell| !cell.is_empty()).collect();
     let (guid, rootfs) = (task.manifest.task_guid, task.manifest.rootfs);
-    ServiceStatus { service, guid, state, shade, cells, rootfs, ports: Vec::new() }
+    ServiceStatus {
+        service,
+        guid,
+        state,
+        shade,
+        cells,
+        rootfs,
+        ports: Vec::new(),
+        urls: Vec::new(),
+        routes: Vec::new(),
+    }
 }

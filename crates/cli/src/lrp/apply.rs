@@ -23,6 +23,7 @@ use super::{
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    ingress,
     machines::CellNames,
     options::{CallOptions, Output},
     text::{escape, time::duration},
@@ -57,6 +58,7 @@ pub(super) async fn apply(args: &Apply, options: &CallOptions, console: &mut Con
             let applied = client.apply_extended_lrp(&lrp.manifest, args.given.if_version, None).await;
             let (applied, not_enforced) = applied.map_err(|error| lrp.refused(error))?;
             note_not_enforced(&not_enforced, console)?;
+            ingress::note_routes(&client, lrp.guid(), &lrp.manifest.lrp.routes, console).await?;
             wait_and_show(&applied, args.wait, options, console).await
         };
         applied.await.map_err(|failure| interrupted(failure, &lrps[..at], &lrps[at + 1..]))?;

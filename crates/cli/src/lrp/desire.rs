@@ -12,6 +12,7 @@ use super::{
 use crate::{
     console::Console,
     failure::Failure,
+    ingress,
     manifest::Manifest,
     options::{CallOptions, Output},
     text::escape,
@@ -44,6 +45,7 @@ pub(super) async fn run(
         if exists { failure.suggesting(next) } else { failure }
     })?;
     note_not_enforced(&not_enforced, console)?;
+    ingress::note_routes(&client, guid, &create.routes, console).await?;
     if create.everywhere.is_some() && !args.wait.no_wait {
         check_system_cells(&client, guid).await?;
     }
@@ -56,10 +58,12 @@ pub(super) fn note_misspelt_routes(
     routes: &Routes,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let similar = routes.keys().find(|key| nearest(&key.to_lowercase(), ["names"]).is_some());
-    if let Some(key) = similar.filter(|_| !routes.contains_key("names")) {
+    for known in ["names", "hosts"].into_iter().filter(|known| !routes.contains_key(*known)) {
+        let Some(key) = routes.keys().find(|key| nearest(&key.to_lowercase(), [known]).is_some()) else {
+            continue;
+        };
         console.note(&escape::line(&format!(
-            "warning: {guid}: Capstan ignores routes.{key}; did you mean names?"
+            "warning: {guid}: Capstan ignores routes.{key}; did you mean {known}?"
         )))?;
     }
     Ok(())

@@ -18,6 +18,7 @@ use super::{about_desired, instances, words};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    ingress,
     machines::CellNames,
     options::{CallOptions, Output},
     text::{
@@ -101,6 +102,9 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         }),
         None => is_explained.then_some(None),
     };
+    let routes = explained.as_ref().map_or(&[][..], |explained| &explained.routes[..]);
+    ingress::note_problems(routes, console)?;
+    let urls: Vec<&String> = routes.iter().filter_map(|route| route.url.as_ref()).collect();
     if options.output == Output::Json {
         let actual: Vec<Value> = actual
             .iter()
@@ -112,8 +116,11 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
                 shown
             })
             .collect();
-        return Ok(console
-            .json(&json!({ "desired": desired, "actual": actual, "update": update, "health": health }))?);
+        let mut shown = json!({ "desired": desired, "actual": actual, "update": update, "health": health });
+        if !urls.is_empty() {
+            shown["urls"] = json!(urls);
+        }
+        return Ok(console.json(&shown)?);
     }
     CellNames::replace(&client, pinned_to.as_mut_slice()).await;
     let now = (console.now)();
@@ -124,7 +131,9 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     let update = update.map_or_else(|| "-".to_owned(), |update| escape::line(&words::update(update, now)));
     let monitored = monitored(&desired, health.as_ref().map(Option::as_ref));
     let described = described(&desired, Rollout::of_lrp(&desired.manifest, &actual), monitored, update);
-    console.line(facts(described.into_iter().chain(attachments(&desired, pinned_to)).chain(next)))?;
+    let urls = urls.into_iter().map(|url| ("url", escape::line(url)));
+    console
+        .line(facts(described.into_iter().chain(urls).chain(attachments(&desired, pinned_to)).chain(next)))?;
     if !actual.is_empty() {
         console.line(format!("\n{}", instances::table(&actual, &version, &name, now).render(console)))?;
     }

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    ingress,
     manifest::Manifest,
     options::CallOptions,
 };
@@ -90,6 +91,9 @@ pub(super) async fn update(
         note_misspelt_routes(&args.guid, routes, console)?;
     }
     client.update_lrp(&args.guid, &update).await.map_err(about_desired(&args.guid))?;
+    if let Some(routes) = &update.routes {
+        ingress::note_routes(&client, &args.guid, routes, console).await?;
+    }
     // Routes and annotation do not concern the instances, so there is nothing to wait for.
     let no_wait = args.wait.no_wait || update.instances.is_none();
     wait_and_show(&args.guid, "updated", Wait { no_wait, ..args.wait }, options, console).await

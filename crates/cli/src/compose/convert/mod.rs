@@ -4,6 +4,7 @@
 
 mod build;
 mod deploy;
+mod hosts;
 mod mounts;
 mod networks;
 mod order;
@@ -200,6 +201,7 @@ impl<'a> Converter<'a> {
                 self.loader.findings.keep(self.mount(item, &writable, &mut service, project));
             }
             self.loader.findings.keep(self.networks(node, is_alone, &mut service));
+            self.loader.findings.keep(self.hosts(node, &services, &mut service));
             self.secrets(node, &mut service, project);
             self.configs(node, &mut service);
             // A file that is mounted into a mounted directory comes later, and replaces the one there.

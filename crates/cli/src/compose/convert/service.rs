@@ -90,11 +90,13 @@ impl Converter<'_> {
                     service.pin = match key {
                         "cell" if field.text()? == "any" => Pin::Any,
                         "cell" => Pin::Cell(field.string()?),
+                        "hosts" | "port" => return Ok(()),
                         _ => return Err(unsupported(field)),
                     };
                     Ok(())
                 })?,
                 // Other functions read these.
+                "expose" if super::hosts::hosts_of(node).is_some() => {}
                 "environment" | "env_file" | "volumes" | "secrets" | "configs" | "networks"
                 | "depends_on" | "profiles" | "volumes_from" => {}
                 _ if EXTRA_KEYS.contains(&key) => self.extra_key(field, &mut service.manifest.extras)?,

@@ -1,0 +1,155 @@
+//! `capstan ingress enable` and `disable`. Each step can be repeated, so an interrupted command can be too.
+
+use std::time::Duration;
+
+use capstan_client::{
+    CallError, Client, ReadOptions,
+    cluster::{IngressConfig, TokenCreate},
+    receptor::ActualLrpState,
+};
+use capstan_model::{
+    auth::{Operation, token::TokenId},
+    ingress::{PROXY, token_secret},
+};
+
+use super::traefik::{ProxyOptions, TOKEN_VARIABLE, read_pem};
+use crate::{
+    confirm::{self, Consent},
+    console::Console,
+    failure::{Exit, Failure},
+    lrp::{
+        apply::check_room,
+        settle,
+        wait::{self, Goal, Wait},
+    },
+};
+
+#[derive(Debug, clap::Args)]
+pub struct Enable {
+    /// Contact of the ACME account; ordering certificates accepts the terms of their CA
+    #[arg(long)]
+    email: Option<String>,
+    /// ACME directory that issues the certificates
+    #[arg(long, value_name = "URL", default_value_t = IngressConfig::default().acme_directory)]
+    acme_directory: String,
+    /// CA of that directory's HTTPS, in PEM [default: those of the servers' machines]
+    #[arg(long, value_name = "FILE", value_parser = read_pem)]
+    acme_ca: Option<String>,
+    /// Domain whose hosts get certificates of the internal CA; can be repeated
+    #[arg(long, value_name = "DOMAIN")]
+    internal_domain: Vec<String>,
+    /// Domain that uses ACME although it is internal; can be repeated
+    #[arg(long, value_name = "DOMAIN")]
+    acme_domain: Vec<String>,
+    /// Port for HTTP, which redirects and answers ACME challenges
+    #[arg(long, value_name = "PORT", default_value_t = 80, value_parser = clap::value_parser!(u16).range(1..))]
+    http_port: u16,
+    /// Port for HTTPS
+    #[arg(long, value_name = "PORT", default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
+    https_port: u16,
+    #[command(flatten)]
+    proxy: ProxyOptions,
+    /// Time limit of the wait
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
+    wait_max: Duration,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Disable {
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+impl Enable {
+    pub(super) async fn run(self, client: &Client, console: &mut Console) -> Result<(), Failure> {
+        if self.http_port == self.https_port {
+            return Err(Failure::new(Exit::Usage, "--http-port equals --https-port", "choose two ports"));
+        }
+        let mut config = IngressConfig::default();
+        (config.email, config.acme_ca) = (self.email.unwrap_or_default(), self.acme_ca.unwrap_or_default());
+        (config.internal_domains, config.acme_domains) = (self.internal_domain, self.acme_domain);
+        (config.http_port, config.https_port) = (self.http_port, self.https_port);
+        config.acme_directory = self.acme_directory;
+        let before = client.ingress_config().await?;
+        let mut manifest = self.proxy.manifest(&config, client).await?;
+        let plan = client.plan_extended_lrp(&manifest, None).await?;
+        let next = "choose other machines with --where, or other ports with --http-port and --https-port";
+        check_room(&plan).map_err(|failure| failure.suggesting(next))?;
+        manifest.lrp.rootfs = plan.after.lrp.rootfs;
+
+        client.set_ingress_config(&config).await?;
+        let started = async {
+            let present = plan.before.and_then(|mut before| before.lrp.secrets.remove(TOKEN_VARIABLE));
+            let secret = ensure_token(client, present).await?;
+            manifest.lrp.secrets.insert(TOKEN_VARIABLE.to_owned(), secret.clone());
+            let (applied, _) = client.apply_extended_lrp(&manifest, None, None).await?;
+            let wait = Wait { no_wait: false, wait_max: self.wait_max };
+            settle::until_settled(client, &applied, wait, console).await?;
+            settle::check_system_cells(client, PROXY).await?;
+            Ok::<_, Failure>(secret)
+        };
+        match started.await {
+            Ok(secret) => remove_tokens(client, Some(&secret)).await,
+            Err(Failure::Message(message)) if message.exit != Exit::Unknown => {
+                // The proxies return to their earlier version, and URLs must have its ports.
+                if let Some(before) = before {
+                    client.set_ingress_config(&before).await?;
+                }
+                Err(self.proxy.explain(Failure::Message(message), &config))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+impl Disable {
+    pub(super) async fn run(self, client: &Client, console: &mut Console) -> Result<(), Failure> {
+        if client.ingress_routes().await?.iter().any(|route| route.url.is_some()) {
+            confirm::ask("Take all sites offline?", self.consent, console)?;
+        }
+        client.delete_ingress_config().await?;
+        ignore_missing(client.remove_lrp(PROXY).await)?;
+        remove_tokens(client, None).await?;
+        if !self.wait.no_wait {
+            wait::until(Goal::Gone, client, PROXY, self.wait, console).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the name of a secret with a valid token. Only a running proxy proves that the `present` one is readable.
+async fn ensure_token(client: &Client, present: Option<String>) -> Result<String, CallError> {
+    if let Some(secret) = present
+        && client.tokens().await?.iter().any(|token| token_secret(&token.id) == secret)
+        && client.secrets(ReadOptions::default()).await?.secrets.iter().any(|it| it.name == secret)
+        && client.instances_of(PROXY).await?.iter().any(|it| it.state == ActualLrpState::Running)
+    {
+        return Ok(secret);
+    }
+    let (name, roles) = (PROXY.to_owned(), vec![Operation::Ingress.name().to_owned()]);
+    let created = client.create_token(&TokenCreate { name, roles, expires_in_seconds: None }).await?;
+    let secret = token_secret(&created.id);
+    client.put_secret(&secret, format!("Bearer {}", created.token)).await?;
+    Ok(secret)
+}
+
+async fn remove_tokens(client: &Client, kept_secret: Option<&str>) -> Result<(), Failure> {
+    for token in client.tokens().await? {
+        if token.name == PROXY && kept_secret != Some(token_secret(&token.id).as_str()) {
+            ignore_missing(client.revoke_token(&token.id).await)?;
+        }
+    }
+    for secret in client.secrets(ReadOptions::default()).await?.secrets {
+        let id = secret.name.strip_prefix(&token_secret(""));
+        if id.is_some_and(|id| id.parse::<TokenId>().is_ok()) && kept_secret != Some(secret.name.as_str()) {
+            ignore_missing(client.delete_secret(&secret.name).await)?;
+        }
+    }
+    Ok(())
+}
+
+fn ignore_missing(removed: Result<(), CallError>) -> Result<(), CallError> {
+    removed.or_else(|error| if error.status() == Some(404) { Ok(()) } else { Err(error) })
+}

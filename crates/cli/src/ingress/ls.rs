@@ -1,0 +1,59 @@
+//! `capstan ingress ls`.
+
+use capstan_client::{Client, receptor::ActualLrpState};
+use capstan_model::ingress::PROXY;
+use serde_json::json;
+
+use crate::{
+    console::{Console, Shade},
+    failure::Failure,
+    options::Output,
+    text::{
+        escape,
+        table::{Cell, Table},
+        time::ago,
+    },
+};
+
+pub(super) async fn run(client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
+    let (config, routes) = (client.ingress_config().await?, client.ingress_routes().await?);
+    let (certificates, instances) = (client.ingress_certificates().await?, client.instances_of(PROXY).await?);
+    let healthy = instances.iter().filter(|instance| instance.state == ActualLrpState::Running);
+    let proxies: Vec<&str> = healthy.map(|instance| instance.address.as_str()).collect();
+    if output == Output::Json {
+        let all =
+            json!({ "config": config, "proxies": proxies, "routes": routes, "certificates": certificates });
+        return Ok(console.json(&all)?);
+    }
+    let problem = client.cluster_status().await?.diagnosis.and_then(|facts| facts.proxy_problem);
+    console.note(&escape::line(&match (config, problem) {
+        (None, _) => "the ingress is disabled".to_owned(),
+        (_, Some(problem)) => format!("warning: {problem}; run capstan ingress enable again"),
+        (Some(config), None) => {
+            let (http, https, ready, all) =
+                (config.http_port, config.https_port, proxies.len(), instances.len());
+            format!("{ready} of {all} proxies serve the ports {http} and {https}, at {}", proxies.join(", "))
+        }
+    }))?;
+    if routes.is_empty() {
+        return Ok(console.note("no LRP has routes.hosts, and no service has x-capstan.hosts")?);
+    }
+    let mut table = Table::new(&["URL", "LRP", "INSTANCES", "ISSUER", "EXPIRES", "PROBLEM"]);
+    for route in routes {
+        let certificate = certificates.iter().find(|it| route.host.as_ref() == Some(&it.host));
+        let expires = certificate.map(|it| {
+            it.expires_at.map_or_else(|| "not issued yet".to_owned(), |at| ago(at, (console.now)()))
+        });
+        let problem = route.problem.or_else(|| certificate?.error.clone());
+        let shade = if problem.is_some() { Shade::Bad } else { Shade::Plain };
+        table.row([
+            Cell::maybe(route.url),
+            Cell::text(route.process_guid),
+            Cell::number(route.instances),
+            Cell::maybe(certificate.map(|it| it.issuer.name())),
+            Cell::maybe(expires),
+            Cell::maybe(problem).shaded(shade),
+        ]);
+    }
+    Ok(console.line(table.render(console))?)
+}

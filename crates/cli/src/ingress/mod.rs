@@ -1,0 +1,97 @@
+//! `capstan ingress`: HTTPS by host name.
+
+mod enable;
+mod ls;
+mod traefik;
+
+use capstan_client::{Client, cluster::IngressRoute, receptor::Routes};
+use capstan_model::ingress::declared::HOSTS;
+use serde_json::json;
+
+use crate::{
+    console::Console,
+    failure::Failure,
+    options::{CallOptions, Output},
+    text::escape,
+};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum IngressCommand {
+    /// Start the proxies, or replace all their options, and wait until they have the routes
+    Enable(Box<enable::Enable>),
+    /// List the URLs of all LRPs, with their certificates and problems
+    Ls,
+    /// Print the certificate of the CA for internal host names
+    Ca,
+    /// Order the certificate of a host now, after a failure
+    Retry {
+        /// Host name
+        host: String,
+    },
+    /// Stop the proxies; routes and certificates stay
+    Disable(enable::Disable),
+}
+
+pub(crate) async fn run(
+    command: IngressCommand,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let client = options.client()?;
+    let (json, text) = match command {
+        IngressCommand::Enable(enable) => {
+            enable.run(&client, console).await?;
+            return ls::run(&client, options.output, console).await;
+        }
+        IngressCommand::Ls => return ls::run(&client, options.output, console).await,
+        IngressCommand::Ca => {
+            let pem = client.ingress_ca().await?;
+            (json!({ "certificates": pem }), pem)
+        }
+        IngressCommand::Retry { host } => {
+            client.retry_certificate(&host).await?;
+            (
+                json!({ "host": host }),
+                format!("{host} no longer backs off; capstan ingress ls shows the result"),
+            )
+        }
+        IngressCommand::Disable(disable) => {
+            disable.run(&client, console).await?;
+            (json!({ "enabled": false }), "the ingress is disabled".to_owned())
+        }
+    };
+    match options.output {
+        Output::Json => console.json(&json)?,
+        Output::Table => console.line(escape::lines(text.trim_end()))?,
+    }
+    Ok(())
+}
+
+/// Shows what has become of the hosts in `routes`, which were just stored.
+pub(crate) async fn note_routes(
+    client: &Client,
+    guid: &str,
+    routes: &Routes,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    // The caller may lack the role `read`.
+    if routes.contains_key(HOSTS)
+        && let Ok(explained) = client.explain_lrp(guid).await
+    {
+        for url in explained.routes.iter().filter_map(|route| route.url.as_ref()) {
+            console.note(&escape::line(&format!("{guid}: {url}")))?;
+        }
+        note_problems(&explained.routes, console)?;
+    }
+    Ok(())
+}
+
+/// Says why the ingress leaves routes out.
+pub(crate) fn note_problems(routes: &[IngressRoute], console: &mut Console) -> Result<(), Failure> {
+    for route in routes {
+        if let Some(problem) = &route.problem {
+            console.note(&escape::line(&format!("warning: {}: {problem}", route.process_guid)))?;
+        }
+    }
+    Ok(())
+}
