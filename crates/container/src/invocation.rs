@@ -10,6 +10,7 @@ use crate::{
     image, launcher,
     request::{Enter, ImageRequest, Invocation, Launch},
     tools,
+    transfer::{self, TransferRequest},
 };
 
 /// The binary that executes an [`Invocation`]. The path stays valid during an upgrade.
@@ -17,6 +18,7 @@ pub const PROGRAM: &str = "/proc/self/exe";
 
 const IMAGE: &str = "__image";
 const CONTAINER: &str = "__container";
+const VOLUME: &str = "__volume";
 const ENTER: &str = "__enter";
 const TRIAL: &str = "__container-trial";
 pub(crate) const SECOND_STAGE: &str = "__container-init";
@@ -29,6 +31,12 @@ const CHUNK_BYTES: usize = 100_000;
 impl ImageRequest {
     pub fn invocation(&self) -> Invocation {
         encode(IMAGE, self)
+    }
+}
+
+impl TransferRequest {
+    pub fn invocation(&self) -> Invocation {
+        encode(VOLUME, self)
     }
 }
 
@@ -56,6 +64,7 @@ pub fn run_process(argument: &str) -> Option<ExitCode> {
     let variable = |name: &str| env::var(name).ok();
     let ended = match argument {
         IMAGE => decode(variable).map(image::main),
+        VOLUME => decode(variable).and_then(transfer::run).map(|()| ExitCode::SUCCESS),
         CONTAINER => decode(variable).and_then(launcher::launch).map(ExitCode::from),
         TRIAL => tools::check_versions()
             .and(decode(variable))

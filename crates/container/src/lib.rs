@@ -6,6 +6,7 @@
 //! | process | request | does |
 //! |---|---|---|
 //! | `__image` | [`request::ImageRequest`] | resolves, pulls, unpacks and deletes images |
+//! | `__volume` | [`transfer::TransferRequest`] | packs and unpacks volumes |
 //! | `__container` | [`request::Launch`], [`trial`] | runs one container with crun, and is its network |
 //! | `__enter` | [`request::Enter`] | runs a further program in that container |
 //!
@@ -16,6 +17,7 @@
 pub mod image;
 pub mod relay;
 pub mod request;
+pub mod transfer;
 pub mod volume;
 
 mod channel;

@@ -12,7 +12,7 @@ use std::{
 use nix::{
     sched::{CloneFlags, unshare},
     sys::prctl,
-    unistd::{User, getegid, geteuid},
+    unistd::{Uid, User, getegid, geteuid},
 };
 
 use crate::{
@@ -42,7 +42,7 @@ pub fn enter_launcher_namespace() -> io::Result<()> {
 fn enter(own: u32, first: u32) -> io::Result<()> {
     let mut writers = Vec::new();
     for (kind, id) in [("uid", geteuid().as_raw()), ("gid", getegid().as_raw())] {
-        writers.push(start_writer(kind, [[own, id, 1], [first, range_start(kind)?, IDS]])?);
+        writers.push(start_writer(kind, [[own, id, 1], [first, range_start(kind, geteuid())?, IDS]])?);
     }
     unshare(CloneFlags::CLONE_NEWUSER).cannot("create a user namespace").map_err(|error| {
         let remedy = "install capstan-containers and restart capstan-guardian, or allow user namespaces: see the \
@@ -75,8 +75,8 @@ fn start_writer(kind: &str, map: [[u32; 3]; 2]) -> io::Result<Child> {
     shell.args(map.as_flattened().iter().map(u32::to_string)).stdin(Stdio::piped()).spawn().cannot("run sh")
 }
 
-fn range_start(kind: &str) -> io::Result<u32> {
-    let (uid, file) = (geteuid(), format!("/etc/sub{kind}"));
+pub(crate) fn range_start(kind: &str, uid: Uid) -> io::Result<u32> {
+    let file = format!("/etc/sub{kind}");
     let name = User::from_uid(uid)?.map_or_else(|| uid.to_string(), |user| user.name);
     let entries = match fs::read_to_string(&file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),

@@ -20,7 +20,9 @@ impl Space {
         Ok(Self::from_blocks(&statvfs(path)?))
     }
 
-    pub(crate) fn of(file: &File) -> io::Result<Self> {
+    /// # Errors
+    /// The file system does not respond.
+    pub fn of(file: &File) -> io::Result<Self> {
         Ok(Self::from_blocks(&fstatvfs(file)?))
     }
 

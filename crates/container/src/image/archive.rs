@@ -15,29 +15,29 @@ use tar::{EntryType, GnuExtSparseHeader, GnuSparseHeader, Header};
 const HEADERS_BYTES_MAX: u64 = 1 << 20;
 const BLOCK_BYTES: u64 = 512;
 
-pub(super) struct Entry {
-    pub(super) header: Header,
+pub(crate) struct Entry {
+    pub(crate) header: Header,
     /// The keys and values of pax, which override the header.
-    pub(super) records: Vec<(Vec<u8>, Vec<u8>)>,
-    pub(super) header_bytes: u64,
+    pub(crate) records: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(crate) header_bytes: u64,
     /// With the holes of a sparse file.
-    pub(super) size: u64,
+    pub(crate) size: u64,
     /// The offset and the length of each part that is no hole, in turns.
     extents: Vec<u64>,
 }
 
-pub(super) struct Archive<R> {
+pub(crate) struct Archive<R> {
     /// Ends with the content of the current entry.
     input: io::Take<R>,
     padding: u64,
 }
 
 impl<R: BufRead> Archive<R> {
-    pub(super) fn new(input: R) -> Self {
+    pub(crate) fn new(input: R) -> Self {
         Self { input: input.take(0), padding: 0 }
     }
 
-    pub(super) fn next_entry(&mut self) -> io::Result<Option<Entry>> {
+    pub(crate) fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         let header = Header::new_old();
         let mut entry = Entry { header, records: Vec::new(), header_bytes: 0, size: 0, extents: Vec::new() };
         while self.read_header(&mut entry)? {
@@ -128,7 +128,7 @@ impl<R: BufRead> Archive<R> {
     }
 
     /// Writes the content of the current entry: at most `entry.size` bytes.
-    pub(super) fn copy(&mut self, entry: &Entry, file: &mut File) -> io::Result<()> {
+    pub(crate) fn copy(&mut self, entry: &Entry, file: &mut File) -> io::Result<()> {
         let mut end = 0;
         for &[offset, bytes] in entry.extents.as_chunks().0 {
             if offset < end || offset.saturating_add(bytes) > entry.size {
@@ -142,37 +142,37 @@ impl<R: BufRead> Archive<R> {
     }
 
     /// The bytes of the current entry in the archive.
-    pub(super) fn content_bytes(&self) -> u64 {
+    pub(crate) fn content_bytes(&self) -> u64 {
         self.input.limit()
     }
 }
 
 impl Entry {
-    pub(super) fn path(&self) -> Vec<u8> {
+    pub(crate) fn path(&self) -> Vec<u8> {
         let long = self.record("GNU.sparse.name").or_else(|| self.record("path"));
         long.map_or_else(|| self.header.path_bytes().into(), Vec::from)
     }
 
-    pub(super) fn target(&self) -> Vec<u8> {
+    pub(crate) fn target(&self) -> Vec<u8> {
         self.record("linkpath")
             .map_or_else(|| self.header.link_name_bytes().unwrap_or_default().into(), Vec::from)
     }
 
     /// The user and the group. An empty field is 0.
-    pub(super) fn owner(&self) -> [u64; 2] {
+    pub(crate) fn owner(&self) -> [u64; 2] {
         [("uid", self.header.uid()), ("gid", self.header.gid())]
             .map(|(key, field)| self.record(key).map_or(field, number).unwrap_or(0))
     }
 
     /// A time before 1970 is 0.
-    pub(super) fn modified(&self) -> Timespec {
+    pub(crate) fn modified(&self) -> Timespec {
         let mut parts = self.record("mtime").into_iter().flat_map(|time| time.split(|byte| *byte == b'.'));
         let seconds = parts.next().map_or_else(|| self.header.mtime(), number).unwrap_or(0);
         let nanos = number(&[parts.next().unwrap_or_default(), &[b'0'; 9]].concat()[..9]).unwrap_or(0);
         Timespec { tv_sec: seconds.try_into().unwrap_or(0), tv_nsec: nanos.try_into().unwrap_or(0) }
     }
 
-    fn record(&self, key: &str) -> Option<&[u8]> {
+    pub(crate) fn record(&self, key: &str) -> Option<&[u8]> {
         self.records.iter().rfind(|record| record.0 == key.as_bytes()).map(|(_, value)| &**value)
     }
 
@@ -194,7 +194,7 @@ impl Entry {
     }
 }
 
-/// Each is `LENGTH KEY=VALUE\n`. One without a value has no effect.
+/// Each is `LENGTH KEY=VALUE\n`. One without a value has no effect, unless it is the attribute of a user.
 fn records(mut data: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut records = Vec::new();
     while let Some(space) = data.iter().position(|byte| *byte == b' ') {
@@ -202,7 +202,7 @@ fn records(mut data: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
         let mut parts = record.get(space + 1..)?.strip_suffix(b"\n")?.splitn(2, |byte| *byte == b'=');
         records.push((parts.next()?.to_vec(), parts.next()?.to_vec()));
     }
-    records.retain(|(_, value)| !value.is_empty());
+    records.retain(|(key, value)| !value.is_empty() || key.starts_with(b"SCHILY.xattr.user."));
     Some(records)
 }
 

@@ -4,7 +4,7 @@
 //! directory for overlayfs. An image appears in the [`store`] whole or not at all.
 //! Any number of processes may use one store at the same time.
 
-mod archive;
+pub(crate) mod archive;
 mod cluster;
 mod config;
 mod inspect;
@@ -12,7 +12,7 @@ mod pull;
 mod skopeo;
 mod store;
 mod tag;
-mod unpack;
+pub(crate) mod unpack;
 
 use std::{
     fs::OpenOptions,
@@ -196,7 +196,7 @@ fn own_container_files() -> io::Result<()> {
 }
 
 /// Adds a path to an error, and keeps its kind.
-fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| {
         let path = path.to_string_lossy().escape_debug().to_string();
         io::Error::new(error.kind(), format!("{path:.300}: {error}"))

@@ -63,12 +63,7 @@ pub(super) fn unpack_file(blob: File, root: &Path, charge: Charge) -> io::Result
 /// # Errors
 /// The archive is damaged, `charge` refuses an entry, or a write fails.
 pub fn unpack(blob: impl Read, root: &Path, charge: Charge) -> io::Result<()> {
-    let mut blob = BufReader::with_capacity(1 << 16, blob);
-    let decoded: Box<dyn Read> = match blob.fill_buf()? {
-        [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(blob)),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::Decoder::with_buffer(blob)?),
-        _ => Box::new(blob),
-    };
+    let decoded = decompress(blob)?;
     fs::create_dir_all(root)?;
     let mut layer = LayerWriter { root: File::open(root)?.into(), charge };
     set_access(&layer.root, OsStr::new("."), (0, 0), 0o755)?;
@@ -88,6 +83,15 @@ pub fn unpack(blob: impl Read, root: &Path, charge: Charge) -> io::Result<()> {
         (layer.charge)(PADDING_BYTES)?;
     }
     Ok(())
+}
+
+pub(crate) fn decompress<'a>(blob: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut blob = BufReader::with_capacity(1 << 16, blob);
+    Ok(match blob.fill_buf()? {
+        [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(blob)),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::Decoder::with_buffer(blob)?),
+        _ => Box::new(blob),
+    })
 }
 
 struct LayerWriter<'a> {
@@ -291,7 +295,7 @@ fn times_of(dir: &OwnedFd) -> io::Result<Timestamps> {
     Ok(modified_at(Timespec { tv_sec: dir.st_mtime, tv_nsec: dir.st_mtime_nsec.try_into().unwrap_or(0) }))
 }
 
-fn modified_at(last_modification: Timespec) -> Timestamps {
+pub(crate) fn modified_at(last_modification: Timespec) -> Timestamps {
     Timestamps { last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT }, last_modification }
 }
 
@@ -300,6 +304,6 @@ fn leaves_layer() -> io::Error {
 }
 
 /// The tar crate quotes bytes of the archive.
-fn damaged(error: io::Error) -> io::Error {
+pub(crate) fn damaged(error: io::Error) -> io::Error {
     io::Error::other(format!("the archive is damaged: {:.200}", error.to_string().escape_debug().to_string()))
 }

@@ -10,7 +10,10 @@ use std::{
     thread,
 };
 
-use capstan_container::image::unpack;
+use capstan_container::{
+    image::unpack,
+    transfer::{self, Owners},
+};
 use capstan_os::archive::Unpacker;
 use flate2::{Compression, read::GzEncoder};
 use nix::sched::{CloneFlags, unshare};
@@ -40,6 +43,7 @@ fn unpack_below(top: &Path, blob: &[u8]) -> io::Result<Verdict> {
     std::env::set_current_dir("/")?;
     fs::create_dir("/layer")?;
     fs::create_dir("/artifacts")?;
+    fs::create_dir("/volume")?;
     fs::create_dir("/outside")?;
     fs::write("/outside/file", "unchanged")?;
     let outside = || ["/", "/outside", "/outside/file"].map(|path| describe(path).ok());
@@ -56,6 +60,9 @@ fn unpack_below(top: &Path, blob: &[u8]) -> io::Result<Verdict> {
     assert_eq!(outside(), before, "the layer has changed something outside its directory");
     let _ = Unpacker::new(Path::new("/artifacts"))?.unpack(&mut GzEncoder::new(blob, Compression::none()));
     assert_eq!(outside(), before, "the artifacts have changed something outside their directory");
+    let owners = Owners { work: [0; 2], containers: Some([1; 2]), is_root: true };
+    let _ = transfer::unpack(&mut &*blob, &fs::File::open("/volume")?, owners, false);
+    assert_eq!(outside(), before, "the import has changed something outside its volume");
     Ok(Verdict::of(fs::read_dir("/layer")?.next().is_some()))
 }
 

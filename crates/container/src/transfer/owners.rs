@@ -1,0 +1,63 @@
+//! The ids of users and groups in an archive, which mean the same on every cell.
+//!
+//! | id | is |
+//! |---|---|
+//! | below 65536 | that id in a container |
+//! | 65536 | the work user |
+//! | 65537 + N | the id N of a machine whose node runs as root |
+
+use std::{fs::Metadata, io, os::unix::fs::MetadataExt};
+
+use nix::unistd::geteuid;
+
+use crate::userns::{IDS, enter_image_namespace, range_start};
+
+/// How this process sees them. Each pair is for users and for groups.
+#[derive(Debug, Clone, Copy)]
+pub struct Owners {
+    pub work: [u32; 2],
+    /// The root of containers; `None` if the cell runs no images.
+    pub containers: Option<[u32; 2]>,
+    pub is_root: bool,
+}
+
+impl Owners {
+    /// Gives this process access to the files of all owners. `volumes` is a directory of the work user.
+    pub(super) fn assume(volumes: &Metadata, has_images: bool) -> io::Result<Self> {
+        let mut owners =
+            Self { work: [volumes.uid(), volumes.gid()], containers: None, is_root: geteuid().is_root() };
+        if has_images && owners.is_root {
+            let user = volumes.uid().into();
+            owners.containers = Some([range_start("uid", user)?, range_start("gid", user)?]);
+        } else if has_images {
+            enter_image_namespace()?;
+            (owners.work, owners.containers) = ([IDS; 2], Some([0; 2]));
+        }
+        Ok(owners)
+    }
+
+    /// `kind` is 0 for a user, and 1 for a group.
+    pub(super) fn export(self, kind: usize, id: u32) -> u64 {
+        match self.containers.and_then(|first| id.checked_sub(first[kind])) {
+            Some(id @ ..IDS) => id.into(),
+            _ if id == self.work[kind] || !self.is_root => IDS.into(),
+            _ => u64::from(IDS) + 1 + u64::from(id),
+        }
+    }
+
+    pub(super) fn import(self, kind: usize, id: u64) -> io::Result<u32> {
+        match (u32::try_from(id), self.containers) {
+            (Ok(id @ ..IDS), Some(first)) => Ok(first[kind] + id),
+            (Ok(..IDS), None) => {
+                Err(io::Error::other("it belongs to a container, and this cell runs no images"))
+            }
+            (Ok(id), _) if id > IDS && self.is_root => Ok(id - IDS - 1),
+            _ => Ok(self.work[kind]),
+        }
+    }
+
+    /// The user who copies `files` into a volume with this owner.
+    pub(super) fn of_record(self, user: u32) -> u32 {
+        if self.export(0, user) > u64::from(IDS) { user } else { self.work[0] }
+    }
+}

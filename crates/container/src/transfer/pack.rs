@@ -1,0 +1,205 @@
+//! Writes a directory as an archive. After an error the archive has no end, so no import takes it.
+
+use std::{
+    collections::BTreeMap,
+    ffi::OsStr,
+    fs::{File, Metadata},
+    io::{self, Read, Write},
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    path::{Path, PathBuf},
+};
+
+use flate2::CrcWriter;
+use rustix::{
+    buffer::spare_capacity,
+    fs::{Dir, FileType, OFlags, SeekFrom, fgetxattr, flistxattr, readlinkat, seek},
+    io::Errno,
+};
+use tar::{EntryType, Header};
+
+use super::{MARK, Owners, open, trailer, travels};
+use crate::image::at;
+
+/// Later holes of a file travel as zeros, so that its map stays below the 1 MiB that readers take.
+const EXTENTS_MAX: usize = 20_000;
+/// Linux has no larger attribute, and no longer list of them.
+const ATTRIBUTE_BYTES: usize = 64 * 1024;
+
+struct Packer<'a> {
+    output: CrcWriter<&'a mut dyn Write>,
+    owners: Owners,
+    /// The first path of each file with several, by device and inode.
+    linked: BTreeMap<(u64, u64), PathBuf>,
+    /// The pax records of the next entry.
+    records: Vec<u8>,
+}
+
+pub(super) fn pack(top: &File, record: &[u8], owners: Owners, output: &mut dyn Write) -> io::Result<()> {
+    let mut packer =
+        Packer { output: CrcWriter::new(output), owners, linked: BTreeMap::new(), records: Vec::new() };
+    packer.record("comment", [MARK, record].concat());
+    let mut stack = Vec::from_iter(packer.add(top, ".".as_ref(), ".".as_ref())?);
+    while let Some((path, directory, entries)) = stack.last_mut() {
+        let Some(entry) = entries.next().transpose()? else {
+            stack.pop();
+            continue;
+        };
+        let name = OsStr::from_bytes(entry.file_name().to_bytes());
+        if name != "." && name != ".." {
+            let path = path.join(name);
+            match packer.add(directory, name, &path) {
+                // Only in a live export.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                added => stack.extend(added.map_err(at(&path))?),
+            }
+        }
+    }
+    packer.output.write_all(&[0; 512])?;
+    let end = [vec![0; 512], trailer(packer.output.crc())].concat();
+    packer.output.write_all(&padded(end))?;
+    packer.output.flush()
+}
+
+impl Packer<'_> {
+    /// Returns a directory with its entries.
+    fn add(&mut self, parent: &File, name: &OsStr, path: &Path) -> io::Result<Option<(PathBuf, File, Dir)>> {
+        let found = open(parent, name, OFlags::PATH)?;
+        let metadata = found.metadata()?;
+        let inode = (metadata.dev(), metadata.ino());
+        if let Some(first) = self.linked.get(&inode).filter(|_| metadata.nlink() > 1).cloned() {
+            return self
+                .header(EntryType::Link, path, first.as_os_str().as_bytes(), &metadata, 0)
+                .map(|()| None);
+        }
+        match FileType::from_raw_mode(metadata.mode()) {
+            FileType::Directory => {
+                let directory = self.open_with_attributes(&found)?;
+                self.header(EntryType::Directory, &path.join(""), b"", &metadata, 0)?;
+                let entries = Dir::read_from(&directory)?;
+                return Ok(Some((path.to_owned(), directory, entries)));
+            }
+            FileType::RegularFile => self.add_file(&found, path, &metadata)?,
+            FileType::Symlink => {
+                self.header(
+                    EntryType::Symlink,
+                    path,
+                    readlinkat(&found, "", Vec::new())?.as_bytes(),
+                    &metadata,
+                    0,
+                )?;
+            }
+            FileType::Fifo => self.header(EntryType::Fifo, path, b"", &metadata, 0)?,
+            // A server creates its socket at each start.
+            FileType::Socket => return Ok(None),
+            _ => return Err(io::Error::other("a device cannot be copied; delete it")),
+        }
+        if metadata.nlink() > 1 {
+            self.linked.insert(inode, path.to_owned());
+        }
+        Ok(None)
+    }
+
+    fn open_with_attributes(&mut self, found: &File) -> io::Result<File> {
+        let file = File::open(capstan_os::path_of(found))?;
+        let mut names: Vec<u8> = Vec::with_capacity(ATTRIBUTE_BYTES);
+        match flistxattr(&file, spare_capacity(&mut names)) {
+            Ok(_) | Err(Errno::NOTSUP) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+        for name in names.split(|byte| *byte == 0).filter(|name| travels(name)) {
+            let mut value: Vec<u8> = Vec::with_capacity(ATTRIBUTE_BYTES);
+            fgetxattr(&file, name, spare_capacity(&mut value))?;
+            self.record([&b"SCHILY.xattr."[..], name].concat(), value);
+        }
+        Ok(file)
+    }
+
+    fn add_file(&mut self, found: &File, path: &Path, metadata: &Metadata) -> io::Result<()> {
+        let file = self.open_with_attributes(found)?;
+        let extents = extents(&file, metadata.len())?;
+        let bytes: u64 = extents.iter().map(|(_, bytes)| bytes).sum();
+        let (mut map, mut path) = (Vec::new(), path.to_owned());
+        if bytes < metadata.len() {
+            self.record("GNU.sparse.major", "1");
+            self.record("GNU.sparse.minor", "0");
+            self.record("GNU.sparse.name", path.as_os_str().as_bytes());
+            self.record("GNU.sparse.realsize", metadata.len().to_string());
+            writeln!(map, "{}", extents.len())?;
+            extents.iter().try_for_each(|(offset, bytes)| writeln!(map, "{offset}\n{bytes}"))?;
+            // A program that does not know this format must not take the content for the file.
+            (map, path) = (padded(map), format!("./GNUSparseFile.0/{}", metadata.ino()).into());
+        }
+        self.header(EntryType::Regular, &path, b"", metadata, map.len() as u64 + bytes)?;
+        self.output.write_all(&map)?;
+        for (offset, bytes) in extents {
+            seek(&file, SeekFrom::Start(offset))?;
+            if io::copy(&mut (&file).take(bytes), &mut self.output)? < bytes {
+                return Err(io::Error::other("the file became shorter while it was read"));
+            }
+        }
+        self.output.write_all(&[0; 512][..(bytes.wrapping_neg() % 512) as usize])
+    }
+
+    fn header(
+        &mut self,
+        kind: EntryType,
+        path: &Path,
+        target: &[u8],
+        of: &Metadata,
+        bytes: u64,
+    ) -> io::Result<()> {
+        let mut header = Header::new_ustar();
+        let old = header.as_old_mut();
+        let names =
+            [("path", &mut old.name, path.as_os_str().as_bytes()), ("linkpath", &mut old.linkname, target)];
+        for (key, field, name) in names {
+            if field.as_mut_slice().write(name)? < name.len() {
+                self.record(key, name);
+            }
+        }
+        self.record("mtime", format!("{}.{:09}", of.mtime(), of.mtime_nsec()));
+        header.set_mtime(of.mtime().try_into().unwrap_or(0));
+        header.set_mode(of.mode() & 0o7777);
+        header.set_uid(self.owners.export(0, of.uid()));
+        header.set_gid(self.owners.export(1, of.gid()));
+        let records = std::mem::take(&mut self.records);
+        for (kind, bytes, content) in
+            [(EntryType::XHeader, records.len() as u64, records), (kind, bytes, Vec::new())]
+        {
+            header.set_entry_type(kind);
+            header.set_size(bytes);
+            header.set_cksum();
+            self.output.write_all(header.as_bytes())?;
+            self.output.write_all(&padded(content))?;
+        }
+        Ok(())
+    }
+
+    /// The length of a record counts its own digits.
+    fn record(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        let rest = [&b" "[..], key.as_ref(), b"=", value.as_ref(), b"\n"].concat();
+        let with_digits = |length: usize| rest.len() + length.to_string().len();
+        self.records.extend(with_digits(with_digits(rest.len())).to_string().bytes());
+        self.records.extend(rest);
+    }
+}
+
+/// The offset and the length of each part that is no hole. The last one reaches the end, and may be empty.
+fn extents(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
+    let next = |what| match seek(file, what) {
+        Err(Errno::NXIO) => Ok(size),
+        found => found.map(|offset| offset.min(size)),
+    };
+    let (mut extents, mut end) = (Vec::new(), 0);
+    while end < size {
+        let start = next(SeekFrom::Data(end))?;
+        end = if extents.len() < EXTENTS_MAX { next(SeekFrom::Hole(start))? } else { size };
+        extents.push((start, end - start));
+    }
+    Ok(extents)
+}
+
+fn padded(mut bytes: Vec<u8>) -> Vec<u8> {
+    bytes.resize(bytes.len().next_multiple_of(512), 0);
+    bytes
+}
