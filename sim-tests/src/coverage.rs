@@ -167,6 +167,8 @@ const OF_VOLUMES: &[&str] = &[
     "a step mounts a volume",
     "a step of a workspace waits for memory",
     "a volume moves",
+    "a volume moves with its data",
+    "the copy of a volume is interrupted",
     "an index leaves its volume because of labels",
     "an instance waits for the end of one with its volume or its port",
     "the directory of a used volume is missing",

@@ -466,6 +466,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("address-given-twice", "Two instances get the same address in their network."),
         ("port-given-twice", "Two instances on one cell get the same fixed port."),
         ("empty-volume-made", "A cell replaces the missing directory of a used volume by an empty one."),
+        ("partial-import-used", "A volume gets the data of an interrupted copy."),
         ("step-ignores-pin", "A step starts on a machine without its volume."),
         ("step-is-no-user", "A volume is moved or removed while a step mounts it."),
         ("step-memory-not-counted", "A machine starts more steps than its memory holds."),

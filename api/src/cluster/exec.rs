@@ -52,7 +52,7 @@ pub(crate) async fn start(
     let record = Command::Auth(AuthCommand::RecordExec(Box::new(record)));
     let committed = api.parts.cluster.propose(record, auth::options_for(head, None, None)).await?;
     committed.reply?;
-    let started = ExecStarted { session: format!("{node}-{number:032x}"), index };
+    let started = ExecStarted { session: session_id(node, number), index };
     Ok(at_index(response::json(StatusCode::CREATED, &started), committed.index))
 }
 
@@ -111,6 +111,10 @@ fn choose(state: &State, name: &str, index: Option<u32>) -> Result<(ActualKey, I
         (None, Some(index)) => Err(ExecError::NotRunning(format!("{guid} at index {index}")).into()),
         (None, None) => Err(ExecError::NotRunning(guid.to_string()).into()),
     }
+}
+
+pub(super) fn session_id(node: NodeId, number: u128) -> String {
+    format!("{node}-{number:032x}")
 }
 
 /// A malformed id is an unknown one.

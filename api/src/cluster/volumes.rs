@@ -5,14 +5,19 @@ use capstan_model::{
     machine::{command::Command, rejection::Rejection},
     processes::{
         lrp::cell::parse_cell_id,
-        volumes::{VolumeCommand, VolumeName},
+        volumes::{
+            VolumeCommand, VolumeName,
+            transfer::{TransferKind, TransferRefusal},
+        },
     },
 };
 use capstan_raft_store::handle::{Committed, Consistency, View};
-use capstan_types::cluster::{VolumeList, VolumeLocation};
+use capstan_types::cluster::{
+    VolumeList, VolumeLocation, VolumeTransferKind, VolumeTransferStart, VolumeTransferStarted,
+};
 use http::StatusCode;
 
-use super::refused;
+use super::{exec::session_id, refused};
 use crate::{
     context::{Context, auth, busy, read},
     http::{
@@ -61,6 +66,46 @@ pub(crate) async fn relocate(
     propose(api, head, body, command).await
 }
 
+pub(crate) async fn transfer(
+    api: &Context,
+    head: &Head<'_>,
+    name: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    let (name, cluster) = (volume_name(name)?, &api.parts.cluster);
+    let VolumeTransferStart { kind, cell, ticket, for_host, .. } = json_body::read(body)?;
+    let kind = match (kind, cell, for_host) {
+        (VolumeTransferKind::Export, None, false) => TransferKind::Export,
+        (VolumeTransferKind::LiveExport, None, false) => TransferKind::LiveExport,
+        (VolumeTransferKind::Import, None, _) => TransferKind::Import,
+        (VolumeTransferKind::Import, Some(cell), _) => {
+            TransferKind::Recover { to: node_of(api, cell).await? }
+        }
+        (VolumeTransferKind::Move, Some(cell), false) => TransferKind::Move { to: node_of(api, cell).await? },
+        _ => {
+            let reason =
+                "a move needs cell, an export takes none, and only an import takes for_host".to_owned();
+            return Err(InputError::Body { reason }.into());
+        }
+    };
+    let command = VolumeCommand::BeginTransfer { name: name.clone(), kind, ticket, is_for_host: for_host };
+    let Committed { reply, index } =
+        cluster.propose(Command::Volume(command), auth::options(head, body)?).await?;
+    if let Err(rejection) = reply {
+        return Ok(refused(api, rejection, index));
+    }
+    let view = cluster.read(Consistency::AtLeast(index)).await?;
+    let transfer = view.state().volumes.get(name.as_str()).and_then(|volume| volume.transfer);
+    let Some(transfer) = transfer.filter(|transfer| transfer.ticket == ticket) else {
+        return Ok(refused(api, TransferRefusal::Ended.of(&name), index));
+    };
+    let session = |node| session_id(node, transfer.number());
+    let mut started = VolumeTransferStarted::default();
+    (started.revision, started.sender, started.receiver) =
+        (transfer.revision, transfer.sender().map(session), transfer.receiver().map(session));
+    Ok(at_index(response::json(StatusCode::CREATED, &started), index))
+}
+
 pub(crate) async fn remove(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
     propose(api, head, b"", VolumeCommand::Remove { name: volume_name(name)? }).await
 }
@@ -99,7 +144,11 @@ fn volume_name(segment: &str) -> Result<VolumeName, InputError> {
 
 /// The node of the cell that a body names.
 async fn location(api: &Context, body: &[u8]) -> Result<NodeId, ApiError> {
-    let VolumeLocation { mut cell } = json_body::read(body)?;
+    let VolumeLocation { cell } = json_body::read(body)?;
+    node_of(api, cell).await
+}
+
+async fn node_of(api: &Context, mut cell: String) -> Result<NodeId, ApiError> {
     nodes::resolve_cell(api, &mut cell).await?;
     parse_cell_id(&cell).ok_or_else(|| InputError::NoSuchCell { id: excerpt(&cell) }.into())
 }

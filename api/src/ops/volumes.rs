@@ -26,6 +26,8 @@ pub(crate) fn to_wire(state: &State, name: &VolumeName, volume: &Volume) -> Volu
             Volume { was_used: true, .. } => VolumeState::Used,
             _ => VolumeState::New,
         },
+        transfer: volume.transfer.map(|transfer| transfer.revision),
+        imported: volume.is_imported.then_some(volume.revision),
         lrps: lrps.iter().map(ToString::to_string).collect(),
         tasks: tasks.iter().map(ToString::to_string).collect(),
         requests: requests.iter().map(ToString::to_string).collect(),

@@ -1,7 +1,9 @@
 //! The calls about volumes.
 
-use capstan_model::auth::Operation::{Administer, Read, WriteCluster, WriteLrps};
-use capstan_types::cluster::{VolumeEntry, VolumeList, VolumeLocation};
+use capstan_model::auth::Operation::{Administer, ExecInLrps, Read, WriteCluster, WriteLrps};
+use capstan_types::cluster::{
+    VolumeEntry, VolumeList, VolumeLocation, VolumeTransferStart, VolumeTransferStarted,
+};
 
 use super::{Content::Empty, Route, delete, get, json, post, put};
 use crate::{cluster::volumes, context::auth::permission::Permission::Granted};
@@ -44,6 +46,18 @@ pub(super) const ROUTES: &[Route] = &[
     .responses(&[(200, json::<VolumeEntry>())])
     .refuses(&[409])
     .by(serve!(|api, call| volumes::relocate(api, call.head, call.params[0], &call.body).await)),
+    post(
+        "transfer_volume",
+        "/cluster/v1/volumes/{volume}/transfer",
+        Granted(ExecInLrps),
+        "Export, import or move the data of a volume; also needs lrps:write, or cluster:write for a new cell",
+    )
+    .counted_as("write_lrp")
+    .writes()
+    .takes(json::<VolumeTransferStart>(), LOCATION_BYTES_MAX)
+    .responses(&[(201, json::<VolumeTransferStarted>())])
+    .refuses(&[409])
+    .by(serve!(|api, call| volumes::transfer(api, call.head, call.params[0], &call.body).await)),
     delete(
         "remove_volume",
         "/cluster/v1/volumes/{volume}",

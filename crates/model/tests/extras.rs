@@ -11,7 +11,10 @@ use capstan_model::{
             command::{DesireTask, TaskCommand},
             validate::extended_task,
         },
-        volumes::{Volume, instance},
+        volumes::{
+            Volume, VolumeCommand, instance,
+            transfer::{Transfer, TransferKind, TransferPhase, TransferProgress},
+        },
     },
 };
 use capstan_types::{Extended, TaskCreate};
@@ -46,14 +49,42 @@ fn the_fields_are_shown_as_they_were_sent_and_their_bytes_stay() {
         assert_eq!(&shown[field], value, "{field}");
     }
     let bindings = encoding::encode(&sent.definition.bindings());
-    let volume =
-        Volume { node: NodeId(1), revision: 2, was_used: true, is_removing: false, is_attached: true };
+    let volume = Volume { was_used: true, is_attached: true, ..Volume::new(NodeId(1), 2) };
     let command = Command::Lrp(LrpCommand::Apply(Arc::new(sent)));
     assert_eq!(command.since(), versions::V5);
     let bytes = encoding::encode(&command);
     assert_eq!(encoding::decode::<Command>(&bytes).unwrap(), command);
     let [command, bindings, volume] = [bytes, bindings, encoding::encode(&volume)].map(|bytes| hex(&bytes));
     compare("extras.txt", &format!("apply {command}\nbindings {bindings}\nvolume {volume}\n"));
+}
+
+#[test]
+fn the_transfers_of_volumes_need_version_5_and_their_bytes_stay() {
+    let (name, node, kind) = (|| "data".parse().unwrap(), NodeId(1), TransferKind::Move { to: NodeId(2) });
+    let [begin, advance] = [
+        VolumeCommand::BeginTransfer { name: name(), kind, ticket: u64::MAX, is_for_host: true },
+        VolumeCommand::AdvanceTransfer {
+            name: name(),
+            revision: 3,
+            node,
+            progress: TransferProgress::Discarded,
+        },
+    ]
+    .map(|command| {
+        let command = Command::Volume(command);
+        assert_eq!(command.since(), versions::V5);
+        hex(&encoding::encode(&command))
+    });
+    let transfer = Some(Transfer {
+        revision: 3,
+        ticket: 4,
+        kind,
+        from: node,
+        phase: TransferPhase::Discarding,
+        is_for_host: true,
+    });
+    let volume = hex(&encoding::encode(&Volume { is_imported: true, transfer, ..Volume::new(node, 3) }));
+    compare("volume-transfers.txt", &format!("begin {begin}\nadvance {advance}\nvolume {volume}\n"));
 }
 
 #[test]

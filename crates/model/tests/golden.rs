@@ -336,7 +336,11 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::InvalidLabels { .. } => Rejection::NameTaken { name: "db-7".into(), node },
         Rejection::NameTaken { .. } => Rejection::SystemLrpScaled { guid: guid() },
         Rejection::SystemLrpScaled { .. } => Rejection::LrpKindChanged { guid: guid() },
-        Rejection::LrpKindChanged { .. } => Rejection::InvalidRoute { guid: guid(), reason: "taken".into() },
+        Rejection::LrpKindChanged { .. } => Rejection::VolumeTransfer {
+            name: "data".parse().unwrap(),
+            refusal: capstan_model::processes::volumes::transfer::TransferRefusal::OldWorker,
+        },
+        Rejection::VolumeTransfer { .. } => Rejection::InvalidRoute { guid: guid(), reason: "taken".into() },
         Rejection::InvalidRoute { .. } => Rejection::Blobs(BlobError::NoSuchImage(text())),
         Rejection::Blobs(_) => return None,
     })

@@ -543,7 +543,10 @@ fn with_containers() -> Vec<String> {
         VolumeCommand::MarkUsed { .. } => Some(VolumeCommand::Remove { name: name() }),
         VolumeCommand::Remove { .. } => Some(VolumeCommand::Removed { name: name(), revision }),
         VolumeCommand::Removed { .. } => Some(VolumeCommand::Move { name: name(), to: node }),
-        VolumeCommand::Move { .. } => None,
+        // `extras.rs` has those of version 5.
+        VolumeCommand::Move { .. }
+        | VolumeCommand::BeginTransfer { .. }
+        | VolumeCommand::AdvanceTransfer { .. } => None,
     });
     let apply = Arc::new(with_every_field());
     let headers = [("A".to_owned(), "b".to_owned())].into();

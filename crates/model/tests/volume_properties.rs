@@ -23,6 +23,13 @@ fn any_command() -> impl Strategy<Value = &'static str> {
         "cancel LRP",
         "volume create VOLUME NODE",
         "volume move VOLUME NODE",
+        "volume copy VOLUME NODE",
+        "volume import VOLUME NODE",
+        "volume recover VOLUME NODE",
+        "volume closed VOLUME NODE",
+        "volume received VOLUME NODE",
+        "volume installed VOLUME NODE",
+        "volume discarded VOLUME NODE",
         "volume rm VOLUME",
         "volume removed VOLUME",
         "silent NODE.1",
@@ -45,8 +52,9 @@ proptest! {
     #[test]
     fn no_order_of_commands_breaks_a_pin(
         commands in prop::collection::vec((any_command(), "[ab]", "[uv]", 1..=3_u8), 20..60),
+        version in 4..=5,
     ) {
-        let mut script = "raise 4\ncell 1.1\ncell 2.1\ncell 3.1\nvolume create u 1\nvolume create v 1\n".to_owned();
+        let mut script = format!("raise {version}\ncell 1.1\ncell 2.1\ncell 3.1\nvolume create u 1\nvolume create v 1\n");
         for (number, (command, lrp, volume, node)) in (1_000..).zip(commands) {
             let command = command.replace("LRP", &lrp).replace("VOLUME", &volume).replace("NODE", &node.to_string());
             writeln!(script, "{}", command.replace("NUMBER", &number.to_string())).unwrap();

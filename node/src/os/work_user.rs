@@ -49,7 +49,19 @@ impl WorkUser {
     pub(crate) async fn run(
         &self,
         program: &str,
+        invocation: Invocation,
+        directory: &Path,
+        limit: Duration,
+    ) -> Result<String, ProgramFailed> {
+        self.run_with_input(program, invocation, None, directory, limit).await
+    }
+
+    /// `launch` is the request of a helper.
+    pub(crate) async fn run_with_input(
+        &self,
+        program: &str,
         Invocation { args, env, serves_containers }: Invocation,
+        launch: Option<Vec<u8>>,
         directory: &Path,
         limit: Duration,
     ) -> Result<String, ProgramFailed> {
@@ -68,7 +80,7 @@ impl WorkUser {
             place: ProcessPlacement::Beside,
             step: None,
             serves_containers,
-            launch: None,
+            launch,
         };
         let guardian = self.guardian.clone();
         // A task, so that the guardian forgets the process even if the caller stops waiting.

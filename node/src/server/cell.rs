@@ -19,9 +19,10 @@ use crate::{
     os::work_user::WorkUser,
     work::{
         cell::{self, CellTools, local::CellMachine},
+        exec::transfers::HostTransfers,
         executor::local::HostExecutor,
         images::Images,
-        instance::processes::Volumes,
+        instance::processes::{Folders, Volumes},
     },
 };
 
@@ -96,6 +97,15 @@ pub(super) async fn make_cell(
         volumes: volumes(config, executor).map_err(&failed)?,
         images: images.clone(),
     };
+    let in_data = Folders::of(&machine.data);
+    let transfers = HostTransfers {
+        sessions: host.sessions.clone(),
+        folders: machine.work.as_ref().map_or(in_data.clone(), |work| in_data.with_work_in(work)),
+        notes: machine.data.join("cell/transfers"),
+        volumes: machine.volumes.clone(),
+        images: images.clone(),
+        sweeping: Default::default(),
+    };
     let made = tokio::task::spawn_blocking(move || cell::local::tools(&settings, machine, kept));
     let cell = made.await.map_err(io::Error::other).flatten().map_err(failed)?;
     let Capacity { memory_mb, disk_mb, containers } = cell.capacity;
@@ -104,5 +114,5 @@ pub(super) async fn make_cell(
     if !geteuid().is_root() {
         info!("not started as root: all instances and tasks run as one user, whichever their manifests name");
     }
-    Ok(cell)
+    Ok(CellTools { transfers: Some(Arc::new(transfers)), ..cell })
 }

@@ -30,7 +30,7 @@ use crate::{
     work::{
         cache_store::CacheStore,
         cell::CellTools,
-        exec::Sessions,
+        exec::{SessionTable, Sessions},
         executor::{Executor, local::HostExecutor},
         images::Images,
         instance::{network::namespace::Namespace, processes::Folders},
@@ -40,6 +40,7 @@ use crate::{
 };
 
 pub(super) struct Host {
+    pub(super) sessions: SessionTable,
     pub(super) job_types: JobTypes,
     pub(super) executor: Arc<HostExecutor>,
     /// `None` without `cell.images`.
@@ -117,7 +118,7 @@ impl Host {
             executor.clean_up_with(images);
             job_types.run_images(Arc::clone(images) as _);
         }
-        Ok((Self { job_types, executor, images }, guardian_end))
+        Ok((Self { job_types, executor, images, sessions: SessionTable::default() }, guardian_end))
     }
 
     /// Ends the processes of earlier incarnations, and makes the machine ready for those of this one. Returns
@@ -146,7 +147,7 @@ impl Host {
         let (folders, drivers) = (Folders::of(&config.data), cell.map(|cell| Arc::clone(&cell.drivers)));
         let of_work =
             self.executor.work_directory().map_or(folders.clone(), |work| folders.with_work_in(work));
-        let sessions = Sessions::new(drivers.clone(), of_work.downloads);
+        let sessions = Sessions::new(drivers.clone(), of_work.downloads, self.sessions.clone());
         let (guardian, sampler) = (self.executor.instances(), UsageSampler::default());
         let logs = Arc::new(LogFiles {
             directory: LogDirectory::of(&config.data),

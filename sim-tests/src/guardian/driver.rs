@@ -46,7 +46,10 @@ use super::{
 use crate::{
     instances::Unit,
     net::Place,
-    volume_load::directories::{DirectoryChange, VolumeDirectories},
+    volume_load::{
+        directories::{DirectoryChange, VolumeDirectories},
+        transfers::SimTransfers,
+    },
 };
 
 /// The ports that a machine hands out, more than its instances need.
@@ -132,6 +135,10 @@ impl SimDrivers {
         };
         let (ports, last_number) = (held.ports, AtomicU32::new(held.last_number));
         Ok(Arc::new(SimDriver { unit, guid, line: self.line.clone(), ports, last_number, contents }))
+    }
+
+    pub(crate) fn transfers(&self) -> SimTransfers {
+        SimTransfers { node: self.node, directories: Arc::clone(&self.directories) }
     }
 
     fn change_volume(

@@ -16,7 +16,11 @@ use capstan_model::{
         rejection::Rejection,
         reply::{CommandOutput, Reply},
     },
-    processes::{lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand},
+    processes::{
+        lrp::command::LrpCommand,
+        task::command::TaskCommand,
+        volumes::{VolumeCommand, transfer::TransferKind},
+    },
     requests::{
         command::CreateRequest, event::WorkflowEvent, spec_store::SpecStore, triggers::TriggerCommand,
     },
@@ -343,7 +347,11 @@ fn right(command: &Command) -> Option<&'static str> {
             WorkersCommand::Invite(_) | WorkersCommand::Remove { .. } | WorkersCommand::SetLabels(_),
         ) => "auth:admin",
         Command::Release | Command::Volume(VolumeCommand::Remove { .. }) => "auth:admin",
-        Command::Volume(VolumeCommand::Create { .. }) => "lrps:write",
+        Command::Volume(VolumeCommand::BeginTransfer {
+            kind: TransferKind::Move { .. } | TransferKind::Recover { .. },
+            ..
+        }) => "cluster:write",
+        Command::Volume(VolumeCommand::Create { .. } | VolumeCommand::BeginTransfer { .. }) => "lrps:write",
         Command::Volume(VolumeCommand::Move { .. }) => "cluster:write",
         Command::Auth(AuthCommand::RecordExec(_)) => "lrps:exec",
         _ => return None,

@@ -13,6 +13,7 @@ use capstan_model::{
         versions::{FIRST, MEMBERS, UPDATES, V4, V5},
     },
     processes::lrp::command::LrpCommand,
+    processes::volumes::VolumeCommand,
 };
 
 use super::Invariant;
@@ -155,6 +156,7 @@ fn since(command: &Command) -> u32 {
             V4
         }
         Command::Certificates(_) => V5,
+        Command::Volume(VolumeCommand::BeginTransfer { .. } | VolumeCommand::AdvanceTransfer { .. }) => V5,
         Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => V4,
         Command::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => V5,
         Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => V4,

@@ -1,11 +1,14 @@
 //! A cell deletes a directory only after `volume rm`, and in the end it has done so. It never creates an empty
 //! one for a volume that was used, and starts nothing without the directory.
+//!
+//! A transfer replaces a directory only by whole data, and only after its commit. The old cell deletes its copy after
+//! that. No instance starts with the replaced data, and in the end no volume is held.
 
 use std::collections::BTreeSet;
 
 use capstan_model::{
     machine::state::State,
-    processes::volumes::{VolumeName, Volumes},
+    processes::volumes::{VolumeName, Volumes, transfer::TransferPhase},
     sometimes,
 };
 
@@ -16,6 +19,8 @@ use crate::{net::Place, oracle::Observation, volume_load::directories::Directory
 pub(crate) struct VolumesKeepTheirData {
     volumes: Volumes,
     directories: BTreeSet<(Place, String)>,
+    /// The volumes and revisions of the transfers whose data has arrived.
+    installed: BTreeSet<(String, u64)>,
 }
 
 impl Invariant for VolumesKeepTheirData {
@@ -25,7 +30,18 @@ impl Invariant for VolumesKeepTheirData {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Committed(committed) => self.volumes = committed.after.volumes.clone(),
+            Observation::Committed(committed) => {
+                self.volumes = committed.after.volumes.clone();
+                let mut usable = self
+                    .volumes
+                    .iter()
+                    .filter(|(_, it)| it.is_imported && !it.is_held() && !committed.after.is_gone(it.node));
+                if let Some(stale) =
+                    usable.find(|(name, it)| !self.installed.contains(&(name.to_string(), it.revision)))
+                {
+                    return Err(format!("{stale:?} can be used without its new data"));
+                }
+            }
             Observation::Directory { node, volume, change } => return self.changed(*node, volume, *change),
             Observation::UnitStarted { process } => {
                 let mut names = process.bindings.iter().flat_map(|bindings| &bindings.volumes);
@@ -37,7 +53,7 @@ impl Invariant for VolumesKeepTheirData {
             }
             Observation::Settled { state, .. } => {
                 return being_removed(state)
-                    .map_or(Ok(()), |name| Err(format!("{name} is still being removed")));
+                    .map_or(Ok(()), |name| Err(format!("{name} is still being removed or copied")));
             }
             _ => {}
         }
@@ -51,7 +67,17 @@ impl VolumesKeepTheirData {
         let is_allowed = match change {
             DirectoryChange::Created => volume.is_none_or(|volume| !volume.was_used),
             DirectoryChange::Copied => true,
-            DirectoryChange::Deleted => volume.is_some_and(|volume| volume.is_removing),
+            DirectoryChange::Deleted => {
+                let transfer = self.volumes.get(name).and_then(|volume| volume.transfer);
+                let has_left =
+                    transfer.is_some_and(|it| it.phase == TransferPhase::Discarding && it.from.0 == node);
+                sometimes!("a volume moves with its data", has_left);
+                volume.map_or(has_left, |volume| volume.is_removing)
+            }
+            DirectoryChange::Installed { revision, is_whole } => {
+                self.installed.insert((name.to_owned(), revision));
+                is_whole && volume.is_some_and(|volume| volume.revision == revision && volume.is_held())
+            }
         };
         if change == DirectoryChange::Deleted {
             sometimes!("a cell deletes the directory of a removed volume");
@@ -67,8 +93,15 @@ impl VolumesKeepTheirData {
     }
 }
 
-/// A volume whose cell has yet to delete it, and could.
+/// A volume whose cell has yet to delete or transfer it, and could.
 pub(crate) fn being_removed(state: &State) -> Option<&VolumeName> {
     let has_cell = |node| state.lrps.cell_on(node).is_some_and(|cell| !cell.silent);
-    state.volumes.iter().find(|(_, volume)| volume.is_removing && has_cell(volume.node)).map(|(name, _)| name)
+    state
+        .volumes
+        .iter()
+        .find(|(_, volume)| {
+            volume.is_removing && has_cell(volume.node)
+                || volume.transfer.is_some_and(|it| it.actors().any(has_cell))
+        })
+        .map(|(name, _)| name)
 }

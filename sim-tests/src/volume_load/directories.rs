@@ -1,7 +1,7 @@
 //! The directories of volumes on all machines. They outlive nodes and losses of power.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -20,17 +20,21 @@ pub enum DirectoryChange {
     Copied,
     /// A cell has deleted it.
     Deleted,
+    /// A cell has replaced it by the data of a transfer.
+    Installed { revision: u64, is_whole: bool },
 }
 
 pub(crate) struct VolumeDirectories {
     trace: Arc<Trace>,
     oracle: Arc<Oracle>,
     present: Mutex<BTreeSet<(Place, String)>>,
+    /// Whether the new data of each transfer is whole, by its number.
+    staged: Mutex<BTreeMap<(Place, u128), bool>>,
 }
 
 impl VolumeDirectories {
     pub(crate) fn new(trace: Arc<Trace>, oracle: Arc<Oracle>) -> Self {
-        Self { trace, oracle, present: Mutex::default() }
+        Self { trace, oracle, present: Mutex::default(), staged: Mutex::default() }
     }
 
     pub(crate) fn has(&self, node: Place, volume: &str) -> bool {
@@ -42,12 +46,20 @@ impl VolumeDirectories {
         let directory = (node, volume.to_owned());
         let has_effect = match change {
             DirectoryChange::Created | DirectoryChange::Copied => self.lock().insert(directory),
+            DirectoryChange::Installed { .. } => {
+                self.lock().insert(directory);
+                true
+            }
             DirectoryChange::Deleted => self.lock().remove(&directory),
         };
         if has_effect {
             self.trace.event(node, "directory", &[], format!("{volume} {change:?}").as_bytes());
             self.oracle.observe(&Observation::Directory { node, volume, change });
         }
+    }
+
+    pub(super) fn staged(&self) -> MutexGuard<'_, BTreeMap<(Place, u128), bool>> {
+        self.staged.lock().expect("nothing panics while holding it")
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<(Place, String)>> {

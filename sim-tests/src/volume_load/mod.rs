@@ -1,5 +1,5 @@
 //! Clients that run LRPs, tasks and steps with images, volumes, pins and fixed ports. They update these LRPs,
-//! and create, move and remove the volumes.
+//! and create, copy, move and remove the volumes.
 //!
 //! The invariants are `volumes_have_one_writer.rs`, `volumes_keep_their_data.rs`, `indexes_keep_their_past.rs`,
 //! `jobs_find_images.rs` and `steps_get_their_resources.rs`,
@@ -7,6 +7,7 @@
 
 pub mod directories;
 mod manifests;
+pub(crate) mod transfers;
 
 use std::{sync::Arc, time::Duration};
 
@@ -111,7 +112,7 @@ impl VolumeClient {
             let body = json!({ "cell": cell_id(self.any_node()) });
             return self.send(Method::PUT, &format!("/cluster/v1/volumes/{volume}"), &body).await;
         }
-        match self.rng.random_range(0..40) {
+        match self.rng.random_range(0..45) {
             _ if state.lrps.desired(guid).is_none() => self.apply(guid, kind, volume).await,
             0..8 => self.apply(guid, kind, volume).await,
             8..10 => {
@@ -139,6 +140,7 @@ impl VolumeClient {
                 self.send(Method::DELETE, &format!("/cluster/v1/volumes/{volume}"), &Value::Null).await;
             }
             31..34 => self.back_up(volume).await,
+            40.. if state.allows(versions::V5) => self.transfer(volume).await,
             34 => self.send(Method::GET, "/cluster/v1/volumes", &Value::Null).await,
             35..39 if kind == Kind::FixedPort => self.look_at_endpoints(guid).await,
             _ => self.send(Method::GET, &format!("{lrp}/explain"), &Value::Null).await,
@@ -208,6 +210,23 @@ impl VolumeClient {
         }
         let body = json!({ "cell": cell_id(to) });
         self.send(Method::POST, &format!("/cluster/v1/volumes/{volume}/move"), &body).await;
+    }
+
+    /// Starts a transfer, and at once some work that needs the volume.
+    async fn transfer(&mut self, volume: &str) {
+        self.vacate(volume).await;
+        let kind = ["move", "move", "move", "import", "export", "live_export"][self.rng.random_range(0..6)];
+        let state = self.state();
+        let is_lost = state.volumes.get(volume).is_some_and(|volume| state.is_gone(volume.node));
+        let cell = (is_lost || kind == "move").then(|| cell_id(self.any_node()));
+        let kind = if is_lost { "import" } else { kind };
+        let body = json!({ "kind": kind, "cell": cell, "ticket": self.rng.random::<u64>() });
+        self.send(Method::POST, &format!("/cluster/v1/volumes/{volume}/transfer"), &body).await;
+        if self.rng.random_bool(0.7) {
+            self.apply("db", Kind::Volume, volume).await;
+        } else {
+            self.back_up(volume).await;
+        }
     }
 
     fn any_node(&mut self) -> NodeId {

@@ -317,6 +317,7 @@ impl Ground {
             capacity: self.cells.capacity(),
             rootfs,
             isolation: Isolation::default(),
+            transfers: Some(Arc::new(drivers.transfers())),
             drivers: Arc::new(drivers),
             checks: check_permits(),
             shutdown: Default::default(),

@@ -192,8 +192,9 @@ pub fn is_allowed(state: &State, key: &ActualKey, actual: &Actual, cell: &Cell) 
         return false;
     }
     let mut volumes = bindings.volumes.iter().map(|name| state.volumes.get(name.as_str()));
-    let has_volumes =
-        volumes.all(|volume| key.index == 0 && volume.is_some_and(|it| it.node == node && !it.is_removing));
+    let has_volumes = volumes.all(|volume| {
+        key.index == 0 && volume.is_some_and(|it| it.node == node && !it.is_removing && !it.is_held())
+    });
     let records = state.lrps.groups().flat_map(|(_, group)| group.records()).map(|(_, actual)| actual);
     let on_node = records.filter(|other| other.instance().is_some_and(|instance| instance.cell.node == node));
     let mut taken = on_node.flat_map(|other| other.fixed_ports());

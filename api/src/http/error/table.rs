@@ -251,6 +251,7 @@ impl ApiError {
                 Rejection::WebhookTooFast { .. } => (S::TOO_MANY_REQUESTS, "too_many_calls"),
                 Rejection::NothingToPromote { .. } => (S::CONFLICT, "nothing_to_promote"),
                 Rejection::NoSuchVolume { .. } => (S::NOT_FOUND, "no_such_volume"),
+                Rejection::VolumeTransfer { .. } => (S::CONFLICT, "volume_transfer"),
                 Rejection::VolumeExists { .. } => (S::CONFLICT, "volume_exists"),
                 Rejection::VolumeRemoving { .. } => (S::CONFLICT, "volume_removing"),
                 Rejection::VolumeInUse { .. } | Rejection::VolumeMounted { .. } => {

@@ -202,7 +202,7 @@ fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> 
             ),
             Some((VolumeState::Lost, cell)) => (
                 format!("was lost with {cell}"),
-                "restore it and use capstan volume move, or remove it".to_owned(),
+                format!("capstan volume move {name} --cell CELL --empty, and restore its backup"),
             ),
             Some((_, cell)) => {
                 if project.home.as_ref().is_some_and(|(home, _)| home != cell) {

@@ -1,6 +1,10 @@
 //! `capstan lrp explain NAME`: the reasons why instances are on their cells, or have none.
 
-use capstan_client::cluster::{CellVerdict, LrpExplanation, OneMore};
+use capstan_client::{
+    Client,
+    cluster::{CellVerdict, LrpExplanation, MachineState, OneMore, VolumeState},
+};
+use capstan_model::processes::lrp::cell::parse_cell_id;
 
 use super::{about_lrp, words};
 use crate::{
@@ -40,7 +44,40 @@ pub(super) async fn run(
     if let Some(desired) = &mut explanation.desired {
         CellNames::replace(&client, desired.pinned_to.as_mut_slice()).await;
     }
-    show(&explanation, console)
+    show(&explanation, console)?;
+    advise_on_volumes(&client, &explanation, console).await
+}
+
+/// Names the next command if the machine of its volumes is gone.
+async fn advise_on_volumes(
+    client: &Client,
+    explanation: &LrpExplanation,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    if explanation.desired.iter().flat_map(|desired| &desired.volumes).all(|mount| mount.name.is_empty()) {
+        return Ok(());
+    }
+    // The explanation is complete without the advice.
+    let mut volumes = client.volumes().await.unwrap_or_default();
+    volumes.retain(|volume| volume.lrps.contains(&explanation.process_guid));
+    let lost: Vec<&str> =
+        volumes.iter().filter(|it| it.state == VolumeState::Lost).map(|it| &*it.name).collect();
+    let next = if !lost.is_empty() {
+        format!(
+            "capstan volume move {} --cell CELL --empty, and restore a backup; leave out --empty if CELL has the data",
+            lost.join(" ")
+        )
+    } else if let Some(node) = volumes.first().and_then(|volume| parse_cell_id(&volume.cell))
+        && let Ok(Some(machine)) = crate::node::machine(client, node.0).await
+        && machine.state == MachineState::Lost
+    {
+        format!(
+            "start its machine; if that is gone for ever: capstan node remove {node} --lost --lose-volumes"
+        )
+    } else {
+        return Ok(());
+    };
+    Ok(console.note(&escape::line(&format!("next: {next}")))?)
 }
 
 fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failure> {

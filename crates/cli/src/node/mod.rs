@@ -51,7 +51,7 @@ pub(crate) async fn run(
 }
 
 /// A machine as it is now; `None` if it was removed, or if the called node is too old to show machines.
-async fn machine(client: &Client, node: u64) -> Result<Option<Machine>, Failure> {
+pub(crate) async fn machine(client: &Client, node: u64) -> Result<Option<Machine>, Failure> {
     match client.machine(&node.to_string()).await {
         Ok(machine) => Ok(Some(machine)),
         Err(error) if error.is_not_found() => Ok(None),

@@ -82,6 +82,9 @@ pub(super) async fn run(
         Output::Json => console.json(&NodeRemoval { id: node.id, removed })?,
         Output::Table if removed => {
             console.line(format!("removed node {node}"))?;
+            if remove.lose_volumes {
+                console.note("next: capstan volume move NAME --cell CELL --empty, and restore its backup")?;
+            }
             if is_member {
                 console.note("next: capstan cluster ca rotate, if others may read the disk of the node")?;
             }

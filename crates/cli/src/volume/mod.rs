@@ -1,5 +1,8 @@
 //! `capstan volume`: directories on one cell that outlive instances.
 
+mod data;
+mod transfer;
+
 use capstan_client::{
     CallError, Client,
     cluster::{VolumeEntry, VolumeState},
@@ -26,8 +29,12 @@ pub enum VolumeCommand {
     Ls,
     /// Delete a volume with all its data
     Rm(Rm),
-    /// Record that a volume is on another cell now; copy its directory there first
-    Move(Location),
+    /// Move volumes to another cell; without --copy or --empty, that must have their directories
+    Move(data::Move),
+    /// Write the data of a volume as a tar archive
+    Export(data::Export),
+    /// Replace the data of a volume by a tar archive
+    Import(data::Import),
 }
 
 #[derive(Debug, clap::Args)]
@@ -55,29 +62,22 @@ pub(crate) async fn run(
     let (client, output) = (options.client()?, options.output);
     match command {
         VolumeCommand::Create(Location { name, cell }) => {
-            show(&client.create_volume(&name, &cell).await.map_err(about(&name))?, output, console)
+            show(&client.create_volume(&name, &cell).await.map_err(about(&name))?, "", output, console)
         }
         VolumeCommand::Ls => list(&client.volumes().await?, output, console),
         VolumeCommand::Rm(rm) => remove(&rm, &client, output, console).await,
-        VolumeCommand::Move(Location { name, cell }) => {
-            let moved = client.move_volume(&name, &cell).await.map_err(about(&name))?;
-            show(&moved, output, console)?;
-            if moved.state == VolumeState::Used {
-                console.note(
-                    "no data was copied; nothing starts with the volume unless that cell has its directory",
-                )?;
-            }
-            Ok(())
-        }
+        VolumeCommand::Move(wish) => data::relocate(wish, &client, output, console).await,
+        VolumeCommand::Export(export) => data::export(export, &client, console).await,
+        VolumeCommand::Import(import) => data::import(import, &client, output, console).await,
     }
 }
 
-fn show(volume: &VolumeEntry, output: Output, console: &mut Console) -> Result<(), Failure> {
+fn show(volume: &VolumeEntry, remark: &str, output: Output, console: &mut Console) -> Result<(), Failure> {
     match output {
         Output::Json => console.json(volume)?,
         Output::Table => {
             let cell = words::machine(&volume.cell, volume.cell_name.as_deref());
-            console.line(escape::line(&format!("volume {} is on {cell}", volume.name)))?;
+            console.line(escape::line(&format!("volume {} is on {cell}{remark}", volume.name)))?;
         }
     }
     Ok(())
@@ -97,7 +97,7 @@ fn list(volumes: &[VolumeEntry], output: Output, console: &mut Console) -> Resul
                 let cells = [
                     Cell::text(&volume.name),
                     Cell::text(&volume.cell),
-                    Cell::text(volume.state.name()).shaded(shade),
+                    Cell::text(volume.activity()).shaded(shade),
                     Cell::maybe(users(volume)),
                 ];
                 table.row_with(cells, has_names.then(|| [Cell::maybe(volume.cell_name.as_ref())]));
@@ -150,6 +150,9 @@ fn about(name: &str) -> impl Fn(CallError) -> Failure {
             Failure::new(Exit::NotFound, format!("there is no volume {name}"), "capstan volume ls")
         }
         Some("no_such_cell") => Failure::from(error).suggesting("capstan cell ls"),
+        Some("volume_in_use") => Failure::from(error).suggesting(
+            "capstan lrp scale NAME 0, or capstan compose stop; only an export can use --live instead",
+        ),
         Some(code) if code.starts_with("volume_") => Failure::from(error).suggesting("capstan volume ls"),
         _ => error.into(),
     }

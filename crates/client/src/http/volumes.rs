@@ -3,7 +3,7 @@
 use http::Method;
 
 use super::{Client, ReadOptions, error::CallError, segment};
-use crate::cluster::{VolumeEntry, VolumeList, VolumeLocation};
+use crate::cluster::{VolumeEntry, VolumeList, VolumeLocation, VolumeTransferStart, VolumeTransferStarted};
 
 const VOLUMES: &str = "/cluster/v1/volumes";
 
@@ -30,6 +30,15 @@ impl Client {
     pub async fn move_volume(&self, name: &str, cell: &str) -> Result<VolumeEntry, CallError> {
         let call = self.keyed(Method::POST, path(name, "/move")?);
         self.call(&call.with_json(&VolumeLocation { cell: cell.to_owned() })).await?.json()
+    }
+
+    /// Starts an export, an import or a move of a volume's data. The status is 409 while the volume is in use.
+    pub async fn start_volume_transfer(
+        &self,
+        name: &str,
+        start: &VolumeTransferStart,
+    ) -> Result<VolumeTransferStarted, CallError> {
+        self.call(&self.keyed(Method::POST, path(name, "/transfer")?).with_json(start)).await?.json()
     }
 
     /// Removes a volume with its data. It stays in the list until its cell has deleted the directory. The

@@ -9,7 +9,11 @@ use crate::{
     certificates::CertificateCommand,
     cluster::{members::MembersCommand, workers::WorkersCommand},
     machine::command::Command,
-    processes::{lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand},
+    processes::{
+        lrp::command::LrpCommand,
+        task::command::TaskCommand,
+        volumes::{VolumeCommand, transfer::TransferKind},
+    },
     requests::triggers::TriggerCommand,
 };
 
@@ -146,11 +150,19 @@ impl Operation {
                 TriggerCommand::Fire(_) | TriggerCommand::Pause { .. } | TriggerCommand::Resume { .. },
             ) => Self::Start,
             Command::Volume(VolumeCommand::Create { .. }) => Self::WriteLrps,
+            Command::Volume(VolumeCommand::BeginTransfer { kind, .. }) => match kind {
+                TransferKind::Export | TransferKind::LiveExport | TransferKind::Import => Self::WriteLrps,
+                TransferKind::Recover { .. } | TransferKind::Move { .. } => Self::WriteCluster,
+            },
             Command::Volume(VolumeCommand::Move { .. }) => Self::WriteCluster,
             Command::Volume(VolumeCommand::Remove { .. }) => Self::Administer,
             Command::FoundCluster { .. }
             | Command::Trigger(TriggerCommand::NoteDelivery { .. })
-            | Command::Volume(VolumeCommand::MarkUsed { .. } | VolumeCommand::Removed { .. })
+            | Command::Volume(
+                VolumeCommand::MarkUsed { .. }
+                | VolumeCommand::Removed { .. }
+                | VolumeCommand::AdvanceTransfer { .. },
+            )
             | Command::NodeJoined(_)
             | Command::FinishTry(_)
             | Command::StartRetry(_)

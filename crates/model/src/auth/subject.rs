@@ -11,7 +11,11 @@ use crate::{
         workers::WorkersCommand,
     },
     machine::command::Command,
-    processes::{lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand},
+    processes::{
+        lrp::command::LrpCommand,
+        task::command::TaskCommand,
+        volumes::{VolumeCommand, transfer::TransferKind},
+    },
     requests::{command::CreateWithTerms, spec_store::SpecsId, triggers::TriggerCommand},
     secrets::SecretsCommand,
 };
@@ -70,13 +74,23 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::Volume(VolumeCommand::Create { name, node }) => {
             format!("created volume {name} on {}", names.cell(*node))
         }
+        Command::Volume(VolumeCommand::BeginTransfer { name, kind, .. }) => match kind {
+            TransferKind::Export | TransferKind::LiveExport => format!("began to export volume {name}"),
+            TransferKind::Import => format!("began to import volume {name}"),
+            TransferKind::Recover { to } => format!("began to import volume {name} on {}", names.cell(*to)),
+            TransferKind::Move { to } => format!("began to move volume {name} to {}", names.cell(*to)),
+        },
         Command::Volume(VolumeCommand::Move { name, to }) => {
             format!("moved volume {name} to {}", names.cell(*to))
         }
         Command::Volume(VolumeCommand::Remove { name }) => format!("removed volume {name}"),
         Command::FoundCluster { .. }
         | Command::Trigger(TriggerCommand::NoteDelivery { .. })
-        | Command::Volume(VolumeCommand::MarkUsed { .. } | VolumeCommand::Removed { .. })
+        | Command::Volume(
+            VolumeCommand::MarkUsed { .. }
+            | VolumeCommand::Removed { .. }
+            | VolumeCommand::AdvanceTransfer { .. },
+        )
         | Command::StartChild(_)
         | Command::Trigger(TriggerCommand::Declare { .. })
         | Command::NodeJoined(_)

@@ -445,6 +445,9 @@ impl Command {
             Self::Members(_) if mutant!("new-command-ungated") => versions::FIRST,
             Self::Members(command) => command.since(),
             Self::Blobs(_) => versions::V5,
+            Self::Volume(VolumeCommand::BeginTransfer { .. } | VolumeCommand::AdvanceTransfer { .. }) => {
+                versions::V5
+            }
             Self::Release => versions::MEMBERS,
             Self::Certificates(_) => versions::V5,
             Self::Trigger(command) => command.since(),

@@ -15,7 +15,7 @@ use crate::{
             guid::{Guid, ProcessGuid},
             tag::ModificationTag,
         },
-        volumes::VolumeName,
+        volumes::{VolumeName, transfer::TransferRefusal},
     },
     requests::spec_store::SpecsId,
     secrets::SecretName,
@@ -342,6 +342,8 @@ pub enum Rejection {
     SystemLrpScaled { guid: ProcessGuid },
     #[error("an update cannot add or remove everywhere: remove LRP {guid} first, or choose another name")]
     LrpKindChanged { guid: ProcessGuid },
+    #[error("volume {name} {refusal}")]
+    VolumeTransfer { name: VolumeName, refusal: TransferRefusal },
     #[error("LRP {guid}: {reason}")]
     InvalidRoute { guid: ProcessGuid, reason: String },
     #[error(transparent)]

@@ -12,7 +12,10 @@ use capstan_model::{
             network,
             sandbox::{Mount, Sandbox, Source},
         },
-        volumes::{self, Users, VolumeCommand},
+        volumes::{
+            self, Users, VolumeCommand,
+            transfer::{TransferKind, TransferProgress},
+        },
     },
 };
 
@@ -35,9 +38,26 @@ impl Runner {
     /// `number` is a node, or the revision in a report. That is the present one by default.
     pub(super) fn volume(&mut self, verb: &str, name: &str, number: Option<u64>) -> Transcript {
         let present = self.replica.state.volumes.get(name).map(|volume| volume.revision);
+        let transfer = self.replica.state.volumes.get(name).and_then(|volume| volume.transfer);
         let (name, node) = (name.parse()?, NodeId(number.unwrap_or_default()));
         let revision = number.or(present).unwrap_or_default();
+        let begin = |name, kind| VolumeCommand::BeginTransfer { name, kind, ticket: 7, is_for_host: false };
+        let advance = |name, progress| VolumeCommand::AdvanceTransfer {
+            name,
+            revision: transfer.map_or(0, |it| it.revision),
+            node,
+            progress,
+        };
         let command = match verb {
+            "export" => begin(name, TransferKind::Export),
+            "live" => begin(name, TransferKind::LiveExport),
+            "import" => begin(name, TransferKind::Import),
+            "recover" => begin(name, TransferKind::Recover { to: node }),
+            "copy" => begin(name, TransferKind::Move { to: node }),
+            "closed" => advance(name, TransferProgress::Closed),
+            "received" => advance(name, TransferProgress::Received),
+            "installed" => advance(name, TransferProgress::Installed),
+            "discarded" => advance(name, TransferProgress::Discarded),
             "create" => VolumeCommand::Create { name, node },
             "used" => VolumeCommand::MarkUsed { name, revision },
             "rm" => VolumeCommand::Remove { name },
@@ -61,7 +81,10 @@ impl Runner {
         for (name, volume) in state.volumes.iter() {
             let Users { lrps, tasks, .. } = volumes::users(state, name);
             let users: Vec<&str> = lrps.iter().chain(&tasks).map(Guid::as_str).collect();
-            let volume = format!("{volume:?}").replace(", is_attached: false", "");
+            let volume = format!("{volume:?}")
+                .replace(", is_attached: false", "")
+                .replace(", is_imported: false", "")
+                .replace(", transfer: None", "");
             writeln!(text, "{name}: {volume}, users {users:?}").unwrap();
         }
         if text.is_empty() { "none\n".to_owned() } else { text }

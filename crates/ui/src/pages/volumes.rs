@@ -36,7 +36,7 @@ pub fn page(shown: &Named<VolumeEntry>) -> Page {
                 @if let Some(node) = node { a href={ "/ui/nodes/" (encoded(node)) } { (cell) } }
                 @else { (cell) }
             }
-            td { (state(volume.state)) }
+            td { @if volume.transfer.is_some() { (volume.activity()) } @else { (state(volume.state)) } }
             td { (users(volume)) }
         };
         (volume.name.clone(), cells)

@@ -91,7 +91,10 @@ pub use updates::{
 };
 pub use usage::{UsageHistory, UsageSample};
 pub use variables::{VariableEntry, VariableList, VariablePut};
-pub use volumes::{VolumeEntry, VolumeList, VolumeLocation, VolumeState};
+pub use volumes::{
+    VolumeEntry, VolumeList, VolumeLocation, VolumeState, VolumeTransferKind, VolumeTransferStart,
+    VolumeTransferStarted,
+};
 
 pub use crate::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names};
 

@@ -30,6 +30,19 @@ pub struct VolumeEntry {
     /// The ids of the requests with a running step or a workspace that mounts it, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<String>,
+    /// The revision of the transfer that runs now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<u64>,
+    /// The revision of the transfer that has brought the data to this cell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported: Option<u64>,
+}
+
+impl VolumeEntry {
+    /// The state in lists.
+    pub fn activity(&self) -> &'static str {
+        if self.transfer.is_some() { "copying" } else { self.state.name() }
+    }
 }
 
 /// The state of a volume.
@@ -70,4 +83,59 @@ impl VolumeState {
 pub struct VolumeLocation {
     /// The id of a cell, such as `cell-2`.
     pub cell: String,
+}
+
+/// The body of `POST /cluster/v1/volumes/{name}/transfer`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+#[serde(deny_unknown_fields)]
+pub struct VolumeTransferStart {
+    /// The direction of the data.
+    pub kind: VolumeTransferKind,
+    /// The new cell: for a move, and for the import of a lost volume.
+    pub cell: Option<String>,
+    /// A random number, which keeps other callers from the sessions.
+    pub ticket: u64,
+    /// Gives the files of an archive from another program to the user of host processes. That is the default if only
+    /// LRPs without an image mount the volume.
+    #[serde(default)]
+    pub for_host: bool,
+}
+
+impl VolumeTransferStart {
+    /// A body without further options.
+    pub fn new(kind: VolumeTransferKind, cell: Option<String>, ticket: u64) -> Self {
+        Self { kind, cell, ticket, for_host: false }
+    }
+}
+
+/// The direction of a transfer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeTransferKind {
+    /// From the volume to the caller.
+    Export,
+    /// The same, while work may use the volume.
+    LiveExport,
+    /// From the caller to the volume, whose data it replaces.
+    Import,
+    /// Through the caller to another cell.
+    Move,
+}
+
+/// The exec sessions of a transfer. Each responds with 404 until its cell has opened it. The end of either cancels the
+/// transfer, unless `imported` of the volume has its revision.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct VolumeTransferStarted {
+    /// Identifies the transfer.
+    pub revision: u64,
+    /// The session whose output is a tar archive.
+    pub sender: Option<String>,
+    /// The session whose input is a tar archive.
+    pub receiver: Option<String>,
 }

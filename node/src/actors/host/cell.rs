@@ -40,7 +40,8 @@ use crate::{
             counted::Counted,
             plan::{CellAction, Held, Unit, plan},
             report::{Reporter, Subject},
-            volumes::{self, Removals},
+            transfers,
+            volumes::{self, VolumeWork},
         },
         instance::{
             driver::OpenError,
@@ -64,8 +65,8 @@ pub(crate) enum CellMessage {
     Over(Unit),
     /// Nothing is left of a kept unit that the cluster had replaced.
     KeptOver,
-    /// An attempt to delete the directory of this volume has ended.
-    RemovalOver(VolumeName),
+    /// An attempt to delete or transfer the directory of this volume has ended.
+    VolumeWorkOver(VolumeName),
 }
 
 /// Has the instances and tasks of one incarnation of the node. They end with it, unless the guardian keeps
@@ -78,7 +79,9 @@ pub(crate) struct Cell {
     held: BTreeMap<Unit, Holding>,
     /// The number of kept units that are ending. Their volumes and ports are unknown.
     kept_ending: usize,
-    removals: Removals,
+    volume_work: VolumeWork,
+    /// Whether a transfer may have left data, also in an earlier incarnation.
+    needs_sweep: bool,
     /// The assignment of the last look.
     known: Arc<Assignment>,
     is_announcing: bool,
@@ -101,7 +104,8 @@ impl Cell {
             reporter: Reporter { link: Arc::clone(&tools.link), counted: Counted::new() },
             held: BTreeMap::new(),
             kept_ending: 0,
-            removals: Removals::default(),
+            volume_work: VolumeWork::default(),
+            needs_sweep: true,
             known: Arc::default(),
             is_announcing: false,
             has_timer: false,
@@ -138,7 +142,7 @@ impl Cell {
             }
         }
         if knows_all_units {
-            self.delete_volumes(ctx);
+            self.tend_volumes(ctx);
         }
         if (self.is_announcing || !knows_all_units) && !std::mem::replace(&mut self.has_timer, true) {
             ctx.run_later(LOOK_AGAIN, |cell, ctx| {
@@ -164,13 +168,32 @@ impl Cell {
         waits && !mutant!("started-before-old-ended")
     }
 
-    fn delete_volumes(&mut self, ctx: &Context<Self>) {
+    fn tend_volumes(&mut self, ctx: &Context<Self>) {
         let bound = || self.held.values().filter_map(|holding| holding.bindings.as_deref());
         let is_in_use = |name: &VolumeName| bound().any(|bindings| bindings.volumes.contains(name));
-        for (name, revision) in self.removals.begin(&self.known, is_in_use) {
+        for (name, volume) in self.volume_work.begin(&self.known, self.link.incarnation().node, is_in_use) {
             let (drivers, reporter) = (Arc::clone(&self.cell.drivers), self.reporter.clone());
-            let over = CellMessage::RemovalOver(name.clone());
-            self.spawn(async move { volumes::delete(name, revision, &*drivers, &reporter).await }, over, ctx);
+            let over = CellMessage::VolumeWorkOver(name.clone());
+            if volume.is_removing {
+                self.spawn(
+                    async move { volumes::delete(name, volume.revision, &*drivers, &reporter).await },
+                    over,
+                    ctx,
+                );
+            } else if let Some(local) = self.cell.transfers.clone() {
+                self.spawn(
+                    async move { transfers::advance(name, volume, &*local, &*drivers, &reporter).await },
+                    over,
+                    ctx,
+                );
+            }
+        }
+        if self.known.standing.is_cell
+            && std::mem::take(&mut self.needs_sweep)
+            && let Some(local) = self.cell.transfers.clone()
+        {
+            let link = Arc::clone(&self.link);
+            runtime::spawn(async move { transfers::sweep(&*local, &*link).await });
         }
     }
 
@@ -367,7 +390,8 @@ impl Cell {
 
     fn own_volume(&self, given: &AssignedInstance) -> Option<&VolumeName> {
         given.bindings.as_ref().filter(|bindings| bindings.has_own_volume)?;
-        let (name, volume) = own_volume::in_use(self.known.volumes.iter(), &given.key)?;
+        let own = self.known.volumes.iter().filter(|(_, volume)| volume.node == self.link.incarnation().node);
+        let (name, volume) = own_volume::in_use(own, &given.key)?;
         (volume.is_attached || given.wish != DesiredState::Run).then_some(name)
     }
 
@@ -433,7 +457,10 @@ impl Handler<CellMessage> for Cell {
                 self.held.remove(&unit);
             }
             CellMessage::KeptOver => self.kept_ending -= 1,
-            CellMessage::RemovalOver(name) => self.removals.finish(&name),
+            CellMessage::VolumeWorkOver(name) => {
+                self.volume_work.finish(&name);
+                self.needs_sweep = true;
+            }
         }
         self.reconcile(ctx);
     }

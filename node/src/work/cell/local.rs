@@ -160,6 +160,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         rootfs: RootfsProviders { preloaded, schemes },
         isolation: Isolation { own_network: config.netns, unlimited },
         drivers: Arc::new(drivers),
+        transfers: None,
         checks: check_permits(),
         shutdown: Default::default(),
     })

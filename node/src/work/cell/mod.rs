@@ -2,7 +2,7 @@
 //!
 //! * `plan` lists the steps for the actor of the cell.
 //! * `report` reports the events to the cluster, and `counted` has the metrics.
-//! * `volumes` decides when the directories of volumes are created and deleted.
+//! * `volumes` decides when the directories of volumes are created and deleted; [`transfers`] copies them.
 //! * [`Shutdown`] stops all instances and tasks before the node ends.
 //! * [`local`] makes instances and tasks processes of this machine; `contents` translates their definitions.
 //! * [`capacity`] reads the size of the machine; `group_limit` reads the memory limits of control groups.
@@ -15,6 +15,7 @@ pub mod local;
 pub(crate) mod plan;
 pub(crate) mod report;
 mod shutdown;
+pub mod transfers;
 pub(crate) mod volumes;
 
 use std::{io, ops::Range, sync::Arc, time::Duration};
@@ -52,6 +53,8 @@ pub struct CellTools {
     pub rootfs: RootfsProviders,
     pub isolation: Isolation,
     pub drivers: Arc<dyn Drivers>,
+    /// `None` if the cell takes no part in the transfers of volumes.
+    pub transfers: Option<Arc<dyn transfers::Transfers>>,
     /// For health checks; see [`crate::work::instance::monitor::check_permits`].
     pub checks: Arc<Semaphore>,
     pub shutdown: Shutdown,

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
+    ids::NodeId,
     mutant,
     placement::assignment::{Assignment, Report},
     processes::{
@@ -20,8 +21,8 @@ use tokio::time::sleep;
 use super::{Drivers, plan::Unit, report::Reporter};
 use crate::work::instance::driver::DriverError;
 
-/// The wait after a directory could not be deleted.
-const DELETE_AGAIN: Duration = Duration::from_secs(10);
+/// The wait after a directory could not be deleted or renamed.
+pub(super) const TRY_AGAIN: Duration = Duration::from_secs(10);
 
 /// Whether a unit has to wait for the end of another one on its cell.
 pub(crate) fn collides(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool {
@@ -46,8 +47,13 @@ pub(crate) async fn provide(
     let cell =
         || words::machine(cell_id(reporter.link.incarnation().node), Some(&reporter.link.assignment().name));
     let record = || {
-        let volume =
-            reporter.link.assignment().volumes.get(name).copied().filter(|volume| !volume.is_removing);
+        let volume = reporter
+            .link
+            .assignment()
+            .volumes
+            .get(name)
+            .copied()
+            .filter(|volume| !volume.is_removing && volume.node == reporter.link.incarnation().node);
         volume.ok_or_else(|| DriverError::VolumeElsewhere(name.clone(), cell()))
     };
     let failed = |error| DriverError::Volume(name.clone(), Box::new(error));
@@ -64,26 +70,32 @@ pub(crate) async fn provide(
     Err(DriverError::VolumeMissing(name.clone(), cell()))
 }
 
-/// The volumes whose directories this cell has to delete.
+/// The volumes whose directories this cell has to delete or to transfer.
 #[derive(Debug, Default)]
-pub(crate) struct Removals {
+pub(crate) struct VolumeWork {
     running: BTreeSet<VolumeName>,
 }
 
-impl Removals {
-    /// Returns the removals to [`delete`] now. Call [`Self::finish`] after each.
+impl VolumeWork {
+    /// Returns the volumes whose work starts now. Call [`Self::finish`] after each.
     pub(crate) fn begin(
         &mut self,
         assignment: &Assignment,
+        me: NodeId,
         is_in_use: impl Fn(&VolumeName) -> bool,
-    ) -> Vec<(VolumeName, u64)> {
+    ) -> Vec<(VolumeName, Volume)> {
         // After a crash, the state may be from before a volume was removed and created again.
         if !assignment.standing.is_cell {
             return Vec::new();
         }
-        let due = assignment.volumes.iter().filter(|(name, volume)| volume.is_removing && !is_in_use(name));
+        let due = assignment.volumes.iter().filter(|(name, volume)| match volume.transfer {
+            Some(transfer) => {
+                transfer.actors().any(|node| node == me) && !(volume.is_held() && is_in_use(name))
+            }
+            None => volume.is_removing && !is_in_use(name),
+        });
         let new = due.filter(|(name, _)| self.running.insert((*name).clone()));
-        new.map(|(name, volume)| (name.clone(), volume.revision)).collect()
+        new.map(|(name, volume)| (name.clone(), *volume)).collect()
     }
 
     pub(crate) fn finish(&mut self, name: &VolumeName) {
@@ -95,7 +107,7 @@ impl Removals {
 pub(crate) async fn delete(name: VolumeName, revision: u64, drivers: &dyn Drivers, reporter: &Reporter) {
     if let Err(reason) = drivers.delete_volume(name.as_str()).await {
         tracing::warn!(volume = %name, %reason, "cannot delete the directory of a removed volume");
-        return sleep(DELETE_AGAIN).await;
+        return sleep(TRY_AGAIN).await;
     }
     tracing::info!(volume = %name, "deleted the directory of a removed volume");
     reporter.commit(Report::VolumeRemoved { name, revision }, || true).await;
@@ -104,7 +116,7 @@ pub(crate) async fn delete(name: VolumeName, revision: u64, drivers: &dyn Driver
 #[cfg(test)]
 mod tests {
     use capstan_model::{
-        ids::{Incarnation, NodeId},
+        ids::Incarnation,
         processes::lrp::actual::{ActualKey, InstanceKey},
     };
 

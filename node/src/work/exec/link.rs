@@ -14,14 +14,13 @@ use std::{
         unix::{fs::PermissionsExt, net},
     },
     path::{Path, PathBuf},
-    sync::Arc,
     time::Duration,
 };
 
 use capstan_guardian::protocol::instance::InstanceId;
 use capstan_os::{path_of, socket_files};
 use capstan_types::cluster::{ExecEnd, ExecStart, TerminalSize};
-use futures::FutureExt;
+use futures::future::{BoxFuture, FutureExt};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -31,10 +30,7 @@ use tokio::{
 };
 
 use super::streams::Streams;
-use crate::work::{
-    cell::Drivers,
-    instance::driver::{DriverError, ExecProcess, ProcessEnd},
-};
+use crate::work::instance::driver::{DriverError, ExecProcess, ProcessEnd};
 
 /// The longest wait for the token of a process that has connected.
 const TOKEN_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -67,9 +63,9 @@ pub(super) enum SessionError {
     Driver(#[from] DriverError),
 }
 
-/// Starts the command of a session.
-pub(super) async fn start(
-    drivers: Arc<dyn Drivers>,
+/// Starts the command of a session. `spawn` starts its helper, and returns the end of that.
+pub(super) async fn start<F: Future<Output = Result<BoxFuture<'static, ProcessEnd>, DriverError>>>(
+    spawn: impl FnOnce(ExecProcess) -> F,
     directory: PathBuf,
     instance: u128,
     start: ExecStart,
@@ -88,7 +84,7 @@ pub(super) async fn start(
         terminal: terminal.is_some(),
         invitation: json,
     };
-    let mut helper_end = drivers.exec(instance, process).await?.end;
+    let mut helper_end = spawn(process).await?;
     let (mut helper, descriptors) = tokio::select! {
         accepted = listening.accept(invitation.token) => accepted?,
         end = &mut helper_end => return Err(DriverError::Process(reason(end)).into()),

@@ -9,5 +9,6 @@ pub mod helper;
 mod link;
 mod sessions;
 mod streams;
+pub(crate) mod transfers;
 
-pub use self::sessions::Sessions;
+pub use self::sessions::{SessionTable, Sessions};

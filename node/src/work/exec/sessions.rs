@@ -32,21 +32,28 @@ pub struct Sessions {
     drivers: Option<Arc<dyn Drivers>>,
     /// For the sockets of helpers. Work must be able to enter it.
     directory: PathBuf,
-    open: Arc<Mutex<BTreeMap<u128, Arc<Session>>>>,
+    table: SessionTable,
+    /// Held while a session is counted and added.
+    creating: Arc<Mutex<()>>,
 }
 
+/// The open sessions by number, also those of the transfers of volumes. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct SessionTable(Arc<Mutex<BTreeMap<u128, Arc<Session>>>>);
+
 /// Dropping it ends the command.
-struct Session {
-    owner: Author,
+pub(super) struct Session {
+    /// `None` if its number is the secret of its client.
+    owner: Option<Author>,
     /// Starts the command when it is first awaited. The error is for the caller.
-    streams: Shared<BoxFuture<'static, Result<Arc<Streams>, ExecEnd>>>,
+    pub(super) streams: Shared<BoxFuture<'static, Result<Arc<Streams>, ExecEnd>>>,
     called: Notify,
-    closed: CancellationToken,
+    pub(super) closed: CancellationToken,
 }
 
 impl Sessions {
-    pub fn new(drivers: Option<Arc<dyn Drivers>>, directory: PathBuf) -> Self {
-        Self { drivers, directory, open: Arc::default() }
+    pub fn new(drivers: Option<Arc<dyn Drivers>>, directory: PathBuf, table: SessionTable) -> Self {
+        Self { drivers, directory, table, creating: Arc::default() }
     }
 
     /// Returns the number of a new session.
@@ -55,17 +62,18 @@ impl Sessions {
     /// The node is no cell, or has too many sessions.
     pub fn create(&self, owner: Author, instance: u128, start: ExecStart) -> Result<u128, ExecError> {
         let drivers = self.drivers.clone().ok_or_else(|| ExecError::NotRunning("this LRP".to_owned()))?;
-        let mut open = self.open();
-        if open.len() >= SESSIONS_MAX as usize {
+        let _turn = self.creating.lock().expect("no holder panics");
+        if self.table.open().len() >= SESSIONS_MAX as usize {
             return Err(ExecError::TooMany { count_max: SESSIONS_MAX });
         }
-        let streams = link::start(drivers, self.directory.clone(), instance, start);
-        let failed = |error: link::SessionError| ExecEnd::Failure(error.to_string());
-        let streams = streams.map(move |started| started.map(Arc::new).map_err(failed)).boxed().shared();
-        let session = Session { owner, streams, called: Notify::new(), closed: CancellationToken::new() };
-        let (number, session) = (rand::random(), Arc::new(session));
-        open.insert(number, Arc::clone(&session));
-        tokio::spawn(self.clone().close_when_idle(number, session));
+        let spawn =
+            move |process| drivers.exec(instance, process).map(|started| started.map(|running| running.end));
+        let number = rand::random();
+        self.table.insert(
+            number,
+            Some(owner),
+            link::start(spawn, self.directory.clone(), instance, start).boxed(),
+        );
         Ok(number)
     }
 
@@ -75,7 +83,7 @@ impl Sessions {
         let (session, deadline) = (self.find(&key)?, Instant::now() + EXEC_WAIT_MAX);
         let refused = ExecAccepted { offset: 0, closed: true };
         if input.close {
-            self.close(key.number);
+            self.table.close(key.number);
             return Ok(ExecAccepted { offset: input.offset, ..refused });
         }
         let written = async {
@@ -104,8 +112,29 @@ impl Sessions {
     }
 
     fn find(&self, key: &SessionKey) -> Result<Arc<Session>, ExecError> {
-        let session = self.open().get(&key.number).filter(|session| session.owner == key.caller).cloned();
+        let session = self.table.open().get(&key.number).cloned();
+        let session =
+            session.filter(|session| session.owner.as_ref().is_none_or(|owner| *owner == key.caller));
         session.inspect(|session| session.called.notify_one()).ok_or(ExecError::NoSession)
+    }
+}
+
+impl SessionTable {
+    pub(super) fn insert(
+        &self,
+        number: u128,
+        owner: Option<Author>,
+        streams: BoxFuture<'static, Result<Streams, link::SessionError>>,
+    ) -> Arc<Session> {
+        let failed = |error: link::SessionError| ExecEnd::Failure(error.to_string());
+        let streams = streams.map(move |started| started.map(Arc::new).map_err(failed)).boxed().shared();
+        let session =
+            Arc::new(Session { owner, streams, called: Notify::new(), closed: CancellationToken::new() });
+        if let Some(earlier) = self.open().insert(number, Arc::clone(&session)) {
+            earlier.closed.cancel();
+        }
+        tokio::spawn(self.clone().close_when_idle(number, Arc::clone(&session)));
+        session
     }
 
     async fn close_when_idle(self, number: u128, session: Arc<Session>) {
@@ -122,7 +151,7 @@ impl Sessions {
     }
 
     fn open(&self) -> MutexGuard<'_, BTreeMap<u128, Arc<Session>>> {
-        self.open.lock().expect("no holder panics")
+        self.0.lock().expect("no holder panics")
     }
 }
 
@@ -184,7 +213,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sessions_are_bounded_belong_to_their_owners_and_end_when_idle() {
         let directory = tempfile::tempdir().unwrap();
-        let sessions = Sessions::new(Some(Arc::new(Empty)), directory.path().to_owned());
+        let sessions =
+            Sessions::new(Some(Arc::new(Empty)), directory.path().to_owned(), SessionTable::default());
         let ann = Author { name: "ann".into(), credential: Credential::Receptor, acl: None };
         let create = || sessions.create(ann.clone(), 1, ExecStart::default());
         let key = |number| SessionKey { number, caller: ann.clone() };
@@ -203,7 +233,7 @@ mod tests {
             let end = sessions.clone().read(key(numbers[1]), 0).await.unwrap().end;
             assert!(matches!(end, Some(ExecEnd::Failure(_))), "{end:?}");
         }
-        assert_eq!(sessions.open().keys().collect::<Vec<_>>(), [&numbers[1]]);
+        assert_eq!(sessions.table.open().keys().collect::<Vec<_>>(), [&numbers[1]]);
         assert_eq!(directory.path().read_dir().unwrap().count(), 0, "no socket is left");
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Streams {
     terminal: Option<OwnedFd>,
     input: sync::Mutex<Input>,
     output: Mutex<Output>,
-    end: Shared<BoxFuture<'static, ExecEnd>>,
+    pub(super) end: Shared<BoxFuture<'static, ExecEnd>>,
 }
 
 struct Input {

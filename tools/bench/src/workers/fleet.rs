@@ -129,6 +129,7 @@ impl Fleet {
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: Vec::new() },
             isolation: Isolation::default(),
             drivers: Arc::clone(&processes) as _,
+            transfers: None,
             checks: check_permits(),
             shutdown: Shutdown::default(),
         };

@@ -56,6 +56,8 @@ fn with_volume(cell: &str, state: VolumeState) -> Survey {
         lrps: vec![],
         tasks: vec![],
         requests: vec![],
+        transfer: None,
+        imported: None,
     };
     Survey { volumes: vec![volume], ..cluster() }
 }

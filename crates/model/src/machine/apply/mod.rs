@@ -166,6 +166,7 @@ fn of_lrps(events: Vec<lrp::event::LrpEvent>) -> Vec<Event> {
 fn consequences(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
     let mut events = for_requests(state, at, event);
     events.extend(of_lrps(lrp::follow(state, event)));
+    events.extend(volumes::transfer::follow(state, event).into_iter().map(Event::Volume));
     events.extend(volumes::instance::follow(state, event).into_iter().map(Event::Volume));
     events
 }

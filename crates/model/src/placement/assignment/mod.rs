@@ -68,6 +68,7 @@ pub struct Assignment {
     pub tries: OrdMap<(RequestId, JobId), Arc<AssignedTry>>,
     /// The requests whose workspaces the machine has to keep.
     pub workspaces: BTreeSet<RequestId>,
+    /// Also those of other nodes, during a transfer.
     pub volumes: OrdMap<VolumeName, Volume>,
     /// The networks that the work of a worker joins, also without members. Empty for a server, which reads all from State.
     pub networks: Networks,
@@ -145,7 +146,7 @@ impl Assignment {
         });
         set_all(&mut self.tries, tries);
         self.workspaces = state.workspaces_of(me).collect();
-        let volumes = state.volumes.on_node(me.node);
+        let volumes = state.volumes.assigned_to(me.node);
         set_all(&mut self.volumes, volumes.map(|(name, volume)| (name.clone(), *volume)));
         if state.is_worker(me.node) {
             self.refresh_networks(state, me.node);

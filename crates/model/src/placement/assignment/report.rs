@@ -22,7 +22,7 @@ use crate::{
             isolation::Isolation,
         },
         task::{Outcome, command::TaskCommand},
-        volumes::{VolumeCommand, VolumeName},
+        volumes::{VolumeCommand, VolumeName, transfer::TransferProgress},
     },
     requests::{
         command::{FinishTry, TryId, TryReport},
@@ -116,6 +116,11 @@ pub enum Report {
     Guardian(Option<GuardianId>),
     /// The node restarts, and its guardian keeps the steps and workspaces.
     Restarting,
+    VolumeTransfer {
+        name: VolumeName,
+        revision: u64,
+        progress: TransferProgress,
+    },
 }
 
 /// A report that must not enter the log. An honest machine may send one too: the repeat of a
@@ -223,6 +228,10 @@ impl Report {
             }
             Self::VolumeRemoved { name, revision } => {
                 Command::Volume(VolumeCommand::Removed { name: volume(&name)?, revision })
+            }
+            Self::VolumeTransfer { .. } if !state.allows(versions::V5) => return Err(ForeignReport::NotOwn),
+            Self::VolumeTransfer { name, revision, progress } => {
+                Command::Volume(VolumeCommand::AdvanceTransfer { name, revision, node: from.node, progress })
             }
             Self::Guardian(guardian) => {
                 Command::Adoption(AdoptionCommand::Adopt { incarnation: from, guardian })

@@ -86,7 +86,9 @@ impl Auction {
         if std::mem::replace(&mut self.is_braked, is_braked) != is_braked {
             changed.extend(self.cells.keys());
         }
-        let mut openings = Openings::default();
+        // A volume that has moved, or is no longer held, lets its work start.
+        let has_freed_room = !state.volumes.is_unchanged(&before.volumes);
+        let mut openings = Openings { has_freed_room, ..Openings::default() };
         for node in changed {
             let old = self.cells.remove(&node).filter(|old| old.standing == Standing::Open);
             if let Some(old) = &old {

@@ -14,7 +14,7 @@ use crate::{
             publish::Publish, sandbox::Sandbox,
         },
         task::definition::TaskDefinition,
-        volumes,
+        volumes::{self, transfer::TransferRefusal},
     },
 };
 
@@ -54,7 +54,12 @@ fn needs_v5(rootfs: &str, sandbox: &Sandbox) -> bool {
 impl Constraints {
     pub fn of(state: &State, bindings: Option<&Bindings>) -> Self {
         let Some(bindings) = bindings else { return Self::default() };
-        let pin = match volumes::pin(&state.volumes, bindings) {
+        let held = bindings.volumes.iter().find(|name| state.volumes.is_held(name));
+        let pin = held.map_or_else(
+            || volumes::pin(&state.volumes, bindings),
+            |name| Err(TransferRefusal::Busy.of(name)),
+        );
+        let pin = match pin {
             Ok(node) => node.map_or(Pin::Anywhere, Pin::To),
             Err(rejection) => Pin::Nowhere(rejection.message(&state.names_to_store()).into()),
         };
@@ -94,6 +99,11 @@ impl Constraints {
             && constraints.still_allow(state, volume.node)
         {
             constraints.pin = Pin::To(volume.node);
+        }
+        if let Some((name, volume)) = volumes::instance::attached(&state.volumes, key)
+            && volume.is_held()
+        {
+            constraints.pin = Pin::Nowhere(TransferRefusal::Busy.of(name).to_string().into());
         }
         constraints.per_cell =
             definition.per_cell.filter(|_| !mutant!("per-cell-ignored")).map(|indexes_max| {

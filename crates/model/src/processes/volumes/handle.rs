@@ -2,7 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Users, VOLUMES_MAX, Volume, VolumeName, pin, placed_users, users};
+use super::{
+    Users, VOLUMES_MAX, Volume, VolumeName, pin, placed_users,
+    transfer::{self, TransferKind, TransferProgress, TransferRefusal},
+    users,
+};
 use crate::{
     ids::NodeId,
     machine::{rejection::Rejection, state::State, versions},
@@ -16,16 +20,43 @@ const NAMED: usize = 5;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeCommand {
     /// Changes nothing if the volume exists on this node.
-    Create { name: VolumeName, node: NodeId },
+    Create {
+        name: VolumeName,
+        node: NodeId,
+    },
     /// The cell has created the directory, durably. It starts the first user only after this has succeeded. A
     /// repeat changes nothing.
-    MarkUsed { name: VolumeName, revision: u64 },
+    MarkUsed {
+        name: VolumeName,
+        revision: u64,
+    },
     /// Asks the cell to delete the directory. If its node was removed, the record goes at once.
-    Remove { name: VolumeName },
+    Remove {
+        name: VolumeName,
+    },
     /// The cell has deleted the directory. A repeat changes nothing.
-    Removed { name: VolumeName, revision: u64 },
+    Removed {
+        name: VolumeName,
+        revision: u64,
+    },
     /// Changes only the record. Operators copy the directory.
-    Move { name: VolumeName, to: NodeId },
+    Move {
+        name: VolumeName,
+        to: NodeId,
+    },
+    BeginTransfer {
+        name: VolumeName,
+        kind: TransferKind,
+        ticket: u64,
+        is_for_host: bool,
+    },
+    /// The report of a cell about the transfer with this revision. A repeat changes nothing.
+    AdvanceTransfer {
+        name: VolumeName,
+        revision: u64,
+        node: NodeId,
+        progress: TransferProgress,
+    },
 }
 
 /// A volume was created, changed or removed (`None`).
@@ -38,7 +69,7 @@ pub struct VolumeEvent {
 impl VolumeCommand {
     /// Whether it is the report of a cell. Those have a natural key, and no caller may send them.
     pub fn is_report(&self) -> bool {
-        matches!(self, Self::MarkUsed { .. } | Self::Removed { .. })
+        matches!(self, Self::MarkUsed { .. } | Self::Removed { .. } | Self::AdvanceTransfer { .. })
     }
 
     pub fn name(&self) -> &VolumeName {
@@ -46,7 +77,9 @@ impl VolumeCommand {
         | Self::MarkUsed { name, .. }
         | Self::Remove { name }
         | Self::Removed { name, .. }
-        | Self::Move { name, .. }) = self;
+        | Self::Move { name, .. }
+        | Self::BeginTransfer { name, .. }
+        | Self::AdvanceTransfer { name, .. }) = self;
         name
     }
 }
@@ -64,6 +97,7 @@ pub(crate) fn handle(state: &State, command: &VolumeCommand) -> Result<Option<Vo
         }
         VolumeCommand::Remove { .. } => {
             let volume = before.ok_or_else(missing)?;
+            check_idle(name, &volume)?;
             if let Some(user) = first(&users(state, name)) {
                 return Err(Rejection::VolumeInUse { name: name.clone(), user });
             }
@@ -77,6 +111,12 @@ pub(crate) fn handle(state: &State, command: &VolumeCommand) -> Result<Option<Vo
             before.filter(|volume| !volume.is_removing || volume.revision != revision)
         }
         VolumeCommand::Move { to, .. } => Some(move_to(state, name, to)?),
+        VolumeCommand::BeginTransfer { kind, ticket, is_for_host, .. } => {
+            Some(transfer::begin(state, name, kind, ticket, is_for_host)?)
+        }
+        VolumeCommand::AdvanceTransfer { revision, node, progress, .. } => {
+            before.map(|volume| transfer::advance(state, volume, revision, node, progress))
+        }
     };
     Ok((now != before).then(|| VolumeEvent { name: name.clone(), now }))
 }
@@ -94,12 +134,12 @@ fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<Volume, Reje
         None => {}
     }
     check_cell(state, node)?;
-    Ok(Volume { node, revision: state.index(), was_used: false, is_removing: false, is_attached: false })
+    Ok(Volume::new(node, state.index()))
 }
 
-/// An unreachable cell may still run an instance that State has given up.
 fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejection> {
     let volume = *state.volumes.usable(name)?;
+    check_idle(name, &volume)?;
     if volume.node == to {
         return Ok(volume);
     }
@@ -108,6 +148,19 @@ fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejec
     if volume.is_attached && state.workers.get(to).is_some_and(|worker| worker.newest < versions::V5) {
         return Err(Rejection::NoSuchCell { node: to });
     }
+    check_unmounted(state, name, &volume)?;
+    sometimes!("a volume moves");
+    // A restore or a recovery removes the node, and may have lost the record of the first use.
+    let was_used = volume.was_used || state.is_gone(volume.node);
+    Ok(Volume { node: to, revision: state.index(), was_used, is_imported: false, ..volume })
+}
+
+pub(super) fn check_idle(name: &VolumeName, volume: &Volume) -> Result<(), Rejection> {
+    volume.transfer.map_or(Ok(()), |_| Err(TransferRefusal::Busy.of(name)))
+}
+
+/// An unreachable cell may still run an instance that State has given up.
+pub(super) fn check_unmounted(state: &State, name: &VolumeName, volume: &Volume) -> Result<(), Rejection> {
     let is_reachable = state.lrps.cell_on(volume.node).is_some_and(|cell| !cell.silent);
     if !is_reachable && !state.is_gone(volume.node) {
         return Err(Rejection::VolumeUnreachable { name: name.clone(), node: volume.node });
@@ -115,14 +168,11 @@ fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejec
     if let Some(user) = first(&placed_users(state, name)) {
         return Err(Rejection::VolumeMounted { name: name.clone(), user });
     }
-    sometimes!("a volume moves");
-    // A restore or a recovery removes the node, and may have lost the record of the first use.
-    let was_used = volume.was_used || state.is_gone(volume.node);
-    Ok(Volume { node: to, revision: state.index(), was_used, ..volume })
+    Ok(())
 }
 
 /// A node that is leaving would take a new volume with it.
-fn check_cell(state: &State, node: NodeId) -> Result<(), Rejection> {
+pub(super) fn check_cell(state: &State, node: NodeId) -> Result<(), Rejection> {
     let stays = state.lrps.cell_on(node).is_some() && !state.is_leaving(node);
     if stays { Ok(()) } else { Err(Rejection::NoSuchCell { node }) }
 }

@@ -90,7 +90,7 @@ fn attach(state: &State, key: &ActualKey, node: NodeId) -> Vec<VolumeEvent> {
     let Some(name) = names.find(|name: &VolumeName| volumes.get(name.as_str()).is_none()) else {
         return Vec::new();
     };
-    let now = Some(Volume { node, revision, was_used: false, is_removing: false, is_attached: true });
+    let now = Some(Volume { is_attached: true, ..Volume::new(node, revision) });
     old.map(detach).into_iter().chain([VolumeEvent { name, now }]).collect()
 }
 

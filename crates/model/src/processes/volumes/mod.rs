@@ -5,6 +5,7 @@
 
 mod handle;
 pub mod instance;
+pub mod transfer;
 
 use std::{borrow::Borrow, collections::BTreeSet, fmt, str::FromStr, sync::Arc};
 
@@ -53,6 +54,11 @@ pub struct Volume {
     /// Whether it is the present [volume of an index](instance).
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub is_attached: bool,
+    /// Whether the revision is that of the transfer which brought the data.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_imported: bool,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub transfer: Option<transfer::Transfer>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -73,6 +79,20 @@ pub struct Users {
     pub requests: BTreeSet<RequestId>,
 }
 
+impl Volume {
+    pub fn new(node: NodeId, revision: u64) -> Self {
+        Self {
+            node,
+            revision,
+            was_used: false,
+            is_removing: false,
+            is_attached: false,
+            is_imported: false,
+            transfer: None,
+        }
+    }
+}
+
 impl Volumes {
     pub fn get(&self, name: &str) -> Option<&Volume> {
         self.by_name.get(name)
@@ -85,6 +105,11 @@ impl Volumes {
 
     /// The volumes of a node, ordered by name.
     pub fn on_node(&self, node: NodeId) -> impl Iterator<Item = (&VolumeName, &Volume)> {
+        self.assigned_to(node).filter(move |(_, volume)| volume.node == node)
+    }
+
+    /// Also those in whose transfer the node has work.
+    pub fn assigned_to(&self, node: NodeId) -> impl Iterator<Item = (&VolumeName, &Volume)> {
         let from = self.by_node.range((node, VolumeName(Arc::default()))..);
         from.take_while(move |(on, _)| *on == node).filter_map(|(_, name)| self.by_name.get_key_value(name))
     }
@@ -93,7 +118,7 @@ impl Volumes {
     pub(crate) fn nodes_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
         let volumes =
             diff(&before.by_name, &self.by_name).flat_map(|(_, then, now)| then.into_iter().chain(now));
-        volumes.map(|volume| volume.node)
+        volumes.flat_map(Volume::nodes)
     }
 
     /// The volumes that would be lost with a node.
@@ -104,6 +129,10 @@ impl Volumes {
     /// Whether no volume has changed between two states. Compares only pointers.
     pub fn is_unchanged(&self, before: &Self) -> bool {
         self.by_name.ptr_eq(&before.by_name)
+    }
+
+    pub fn is_held(&self, name: &VolumeName) -> bool {
+        self.by_name.get(name).is_some_and(Volume::is_held)
     }
 
     /// A volume that work may mount.
@@ -123,12 +152,12 @@ impl Volumes {
     /// Returns the volume before.
     fn set(&mut self, name: &VolumeName, now: Option<Volume>) -> Option<Volume> {
         let before = self.by_name.remove(name);
-        if let Some(before) = before {
-            self.by_node.remove(&(before.node, name.clone()));
+        for node in before.iter().flat_map(Volume::nodes) {
+            self.by_node.remove(&(node, name.clone()));
         }
         if let Some(now) = now {
             self.by_name.insert(name.clone(), now);
-            self.by_node.insert((now.node, name.clone()));
+            self.by_node.extend(now.nodes().map(|node| (node, name.clone())));
         }
         before
     }
@@ -193,7 +222,7 @@ fn placed_users(state: &State, name: &VolumeName) -> Users {
     }
 }
 
-/// Returns the first instance or task that is on another cell than its pin or its volumes.
+/// Returns the first instance or task that is on another cell than its pin or its volumes, or mounts a held one.
 pub(crate) fn check(state: &State) -> Result<(), String> {
     let records =
         state.lrps.groups().flat_map(|(key, group)| group.records().map(move |(_, actual)| (key, actual)));
@@ -207,7 +236,9 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
             return Err(format!("{guid} is pinned to node {node}, and runs on {cell}"));
         }
     }
-    Ok(())
+    let mut held = state.volumes.iter().filter(|(_, volume)| volume.is_held());
+    let used = held.find(|(name, _)| placed_users(state, name) != Users::default());
+    used.map_or(Ok(()), |(name, _)| Err(format!("{name} is mounted during its transfer")))
 }
 
 impl VolumeName {

@@ -39,6 +39,9 @@ impl Demand {
         if let Some(name) = self.volumes.iter().find(is_elsewhere).filter(|_| !mutant!("step-ignores-pin")) {
             return Some(Obstacle::NoVolume(name));
         }
+        if let Some(name) = self.volumes.iter().find(|name| state.volumes.is_held(name)) {
+            return Some(Obstacle::HeldVolume(name));
+        }
         if self.has_grace
             && state.record(node).is_some_and(|record| record.guardian.is_none())
             && state.nodes.values().any(|server| server.guardian.is_some())

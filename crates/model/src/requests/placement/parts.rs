@@ -98,6 +98,7 @@ pub(super) enum Obstacle<'a> {
     NoCell,
     NoGuardianService,
     NoVolume(&'a VolumeName),
+    HeldVolume(&'a VolumeName),
     Unlimited(Limit),
     TooSmall { memory_mb: u32 },
 }
@@ -112,6 +113,7 @@ impl fmt::Display for Obstacle<'_> {
             Self::TooOld => f.write_str("runs a version of Capstan that lacks a key of the step"),
             Self::NoCell => f.write_str("is no cell, which limits and volumes need"),
             Self::NoGuardianService => f.write_str("has no guardian service, which 'grace' needs"),
+            Self::HeldVolume(name) => write!(f, "is copying the volume {name}"),
             Self::NoVolume(name) => write!(f, "lacks the volume {name}"),
             Self::Unlimited(limit) => write!(f, "cannot limit {limit} without a cgroup"),
             Self::TooSmall { memory_mb } => write!(f, "has only {memory_mb} MiB of memory"),

@@ -80,7 +80,7 @@ impl Folders {
     }
 
     /// Makes the directories that are missing.
-    pub(super) fn make(&self) -> io::Result<()> {
+    pub(crate) fn make(&self) -> io::Result<()> {
         for folder in [&self.instances, &self.outputs, &self.downloads] {
             make_unlisted(folder)?;
         }

@@ -5,6 +5,8 @@
 //! | `NAME` | the content of a volume |
 //! | `.locks/NAME/` | a file for each LRP, which its instance locks |
 //! | `.NAME.files` | the record of the `files` that were copied into the volume |
+//! | `.transfer-NUMBER.new`, `.old` | the data that a transfer brings, and that it has replaced |
+//! | `.NAME.before-NUMBER` | an unknown directory that was in the way of a transfer |
 //!
 //! All of them belong to the work user. The node may be unable to read them, so it runs shell commands.
 
@@ -81,6 +83,22 @@ impl Volumes {
             r#"chmod {mode} . && mkdir -p -m 700 "$1" && {{ [ ! -r "$1" ] || sync "$1"; }} && sync ."#
         );
         self.shell(&self.user, &script, &[self.path(name)], COMMAND_MAX).await.map(drop)
+    }
+
+    /// Renames a volume to `old`, and `new` to the volume, durably. A repeat continues after any interruption.
+    pub(crate) async fn replace(&self, name: &str, new: &str, old: &str) -> Result<(), DriverError> {
+        const SCRIPT: &str = r#"set -e; exec 9<.; flock 9
+            if [ -d "$2" ]; then
+                [ ! -e "$1" ] || mv -T "$1" "$3"
+                [ ! -e "$5" ] || mv -fT "$5" "$4"
+                mv -T "$2" "$1"
+            fi
+            sync ."#;
+        let [volume, new, old] = [name, new, old].map(|name| self.path(name));
+        let records = [record_of(&volume), record_of(&new)];
+        self.shell(&self.user, SCRIPT, &[&[volume, new, old][..], &records].concat(), COMMAND_MAX)
+            .await
+            .map(drop)
     }
 
     /// Deletes a volume, which may be missing.

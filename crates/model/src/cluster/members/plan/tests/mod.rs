@@ -143,6 +143,8 @@ impl World {
             was_used: true,
             is_removing: false,
             is_attached: false,
+            is_imported: false,
+            transfer: None,
         };
         let event = VolumeEvent { name: "data".parse().unwrap(), now: Some(volume) };
         self.state.volumes.evolve(&event, &mut RowSink::new(1));

@@ -1,0 +1,172 @@
+//! `capstan volume export`, `import` and `move`.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    os::fd::AsFd,
+    path::{Path, PathBuf},
+};
+
+use capstan_client::{
+    Client,
+    cluster::{VolumeEntry, VolumeState, VolumeTransferKind, VolumeTransferStart},
+};
+use capstan_os::Draft;
+
+use super::{
+    about, show,
+    transfer::{self, LocalEnd},
+};
+use crate::{
+    confirm::{self, Consent},
+    console::Console,
+    failure::{Exit, Failure},
+    options::Output,
+    text::escape,
+};
+
+/// A tar archive without entries.
+const EMPTY_ARCHIVE: &[u8] = &[0; 1024];
+
+#[derive(Debug, clap::Args)]
+pub struct Export {
+    /// Name of the volume
+    name: String,
+    /// File for the uncompressed archive; - is standard output
+    #[arg(default_value = "-")]
+    file: PathBuf,
+    /// Export a volume that is in use; such a copy of a database is no backup
+    #[arg(long)]
+    live: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Import {
+    /// Name of the volume
+    name: String,
+    /// Tar archive, plain or with gzip or zstd; - is standard input
+    #[arg(default_value = "-")]
+    file: PathBuf,
+    /// Machine for a volume that is lost, or does not exist yet
+    #[arg(long, value_name = "NODE")]
+    cell: Option<String>,
+    /// Give the files of an archive from another program to host processes, instead of containers
+    #[arg(long)]
+    for_host: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Move {
+    /// Names of the volumes
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Name or id of the machine
+    #[arg(long, value_name = "NODE")]
+    cell: String,
+    /// Copy the data, and then delete it on the old cell
+    #[arg(long)]
+    copy: bool,
+    /// Start the volume of a removed node without its data
+    #[arg(long, conflicts_with = "copy")]
+    empty: bool,
+}
+
+pub(super) async fn export(export: Export, client: &Client, console: &mut Console) -> Result<(), Failure> {
+    let Export { name, file: path, live } = export;
+    let mut draft = None;
+    let file = if is_standard(&path, console.terminal.out)? {
+        io::stdout().as_fd().try_clone_to_owned()?.into()
+    } else if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+        File::create(&path).map_err(at(&path))?
+    } else {
+        let new = Draft::create(path.with_added_extension("partial"), 0o600, b"").map_err(at(&path))?;
+        draft.insert(new).file.try_clone()?
+    };
+    let kind = if live { VolumeTransferKind::LiveExport } else { VolumeTransferKind::Export };
+    transfer::run(client, &name, &start(kind, None), LocalEnd::Output(file), console).await?;
+    draft.map_or(Ok(()), |draft| draft.commit(&path)).map_err(at(&path))
+}
+
+pub(super) async fn import(
+    import: Import,
+    client: &Client,
+    output: Output,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let Import { name, file: path, cell, for_host, consent } = import;
+    let input: Box<dyn Read + Send> = match is_standard(&path, console.terminal.input)? {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(&path).map_err(at(&path))?),
+    };
+    let volume = match (client.volume(&name).await, &cell) {
+        (Ok(volume), _) if volume.state == VolumeState::Lost => volume,
+        (_, Some(cell)) => client.create_volume(&name, cell).await.map_err(about(&name))?,
+        (Err(error), None) if error.code() == Some("no_such_volume") => {
+            return Err(about(&name)(error).suggesting("add --cell NODE to create it"));
+        }
+        (found, None) => found?,
+    };
+    if volume.state == VolumeState::Used {
+        confirm::ask(&escape::line(&format!("Replace all data of volume {name}?")), consent, console)?;
+    }
+    let mut start = start(VolumeTransferKind::Import, cell.filter(|_| volume.state == VolumeState::Lost));
+    start.for_host = for_host;
+    let volume = transfer::run(client, &name, &start, LocalEnd::Input(input), console).await?;
+    show(&volume, " with the imported data", output, console)
+}
+
+pub(super) async fn relocate(
+    wish: Move,
+    client: &Client,
+    output: Output,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let Move { names, cell, copy, empty } = wish;
+    let start = |kind| start(kind, Some(cell.clone()));
+    let is_there = |volume: &VolumeEntry| {
+        volume.state != VolumeState::Lost && (volume.cell == cell || volume.cell_name.as_ref() == Some(&cell))
+    };
+    for name in &names {
+        if !copy && !empty {
+            let moved = client.move_volume(name, &cell).await.map_err(about(name))?;
+            show(&moved, "", output, console)?;
+            if moved.state == VolumeState::Used {
+                console.note(
+                    "no data was copied; nothing starts with the volume unless that cell has its directory",
+                )?;
+            }
+            continue;
+        }
+        let volume = client.volume(name).await.map_err(about(name))?;
+        let (kind, local, result) = match copy {
+            true if is_there(&volume) => {
+                show(&volume, " already", output, console)?;
+                continue;
+            }
+            true => (VolumeTransferKind::Move, LocalEnd::None, " with its data"),
+            false => (VolumeTransferKind::Import, LocalEnd::Input(Box::new(EMPTY_ARCHIVE)), ", and empty"),
+        };
+        show(&transfer::run(client, name, &start(kind), local, console).await?, result, output, console)?;
+    }
+    Ok(())
+}
+
+fn start(kind: VolumeTransferKind, cell: Option<String>) -> VolumeTransferStart {
+    VolumeTransferStart::new(kind, cell, rand::random())
+}
+
+/// Whether the archive is a standard stream, which must be no terminal.
+fn is_standard(path: &Path, is_terminal: bool) -> Result<bool, Failure> {
+    match path.as_os_str() == "-" {
+        true if is_terminal => {
+            Err(Failure::new(Exit::Usage, "a terminal cannot carry an archive", "name a file, or use a pipe"))
+        }
+        is_standard => Ok(is_standard),
+    }
+}
+
+fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| Failure::new(Exit::Refused, format!("{}: {error}", path.display()), "check the path")
+}

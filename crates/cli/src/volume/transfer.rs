@@ -1,0 +1,281 @@
+//! Carries the archive of a volume between files and the sessions of cells.
+
+use std::{
+    convert::Infallible,
+    fs::File,
+    io::{self, Read, Write},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use capstan_client::{
+    CallError, Client,
+    cluster::{
+        EXEC_BYTES_MAX, EXEC_IDLE_MAX, ExecBytes, ExecEnd, ExecInput, VolumeEntry, VolumeTransferStart,
+        VolumeTransferStarted,
+    },
+    words,
+};
+use futures::future::join_all;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep, timeout},
+};
+
+use super::about;
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+};
+
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// The longest wait for the cells before and after the copy.
+const CELL_WAIT: Duration = Duration::from_secs(60);
+/// The cells also end their sessions by themselves.
+const CLOSE_WAIT: Duration = Duration::from_secs(3);
+
+type Pieces = mpsc::Receiver<io::Result<Vec<u8>>>;
+
+/// The end of a transfer on this machine.
+pub(super) enum LocalEnd {
+    None,
+    Input(Box<dyn Read + Send>),
+    Output(File),
+}
+
+struct Transfer<'a> {
+    client: &'a Client,
+    name: &'a str,
+    started: VolumeTransferStarted,
+}
+
+/// Returns the volume afterwards.
+pub(super) async fn run(
+    client: &Client,
+    name: &str,
+    start: &VolumeTransferStart,
+    local: LocalEnd,
+    console: &mut Console,
+) -> Result<VolumeEntry, Failure> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let started = client.start_volume_transfer(name, start).await.map_err(about(name))?;
+    let transfer = Transfer { client, name, started };
+    let mut may_be_stored = false;
+    let copied = tokio::select! {
+        copied = transfer.copy(local, &mut may_be_stored, console) => copied,
+        never = transfer.keep_alive() => match never {},
+        _ = interrupt.recv() => Err(failed("interrupted")),
+        _ = terminate.recv() => Err(failed("interrupted")),
+    };
+    if console.terminal.err {
+        write!(console.err, "\r\x1b[K")?;
+    }
+    transfer.send_to_all(&ExecInput { close: true, ..ExecInput::default() }).await;
+    // The next command must not find the volume held.
+    let wait = if may_be_stored || copied.is_ok() { CELL_WAIT } else { CLOSE_WAIT };
+    let after =
+        timeout(wait, transfer.until(|volume| !transfer.is_active(volume))).await.ok().and_then(Result::ok);
+    match (copied, after) {
+        (_, Some(volume)) if transfer.is_stored(&volume) => Ok(volume),
+        (Ok(volume), None) => {
+            console.note("a cell has yet to finish; capstan volume ls shows when it has")?;
+            Ok(volume)
+        }
+        (Ok(_), Some(volume)) => Ok(volume),
+        (Err(_), None) if may_be_stored => {
+            let text = format!(
+                "lost the cluster at the end: volume {name} has either all its old data, or all the new"
+            );
+            Err(Failure::new(Exit::Unknown, text, "run the command again"))
+        }
+        (Err(Failure::Message(mut message)), _) => {
+            message.text = format!("cannot copy volume {name}, which is unchanged: {}", message.text);
+            Err(Failure::Message(message))
+        }
+        (Err(failure), _) => Err(failure),
+    }
+}
+
+impl Transfer<'_> {
+    async fn copy(
+        &self,
+        local: LocalEnd,
+        may_be_stored: &mut bool,
+        console: &mut Console,
+    ) -> Result<VolumeEntry, Failure> {
+        timeout(CELL_WAIT, self.await_sessions()).await.map_err(|_| failed("a cell does not respond"))??;
+        let (sender, pieces) = mpsc::channel(2);
+        let mut output = None;
+        match local {
+            LocalEnd::None => {}
+            LocalEnd::Input(input) => read_in_background(input, sender.clone()),
+            LocalEnd::Output(file) => output = Some(Arc::new(file)),
+        }
+        // A failure ends the join at once, so `deliver` never takes it for the end of the archive.
+        let download = async move { self.follow(self.started.sender.as_deref(), Some(&sender)).await };
+        let deliver = self.deliver(pieces, output, may_be_stored, console);
+        tokio::try_join!(download, deliver, self.follow(self.started.receiver.as_deref(), None))?;
+        let is_export = self.started.receiver.is_none();
+        let decided = self.until(|volume| is_export || self.is_stored(volume) || !self.is_active(volume));
+        let volume = timeout(CELL_WAIT, decided).await.map_err(|_| failed("a cell does not respond"))??;
+        if self.is_stored(&volume) || self.is_active(&volume) { Ok(volume) } else { Err(failed(ENDED)) }
+    }
+
+    /// A cell opens its session when it learns of the transfer.
+    async fn await_sessions(&self) -> Result<(), Failure> {
+        for session in self.sessions() {
+            while self.client.write_exec(session, &ExecInput::default()).await.is_err() {
+                if !self.is_active(&self.client.volume(self.name).await?) {
+                    // The receiver may know why.
+                    self.follow(self.started.receiver.as_deref(), None).await?;
+                    return Err(failed(ENDED));
+                }
+                sleep(POLL_EVERY).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the output of a session on, until its command has succeeded.
+    async fn follow(
+        &self,
+        session: Option<&str>,
+        to: Option<&mpsc::Sender<io::Result<Vec<u8>>>>,
+    ) -> Result<(), Failure> {
+        let Some(session) = session else { return Ok(()) };
+        let (mut offset, mut errors) = (0, Vec::new());
+        loop {
+            let output = self.client.read_exec(session, offset).await.map_err(lost)?;
+            offset = output.offset;
+            errors.extend(output.stderr.0);
+            if let Some(to) = to {
+                // If the other end has failed, it has the reason.
+                let _ = to.send(Ok(output.stdout.0)).await;
+            }
+            match output.end {
+                None => {}
+                Some(ExecEnd::ExitCode(0)) => return Ok(()),
+                Some(ExecEnd::ExitCode(_)) if errors.is_empty() => {
+                    return Err(failed("its process on the cell was killed"));
+                }
+                Some(ExecEnd::ExitCode(_)) => return Err(failed(String::from_utf8_lossy(&errors).trim())),
+                Some(ExecEnd::Failure(reason)) => return Err(failed(&reason)),
+            }
+        }
+    }
+
+    async fn deliver(
+        &self,
+        mut pieces: Pieces,
+        output: Option<Arc<File>>,
+        may_be_stored: &mut bool,
+        console: &mut Console,
+    ) -> Result<(), Failure> {
+        let (mut offset, mut shown_at) = (0, Instant::now());
+        let (every, end) =
+            if console.terminal.err { (POLL_EVERY, "\x1b[K\r") } else { (Duration::from_secs(10), "\n") };
+        while let Some(piece) = pieces.recv().await {
+            let piece = piece.map_err(|error| failed(&format!("cannot read the archive: {error}")))?;
+            let bytes = piece.len() as u64;
+            match &output {
+                Some(file) => write_in_background(Arc::clone(file), piece).await?,
+                None => {
+                    self.upload(ExecInput { offset, data: ExecBytes(piece), ..ExecInput::default() }).await?
+                }
+            }
+            offset += bytes;
+            if shown_at.elapsed() >= every {
+                shown_at = Instant::now();
+                write!(console.err, "{}: copied {}{end}", self.name, words::size(offset))?;
+                console.err.flush()?;
+            }
+        }
+        *may_be_stored = output.is_none();
+        self.upload(ExecInput { offset, eof: true, ..ExecInput::default() }).await
+    }
+
+    async fn upload(&self, input: ExecInput) -> Result<(), Failure> {
+        let Some(session) = &self.started.receiver else { return Ok(()) };
+        loop {
+            let accepted = self.client.write_exec(session, &input).await.map_err(lost)?;
+            if accepted.closed && !input.eof {
+                // The command has failed, and `follow` gets the reason.
+                return std::future::pending().await;
+            }
+            if accepted.closed || !input.eof && accepted.offset >= input.offset + input.data.0.len() as u64 {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn keep_alive(&self) -> Infallible {
+        loop {
+            sleep(EXEC_IDLE_MAX / 5).await;
+            self.send_to_all(&ExecInput::default()).await;
+        }
+    }
+
+    async fn send_to_all(&self, input: &ExecInput) {
+        join_all(self.sessions().map(|session| timeout(CLOSE_WAIT, self.client.write_exec(session, input))))
+            .await;
+    }
+
+    async fn until(&self, is_done: impl Fn(&VolumeEntry) -> bool) -> Result<VolumeEntry, Failure> {
+        loop {
+            match self.client.volume(self.name).await.map_err(Failure::from) {
+                Ok(volume) if is_done(&volume) => return Ok(volume),
+                Err(failure) if !failure.is_unavailable() => return Err(failure),
+                _ => sleep(POLL_EVERY).await,
+            }
+        }
+    }
+
+    fn sessions(&self) -> impl Iterator<Item = &String> {
+        self.started.sender.iter().chain(&self.started.receiver)
+    }
+
+    fn is_active(&self, volume: &VolumeEntry) -> bool {
+        volume.transfer == Some(self.started.revision)
+    }
+
+    fn is_stored(&self, volume: &VolumeEntry) -> bool {
+        volume.imported == Some(self.started.revision)
+    }
+}
+
+const ENDED: &str = "a cell has restarted or was lost, or this command has paused for too long";
+
+fn failed(reason: &str) -> Failure {
+    Failure::new(Exit::Refused, reason, "remove the cause, and run the command again")
+}
+
+fn lost(error: CallError) -> Failure {
+    match error {
+        CallError::Refused { status: 404 | 409, .. } => failed(ENDED),
+        error => error.into(),
+    }
+}
+
+/// A pipe may block for ever, so the thread does not belong to the runtime.
+fn read_in_background(mut input: Box<dyn Read + Send>, to: mpsc::Sender<io::Result<Vec<u8>>>) {
+    thread::spawn(move || {
+        loop {
+            let mut piece = Vec::new();
+            let read = input.by_ref().take(EXEC_BYTES_MAX as u64).read_to_end(&mut piece);
+            if matches!(read, Ok(0)) || to.blocking_send(read.map(|_| piece)).is_err() {
+                return;
+            }
+        }
+    });
+}
+
+async fn write_in_background(mut file: Arc<File>, piece: Vec<u8>) -> Result<(), Failure> {
+    let (done, written) = oneshot::channel();
+    thread::spawn(move || done.send(file.write_all(&piece)));
+    written
+        .await
+        .map_err(io::Error::other)?
+        .map_err(|error| failed(&format!("cannot write the archive: {error}")))
+}

@@ -1,0 +1,226 @@
+//! Exports, imports and moves of a volume's data, as a two-phase commit (ADR 64).
+//!
+//! A client carries an archive from the *sender* to the *receiver*, which unpacks it beside its volumes. Until the
+//! receiver reports that, any failure ends the transfer, and nothing has changed. Afterwards the cells finish alone.
+
+use capstan_types::Image;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Volume, VolumeEvent, VolumeName,
+    handle::{check_cell, check_idle, check_unmounted},
+};
+use crate::{
+    ids::NodeId,
+    machine::{event::Event, rejection::Rejection, state::State, versions},
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TransferKind {
+    Export,
+    /// An export that does not hold the volume.
+    LiveExport,
+    Import,
+    /// An import that gives the volume of a removed node a new cell.
+    Recover {
+        to: NodeId,
+    },
+    Move {
+        to: NodeId,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TransferPhase {
+    Copying,
+    /// The receiver renames the new directory.
+    Installing,
+    /// The sender deletes the old directory.
+    Discarding,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfer {
+    /// The log index of its start, and the revision of the volume with the new data.
+    pub revision: u64,
+    /// The client's secret, which gives access to the sessions.
+    pub ticket: u64,
+    pub kind: TransferKind,
+    /// The volume's node at the start.
+    pub from: NodeId,
+    pub phase: TransferPhase,
+    /// Whether the files of a foreign archive are for host processes.
+    pub is_for_host: bool,
+}
+
+/// The report of a cell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TransferProgress {
+    /// Its session has ended without new data.
+    Closed,
+    /// The new data is complete and durable.
+    Received,
+    Installed,
+    Discarded,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum TransferRefusal {
+    #[error("is being copied: wait until that has ended, which capstan volume ls shows")]
+    Busy,
+    #[error("was lost with its node: use capstan volume import --cell, or capstan volume move --empty")]
+    Lost,
+    #[error("is not lost: to take its data to another cell, use capstan volume move --copy")]
+    NotLost,
+    #[error("is on that cell already")]
+    AlreadyThere,
+    #[error("cannot be copied by a worker of an earlier release: upgrade that first")]
+    OldWorker,
+    #[error("was not copied, because the transfer ended at its start: try again")]
+    Ended,
+}
+
+impl TransferRefusal {
+    pub fn of(self, name: &VolumeName) -> Rejection {
+        Rejection::VolumeTransfer { name: name.clone(), refusal: self }
+    }
+}
+
+impl Transfer {
+    /// The number of its session on each cell. The high half orders transfers.
+    pub fn number(&self) -> u128 {
+        u128::from(self.revision) << 64 | u128::from(self.ticket)
+    }
+
+    pub fn sender(&self) -> Option<NodeId> {
+        (!matches!(self.kind, TransferKind::Import | TransferKind::Recover { .. })).then_some(self.from)
+    }
+
+    pub fn receiver(&self) -> Option<NodeId> {
+        match self.kind {
+            TransferKind::Export | TransferKind::LiveExport => None,
+            TransferKind::Import => Some(self.from),
+            TransferKind::Recover { to } | TransferKind::Move { to } => Some(to),
+        }
+    }
+
+    /// The nodes that have work in the present phase.
+    pub fn actors(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let sender = self.sender().filter(|_| self.phase != TransferPhase::Installing);
+        sender.into_iter().chain(self.receiver().filter(|_| self.phase != TransferPhase::Discarding))
+    }
+}
+
+impl Volume {
+    /// Whether nothing may start with it now.
+    pub fn is_held(&self) -> bool {
+        self.transfer
+            .is_some_and(|it| it.kind != TransferKind::LiveExport && it.phase != TransferPhase::Discarding)
+    }
+
+    /// The nodes whose assignments have it.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        self.transfer.into_iter().flat_map(|transfer| transfer.actors()).chain([self.node])
+    }
+}
+
+pub(super) fn begin(
+    state: &State,
+    name: &VolumeName,
+    kind: TransferKind,
+    ticket: u64,
+    is_for_host: bool,
+) -> Result<Volume, Rejection> {
+    let volume = *state.volumes.usable(name)?;
+    check_idle(name, &volume)?;
+    match (kind, state.is_gone(volume.node)) {
+        (TransferKind::Recover { .. }, true) => {}
+        (TransferKind::Recover { .. }, false) => return Err(TransferRefusal::NotLost.of(name)),
+        (_, true) => return Err(TransferRefusal::Lost.of(name)),
+        (TransferKind::Move { to }, _) if to == volume.node => {
+            return Err(TransferRefusal::AlreadyThere.of(name));
+        }
+        _ => {}
+    }
+    if kind != TransferKind::LiveExport {
+        check_unmounted(state, name, &volume)?;
+    }
+    let lrps = state.lrps.mounting(name).filter_map(|guid| state.lrps.desired(guid.as_str()));
+    let has_image = lrps.map(|lrp| Image::from_rootfs(&lrp.definition.rootfs).is_some()).max();
+    let is_for_host = is_for_host || has_image == Some(false);
+    let transfer = Transfer {
+        revision: state.index(),
+        ticket,
+        kind,
+        from: volume.node,
+        phase: TransferPhase::Copying,
+        is_for_host,
+    };
+    transfer.receiver().map_or(Ok(()), |node| check_cell(state, node))?;
+    for node in transfer.actors() {
+        if state.lrps.cell_on(node).is_none_or(|cell| cell.silent) {
+            return Err(Rejection::NoSuchCell { node });
+        }
+        if !state.allows_on(node, versions::V5) {
+            return Err(TransferRefusal::OldWorker.of(name));
+        }
+    }
+    Ok(Volume { transfer: Some(transfer), ..volume })
+}
+
+/// A late report changes nothing, nor does that of another node.
+pub(super) fn advance(
+    state: &State,
+    volume: Volume,
+    revision: u64,
+    node: NodeId,
+    progress: TransferProgress,
+) -> Volume {
+    use TransferPhase::{Copying, Discarding, Installing};
+    let is_meant = |it: &Transfer| it.revision == revision && it.actors().any(|actor| actor == node);
+    let Some(transfer) = volume.transfer.filter(is_meant) else { return volume };
+    let next = |phase| Volume { transfer: Some(Transfer { phase, ..transfer }), ..volume };
+    match (transfer.phase, progress) {
+        (Copying, TransferProgress::Received) if transfer.receiver() == Some(node) => {
+            Volume { node, revision, was_used: true, is_imported: true, ..next(Installing) }
+        }
+        (Installing, TransferProgress::Installed)
+            if transfer.sender().is_some_and(|it| !state.is_gone(it)) =>
+        {
+            next(Discarding)
+        }
+        (Copying, TransferProgress::Closed)
+        | (Installing, TransferProgress::Installed)
+        | (Discarding, TransferProgress::Discarded) => Volume { transfer: None, ..volume },
+        _ => volume,
+    }
+}
+
+/// Ends the transfers that wait for a removed node, and those whose sessions have ended with an incarnation.
+pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
+    let ended = match event {
+        Event::NodeJoined(joined) => Some(joined.node()),
+        Event::NodeLost { incarnation } => Some(incarnation.node),
+        Event::Members(_) | Event::WorkerChanged { .. } | Event::NewCluster { .. } => None,
+        _ => return Vec::new(),
+    };
+    // A restored state may be older than the disks, so it must not ask a worker to delete anything.
+    let is_over = |transfer: Transfer| {
+        let is_copying = transfer.phase == TransferPhase::Copying;
+        matches!(event, Event::NewCluster { .. }) && transfer.phase != TransferPhase::Installing
+            || transfer.actors().any(|node| state.is_gone(node) || is_copying && ended == Some(node))
+    };
+    let change = |(name, volume): (&VolumeName, &Volume)| {
+        let transfer = match volume.transfer? {
+            transfer if is_over(transfer) => None,
+            transfer @ Transfer { kind: TransferKind::Move { to }, .. }
+                if matches!(event, Event::NewCluster { .. }) =>
+            {
+                Some(Transfer { kind: TransferKind::Recover { to }, ..transfer })
+            }
+            _ => return None,
+        };
+        Some(VolumeEvent { name: name.clone(), now: Some(Volume { transfer, ..*volume }) })
+    };
+    state.volumes.iter().filter_map(change).collect()
+}

@@ -1,0 +1,89 @@
+//! The part of a cell in the [transfers](capstan_model::processes::volumes::transfer) of volumes.
+
+use capstan_model::{
+    mutant,
+    placement::assignment::Report,
+    processes::volumes::{
+        Volume, VolumeName,
+        transfer::{Transfer, TransferPhase, TransferProgress},
+    },
+};
+use futures::future::BoxFuture;
+use tokio::time::sleep;
+
+use super::{Drivers, report::Reporter, volumes::TRY_AGAIN};
+use crate::{net::link::Link, work::instance::driver::DriverError};
+
+/// The sessions and directories of transfers. New data is *staged* beside the volumes, under the transfer's number.
+pub trait Transfers: Send + Sync {
+    /// Offers a volume to the client. Ready when that has closed the session, or is gone.
+    fn send<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, ()>;
+
+    /// Stages the client's archive. Returns whether it is complete and durable.
+    fn receive<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, bool>;
+
+    /// Makes the staged data the volume, durably. A repeat changes nothing.
+    fn install<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, Result<(), DriverError>>;
+
+    /// Deletes what is left of the transfers with the selected numbers.
+    fn sweep<'a>(
+        &'a self,
+        is_over: &'a (dyn Fn(u128) -> bool + Sync),
+    ) -> BoxFuture<'a, Result<(), DriverError>>;
+}
+
+/// Does the work of the present phase, and reports it.
+pub(crate) async fn advance(
+    name: VolumeName,
+    volume: Volume,
+    transfers: &dyn Transfers,
+    drivers: &dyn Drivers,
+    reporter: &Reporter,
+) {
+    let Some(transfer) = volume.transfer else { return };
+    let receives = transfer.receiver() == Some(reporter.link.incarnation().node);
+    let done = match transfer.phase {
+        TransferPhase::Copying if receives => {
+            let is_whole = transfers.receive(name.as_str(), transfer).await || mutant!("partial-import-used");
+            Ok(if is_whole { TransferProgress::Received } else { TransferProgress::Closed })
+        }
+        TransferPhase::Copying => {
+            if !volume.was_used {
+                // After a failure, the session reports the missing directory.
+                let _ = drivers.create_volume(name.as_str()).await;
+            }
+            transfers.send(name.as_str(), transfer).await;
+            Ok(TransferProgress::Closed)
+        }
+        TransferPhase::Installing => {
+            transfers.install(name.as_str(), transfer).await.map(|()| TransferProgress::Installed)
+        }
+        TransferPhase::Discarding => {
+            drivers.delete_volume(name.as_str()).await.map(|()| TransferProgress::Discarded)
+        }
+    };
+    match done {
+        Ok(progress) => {
+            reporter
+                .commit(Report::VolumeTransfer { name, revision: transfer.revision, progress }, || true)
+                .await;
+        }
+        Err(reason) => {
+            tracing::warn!(volume = %name, %reason, "cannot finish the transfer of a volume");
+            sleep(TRY_AGAIN).await;
+        }
+    }
+}
+
+/// Deletes partial and replaced data. An old assignment is safe, because later transfers have higher numbers.
+pub(crate) async fn sweep(transfers: &dyn Transfers, link: &dyn Link) {
+    let known = link.assignment();
+    let is_over = |number: u128| {
+        let is_needed = |it: Transfer| it.number() == number && it.phase != TransferPhase::Discarding;
+        number >> 64 <= u128::from(known.index)
+            && !known.volumes.values().any(|it| it.transfer.is_some_and(is_needed))
+    };
+    if let Err(reason) = transfers.sweep(&is_over).await {
+        tracing::warn!(%reason, "cannot delete the rest of a volume's transfer");
+    }
+}
