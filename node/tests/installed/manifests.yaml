@@ -27,6 +27,14 @@ stop: {within: 1s}
 #$ await test -s "$DIR/starts"
 #$ capstan lrp kill "$ID" 0
 #$ await prints 2 grep -c start "$DIR/starts"
+#$ fails 'is mounted by' capstan volume export "$ID" "$DIR/v.tar"
+#$ capstan volume export "$ID" --live | gzip >"$DIR/v.tgz"
+#$ inside 'echo start >>data/starts'
+#$ capstan lrp scale "$ID" 0
+#$ await capstan volume import "$ID" "$DIR/v.tgz" --yes
+#$ head -c -20 "$DIR/v.tgz" | fails damaged capstan volume import "$ID" --yes
+#$ capstan lrp scale "$ID" 1
+#$ await prints 3 grep -c start "$DIR/starts"
 
 --- # updates
 run: cd "$(mktemp -d)"; echo "$VERSION" >index.html; exec $HTTPD "$PORT"
