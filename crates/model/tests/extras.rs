@@ -133,3 +133,18 @@ fn a_wrong_field_is_named() {
         assert!(found.contains(expected), "{found}");
     }
 }
+
+#[test]
+fn the_files_of_a_path_come_only_from_a_stored_image_with_a_digest() {
+    let digest = format!("@sha256:{}", "4f".repeat(32));
+    let cases = [
+        (format!("images.capstan/f{digest}"), "ro", true),
+        (format!("images.capstan/f{digest}"), "", false),
+        (format!("example.com/f{digest}"), "ro", false),
+        ("images.capstan/f".to_owned(), "ro", false),
+    ];
+    for (image, mount, is_valid) in cases {
+        let sent = json!({"paths": {"/f": {"image": image, "mount": mount}}});
+        assert_eq!(apply(&sent).is_ok(), is_valid, "{sent}");
+    }
+}

@@ -171,10 +171,15 @@ paths:
   /www: {subpath: part, nocopy: true}
   /www/conf: {mount: ro}
   /www/empty: {directory: true}
+  /large: {mount: ro, image: PUSHED}
   /etc/key: {secret: key, mode: "0400", uid: 70, gid: 71}
 stop: {within: 1s}
 #$ capstan volume create "$ID" --cell "$CELL"
+#$ printf 'FROM scratch\nCOPY Dockerfile /files\n' >"$DIR/Dockerfile"
+#$ buildah build --tag "$ID" "$DIR"
+#$ sed -i "s|PUSHED|$(capstan image push --builder buildah "$ID")|" "$FILE"
 #$ apply
+#$ prints '^FROM scratch' inside 'cat /large'
 #$ inside 'test "$(echo $(ls /www) $(stat -c %a:%u:%g /etc/key))" = "conf empty 400:70:71"'
 #$ fails Read-only inside 'touch /www/conf'
 

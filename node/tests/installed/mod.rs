@@ -3,6 +3,7 @@
 //! * `table` reads the rows of `steps.yaml`, `manifests.yaml` and `examples.yaml`.
 //! * `keys` checks that no key and no example lacks a row.
 //! * `files` is a web server for the rows.
+//! * `builds.sh` is the row `builds`.
 //! * `outage.sh` comes last, as the row `outage`, because it restarts all nodes.
 //! * `online/run` tests ingress, deployments and backups of data, on a cluster of its own.
 //!
@@ -87,6 +88,9 @@ fn run_tables() {
     fs::create_dir_all(SPECS).unwrap();
     let mut lanes: Vec<Vec<Trial>> = PLACES.iter().map(|place| trials_at(*place).collect()).collect();
     lanes.push(rows(Table::Examples).map(|row| Trial::new(&row, PLACES[0])).collect());
+    let script = "source node/tests/installed/builds.sh".into();
+    let builds = Trial { id: "builds".into(), variables: Vec::new(), script };
+    lanes.extend(builds.id.contains(&wanted).then_some(vec![builds]));
     let has_outage = "outage".contains(&wanted);
     assert!(has_outage || lanes.iter().any(|lane| !lane.is_empty()), "no row has {wanted} in its name");
 

@@ -15,6 +15,7 @@ pub(crate) mod expression;
 pub(crate) mod from_worker;
 pub(crate) mod guardian_frame;
 pub(crate) mod http_api;
+pub(crate) mod image_archive;
 pub(crate) mod layer;
 pub(crate) mod log_entry;
 pub(crate) mod node_config;

@@ -138,7 +138,6 @@ fn keys_become_fields() {
 fn no_key_is_dropped_silently() {
     let cases = [
         ("logging: {driver: none}", "note", ".logging: has no effect"),
-        ("build: .", "note", ".build: has no effect; the cells pull the image"),
         ("develop: {watch: []}", "note", ".develop: has no effect"),
         ("network_mode: host", "error", ".network_mode: containers share none of"),
         ("command: a && b", "note", ".command: ends at &, as in Docker"),
@@ -152,7 +151,7 @@ fn no_key_is_dropped_silently() {
         ("depends_on: {db: {required: false}}", "note", ".depends_on.db: db is not an active service"),
         ("volumes: [/:/a]", "note", ".volumes[0]: / is a path of the cell"),
         ("volumes: [./none:/a:ro]", "note", ".volumes[0]: none does not exist, so the directory is empty"),
-        ("build: .\n    pull_policy: never", "error", ".build: Capstan does not build images"),
+        ("build: [a]\n    pull_policy: never", "error", ".build: must be a mapping"),
         ("privileged: true", "error", ".privileged: containers have no privileges on the cell"),
         (
             "enviroment: [A=1]",
@@ -211,7 +210,7 @@ fn all_findings_come_at_once() {
     let file = "version: '3'
 models: {a: b}
 services:
-  a: {build: ., depends_on: [b], networks: [edge]}
+  a: {build: {sbom: true}, depends_on: [b], networks: [edge]}
   b: {image: b, depends_on: [c], ports: ['80:80'], cap_add: [FLY]}
   c: {image: c, depends_on: [b], ports: ['80:81']}
   d: {image: d, volumes: [/data], deploy: {replicas: 2}}
@@ -224,7 +223,7 @@ networks: {edge: {driver: macvlan}}
         found.errors(),
         [
             "compose.yaml:2: models: Capstan does not support this",
-            "compose.yaml:4: services.a.build: Capstan does not build images",
+            "compose.yaml:4: services.a.build.sbom: Capstan does not support this",
             "compose.yaml:5: services.b: in its manifest, container.cap_add[0] must be a capability such as NET_ADMIN \
              but is \"FLY\"",
             "compose.yaml:6: services.c: b has the host port 80 too",
@@ -307,10 +306,13 @@ fn local_files_travel_in_the_manifest_and_writable_directories_become_volumes() 
 
     // A database must not start on an empty volume instead of its directory.
     let large = web("volumes: [./db:/db]", &[("db/1", &"x".repeat(200_000)), ("db/2", &"x".repeat(200_000))]);
-    assert_eq!(
-        large.errors(),
-        ["compose.yaml:4: services.web.volumes[0]: db/2 does not fit into the 256 KiB of a manifest"]
-    );
+    assert_eq!(large.manifest("web")["files"], Value::Null);
+    let packed = large.project.services[0].packed["/db"].iter().map(|entry| &*entry.below);
+    assert_eq!(Vec::from_iter(packed), ["", "/1", "/2"]);
+
+    // Each would fit alone.
+    let two = web("volumes: [./a:/a:ro, ./a:/b:ro]", &[("a", &"x".repeat(200_000))]).manifest("web");
+    assert_eq!(["/a", "/b"].map(|path| two["paths"][path]["image"].is_string()), [false, true]);
 }
 
 #[test]

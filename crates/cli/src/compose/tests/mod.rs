@@ -1,5 +1,6 @@
 //! Tests without a cluster. `node/tests/cluster/compose.rs` runs the commands against one.
 
+mod building;
 mod converting;
 mod due;
 mod loading;

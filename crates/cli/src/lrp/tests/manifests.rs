@@ -196,3 +196,11 @@ async fn a_route_that_looks_like_names_gets_a_warning() {
         assert_eq!((ran.err.contains("did you mean names?"), ran.exit), (warns, Exit::Done), "{ran:?}");
     }
 }
+
+#[test]
+fn a_wait_shows_how_far_a_pull_is() {
+    let image = format!("web:1@sha256:{}", "4f".repeat(32));
+    let pull = json!({"image": image, "since": "2026-11-20T14:16:00Z", "progress": format!("pulling {image}: 7 MiB")});
+    let shown = crate::lrp::words::pull_progress(&serde_json::from_value(pull).unwrap());
+    assert_eq!(shown, "waits for its image: pulling web:1: 7 MiB");
+}
