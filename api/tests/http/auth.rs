@@ -184,6 +184,21 @@ async fn the_retry_of_a_file_needs_the_right_to_start_its_children() {
 }
 
 #[tokio::test]
+async fn a_file_with_a_compose_step_needs_the_right_to_set_secrets() {
+    let node = TestNode::guarded(Access::default()).await;
+    node.raise_to(capstan_model::machine::versions::NEWEST).await;
+    let root = make_token(&node, None, "root", "admin").await.bearer();
+    call(&node, "PATCH", "/cluster/v1/auth", Some(&root), r#"{"required":true}"#).await;
+    let text = "steps: {a: {steps: {b: {compose: {project: '${{ request.id }}'}}}}}";
+    let body = json!({ "spec": "x.yaml", "files": [{ "path": "x.yaml", "text": text }] }).to_string();
+    for (role, status) in [("lrps:write", StatusCode::FORBIDDEN), ("operator", StatusCode::CREATED)] {
+        let ann = make_token(&node, Some(&root), "ann", role).await.bearer();
+        let run = call(&node, "POST", "/cluster/v1/runs", Some(&ann), &body).await;
+        assert_eq!(run.status(), status, "{run:?}");
+    }
+}
+
+#[tokio::test]
 async fn every_role_may_make_the_calls_of_its_operations() {
     let guarded = Guarded::start(Access::default()).await;
     for (role, granted) in ROLES {

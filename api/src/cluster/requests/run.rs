@@ -86,8 +86,8 @@ async fn lint(spec: String, files: Vec<SpecFile>) -> Result<Result<Specs, Vec<Fi
 
 /// Checks that the caller may start the request types of the steps, and pins the specs that allow it.
 async fn allow_children(api: &Context, head: &Head<'_>, built: &mut Built) -> Result<(), ApiError> {
-    let is_request = |step: &Step| matches!(step.action, Action::Request { .. });
-    let Some(frame) = built.terms.frame.as_ref().filter(|frame| frame.all_steps().any(is_request)) else {
+    let needs_rights = |step: &Step| step.is_compose() || matches!(step.action, Action::Request { .. });
+    let Some(frame) = built.terms.frame.as_ref().filter(|frame| frame.all_steps().any(needs_rights)) else {
         return Ok(());
     };
     let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;

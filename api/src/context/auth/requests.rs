@@ -38,8 +38,8 @@ pub(crate) fn may_start(
     }
 }
 
-/// Checks that the caller may start the `request` steps of a file that comes with its request, and so has no ACL of its
-/// own. Returns the first such step whose type has no spec, and that type.
+/// Checks that the caller may start the `request` and `compose` steps of a file that comes with its request, and so has no
+/// ACL of its own. Returns the first `request` step whose type has no spec, and that type.
 ///
 /// # Errors
 /// A denial.
@@ -51,6 +51,10 @@ pub(crate) fn may_start_children<'a>(
 ) -> Result<Option<(&'a str, &'a str)>, InputError> {
     let mut unknown = None;
     for step in frame.all_steps() {
+        if step.is_compose() {
+            // It sets the secrets of its project with the token of a server.
+            decide(api, head, Operation::WriteSecrets, None)?;
+        }
         if let Action::Request { request_type, .. } = &step.action
             && may_start(api, head, specs, request_type)?.is_none()
         {

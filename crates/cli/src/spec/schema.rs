@@ -29,7 +29,9 @@ pub(super) fn run(schema: Schema, tools: &dyn SpecTools, console: &mut Console) 
 
 #[cfg(test)]
 mod tests {
-    use capstan_formats::spec::steps::{ACTIONS, ARG_KEYS, FILE_KEYS, HTTP_KEYS, OPTION_KEYS, SERVICE_KEYS};
+    use capstan_formats::spec::steps::{
+        ACTIONS, ARG_KEYS, COMPOSE_KEYS, FILE_KEYS, HTTP_KEYS, OPTION_KEYS, SERVICE_KEYS,
+    };
     use serde_json::Value;
 
     use super::*;
@@ -42,6 +44,7 @@ mod tests {
             ("", &FILE_KEYS[..]),
             ("/$defs/step", &step),
             ("/$defs/arg", &ARG_KEYS),
+            ("/$defs/step/properties/compose", &COMPOSE_KEYS),
             ("/$defs/http", &HTTP_KEYS),
             ("/$defs/service", &SERVICE_KEYS),
         ] {

@@ -133,6 +133,7 @@ impl World {
         let own =
             [steps::RUN, steps::GROUP, steps::EACH, steps::REQUEST, "approval", "http-request", "lrp/apply"];
         node.job_types.extend(own.map(Arc::from));
+        node.job_types.extend([steps::COMPOSE_FILES, steps::COMPOSE_UP].map(Arc::from));
         node.job_types.sort();
         node.slots = slots;
         self.apply(Command::NodeJoined(node)).unwrap();
@@ -219,7 +220,7 @@ impl World {
         let mut report = report(end, self.now().after(Duration::from_secs(1)));
         report.error = if end == TryEnd::Failed { "exit 1" } else { "" }.into();
         if let Some(step) = running.live.step(running.place) {
-            report.artifact = (!step.artifacts().is_empty()).then(|| Box::new(blob));
+            report.artifact = step.has_archive().then(|| Box::new(blob));
             let read = outputs.iter().filter(|(name, _)| step.outputs.contains(*name));
             report.job_data = read.map(|(name, value)| (step.output_key(name), value.clone())).collect();
         }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use capstan_model::requests::{
     job::runs_process,
-    steps::{Action, Data, Scope, Template},
+    steps::{Action, COMPOSE_UP, Data, Scope, Template},
 };
 
 use super::{
     StepsReader,
+    compose::COMPOSE_RECIPE,
     visible::{EndedSteps, Visible},
 };
 use crate::{
@@ -16,11 +17,9 @@ use crate::{
     yaml::{Text, Tree, Value},
 };
 
-pub(super) const COMPOSE_RECIPE: &str =
-    "write run: capstan compose up, as in docs/guides/compose.md#deploying-from-a-pipeline";
-
 /// A step has one of these keys.
-pub const ACTIONS: [&str; 8] = ["run", "http", "approve", "sleep", "apply", "uses", "request", "steps"];
+pub const ACTIONS: [&str; 9] =
+    ["run", "http", "approve", "sleep", "apply", "compose", "uses", "request", "steps"];
 /// The keys of `http`.
 pub const HTTP_KEYS: [&str; 6] = ["url", "method", "headers", "body", "expected_status", "timeout"];
 /// The longest script, in bytes. It is an argument of its shell, and Linux takes 128 KiB.
@@ -67,6 +66,7 @@ impl StepsReader<'_> {
             "approve" => Action::Approve(self.template(tree, key, visible)),
             "sleep" => self.sleep(tree, visible),
             "apply" => self.apply(tree, visible),
+            "compose" => self.compose(tree, visible),
             "uses" | "request" => self.call(key, tree, fields.get("with"), visible),
             _ => {
                 let has_workspace = self.reader.flag(fields.get("workspace"), "workspace");
@@ -163,6 +163,8 @@ impl StepsReader<'_> {
                 tree.at,
                 "'uses' names a job type of Capstan, not an action of GitHub; use 'run'",
             );
+        } else if *called == *COMPOSE_UP {
+            self.reader.fail(Rule::P1, tree.at, format!("a step cannot use '{called}'; {COMPOSE_RECIPE}"));
         } else if !runs_process(&called) || called.starts_with("step/") {
             self.reader.fail(
                 Rule::P1,

@@ -7,7 +7,7 @@ use capstan_model::requests::{
     steps::{Action, Data, Template},
 };
 
-use super::{StepsReader, action::COMPOSE_RECIPE, files, visible::Visible};
+use super::{StepsReader, compose::COMPOSE_RECIPE, files, visible::Visible};
 use crate::{
     manifest::{self, json, value::Path},
     spec::{Level, Rule, decode::Reader, did_you_mean, words::quote},

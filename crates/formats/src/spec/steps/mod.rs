@@ -3,13 +3,14 @@
 //! * `args`, `artifacts`, `files`: the keys of these names. `step`: a step and its options. `action`: what a step does.
 //! * `apply`: the manifest of an `apply` step. `services`: the containers beside a step.
 //! * `resources`: limits and volumes. `caches`: directories that outlive a request.
-//! * `visible`: the values that an expression may read at its place.
+//! * `visible`: the values that an expression may read at its place. `compose`: the keys of such a step.
 
 mod action;
 mod apply;
 mod args;
 mod artifacts;
 mod caches;
+mod compose;
 mod files;
 mod resources;
 mod services;
@@ -25,6 +26,7 @@ use self::visible::Visible;
 pub use self::{
     action::{ACTIONS, HTTP_KEYS},
     args::ARG_KEYS,
+    compose::COMPOSE_KEYS,
     files::data_paths,
     services::SERVICE_KEYS,
     step::OPTION_KEYS,

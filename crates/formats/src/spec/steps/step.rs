@@ -7,8 +7,8 @@ use capstan_model::requests::{
     placement::adoption::GRACE_MAX,
     spec::Wait,
     steps::{
-        Action, Data, Each, Environment, Expression, FINALLY, GUARDED, JobImage, Retry, Scope, Step,
-        StepError, Template, check_network,
+        Action, COMPOSE_FILES, Data, Each, Environment, Expression, FINALLY, GUARDED, JobImage, Retry, Scope,
+        Step, StepError, Template, check_network,
     },
 };
 
@@ -87,7 +87,7 @@ const HABITS: [(&[&str], &str); 17] = [
         "write memory_mb: 2048, or cpu_millis: 1500",
     ),
     (&["container"], "write image: NAME:TAG"),
-    (&["compose", "docker-compose", "stack"], super::action::COMPOSE_RECIPE),
+    (&["docker-compose", "stack"], super::compose::COMPOSE_RECIPE),
     (&["concurrency", "synchronization", "mutex"], "write lock: NAME"),
 ];
 
@@ -212,7 +212,7 @@ impl StepsReader<'_> {
         self.refuse_idle_options(&step, &fields);
         self.check_machines(&step, &fields, &visible);
         let ended = ended(&step, inner);
-        (step, ended)
+        (step.expand_compose(), ended)
     }
 
     fn grace(&mut self, tree: &Tree) -> Option<Wait> {
@@ -236,6 +236,12 @@ impl StepsReader<'_> {
         let has_secrets = is_group || is_process && !job_type.starts_with("lrp/");
         for key in fields.keys() {
             let is_for = match &*key.value {
+                "lock" | "idempotent" if job_type == COMPOSE_FILES => {
+                    "other steps: 'compose' locks its project, and is safe to repeat"
+                }
+                "artifacts" | "everywhere" | "grace" | "secret_files" if job_type == COMPOSE_FILES => {
+                    "'run' and plugins"
+                }
                 "fail_fast" if step.continue_on_error => "a step without 'continue_on_error'",
                 "parallel" | "fail_fast" if step.each.is_none() => "a step with 'each' or 'everywhere'",
                 "skip_down" if fields.get("everywhere").is_none() => "a step with 'everywhere'",

@@ -118,7 +118,7 @@ impl AssignedJob {
     }
 
     pub fn has_artifacts(&self) -> bool {
-        matches!(&self.input, JobInput::Step(run) if !run.step.artifacts().is_empty())
+        matches!(&self.input, JobInput::Step(run) if run.step.has_archive())
     }
 
     /// Whether it may change while its try runs: `request.url` follows the available servers.

@@ -162,6 +162,7 @@ impl Visit {
     }
 }
 
+/// The archive of a `compose` step does not count, and so is never listed or served.
 fn may_have_artifacts(frame: &Frame) -> bool {
     frame
         .all_steps()

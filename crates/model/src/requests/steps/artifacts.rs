@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{PathPattern, PatternError, Scope, Step, StepError, StepRun, Template};
+use super::{COMPOSE_FILES, PathPattern, PatternError, Scope, Step, StepError, StepRun, Template};
 use crate::{
     blobs::BlobId,
     requests::{command::TryReport, json::JsonText},
@@ -65,6 +65,11 @@ impl ArtifactPath {
 impl Step {
     pub fn artifacts(&self) -> &[ArtifactPath] {
         self.transfers.as_ref().map_or(&[], |transfers| &transfers.artifacts)
+    }
+
+    /// Whether its tries leave an archive.
+    pub fn has_archive(&self) -> bool {
+        !self.artifacts().is_empty() || self.has_job_type(COMPOSE_FILES)
     }
 
     pub fn inputs(&self) -> &[Arc<str>] {

@@ -115,7 +115,9 @@ impl Frame {
         // A child request has the timeout of its job.
         if !is_own {
             terms.timeout = step.timeout.clone();
-            let value = |name: &str| scope.args.get(name).or_else(|| scope.others.get(name));
+            let project = step.locked_project(scope)?;
+            let value =
+                |name: &str| project.as_ref().or(scope.args.get(name)).or_else(|| scope.others.get(name));
             terms.lock = step.lock.as_ref().map(|lock| lock.resolve(value)).transpose()?;
         }
         if let Action::Approve(message) = &step.action

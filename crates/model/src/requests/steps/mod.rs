@@ -9,7 +9,7 @@
 //! * `args`: the types of args. `chain`: the jobs of a frame. `build`, `title`: a new request.
 //! * `placement`: the machines on which steps run. `resources`: their limits and volumes.
 //! * `artifacts`, `patterns`: the files that steps keep and pass on.
-//! * `version`: the keys that older nodes lack.
+//! * `version`: the keys that older nodes lack. `compose`: the two jobs of such a step.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
 //! * `services`: the containers beside a step. `overlap`: whether it has its workspace to itself.
 
@@ -18,6 +18,7 @@ mod artifacts;
 mod body;
 mod build;
 mod chain;
+mod compose;
 mod error;
 mod expression;
 mod overlap;
@@ -43,6 +44,7 @@ pub use self::{
     artifacts::{ARTIFACT, ArtifactPath, Transfers},
     body::FORM_TYPE,
     chain::{CONTAINER, EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
+    compose::{COMPOSE_FILES, COMPOSE_UP, is_project_char, is_project_name},
     error::{StepError, SyntaxError},
     expression::{Expression, ExpressionError, Reference, Scope, WITHHELD},
     patterns::{PATTERN_BYTES_MAX, PATTERNS_MAX, PathPattern, PatternError, Selection},
@@ -356,7 +358,7 @@ impl Step {
 
     /// The name of one of its outputs in job data.
     pub fn output_key(&self, output: &str) -> Arc<str> {
-        format!("{}.{output}", self.name).into()
+        format!("{}.{output}", self.output_name()).into()
     }
 
     /// What it does, in the words of the file.
@@ -367,6 +369,7 @@ impl Step {
             Action::Sleep(_) => "sleep",
             Action::Job { job_type, .. } => job_type,
             Action::Request { request_type, .. } => request_type,
+            Action::Group { .. } if self.is_compose() => "compose",
             Action::Group { .. } => "steps",
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    Action, Expression, PathPattern, Scope, ServiceRun, Step, StepError, Template, Work,
+    Action, COMPOSE_UP, Expression, PathPattern, Scope, ServiceRun, Step, StepError, Template, Work,
     expression::budget::Budget,
     work::{outputs_read, sleep_args},
 };
@@ -96,6 +96,7 @@ impl StepRun {
     /// The secrets that it needs. Defaults do not count for steps that run no process of the user.
     pub fn secret_refs(&self) -> Option<&SecretRefs> {
         let has_none = match &self.step.action {
+            _ if self.step.has_job_type(COMPOSE_UP) => false,
             Action::Job { job_type, .. } => &**job_type == "sleep" || job_type.starts_with("lrp/"),
             action => !action.has_process(),
         };
@@ -210,6 +211,7 @@ impl Action {
     pub(super) fn has_process(&self) -> bool {
         match self {
             Self::Script(_) | Self::Program(_) => true,
+            Self::Job { job_type, .. } if &**job_type == COMPOSE_UP => true,
             Self::Job { job_type, .. } => &**job_type != "http-request" && !job_type.starts_with("lrp/"),
             Self::Approve(_) | Self::Sleep(_) | Self::Request { .. } | Self::Group { .. } => false,
         }

@@ -1,7 +1,7 @@
 //! The keys that need cluster version 5. Before it, the cluster refuses a file that has one. After it, no worker of
 //! 0.3.0 hosts a step or a workspace that has one.
 
-use super::{Frame, Step};
+use super::{COMPOSE_FILES, Frame, Step};
 use crate::{
     machine::{state::State, versions},
     requests::{build::graph::BuildError, spec::Sequence},
@@ -26,6 +26,7 @@ impl Step {
     /// Without those of inner steps.
     pub(super) fn v5_key(&self) -> Option<&'static str> {
         first_set([
+            ("compose", self.has_job_type(COMPOSE_FILES)),
             ("cache", !self.caches.is_empty()),
             ("grace", self.grace.is_some()),
             ("artifacts", self.transfers.is_some()),

@@ -10,8 +10,9 @@ use capstan_types::cluster::is_loopback;
 use serde_json::json;
 
 use super::{
-    ARTIFACT, Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope, Shape, Step,
-    StepError, StepRun, Template, Workspace, expression::budget::Budget, overlap, placement, request_outputs,
+    ARTIFACT, Action, COMPOSE_UP, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope,
+    Shape, Step, StepError, StepRun, Template, Workspace, expression::budget::Budget, overlap, placement,
+    request_outputs,
 };
 use crate::{
     ids::RequestId,
@@ -141,9 +142,10 @@ impl<'a> StepTry<'a> {
             None => (Ok(false), self.step.condition.clone()),
         };
         let has_process = self.step.action.has_process() && skipped == Ok(false);
-        let workspace = self.workspace().filter(|_| has_process);
+        let has_files = has_process && !self.step.has_job_type(COMPOSE_UP);
+        let workspace = self.workspace().filter(|_| has_files);
         let owns_workspace = workspace.is_some() && self.owns_workspace();
-        let frame = self.base.terms.frame.as_ref().filter(|_| has_process);
+        let frame = self.base.terms.frame.as_ref().filter(|_| has_files);
         let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
         let caches = self.caches();
         let Step { name, action, outputs, services, transfers, resources, grace, .. } = self.step.clone();

@@ -47,6 +47,8 @@ pub(super) enum Action {
     Http,
     Uses,
     Apply,
+    /// One of the two jobs of a `compose` step, which is their group.
+    ComposeJob,
     Sleep,
     Approve,
     Group(Vec<Step>),
@@ -178,6 +180,14 @@ impl Step {
             }
             Action::Request(file) => {
                 return vec![format!("request: {}", file.name), format!("with: {{a: \"({values})\"}}")];
+            }
+            Action::ComposeJob => {
+                let project = self.name.trim_end_matches("-files");
+                let compose = format!("compose: {{project: {project}, file: \"<{values}>\"}}");
+                return [self.options.lines(), vec![compose]].concat();
+            }
+            Action::Group(steps) if matches!(steps[0].action, Action::ComposeJob) => {
+                return steps[0].action_lines();
             }
             Action::Group(steps) => return block("steps", steps.iter().flat_map(Self::lines)),
         }]

@@ -28,6 +28,8 @@ struct Visible {
     conditions: Vec<Expression>,
     with_artifacts: Vec<String>,
     has_workspace: bool,
+    /// Whether a step cannot run beside itself, and so never waits for its own lock.
+    runs_once: bool,
     /// The levels of groups and requests that are left.
     depth: u32,
 }
@@ -35,6 +37,9 @@ struct Visible {
 impl Visible {
     fn add(&mut self, ended: &Step) {
         for Step { name, action, options, .. } in ended.with_inner() {
+            if matches!(action, Action::ComposeJob) {
+                continue;
+            }
             self.with_artifacts.extend(options.has_artifacts.then(|| name.clone()));
             self.conditions.push(Expression::IsComplete(name.clone()));
             self.values.push(Expression::State(name.clone()));
@@ -50,6 +55,7 @@ impl Generator<'_> {
         let name = format!("r{}", self.count);
         let conditions = vec![Expression::ArgIs(ARG), Expression::ArgIs("(")];
         let mut visible = Visible { values: vec![Expression::Arg], conditions, depth, ..Visible::default() };
+        visible.runs_once = self.count == 0;
         let mut options = self.options(&Action::Group(Vec::new()), &mut visible);
         options.neutral.extend(self.dice.pick(&["limit: 999", "priority: 7", "description: d"]));
         options.neutral.extend((!self.is_calm).then_some("title: of ${{ args.a }}"));
@@ -100,6 +106,7 @@ impl Generator<'_> {
         if each.as_ref().is_some_and(|each| each.items.is_none()) {
             options.defaults.remove("where");
         }
+        let is_compose = matches!(action, Action::Apply) && visible.runs_once && !self.is_calm;
         let mut reads = Vec::new();
         match &mut action {
             Action::Group(steps) => *steps = self.steps(&Visible { depth: visible.depth - 1, ..visible }),
@@ -107,12 +114,14 @@ impl Generator<'_> {
             _ => {
                 reads.extend(visible.values.into_iter().filter(|_| self.dice.percent(60)));
                 reads.drain(..reads.len().saturating_sub(5));
-                reads.extend(self.dice.percent(2).then_some(Expression::Broken));
+                reads.extend((self.dice.percent(2) && !is_compose).then_some(Expression::Broken));
             }
         }
         let retries = self.dice.pick(&[0, 0, 0, 1, 1, 3]).unwrap();
         let wait = self.dice.percent(50).then(|| self.dice.time(40));
-        Step { name, action, reads, needs: None, condition, each, retries, wait, continues, options }
+        let step =
+            Step { name, action, reads, needs: None, condition, each, retries, wait, continues, options };
+        if is_compose { as_compose(step) } else { step }
     }
 
     fn each(&mut self, action: &Action, continues: bool, visible: &mut Visible) -> Each {
@@ -120,6 +129,7 @@ impl Generator<'_> {
         let is_everywhere = matches!(action, Action::Run | Action::Group(_))
             && !visible.has_workspace
             && self.dice.percent(20);
+        visible.runs_once = false;
         visible.values.push(Expression::Item);
         visible.conditions.push(Expression::ItemIsNotOne);
         Each {
@@ -168,4 +178,22 @@ impl Generator<'_> {
         visible.has_workspace |= options.has_workspace;
         options
     }
+}
+
+/// Each of its two jobs has the values and the timeout. The other options belong to their group.
+fn as_compose(step: Step) -> Step {
+    let job = |suffix| Step {
+        name: format!("{}-{suffix}", step.name),
+        action: Action::ComposeJob,
+        reads: step.reads.clone(),
+        needs: None,
+        condition: None,
+        each: None,
+        retries: 0,
+        wait: None,
+        continues: false,
+        options: Options { timeout: step.options.timeout, ..Options::default() },
+    };
+    let action = Action::Group(vec![job("files"), job("up")]);
+    Step { action, reads: Vec::new(), options: Options::default(), ..step }
 }

@@ -1,0 +1,72 @@
+//! Reads a `compose` step. Its compose file may not exist before the request runs, so only its jobs check that.
+
+use capstan_model::requests::{
+    json::JsonText,
+    steps::{Action, COMPOSE_FILES, Data, JobImage, is_project_name},
+};
+
+use super::{StepsReader, visible::Visible};
+use crate::{
+    spec::Rule,
+    yaml::{Tree, Value},
+};
+
+pub(super) const COMPOSE_RECIPE: &str = "write compose: {project: NAME, file: FILE}";
+
+/// The keys of `compose`.
+pub const COMPOSE_KEYS: [&str; 8] =
+    ["project", "file", "env_file", "profiles", "services", "images", "pull", "remove_orphans"];
+const HABITS: [(&[&str], &str); 3] = [
+    (&["name", "project_name"], "write 'project'"),
+    (&["env", "secrets", "dir", "timeout"], "put it beside 'compose'"),
+    (&["build", "image"], "add a 'build' step, and write images: {SERVICE: \"${{ steps.STEP.image }}\"}"),
+];
+
+impl StepsReader<'_> {
+    pub(super) fn compose(&mut self, tree: &Tree, visible: &Visible) -> Action {
+        let fields = self.reader.fields(tree, "compose", &COMPOSE_KEYS, &HABITS);
+        match fields.get("project") {
+            // The name of a directory in a workspace would start a second project, with empty volumes.
+            None if !fields.has_unknown => {
+                let message = "'compose' needs a 'project': the name that capstan compose config prints";
+                self.reader.fail(Rule::P1, tree.at, message);
+            }
+            Some(name) if constant(name).is_some_and(|name| !is_project_name(name)) => {
+                self.reader.unexpected(name, "project", "a name of a-z, 0-9, - and _, such as shop");
+            }
+            _ => {}
+        }
+        let mut args = Vec::new();
+        for key in COMPOSE_KEYS {
+            let Some(tree) = fields.get(key) else { continue };
+            let value = match (key, &tree.value) {
+                ("pull" | "remove_orphans", _) => {
+                    Data::Literal(JsonText::from(&serde_json::json!(self.reader.flag(Some(tree), key))))
+                }
+                ("images", _) => self.service_images(tree, visible),
+                (_, Value::List(list)) if key != "project" => Data::List(
+                    list.iter().map(|tree| Data::Text(self.template(tree, key, visible))).collect(),
+                ),
+                _ => Data::Text(self.template(tree, key, visible)),
+            };
+            args.push((key.into(), value));
+        }
+        Action::Job { job_type: COMPOSE_FILES.into(), args: Data::Mapping(args) }
+    }
+
+    fn service_images(&mut self, tree: &Tree, visible: &Visible) -> Data {
+        let mut images = Vec::new();
+        for (service, image) in self.reader.entries(tree, "images", "{web: \"${{ steps.STEP.image }}\"}") {
+            if let Some(Err(problem)) = constant(image).map(|image| JobImage::new(image, None)) {
+                self.reader.fail(Rule::P1, image.at, problem);
+            }
+            let image = Data::Text(self.template(image, &service.value, visible));
+            images.push((service.value.as_str().into(), image));
+        }
+        Data::Mapping(images)
+    }
+}
+
+fn constant(tree: &Tree) -> Option<&str> {
+    tree.literal().filter(|text| !text.contains("${{"))
+}

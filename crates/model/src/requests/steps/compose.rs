@@ -1,0 +1,73 @@
+//! The `compose` step is a group of two jobs, because its files are on one machine, and the token is on another
+//! (`docs/design/adr/0063-a-compose-step-is-two-jobs.md`).
+
+use super::{ARTIFACT, Action, Data, Scope, Step, StepError, Transfers};
+use crate::requests::{json::JsonText, placement::locks::LockRule, spec::Wait};
+
+/// The job type that packs the files of a project. No caller can download its artifact, which may have passwords.
+pub const COMPOSE_FILES: &str = "step/compose";
+/// The job type that deploys them. It runs on the owner of its request.
+pub const COMPOSE_UP: &str = "lrp/compose";
+/// Ends the name of that job. The names of authors have no `-`.
+const UP_SUFFIX: &str = "-up";
+const PROJECT: &str = "project";
+
+pub fn is_project_name(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_project_char)
+}
+
+pub fn is_project_char(c: char) -> bool {
+    c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c)
+}
+
+impl Step {
+    /// Makes the group of a step with the job type [`COMPOSE_FILES`]. Other steps stay as they are.
+    #[must_use]
+    pub fn expand_compose(self) -> Self {
+        let mut args = match &self.action {
+            Action::Job { args, .. } if self.has_job_type(COMPOSE_FILES) => args.fields().to_vec(),
+            _ => return self,
+        };
+        let seconds = |wait: &Wait| JsonText::from(&serde_json::json!(wait.duration().as_secs() + 1));
+        args.extend(self.timeout.iter().map(|wait| ("wait_secs".into(), Data::Literal(seconds(wait)))));
+        let job = |suffix: &str, job_type: &str| {
+            let action = Action::Job { job_type: job_type.into(), args: Data::Mapping(args.clone()) };
+            let name = format!("{}{suffix}", self.name).into();
+            Self { idempotent: true, timeout: self.timeout.clone(), ..Self::new(name, action) }
+        };
+        let (outputs, transfers) = ([ARTIFACT.into()].into(), self.transfers.clone());
+        let files = Self { outputs, transfers, ..job("-files", COMPOSE_FILES) };
+        let up = Self {
+            needs: vec![0],
+            lock: Some(LockRule { name: "compose".into(), by: vec![PROJECT.into()], max: 1 }),
+            outputs: ["url".into(), "urls".into()].into(),
+            transfers: Some(Box::new(Transfers { inputs: vec![files.name.clone()], artifacts: Vec::new() })),
+            ..job(UP_SUFFIX, COMPOSE_UP)
+        };
+        let action = Action::Group { steps: vec![files, up], has_workspace: false };
+        Self { action, timeout: None, transfers: None, ..self }
+    }
+
+    pub fn has_job_type(&self, name: &str) -> bool {
+        matches!(&self.action, Action::Job { job_type, .. } if **job_type == *name)
+    }
+
+    /// Whether it is the group of a `compose` step.
+    pub fn is_compose(&self) -> bool {
+        self.inner().first().is_some_and(|first| first.has_job_type(COMPOSE_FILES))
+    }
+
+    /// The name under which other steps read its outputs.
+    pub fn output_name(&self) -> &str {
+        self.name.strip_suffix(UP_SUFFIX).unwrap_or(&self.name)
+    }
+
+    /// The project that it deploys, and so locks.
+    pub(super) fn locked_project(&self, scope: &Scope) -> Result<Option<JsonText>, StepError> {
+        let args = match &self.action {
+            Action::Job { args, .. } if self.has_job_type(COMPOSE_UP) => args.fields(),
+            _ => &[],
+        };
+        args.iter().find(|(name, _)| **name == *PROJECT).map(|(_, project)| project.render(scope)).transpose()
+    }
+}
