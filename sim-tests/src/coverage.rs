@@ -126,6 +126,7 @@ const OF_PIPELINES: &[&str] = &[
     HAS_PIPELINES,
     "a child is started for a try that has one, or has ended",
     "a child starts after a stop of its parent",
+    "a compose step deploys its files",
     "a node shuts down under a step",
     "a step finds its workspace lost",
     "a step gets the artifacts of several items",

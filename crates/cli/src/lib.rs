@@ -66,7 +66,7 @@ mod volume;
 use std::{process::ExitCode, time::Duration};
 
 pub use completion::{COMPLETE_ARGUMENT, complete};
-pub use compose::convert_compose_files;
+pub use compose::{ComposeStep, ComposeStepError, convert_compose_files};
 use console::Console;
 use context::Store;
 pub use context::current_context;

@@ -31,8 +31,8 @@ use crate::work::jobs::lrp::Surface;
 
 /// The file with the token.
 const TOKEN: &str = "jobs-token";
-/// The operations of `lrp/…` jobs.
-const ROLES: [&str; 2] = ["read", "lrps:write"];
+/// The operations of `lrp/…` jobs. Only `lrp/compose` sets secrets: those of its project.
+const ROLES: [&str; 3] = ["read", "lrps:write", "secrets:write"];
 /// A token that is left behind, for instance on a lost disk, ends by itself.
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// The node replaces a token this long before its end, so that jobs that have it can finish.
@@ -129,9 +129,9 @@ impl JobsSurface {
     }
 }
 
-/// Whether a token need not be replaced yet.
+/// Whether a token need not be replaced yet. One of 0.3.0 lacks a role.
 fn lasts(token: &Token, now: Timestamp) -> bool {
-    token.expires_at.is_none_or(|end| end.since(now) > RENEWED_BEFORE)
+    token.roles.len() == ROLES.len() && token.expires_at.is_none_or(|end| end.since(now) > RENEWED_BEFORE)
 }
 
 #[cfg(test)]
@@ -157,5 +157,9 @@ mod tests {
         for (left, expected) in cases {
             assert_eq!(lasts(&token(left), now), expected, "{left:?}");
         }
+        assert!(!lasts(
+            &Token { roles: ["lrps:write".into(), "read".into()].into(), ..token(LIFETIME) },
+            now
+        ));
     }
 }

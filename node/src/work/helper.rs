@@ -29,10 +29,11 @@ pub enum Subcommand {
     Transfer,
     HttpRequest,
     LrpJob,
+    Compose,
 }
 
 impl Subcommand {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Guardian,
         Self::Keeper,
         Self::Launch,
@@ -41,6 +42,7 @@ impl Subcommand {
         Self::Transfer,
         Self::HttpRequest,
         Self::LrpJob,
+        Self::Compose,
     ];
 
     pub fn parse(argument: &str) -> Option<Self> {
@@ -57,6 +59,7 @@ impl Subcommand {
             Self::Transfer => "__transfer",
             Self::HttpRequest => "__http-request",
             Self::LrpJob => "__lrp-job",
+            Self::Compose => "__compose",
         }
     }
 

@@ -16,6 +16,7 @@ impl Subcommand {
             Self::Transfer => instance::processes::main_transfer(),
             Self::HttpRequest => jobs::http_request::call::main(),
             Self::LrpJob => jobs::lrp::process::main(),
+            Self::Compose => jobs::compose::main(),
         }
     }
 }

@@ -442,6 +442,43 @@ steps:
 #$ inside 'test "$VERSION" = 1.2'
 #$ capstan lrp rm "$ID"
 
+--- # compose
+workspace: true
+steps:
+  fetch: |
+    mkdir src && cd src && echo hello >page && echo STAGE=test >test.env
+    cat >app.yaml <<'END'
+    services:
+      web:
+        build: .
+        command: sleep 1000
+        init: true
+        profiles: [app]
+        environment: [STAGE]
+        secrets: [password]
+        volumes: [./page:/page:ro]
+        deploy: {update_config: {monitor: 1s}}
+        x-capstan: {cell: $MACHINE}
+    secrets: {password: {environment: PASSWORD}}
+    END
+    echo busybox
+  ship:
+    compose:
+      project: $ID
+      file: app.yaml
+      env_file: test.env
+      profiles: [app]
+      services: web
+      images: {web: "${{ steps.fetch.stdout }}"}
+      pull: true
+      remove_orphans: true
+    dir: src
+    secrets: {PASSWORD: rows/password}
+  tell: [echo, "urls ${{ steps.ship.urls | tojson }}"]
+#$ prints 'urls \{"web":' start
+#$ prints '^test hello 644 correct-horse$' capstan exec "$ID-web" -- sh -c 'echo $STAGE $(cat /page; stat -c %a /page; cat /run/secrets/password)'
+#$ capstan compose -p "$ID" down
+
 --- # network, needs an image
 network: rows
 steps:

@@ -20,6 +20,15 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
     let Ok(LaunchRequest::Job(mut launch)) = serde_json::from_slice(&spec.stdin) else {
         panic!("the node has sent no job")
     };
+    let is_detached = launch.env.iter().all(|(name, _)| name == "TMPDIR") && launch.workspace.is_none();
+    assert!(
+        !spec.is_trusted || is_detached,
+        "a process with the node's token has the surroundings of its step"
+    );
+    if launch.command.ends_with(&Subcommand::Compose.args()) {
+        capstan_model::sometimes!("a compose step deploys its files", spec.is_trusted);
+        launch.command = ["moody", "800", "0"].map(str::to_owned).into();
+    }
     let args = launch.command.split_off(1);
     (StartSpec { args, ..StartSpec::new(spec.key, launch.command.concat()) }, *launch)
 }

@@ -37,6 +37,10 @@ impl Invariant for WorkspacesStay {
                 let workspace = self.of_requests.get(&request).copied().unwrap_or_default();
                 let (holder, path) = match (workspace, &process.given.workspace) {
                     (Workspace::None | Workspace::IfAlive(_), None) => return Ok(()),
+                    // The job that deploys a compose project gets its files as an input. No other name has a `-`.
+                    (_, None) if process.given.inputs.keys().any(|step| step.ends_with("-files")) => {
+                        return Ok(());
+                    }
                     (Workspace::Own, Some(path)) => (request, path),
                     (Workspace::Of(holder) | Workspace::IfAlive(holder), Some(path)) => (holder, path),
                     _ => return Err(format!("{process:?} should run in {workspace:?}")),

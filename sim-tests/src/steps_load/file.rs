@@ -88,6 +88,7 @@ impl Generator<'_> {
             (5, _) => keys.push("request: again, with: {cmd: moody, args: '300 1 child'}".to_owned()),
             (6, _) => keys.push("approve: Continue".to_owned()),
             (7, _) => keys.push("sleep: 500ms".to_owned()),
+            (8, _) if self.has_artifacts => keys.push("compose: {project: shop}".to_owned()),
             _ => {
                 keys.push(self.run(visible));
                 if self.has_artifacts {

@@ -42,7 +42,7 @@ pub(super) fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let findings = Findings::default();
-    let mut loader = super::local_loader(&findings)?;
+    let mut loader = super::local_loader(selection, &findings)?;
     let loaded =
         loader.load(selection).map(|document| (convert::project(&loader, &document, false), document));
     findings.report(console)?;

@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, btree_map::OccupiedEntry},
     fmt,
     sync::Arc,
 };
@@ -95,12 +95,14 @@ impl Findings {
         self.all.into_inner().into_values().flat_map(lines).collect()
     }
 
-    /// Prints all findings, and fails if one is an error.
+    /// Prints all findings, but returns the last error.
     pub(super) fn report(self, console: &mut Console) -> Result<(), Failure> {
-        let has_errors = self.has_errors();
+        let last_error =
+            self.all.borrow_mut().last_entry().filter(|last| last.key().0).map(OccupiedEntry::remove);
         for line in self.into_lines(|shade, word| console.painted_for_error(shade, word)) {
             console.note(&line)?;
         }
-        if has_errors { Err(Failure::Shown(Exit::Refused)) } else { Ok(()) }
+        let Some(error) = last_error else { return Ok(()) };
+        Err(Failure::new(Exit::Refused, error.to_string(), escape::line(&error.next.unwrap_or_default())))
     }
 }

@@ -22,6 +22,7 @@ mod plan;
 mod planner;
 mod ps;
 mod starter;
+mod step;
 #[cfg(test)]
 mod tests;
 mod up;
@@ -37,6 +38,7 @@ use capstan_client::short::yaml;
 use serde_json::{Value, json};
 
 pub(crate) use self::load::joined;
+pub use self::step::{ComposeStep, ComposeStepError};
 use self::{
     convert::Project,
     finding::{Findings, Origin},
@@ -137,17 +139,22 @@ pub(crate) async fn run(
     }
 }
 
-fn local_loader(findings: &Findings) -> Result<Loader<'_>, Failure> {
+fn local_loader<'a>(selection: &'a Selection, findings: &'a Findings) -> Result<Loader<'a>, Failure> {
+    if let Some(step) = selection.step.as_deref() {
+        return Ok(Loader::new(step, findings, step.variables.clone(), &step.dir));
+    }
     let variables =
         env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     Ok(Loader::new(&LocalDisk, findings, variables.collect(), &env::current_dir()?))
 }
 
 fn converted(mut loader: Loader<'_>, selection: &Selection, is_classic: bool) -> Project {
-    loader
-        .load(selection)
-        .map(|document| convert::project(&loader, &document, is_classic))
-        .unwrap_or_default()
+    let Some(document) = loader.load(selection) else { return Project::default() };
+    let mut project = convert::project(&loader, &document, is_classic);
+    if let Some(step) = &selection.step {
+        step::replace_builds(&mut project, &step.images, &selection.named, loader.findings);
+    }
+    project
 }
 
 /// Adds the data that the cluster has. It reads no file, because a pipe can be read only once.
@@ -161,13 +168,13 @@ async fn with_existing_data(
 
 /// The project as 0.3.0 converted it.
 fn classic_project(selection: &Selection) -> Result<Project, Failure> {
-    Ok(converted(local_loader(&Findings::default())?, selection, true))
+    Ok(converted(local_loader(selection, &Findings::default())?, selection, true))
 }
 
 /// Reports all findings, and fails if one is an error.
 fn read_project(selection: &Selection, is_classic: bool, console: &mut Console) -> Result<Project, Failure> {
     let findings = Findings::default();
-    let project = converted(local_loader(&findings)?, selection, is_classic);
+    let project = converted(local_loader(selection, &findings)?, selection, is_classic);
     findings.report(console)?;
     Ok(project)
 }
@@ -177,7 +184,7 @@ fn project_name(selection: &Selection, console: &mut Console) -> Result<String, 
     let findings = Findings::default();
     let name = match &selection.project_name {
         Some(name) => findings.keep(load::checked_name(name, &Origin::of_file("--project-name", 0))),
-        None => local_loader(&findings)?.load(selection).map(|document| document.name),
+        None => local_loader(selection, &findings)?.load(selection).map(|document| document.name),
     };
     if name.is_none() {
         findings.report(console)?;

@@ -54,6 +54,9 @@ pub(super) struct Wishes {
     /// Whether the named services only get their manifests, volumes and secrets, as for `run`.
     #[arg(skip)]
     pub(super) only_prepares: bool,
+    /// The request that the new versions name as their author.
+    #[arg(skip)]
+    pub(super) request: Option<String>,
 }
 
 pub(super) struct ProjectPlan {

@@ -1,6 +1,9 @@
 //! `capstan compose ps`.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use capstan_client::{
     Client,
@@ -62,13 +65,7 @@ pub(super) async fn list(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let actual = client.actual_lrps(Some(project)).await?;
-    let mut services = Vec::new();
-    for deployed in deployed::lrps(&client, project).await? {
-        services.push(of_lrp(deployed, &actual, &client).await?);
-    }
-    services.extend(deployed::tasks(&client, project).await?.into_iter().map(of_task));
-    services.sort_by(|one, other| one.service.cmp(&other.service));
+    let mut services = statuses(&client, project).await?;
     if let Some(name) = ps.services.iter().find(|name| services.iter().all(|it| it.service != **name)) {
         return Err(deployed::no_service(project, name));
     }
@@ -82,9 +79,40 @@ pub(super) async fn list(
     if services.is_empty() {
         return Ok(console.note(&format!("{project} has no services"))?);
     }
+    show_table(services, &client, console).await
+}
+
+/// Shows the services, and returns the URLs of each.
+pub(super) async fn urls(
+    project: &str,
+    client: &Client,
+    console: &mut Console,
+) -> Result<BTreeMap<String, Vec<String>>, Failure> {
+    let services = statuses(client, project).await?;
+    services.iter().try_for_each(|it| ingress::note_problems(&it.routes, console))?;
+    let urls = services.iter().map(|it| (it.service.clone(), it.urls.clone())).collect();
+    show_table(services, client, console).await.map(|()| urls)
+}
+
+async fn statuses(client: &Client, project: &str) -> Result<Vec<ServiceStatus>, Failure> {
+    let actual = client.actual_lrps(Some(project)).await?;
+    let mut services = Vec::new();
+    for deployed in deployed::lrps(client, project).await? {
+        services.push(of_lrp(deployed, &actual, client).await?);
+    }
+    services.extend(deployed::tasks(client, project).await?.into_iter().map(of_task));
+    services.sort_by(|one, other| one.service.cmp(&other.service));
+    Ok(services)
+}
+
+async fn show_table(
+    services: Vec<ServiceStatus>,
+    client: &Client,
+    console: &mut Console,
+) -> Result<(), Failure> {
     let listed = |all: Vec<String>| Cell::maybe((!all.is_empty()).then(|| all.join(", ")));
     let cells: Vec<&str> = services.iter().flat_map(|service| &service.cells).map(String::as_str).collect();
-    let names = CellNames::read(&client, cells).await;
+    let names = CellNames::read(client, cells).await;
     let header = ["SERVICE", "STATE", "CELLS", "IMAGE", "PORTS"];
     let mut table = Table::with(&header, &["MACHINES"], !names.is_empty());
     for ServiceStatus { service, state, shade, cells, rootfs, ports, urls, .. } in services {

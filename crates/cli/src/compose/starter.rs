@@ -35,7 +35,8 @@ pub(super) struct Start<'a> {
 }
 
 pub(super) enum StartKind<'a> {
-    Apply(&'a Service, &'a ServiceAction),
+    /// With the id of the request that deploys it.
+    Apply(&'a Service, &'a ServiceAction, Option<&'a str>),
     Task(&'a Service),
     /// Starts a stored LRP, and restarts it if it runs and the flag is set.
     Stored(&'a DeployedLrp, bool),
@@ -68,7 +69,7 @@ pub(super) async fn run(
     starter.progress.clear();
     let mut left = Vec::new();
     for start in starts {
-        let StartKind::Apply(service, action) = start.kind else { continue };
+        let StartKind::Apply(service, action, _) = start.kind else { continue };
         match starter.watches.get(start.name) {
             None => left.push(start.name),
             Some(watch) if *action != ServiceAction::Keep && service.host_paths().next().is_some() => {
@@ -157,8 +158,9 @@ impl Starter<'_> {
     async fn begin(&mut self, start: &Start<'_>) -> Result<u32, Failure> {
         let (client, guid) = (self.client, start.guid);
         let (version, restarts) = match start.kind {
-            StartKind::Apply(service, action) => {
-                let (applied, _) = client.apply_extended_lrp(&service.manifest, None, None).await?;
+            StartKind::Apply(service, action, request) => {
+                let (applied, _) =
+                    client.apply_extended_lrp(&service.manifest, None, request.map(|id| (id, None))).await?;
                 (applied.version, !applied.created && matches!(action, ServiceAction::Restart(_)))
             }
             StartKind::Stored(deployed, restarts) => {
@@ -196,7 +198,7 @@ impl Starter<'_> {
     async fn poll(&mut self, start: &Start<'_>) -> Result<(), Failure> {
         let (client, Start { name, guid, .. }) = (self.client, start);
         let is_quiet = |start: &Start<'_>| {
-            matches!(start.kind, StartKind::Nothing | StartKind::Apply(_, ServiceAction::Keep))
+            matches!(start.kind, StartKind::Nothing | StartKind::Apply(_, ServiceAction::Keep, _))
         };
         let is_alone = self.starts.iter().all(|other| other.name == *name || is_quiet(other));
         let is_slow = |watch: &Watch| watch.reached < Some(Condition::Healthy) && watch.crash.is_none();

@@ -117,7 +117,7 @@ pub(super) async fn execute(
         kind: match action {
             ServiceAction::Keep if service.is_task => StartKind::Nothing,
             _ if service.is_task => StartKind::Task(service),
-            _ => StartKind::Apply(service, action),
+            _ => StartKind::Apply(service, action, wishes.request.as_deref()),
         },
     });
     let mut starts: Vec<Start<'_>> = starts.collect();

@@ -58,7 +58,12 @@ impl Steps {
             return Ok(console.line(format!("{name} SKIPPED"))?);
         }
         let is_cause = |inner: &JobLogEntry| {
-            !is_child(&inner.kind) && inner.state == entry.state && entry.error.ends_with(&inner.error)
+            // A group has only the beginning of a long error.
+            let is_quoted = match inner.error.char_indices().nth(100) {
+                Some((end, _)) => entry.error.contains(&inner.error[..end]),
+                None => entry.error.ends_with(&inner.error),
+            };
+            !is_child(&inner.kind) && inner.state == entry.state && is_quoted
         };
         if entry.state == State::Complete || is_child(&entry.kind) && all.iter().any(is_cause) {
             return Ok(());

@@ -12,7 +12,9 @@ use capstan_model::{
         build::graph::CreateError,
         command::{StartChild, TryEnd, TryId},
         json::{JsonMap, JsonText},
-        steps::{ARTIFACT, Process, STATE, Scope, ServiceRun, StepError, StepRun, Work},
+        steps::{
+            ARTIFACT, COMPOSE_FILES, COMPOSE_UP, Process, STATE, Scope, ServiceRun, StepError, StepRun, Work,
+        },
     },
     secrets::{JobSecrets, SecretName},
     time::Timestamp,
@@ -28,7 +30,7 @@ use crate::{
     net::link::Reported,
     work::{
         executor::{Outcome, StartSpec, TryKey},
-        jobs::{JobType, Run, RunInput, container},
+        jobs::{JobType, Run, RunInput, compose, container},
         launch::{Caches, JobLaunch, SecretValues, ServiceLaunch, StepOutputs, WORK_DIRECTORY},
     },
 };
@@ -123,7 +125,7 @@ impl Preparation<'_> {
         }
         let is_of_process = |name: &str| name != STATE && name != ARTIFACT;
         launch.step = Some(StepOutputs {
-            step: run.step.name.clone(),
+            step: run.step.output_name().into(),
             names: run.step.outputs.iter().filter(|name| is_of_process(name)).cloned().collect(),
             is_http: &*self.job.job_type == "http-request",
         });
@@ -141,6 +143,10 @@ impl Preparation<'_> {
                 let (words, Process { image, .. }) =
                     container::work(&args).map_err(|error| error.to_string())?;
                 (self.program(words), Process { image, ..process })
+            }
+            Work::Job(mut args, process) if matches!(&*self.job.job_type, COMPOSE_FILES | COMPOSE_UP) => {
+                let process = compose::detach(&mut args, process, &mut launch.secrets);
+                (self.run(self.create(args, &launch).await?, Arc::default()), process)
             }
             // A step gets the outputs of others only through expressions, not as job data.
             Work::Job(args, process) => {

@@ -6,6 +6,7 @@
 
 pub mod approval;
 mod arg_error;
+pub(crate) mod compose;
 pub mod container;
 mod create;
 pub mod http_request;
@@ -117,6 +118,7 @@ impl JobTypes {
     pub fn built_in() -> Self {
         let mut types = Self::default();
         types.add(Arc::new(approval::Approval));
+        types.add(Arc::new(compose::ComposeJob::Files));
         types.add(Arc::new(container::Container));
         types.add(Arc::new(noop::Noop));
         types.add(Arc::new(sleep::Sleep));
@@ -135,6 +137,7 @@ impl JobTypes {
         for job_type in lrp::Kind::ALL.map(|kind| lrp::LrpJob::new(kind, surface.clone())) {
             self.add(Arc::new(job_type));
         }
+        self.add(Arc::new(compose::ComposeJob::Up(surface)));
     }
 
     /// Offers the types that need images. Before, such jobs can be created, but only other nodes run them.
@@ -233,7 +236,7 @@ mod tests {
     fn types_are_found_by_name_and_listed_in_order() {
         let types = JobTypes::built_in();
         let names: Vec<_> = types.names().filter(|name| !name.starts_with("lrp/")).collect();
-        let of_steps = ["step/each", "step/group", "step/request", "step/run"];
+        let of_steps = ["step/compose", "step/each", "step/group", "step/request", "step/run"];
         assert_eq!(
             names,
             [&["approval", "http-request", "noop", "shell-command", "sleep"][..], &of_steps].concat()

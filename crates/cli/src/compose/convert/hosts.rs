@@ -61,7 +61,9 @@ impl Converter<'_> {
                 // The cluster reads the image's `EXPOSE`.
                 [] if named.is_empty() && service.manifest.lrp.publish.is_empty() => None,
                 _ => {
-                    return Err(hosts.at.error("may lead to several ports", "choose one with x-capstan.port"));
+                    return Err(hosts
+                        .at
+                        .error("may lead to several ports", "choose one with x-capstan.port"));
                 }
             },
         };

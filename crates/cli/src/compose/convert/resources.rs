@@ -107,9 +107,7 @@ impl<'a> Converter<'a> {
             [Some(file), None, None] => self.loader.read(&self.loader.path(file.text()?), &file.at),
             [None, Some(variable), None] => {
                 let name = variable.text()?;
-                let unset = || {
-                    variable.at.error(format!("{name} is not set"), "set it in the environment or in .env")
-                };
+                let unset = || variable.at.error(format!("{name} is not set"), self.loader.how_to_set("it"));
                 self.loader
                     .variables_at(&variable.at)
                     .get(name)

@@ -3,6 +3,7 @@
 mod disk;
 mod imports;
 mod node;
+mod step_files;
 mod variables;
 mod volumes_from;
 
@@ -10,14 +11,17 @@ use std::{
     cell::Cell,
     collections::BTreeMap,
     path::{Component, Path, PathBuf},
+    sync::Arc,
 };
 
 use capstan_formats::text_file;
+use capstan_model::requests::steps::{is_project_char, is_project_name};
 use clap::ValueHint;
 
 pub(super) use self::{
     disk::{Disk, Entry, LocalDisk},
     node::{Node, Value},
+    step_files::StepFiles,
     variables::Variables,
 };
 use super::{
@@ -53,6 +57,9 @@ pub(super) struct Selection {
     pub(super) named: Vec<String>,
     #[arg(skip)]
     pub(super) existing: ExistingData,
+    /// Replaces the disk and the environment of this process.
+    #[arg(skip)]
+    pub(super) step: Option<Arc<StepFiles>>,
 }
 
 /// The surroundings of a project, and the findings about it.
@@ -64,6 +71,8 @@ pub(super) struct Loader<'a> {
     /// The directory at which relative paths begin.
     pub(super) dir: PathBuf,
     pub(super) existing: ExistingData,
+    /// Whether a `compose` step reads the project.
+    pub(super) is_step: bool,
     working_dir: PathBuf,
     expansion_left: Cell<usize>,
     imports_left: usize,
@@ -92,6 +101,7 @@ impl<'a> Loader<'a> {
             variables: env,
             working_dir: dir.clone(),
             existing: ExistingData::default(),
+            is_step: false,
             dir,
             expansion_left,
             imports_left: imports::IMPORTED_BYTES_MAX,
@@ -102,6 +112,7 @@ impl<'a> Loader<'a> {
     /// Returns `None` after an error that leaves nothing to check.
     pub(super) fn load(&mut self, selection: &Selection) -> Option<Document> {
         self.existing.clone_from(&selection.existing);
+        self.is_step = selection.step.is_some();
         let paths = self.findings.keep(self.choose_files(selection))?;
         let parse = |path: &PathBuf| {
             let file = self.shown(path);
@@ -143,7 +154,14 @@ impl<'a> Loader<'a> {
         self.dir = dir_of(&files);
         if files.is_empty() {
             let text = "there is no compose file in this directory or above it";
-            return Err(Origin::of_file(FILE_NAMES[0], 0).error(text, "name the file with -f"));
+            return Err(Origin::of_file(FILE_NAMES[0], 0).error(
+                text,
+                if self.is_step {
+                    "give the step a 'dir' or a 'file'; it sees only its workspace, 'files' and 'inputs'"
+                } else {
+                    "name the file with -f"
+                },
+            ));
         }
         Ok(files)
     }
@@ -185,13 +203,20 @@ impl<'a> Loader<'a> {
                 }
             },
         };
-        let name: String = name.to_lowercase().chars().filter(|c| is_name_char(*c)).collect();
+        let name: String = name.to_lowercase().chars().filter(|c| is_project_char(*c)).collect();
         checked_name(name.trim_start_matches(['-', '_']), &at)
     }
 
     /// The variables that a key sees.
     pub(super) fn variables_at(&self, at: &Origin) -> &Variables {
         self.included.get(&*at.file).unwrap_or(&self.variables)
+    }
+
+    /// The remedy for a variable that is not set.
+    pub(super) fn how_to_set(&self, name: &str) -> String {
+        let place =
+            if self.is_step { "'env' or 'secrets' of the step" } else { "the environment or in .env" };
+        format!("set {name} in {place}")
     }
 
     /// An empty variable counts as not set.
@@ -205,7 +230,11 @@ impl<'a> Loader<'a> {
 
     /// The absolute form of a path in a compose file.
     pub(super) fn path(&self, written: &str) -> PathBuf {
-        match Path::new(written).strip_prefix("~").ok().zip(self.variable("HOME")) {
+        match Path::new(written)
+            .strip_prefix("~")
+            .ok()
+            .zip(self.variable("HOME").or(self.is_step.then_some("/~")))
+        {
             Some((below, home)) => joined(Path::new(home), below),
             None => joined(&self.dir, Path::new(written)),
         }
@@ -231,12 +260,8 @@ impl<'a> Loader<'a> {
     }
 }
 
-fn is_name_char(c: char) -> bool {
-    c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c)
-}
-
 pub(super) fn checked_name(name: &str, at: &Origin) -> Checked<String> {
-    if name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_name_char) {
+    if is_project_name(name) {
         return Ok(name.to_owned());
     }
     let text = "the name of a project must begin with a-z or 0-9, and may also have - and _";

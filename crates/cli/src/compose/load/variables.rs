@@ -56,6 +56,11 @@ impl Interpolation<'_> {
             None => (rest, value),
         };
         match (operation.split_at_checked(1), value) {
+            // A checkout often lacks `.env`, and nobody reads the notes of a step.
+            (None, None) if rest.is_empty() && self.loader.is_step => {
+                let next = format!("{}, or write ${{{name}:-}}", self.loader.how_to_set("it"));
+                Err(self.at.error(format!("{name} is not set"), next))
+            }
             (None, None) if rest.is_empty() => {
                 self.loader.findings.add(self.at.note(format!("{name} is not set, so it counts as empty")));
                 Ok(String::new())
@@ -67,7 +72,7 @@ impl Interpolation<'_> {
             (Some(("?", message)), None) => {
                 let message = self.expand(message, depth + 1)?;
                 let colon = if message.is_empty() { "" } else { ": " };
-                let next = format!("set {name} in the environment or in .env");
+                let next = self.loader.how_to_set(name);
                 Err(self.at.error(format!("{name} needs a value{colon}{message}"), next))
             }
             _ => Err(invalid()),

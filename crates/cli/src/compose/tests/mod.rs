@@ -6,6 +6,7 @@ mod due;
 mod loading;
 mod networks;
 mod placing;
+mod step;
 
 use std::{collections::BTreeMap, path::Path};
 

@@ -53,7 +53,7 @@ pub(super) struct Input {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SurfaceError {
+pub(crate) enum SurfaceError {
     #[error(transparent)]
     Address(#[from] AddressError),
     #[error("jobs.token: {0}")]
@@ -98,7 +98,7 @@ impl Surface {
     }
 
     /// Whether this node has yet to make a token, or to replace one that the cluster no longer has.
-    pub(super) fn awaits_token(&self, state: &State) -> bool {
+    pub(crate) fn awaits_token(&self, state: &State) -> bool {
         let id = self.token.as_ref().and_then(|token| token.split_once('.')?.0.parse().ok());
         let token = id.and_then(|id| state.auth.token(id));
         let awaits =
@@ -107,7 +107,7 @@ impl Surface {
         awaits
     }
 
-    pub(super) fn client(&self) -> Result<Client, SurfaceError> {
+    pub(crate) fn client(&self) -> Result<Client, SurfaceError> {
         let ca = self.ca.map(|ca| Ca::Hash(ca.to_string()));
         let options = ClientOptions { ca, ..ClientOptions::default() };
         let client = Client::with_options(self.addresses.clone(), options)?;

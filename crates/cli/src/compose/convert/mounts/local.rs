@@ -148,6 +148,10 @@ impl LocalMount<'_> {
     /// Mounts `path`, which is at or below the writable directory `dir`. Returns the name of the volume.
     fn volume(&mut self, dir: &Path, path: &Path, target: &str) -> Checked<String> {
         let (loader, node) = (self.converter.loader, self.item.node);
+        // The name of its volume would have the absolute path, which each try has anew.
+        if loader.is_step && !dir.starts_with(&loader.dir) {
+            return Err(node.at.error("is not below the project", "use a named volume, or add :ro"));
+        }
         let name = self.writable[dir].clone();
         let mount = Mount {
             name: name.clone(),

@@ -1,0 +1,84 @@
+//! The files, variables and images of a `compose` step. A server reads them with its own rights, so no path may leave them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use capstan_client::Image;
+
+use super::{Disk, Entry, LocalDisk, Variables};
+
+#[derive(Debug, Default)]
+pub(crate) struct StepFiles {
+    /// Canonical.
+    pub(crate) top: PathBuf,
+    pub(crate) dir: PathBuf,
+    pub(crate) variables: Variables,
+    /// By service.
+    pub(crate) images: BTreeMap<String, Image>,
+    /// The paths that the project has used.
+    pub(crate) used: Mutex<BTreeSet<PathBuf>>,
+}
+
+impl StepFiles {
+    /// `Some(true)` if the project has used a relative path, or one below it.
+    pub(crate) fn select(&self, path: &Path) -> Option<bool> {
+        let (used, path) = (self.used(), self.top.join(path));
+        used.range(path.clone()..).next().is_some_and(|next| next.starts_with(&path)).then_some(true)
+    }
+
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        let real = path.starts_with(&self.top).then(|| path.canonicalize()).transpose()?;
+        let real = real.filter(|real| real.starts_with(&self.top));
+        let real = real.ok_or_else(|| io::Error::other("it is outside the files of the step"))?;
+        self.used().insert(real.clone());
+        self.use_links(path)?;
+        Ok(real)
+    }
+
+    /// Notes all symlinks on the way to a path.
+    fn use_links(&self, path: &Path) -> io::Result<()> {
+        for link in path.ancestors().filter(|above| above.is_symlink()) {
+            let Some((parent, name)) = link.parent().zip(link.file_name()) else { continue };
+            let is_new = self.used().insert(parent.canonicalize()?.join(name));
+            if is_new {
+                self.use_links(parent.join(fs::read_link(link)?).components().as_path())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn used(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Disk for StepFiles {
+    fn entry(&self, path: &Path) -> io::Result<Entry> {
+        Ok(match LocalDisk.entry(&self.resolve(path)?)? {
+            Entry::File { mode } => Entry::File { mode: usual(mode) },
+            other => other,
+        })
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        LocalDisk.read(&self.resolve(path)?)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+        self.resolve(directory)?;
+        LocalDisk.list(directory)
+    }
+
+    fn access(&self, path: &Path) -> Option<(u32, u32, u32)> {
+        LocalDisk.access(&self.resolve(path).ok()?).map(|(uid, gid, mode)| (uid, gid, usual(mode)))
+    }
+}
+
+/// Steps run with the umask 027. Their checkouts must give the same manifests as those of people.
+fn usual(mode: u32) -> u32 {
+    mode | ((mode >> 3) & 0o5)
+}

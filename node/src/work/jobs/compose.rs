@@ -1,0 +1,106 @@
+//! The two jobs of a `compose` step. Each is a process of this binary, which calls the compose code of the CLI.
+//!
+//! The second one has the user and the token of its server. So nothing of the step may reach its environment or its
+//! working directory: it gets both as data.
+
+use std::{borrow::Cow, env, fs, mem, path::PathBuf, process::ExitCode};
+
+use capstan_cli::ComposeStep;
+use capstan_formats::spec::JobSignature;
+use capstan_model::{
+    machine::state::State,
+    requests::{
+        build::graph::{CreateError, CreateOutput},
+        json::{self, JsonMap, JsonText},
+        steps::{COMPOSE_FILES, COMPOSE_UP, Process},
+    },
+};
+use futures::future::{BoxFuture, FutureExt, ready};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::watch;
+
+use super::{Description, JobType, Run, RunInput, lrp::Surface, step::StepType};
+use crate::work::{
+    executor::{StartSpec, artifacts::PACKED},
+    helper::{self, Subcommand},
+    launch::{OUTPUT, SecretValues},
+};
+
+pub(super) enum ComposeJob {
+    Files,
+    Up(watch::Receiver<Surface>),
+}
+
+/// The standard input of the process.
+#[derive(Serialize, Deserialize)]
+struct Input {
+    /// The JSON of a [`ComposeStep`].
+    step: String,
+    /// Only for the job that deploys.
+    surface: Option<Surface>,
+}
+
+impl JobType for ComposeJob {
+    fn describe(&self) -> Description {
+        let name = if matches!(self, Self::Files) { COMPOSE_FILES } else { COMPOSE_UP };
+        Description { name: Cow::Borrowed(name), idempotent: true }
+    }
+
+    fn signature(&self) -> BoxFuture<'static, JobSignature> {
+        StepType(COMPOSE_FILES).signature()
+    }
+
+    fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
+        let step = json::object(&args);
+        let checked = ComposeStep::parse(&step).map_err(|error| CreateError::Failed(error.to_string()));
+        ready(checked.map(|_| CreateOutput { bytes: step.into(), ..CreateOutput::default() })).boxed()
+    }
+
+    fn is_ready(&self, state: &State) -> bool {
+        !matches!(self, Self::Up(surface) if surface.borrow().awaits_token(state))
+    }
+
+    fn run(&self, input: RunInput) -> Run {
+        let surface = if let Self::Up(surface) = self { Some(surface.borrow().clone()) } else { None };
+        Run::Process(StartSpec {
+            args: Subcommand::Compose.args(),
+            // The scratch directory is deleted even after a stop.
+            env: vec![("TMPDIR".to_owned(), "..".to_owned())],
+            is_trusted: surface.is_some(),
+            stdin: helper::encode(&Input {
+                step: String::from_utf8_lossy(&input.bytes).into_owned(),
+                surface,
+            }),
+            ..StartSpec::new(input.key, "/proc/self/exe")
+        })
+    }
+}
+
+/// Moves the variables and the directory of a step into its args, and returns the rest of its surroundings. The launcher
+/// keeps the secrets under harmless names, to mask them.
+pub(crate) fn detach(args: &mut JsonMap, process: Process, secrets: &mut SecretValues) -> Process {
+    let Process { mut env, dir, workspace, files, .. } = process;
+    for (number, (name, value)) in mem::take(secrets).variables.into_iter().enumerate() {
+        env.insert(name.to_string(), value.clone());
+        secrets.variables.insert(format!("MASKED_{number}").into(), value);
+    }
+    args.insert("variables".into(), JsonText::from(&json!(env)));
+    args.insert("dir".into(), JsonText::string(&dir.unwrap_or_default()));
+    Process { workspace, files, dir: Some(".".to_owned()), ..Process::default() }
+}
+
+/// Runs `capstan __compose` below the launcher, in the top directory of the step.
+pub(crate) fn main() -> ExitCode {
+    helper::serve(|input| helper::end_job(run(&input)))
+}
+
+fn run(input: &Input) -> Result<(), Box<dyn std::error::Error>> {
+    let (step, top) = (ComposeStep::parse(&input.step)?, env::current_dir()?);
+    // It is in the scratch directory.
+    let outputs = PathBuf::from(env::var_os(OUTPUT).ok_or("only a compose step can use this job type")?);
+    let Some(surface) = &input.surface else { return Ok(step.pack(&top, &outputs.with_file_name(PACKED))?) };
+    let urls = step.deploy(&top, &surface.client()?)?;
+    let first = urls.values().flatten().next().map_or("", String::as_str);
+    Ok(fs::write(outputs, format!("url:={}\nurls:={}\n", json!(first), json!(urls)))?)
+}
