@@ -57,7 +57,7 @@ pub struct DesiredLrpCreate {
     /// The ports that an instance listens on.
     #[serde(deserialize_with = "null_is_empty")]
     pub ports: Vec<u16>,
-    /// Data for routers.
+    /// Data for routers. The ingress reads `hosts` and `cf-router`, and the endpoints read `names`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
     pub routes: Routes,
     /// The name under which the output is streamed. If it is empty, the output is not streamed.
