@@ -12,6 +12,7 @@ mod contention;
 mod endpoints;
 mod events;
 mod history;
+mod ingress;
 mod job_output;
 mod layers;
 mod logs;

@@ -73,6 +73,8 @@ fn stored_bytes_of_lrps_are_as_shipped() {
     let ended = TaskCommand::Ended { guid: guid("a-task"), cell, outcome: outcome(), created_at };
     lines.push(line(Command::Task(ended)));
     lines.extend(with_causes());
+    let ranked = Changeable { host_ranks: [("a.test".into(), 2)].into(), ..changeable(1) };
+    lines.push(format!("ranked = {}", hex(&encoding::encode(&ranked))));
     compare("lrps.txt", &(lines.join("\n") + "\n"));
 }
 

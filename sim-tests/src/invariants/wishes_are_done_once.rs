@@ -155,7 +155,7 @@ impl WishesAreDoneOnce {
 fn is_desired(committed: &Committed, desired: &Desired) -> bool {
     committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Desire(desire)) => {
-            reply.is_ok() && desire.guid == desired.guid && desire.changeable == desired.changeable
+            reply.is_ok() && desire.guid == desired.guid && desire.changeable == unranked(desired).changeable
         }
         _ => false,
     })
@@ -169,8 +169,15 @@ fn is_marked(committed: &Committed, before: &Desired, after: &Desired) -> bool {
         }
         _ => None,
     });
-    let mut made_by = updates.filter(|update| before.updated(update) == *after).peekable();
+    let mut made_by = updates.filter(|update| unranked(before).updated(update) == unranked(after)).peekable();
     made_by.peek().is_some() && made_by.all(|update| update.annotation.is_some())
+}
+
+/// Without the ranks of its hosts, which the cluster sets.
+fn unranked(desired: &Desired) -> Desired {
+    let mut desired = desired.clone();
+    desired.changeable.host_ranks.clear();
+    desired
 }
 
 fn is_owners(command: &Command) -> bool {

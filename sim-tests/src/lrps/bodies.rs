@@ -40,6 +40,7 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, mark: &str, instances: u32, lo
         "memory_mb": memory_mb,
         "disk_mb": disk_mb,
         "ports": (8_080..8_080 + rng.random_range(0..=2)).collect::<Vec<u16>>(),
+        "routes": routes(instances),
         "log_guid": if is_faulty { FAULTY } else { "" },
         "annotation": mark,
     });
@@ -48,7 +49,12 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, mark: &str, instances: u32, lo
 
 /// The body that changes an LRP.
 pub(super) fn update(mark: &str, instances: u32) -> String {
-    json!({ "instances": instances, "annotation": mark }).to_string()
+    json!({ "instances": instances, "annotation": mark, "routes": routes(instances) }).to_string()
+}
+
+/// Few hosts, so that domains compete for them.
+fn routes(instances: u32) -> Value {
+    json!({ "cf-router": [{ "hostnames": [format!("site-{}.internal", instances % 2)], "port": 8_080 }] })
 }
 
 /// The body that creates a task.

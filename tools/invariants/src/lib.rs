@@ -13,6 +13,7 @@ mod ends_are_recorded_once;
 mod ends_follow_jobs;
 mod epochs_fence;
 mod expansions_are_bounded;
+mod hosts_are_kept;
 mod instances_are_spread;
 mod kept_work_continues;
 mod labels_are_kept;
@@ -93,6 +94,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<restarts_are_awaited::RestartsAreAwaited>::default(),
         Box::<labels_are_kept::LabelsAreKept>::default(),
         Box::<system_lrps_follow_cells::SystemLrpsFollowCells>::default(),
+        Box::<hosts_are_kept::HostsAreKept>::default(),
         Box::<pinned_stay::PinnedStay>::default(),
         Box::<kept_work_continues::KeptWorkContinues>::default(),
     ]

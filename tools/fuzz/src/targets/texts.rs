@@ -5,6 +5,7 @@ use std::{fmt::Display, str::FromStr, sync::Arc};
 use capstan_model::{
     cluster::members::{JoinToken, KeyHash},
     ids::{JobId, RequestId, VariableName},
+    ingress::declared::{self, Site},
     requests::{json::JsonText, spec::Wait},
 };
 
@@ -21,6 +22,11 @@ fn run(input: &[u8]) -> Verdict {
             prints_as_given::<VariableName>(text),
             reads_again::<JoinToken>(text),
             reads_again::<KeyHash>(text),
+            reads_again::<Site>(text),
+            ["hosts", "cf-router"]
+                .iter()
+                .flat_map(|key| declared::read(key, text))
+                .any(|route| route.is_ok()),
             wait(text),
             json(text),
         ]

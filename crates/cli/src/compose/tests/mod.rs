@@ -3,6 +3,7 @@
 mod building;
 mod converting;
 mod due;
+mod hosts;
 mod loading;
 mod networks;
 mod placing;

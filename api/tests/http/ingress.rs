@@ -1,0 +1,141 @@
+//! The routes of the ingress. The installed cluster runs them through Traefik.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use capstan_api::{
+    Api, Parts,
+    ports::{ImageTags, ResolveError},
+};
+use capstan_model::machine::versions::V5;
+use capstan_types::cluster::ImageDefaults;
+use futures::future::{self, BoxFuture};
+use http::Request;
+use serde_json::{Value, json};
+
+use crate::{
+    cells::step,
+    node::{TestNode, parts},
+};
+
+/// An image exposes the ports in its name, and has a `HEALTHCHECK` if that says so.
+struct Registry;
+
+impl ImageTags for Registry {
+    fn resolve(&self, _: String) -> BoxFuture<'static, Result<String, ResolveError>> {
+        Box::pin(future::ready(Ok(format!("sha256:{}", "a".repeat(64)))))
+    }
+
+    fn inspect(&self, image: String) -> BoxFuture<'static, Result<ImageDefaults, ResolveError>> {
+        let mut defaults = ImageDefaults::default();
+        defaults.ports = image.split(['-', ':', '@']).filter_map(|port| port.parse().ok()).collect();
+        defaults.has_healthcheck = image.contains("checked");
+        Box::pin(future::ready(Ok(defaults)))
+    }
+}
+
+async fn call(api: &Api, method: &str, path: &str, body: Value, status: u16) -> Value {
+    let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
+    let response = api.call(Request::builder().method(method).uri(path).body(body).unwrap()).await;
+    assert_eq!(response.status(), status, "{method} {path}: {:?}", response.body());
+    serde_json::from_slice(response.body()).unwrap_or_default()
+}
+
+async fn start() -> (TestNode, Api) {
+    let node = TestNode::start().await;
+    node.raise_to(V5).await;
+    let api = Api::new(Parts { image_tags: Arc::new(Registry), ..parts(&node.cluster) });
+    (node, api)
+}
+
+async fn enable(api: &Api) {
+    let config = json!({ "acme_directory": "https://127.0.0.1:1/dir", "https_port": 8443 });
+    call(api, "PUT", "/cluster/v1/ingress/config", config, 204).await;
+}
+
+#[tokio::test]
+async fn a_host_stays_with_its_first_domain_and_then_passes_to_the_next() {
+    let (node, api) = start().await;
+    let get = async |path: &str| call(&api, "GET", path, Value::Null, 200).await;
+    for (guid, domain, host) in [
+        ("e", "x", "a.test"),
+        ("d", "y", "a.test/y"),
+        ("c", "z", "a.test"),
+        ("b", "x", "A.test/b"),
+        ("a", "x", "`"),
+    ] {
+        let lrp = json!({
+            "process_guid": guid, "domain": domain, "rootfs": "preloaded:cflinuxfs2", "instances": 2, "ports": [8080],
+            "routes": { "cf-router": [{ "hostnames": [host], "port": 8080 }] },
+            "action": { "run": { "path": "/bin/true", "user": "u" } },
+        });
+        call(&api, "POST", "/v1/desired_lrps", lrp, 201).await;
+    }
+    for (action, key) in [("announce", None), ("place", Some("b/0")), ("run", Some("b/0"))] {
+        step(&node.cluster, action, key, "").await.unwrap();
+    }
+    assert_eq!(get("/cluster/v1/ingress").await, json!({}));
+    enable(&api).await;
+
+    let http = get("/cluster/v1/ingress").await["http"].take();
+    let services: Vec<_> = http["services"].as_object().unwrap().keys().collect();
+    assert_eq!(services, ["challenge", "site-a.test", "site-a.test/b"]);
+    assert_eq!(
+        http["routers"]["site-a.test/b"]["rule"],
+        "Host(`a.test`) && (Path(`/b`) || PathPrefix(`/b/`))"
+    );
+    let servers = &http["services"]["site-a.test/b"]["loadBalancer"]["servers"];
+    assert_eq!(*servers, json!([{ "url": "http://10.0.0.1:61001" }]));
+    assert_eq!(get("/cluster/v1/status").await["diagnosis"]["wrong_routes"]["count"], 3);
+
+    for (removed, path) in [("e", "/b"), ("b", "/y"), ("d", "")] {
+        call(&api, "DELETE", &format!("/v1/desired_lrps/{removed}"), Value::Null, 204).await;
+        let routes = get("/cluster/v1/ingress/routes").await;
+        let urls: Vec<_> =
+            routes.as_array().unwrap().iter().filter_map(|route| route["url"].as_str()).collect();
+        assert_eq!(urls, [format!("https://a.test:8443{path}")]);
+    }
+}
+
+#[tokio::test]
+async fn only_an_enabled_ingress_refuses_a_manifest_for_its_hosts() {
+    let (_node, api) = start().await;
+    let apply = async |name: &str, domain: &str, host: &Value, status: u16| {
+        let lrp = json!({ "domain": domain, "run": "x", "ports": [80], "routes": { "hosts": [host] } });
+        call(&api, "PUT", &format!("/cluster/v1/lrps/{name}"), lrp, status).await
+    };
+    let cases = [
+        ("other", json!("a.test/b"), "belongs to the LRP first"),
+        ("default", json!("a.test"), "leads to the LRP first already"),
+        ("default", json!("*.test"), "is no host name"),
+        ("default", json!({ "host": "b.test", "port": 81 }), "port 81"),
+    ];
+    apply("first", "default", &json!("a.test"), 202).await;
+    for (domain, host, _) in &cases {
+        apply("early", domain, host, 202).await;
+    }
+    enable(&api).await;
+    for (domain, host, reason) in &cases {
+        let error = apply("late", domain, host, 422).await;
+        assert!(error["message"].as_str().unwrap().contains(reason), "{error}");
+    }
+    apply("late", "default", &json!("a.test/b"), 202).await;
+    apply("first", "default", &json!("a.test"), 202).await;
+    apply("first", "other", &json!("a.test"), 422).await;
+}
+
+#[tokio::test]
+async fn hosts_get_the_port_of_the_image_and_a_health_check() {
+    let (_node, api) = start().await;
+    let plan = async |image: &str, status: u16| {
+        let lrp = json!({ "image": image, "routes": { "hosts": ["a.test"] } });
+        let plan = call(&api, "PUT", "/cluster/v1/lrps/web?plan", lrp, status).await;
+        json!([plan["after"]["ports"][0], plan["after"]["health"]["tcp"]])
+    };
+    assert_eq!(plan("web-80", 200).await, json!([null, null]));
+    enable(&api).await;
+    assert_eq!(plan("web-80", 200).await, json!([80, 80]));
+    assert_eq!(plan("checked-80", 200).await, json!([80, null]));
+    plan("web", 422).await;
+    plan("web-80-443", 422).await;
+}

@@ -1,0 +1,68 @@
+//! A host of the ingress leads to one domain, and no change of another LRP takes it from one that has it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_model::{
+    ingress::{declared::RouteError, routes},
+    machine::{event::Event, versions},
+    processes::lrp::event::LrpEvent::{DesiredChanged, DesiredCreated, DesiredRemoved},
+};
+
+use crate::{Committed, Invariant};
+
+#[derive(Default)]
+pub(crate) struct HostsAreKept {
+    /// Hosts that two domains named before the cluster stored their order.
+    unordered: BTreeSet<Arc<str>>,
+    /// Whether it stored that order at the last change of an LRP.
+    has_order: bool,
+}
+
+impl Invariant for HostsAreKept {
+    fn name(&self) -> &'static str {
+        "a host leads only to the domain that named it first"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let Committed { before, after, index, .. } = committed;
+        let changed = committed.events.iter().filter_map(|event| match event {
+            Event::Lrp(DesiredCreated(it) | DesiredRemoved(it) | DesiredChanged { after: it, .. }) => {
+                Some(&it.guid)
+            }
+            _ => None,
+        });
+        let changed: BTreeSet<_> = changed.collect();
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let mut had = BTreeSet::new();
+        for (desired, route) in routes::all(&before.lrps) {
+            match route {
+                Ok(route) if !changed.contains(&desired.guid) => {
+                    had.insert((&desired.guid, route.site.host));
+                }
+                Err(RouteError::Taken { host, .. }) if !self.has_order => _ = self.unordered.insert(host),
+                _ => {}
+            }
+        }
+        self.has_order = before.allows(versions::V5);
+        let mut owners = BTreeMap::new();
+        for (desired, route) in routes::all(&after.lrps) {
+            let domain = &desired.definition.domain;
+            let holds = match &route {
+                Ok(route) => *owners.entry(route.site.host.clone()).or_insert(domain) == domain,
+                Err(RouteError::Taken { host, .. }) if self.has_order && !self.unordered.contains(host) => {
+                    !had.contains(&(&desired.guid, host.clone()))
+                }
+                Err(_) => true,
+            };
+            if !holds {
+                return Err(format!("at {index}: {} has {route:?}", desired.guid));
+            }
+        }
+        Ok(())
+    }
+}
