@@ -8,7 +8,7 @@ use crate::{
     enter,
     failure::{Context, EXIT_FAILED, report, with_apparmor_remedy},
     image, launcher,
-    request::{Enter, ImageRequest, Invocation, Launch},
+    request::{Build, Enter, ImageRequest, Invocation, Launch},
     tools,
     transfer::{self, TransferRequest},
 };
@@ -19,6 +19,7 @@ pub const PROGRAM: &str = "/proc/self/exe";
 const IMAGE: &str = "__image";
 const CONTAINER: &str = "__container";
 const VOLUME: &str = "__volume";
+const BUILD: &str = "__build";
 const ENTER: &str = "__enter";
 const TRIAL: &str = "__container-trial";
 pub(crate) const SECOND_STAGE: &str = "__container-init";
@@ -46,6 +47,13 @@ impl Launch {
     }
 }
 
+impl Build {
+    /// `container` needs no image and no command. The files of its [`crate::request::BindSource::CopyOf`] are the secrets.
+    pub fn invocation(&self, container: &Launch) -> Invocation {
+        encode(BUILD, &(container, self))
+    }
+}
+
 impl Enter {
     pub fn invocation(&self) -> Invocation {
         encode(ENTER, self)
@@ -66,6 +74,7 @@ pub fn run_process(argument: &str) -> Option<ExitCode> {
         IMAGE => decode(variable).map(image::main),
         VOLUME => decode(variable).and_then(transfer::run).map(|()| ExitCode::SUCCESS),
         CONTAINER => decode(variable).and_then(launcher::launch).map(ExitCode::from),
+        BUILD => decode(variable).and_then(launcher::build::main).map(ExitCode::from),
         TRIAL => tools::check_versions()
             .and(decode(variable))
             .and_then(launcher::trial)

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | `__image` | [`request::ImageRequest`] | resolves, pulls, unpacks and deletes images |
 //! | `__volume` | [`transfer::TransferRequest`] | packs and unpacks volumes |
+//! | `__build` | [`request::Build`] | builds an image with buildah, in a container |
 //! | `__container` | [`request::Launch`], [`trial`] | runs one container with crun, and is its network |
 //! | `__enter` | [`request::Enter`] | runs a further program in that container |
 //!
@@ -33,7 +34,11 @@ mod userns;
 pub use self::{
     failure::{EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND},
     invocation::{PROGRAM, run_process, trial},
-    launcher::{SHARING_NOTE, is_lent},
+    launcher::{
+        SHARING_NOTE,
+        build::{dockerfile::Dockerfile, has_buildah},
+        is_lent,
+    },
     network::{AddressRange, PrivateNetwork},
     userns::enter_launcher_namespace,
 };

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -15,6 +15,9 @@ use crate::AddressRange;
 /// The prefix of the variables of [`Launch::inherit`] in the launcher's environment. Under its own name, a
 /// variable such as `LD_PRELOAD` or `PATH` would act on the launcher, outside of the container.
 pub const INHERITED: &str = "CAPSTAN_CONTAINER_ENV_";
+
+/// The directory with the files of a step, in its container.
+pub const WORK: &str = "/capstan/work";
 
 /// The arguments and variables with which the `capstan` binary executes a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,6 +140,30 @@ pub struct Launch {
     pub link_local: bool,
     #[serde(default)]
     pub range: AddressRange,
+}
+
+/// `capstan __build`: builds an image from files in [`WORK`], and writes `image=REFERENCE` to `$CAPSTAN_OUTPUT`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Build {
+    /// The reference without its digest.
+    pub image: String,
+    /// Relative to the working directory.
+    pub context: String,
+    /// Relative to the context.
+    pub dockerfile: Option<String>,
+    pub target: Option<String>,
+    pub args: BTreeMap<String, String>,
+    /// A directory for the layers and the base images. Containers own some of its files.
+    pub cache: PathBuf,
+    /// The directory that gets each [`Self::file`].
+    pub output: PathBuf,
+}
+
+impl Build {
+    /// A file of the image, by its name in skopeo's `dir:`. No directory lies between, which work could replace by a link.
+    pub fn file(output: &Path, name: &str) -> PathBuf {
+        output.join(format!("image-{name}"))
+    }
 }
 
 /// A path of the cell that appears in the container.

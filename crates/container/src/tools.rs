@@ -23,15 +23,8 @@ const VERSIONS_MIN: [(&str, (u32, u32)); 2] = [("skopeo", (1, 6)), ("crun", (1, 
 /// Rejects the programs that would run the trial container, but not every image.
 pub(crate) fn check_versions() -> io::Result<()> {
     for (name, oldest @ (major, minor)) in VERSIONS_MIN {
-        // Even for this, crun creates its state directory unless that exists.
-        let state = (name == "crun").then_some("--root=/");
-        let output = command(name)?.args(state).arg("--version").stdout(Stdio::piped()).output();
-        let output = output.cannot(format_args!("run {name}"))?;
-        // `NAME version 1.2.3`. A build from source may have no number.
-        let text = String::from_utf8_lossy(&output.stdout);
-        let version = text.split_whitespace().nth(2).unwrap_or_default();
-        let mut numbers = version.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
-        if numbers.next().zip(numbers.next()).is_some_and(|found| found < oldest) {
+        let (version, numbers) = version(name)?;
+        if numbers.is_some_and(|found| found < oldest) {
             return Err(with_remedy(
                 format_args!("{name} {version} is too old"),
                 format_args!("install {name} {major}.{minor} or later"),
@@ -39,6 +32,19 @@ pub(crate) fn check_versions() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The version of a program, and its first two numbers.
+pub(crate) fn version(name: &str) -> io::Result<(String, Option<(u32, u32)>)> {
+    // Even for this, crun creates its state directory unless that exists.
+    let state = (name == "crun").then_some("--root=/");
+    let output = command(name)?.args(state).arg("--version").stdout(Stdio::piped()).output();
+    let output = output.cannot(format_args!("run {name}"))?;
+    // `NAME version 1.2.3`. A build from source may have no number.
+    let text = String::from_utf8_lossy(&output.stdout);
+    let version = text.split_whitespace().nth(2).unwrap_or_default();
+    let mut numbers = version.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
+    Ok((version.to_owned(), numbers.next().zip(numbers.next())))
 }
 
 pub(crate) fn find(name: &str) -> io::Result<PathBuf> {

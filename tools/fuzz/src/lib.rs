@@ -46,6 +46,7 @@ pub const TARGETS: &[Target] = &[
     targets::compose::TARGET,
     targets::cron::TARGET,
     targets::dns_query::TARGET,
+    targets::dockerfile::TARGET,
     targets::event_stream::TARGET,
     targets::exec_message::TARGET,
     targets::expression::TARGET,

@@ -7,6 +7,7 @@
 pub(crate) mod archive;
 mod cluster;
 mod config;
+mod export;
 mod inspect;
 mod pull;
 mod skopeo;
@@ -25,6 +26,7 @@ use std::{
 use capstan_types::Image;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
+pub(crate) use self::export::export;
 pub use self::{
     config::ImageConfig, inspect::defaults, pull::go_architecture, store::LocalImage, unpack::unpack,
 };

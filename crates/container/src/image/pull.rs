@@ -129,8 +129,16 @@ impl<'a> Pull<'a> {
         if let Some(local) = self.store.open(digest)? {
             return Ok(local);
         }
+        let blobs = dir.join("blobs/sha256");
+        fs::create_dir_all(&blobs)?;
+        for layer in self.store.layer_dirs()? {
+            let link = blobs.join(layer.file_name().unwrap_or_default());
+            if link.symlink_metadata().is_err() {
+                symlink(path::absolute(layer.join("blob"))?, link)?;
+            }
+        }
         let manifest = self.download(digest, &dir)?;
-        let record = read_download(&dir.join("blobs/sha256"), &manifest)?;
+        let record = read_download(&blobs, &manifest)?;
         say(&mut self.progress, format!("unpacking {}", self.image));
         let _in_use = self.add_layers(&record.layers, &dir)?;
         self.store.write_record(digest, &record)?;
@@ -142,20 +150,13 @@ impl<'a> Pull<'a> {
     }
 
     /// Returns the hash of the manifest for this machine, in hex.
-    fn download(&mut self, digest: &str, dir: &Path) -> Result<String, ImageError> {
+    pub(super) fn download(&mut self, digest: &str, dir: &Path) -> Result<String, ImageError> {
         let (store, image, progress) = (self.store, &self.image, &mut self.progress);
         say(progress, format!("pulling {image}"));
         // skopeo writes a blob into `layout`, and moves it to `blobs` when it has checked the digest.
         let (layout, blobs) = (dir.join("layout"), dir.join("blobs/sha256"));
         remove_all(&layout)?;
         remove_all(&dir.join("unpacked"))?;
-        fs::create_dir_all(&blobs)?;
-        for layer in store.layer_dirs()? {
-            let link = blobs.join(layer.file_name().unwrap_or_default());
-            if link.symlink_metadata().is_err() {
-                symlink(path::absolute(layer.join("blob"))?, link)?;
-            }
-        }
         let mut reported = Instant::now();
         let report = || {
             // In this order, a blob that moves meanwhile does not count twice.

@@ -48,7 +48,7 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     let identity = template.identify(&mounts::mount_root(&plan)?, "", "")?;
     let binds = bundle::prepare(&plan, &identity)?;
     let process = template.process(&identity, &plan.command, &[], None)?;
-    let mut config = oci::config(&plan.launch, process, binds, template.capabilities())?;
+    let mut config = oci::config(&plan, process, binds, template.capabilities())?;
     let missing_filter = filter_cache::complete(&mut config, &plan.launch.store.dir.join("seccomp"))?;
     fs::write("config.json", config.to_string())?;
 

@@ -5,6 +5,7 @@
 //! this one, and everything in the namespace with that stage. All mounts end with them.
 
 mod access;
+pub(crate) mod build;
 mod bundle;
 mod crun;
 mod filter_cache;
@@ -76,6 +77,8 @@ struct Plan {
     copies: Vec<FileContent>,
     /// Each path whose files come in an image, and the layer with them.
     packed: Vec<(String, PathBuf)>,
+    /// Whether the container runs containers itself. They can mount their `/proc` only if it hides no part of its own.
+    nests: bool,
 }
 
 /// Returns the exit code.
@@ -145,7 +148,10 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
         range: Default::default(),
     };
     let command = vec![INIT.into(), "--version".into()];
-    run(&Plan { launch, command, layers: vec![layer], copies: Vec::new(), packed: Vec::new() }, entrance)
+    run(
+        &Plan { launch, command, layers: vec![layer], copies: Vec::new(), packed: Vec::new(), nests: false },
+        entrance,
+    )
 }
 
 impl Plan {
@@ -181,7 +187,7 @@ impl Plan {
                 copies.extend(files.cannot(format_args!("copy the files for {}", mount.path))?);
             }
         }
-        Ok(Self { launch, command, layers, copies, packed: Vec::new() })
+        Ok(Self { launch, command, layers, copies, packed: Vec::new(), nests: false })
     }
 
     /// The directory on disk for the changes to the root file system.
@@ -214,11 +220,20 @@ fn read_files(dir: &str, path: &str) -> io::Result<Vec<FileContent>> {
 }
 
 fn run(plan: &Plan, entrance: UnixListener) -> io::Result<u8> {
-    // Without this, lists of processes show "exe".
-    prctl::set_name(c"capstan-launch")?;
     // In the namespace, this process loses its right to low ports.
     let listeners = network::listen(&plan.launch)?;
-    let bridges = network::Bridges::enter(&plan.launch)?;
+    start(plan, entrance, listeners, &network::Bridges::enter(&plan.launch)?)
+}
+
+/// Call it in the user namespace.
+fn start(
+    plan: &Plan,
+    entrance: UnixListener,
+    listeners: Vec<OwnedFd>,
+    bridges: &network::Bridges,
+) -> io::Result<u8> {
+    // Without this, lists of processes show "exe".
+    prctl::set_name(c"capstan-launch")?;
     let loans = plan.launch.mounts.iter().filter_map(|mount| match &mount.source {
         BindSource::Shared(dir) => Some(Loan::shared(dir).cannot(format_args!("share {}", dir.display()))),
         BindSource::Owned(dir) => Some(Loan::new(dir).cannot(format_args!("lend {}", dir.display()))),

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, io, path::Path};
 use serde_json::{Value, json};
 
 use super::{
+    Plan,
     bundle::Staged,
     mounts::{BUNDLE, ROOT},
     seccomp,
@@ -30,7 +31,7 @@ impl Launch {
 }
 
 pub(super) fn config(
-    launch: &Launch,
+    Plan { launch, nests, .. }: &Plan,
     process: Value,
     binds: Vec<Staged>,
     capabilities: &[String],
@@ -51,8 +52,8 @@ pub(super) fn config(
             "uidMappings": ids,
             "gidMappings": ids,
             "sysctl": sysctls,
-            "maskedPaths": Vec::from_iter(MASKED.split_whitespace()),
-            "readonlyPaths": Vec::from_iter(READ_ONLY.split_whitespace()),
+            "maskedPaths": Vec::from_iter(MASKED.split_whitespace().filter(|_| !nests)),
+            "readonlyPaths": Vec::from_iter(READ_ONLY.split_whitespace().filter(|_| !nests)),
             "seccomp": seccomp::of_machine(capabilities)?,
         },
     }))

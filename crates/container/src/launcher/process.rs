@@ -175,7 +175,7 @@ impl Template {
 }
 
 /// As in Docker, a name overrides `ALL`, and an added name overrides a dropped one.
-fn capabilities(add: &[String], drop: &[String]) -> io::Result<Vec<String>> {
+pub(super) fn capabilities(add: &[String], drop: &[String]) -> io::Result<Vec<String>> {
     fn parse(names: impl IntoIterator<Item = impl AsRef<str>>) -> io::Result<(CapabilitySet, bool)> {
         names.into_iter().try_fold((CapabilitySet::empty(), false), |(set, has_all), name| {
             match name.as_ref().to_ascii_uppercase().trim_start_matches("CAP_") {

@@ -9,6 +9,7 @@ pub(crate) mod commands;
 pub(crate) mod compose;
 pub(crate) mod cron;
 pub(crate) mod dns_query;
+pub(crate) mod dockerfile;
 pub(crate) mod event_stream;
 pub(crate) mod exec_message;
 pub(crate) mod expression;

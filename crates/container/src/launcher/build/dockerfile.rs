@@ -1,0 +1,176 @@
+//! Finds the images that a Dockerfile needs. It accepts any text, and leaves all errors to buildah.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::image::go_architecture;
+
+type Variables = BTreeMap<String, String>;
+
+/// No reference is longer. Variables that contain each other could fill the memory.
+const EXPANDED_BYTES: usize = 1024;
+
+pub struct Dockerfile(Vec<Instruction>);
+
+struct Instruction {
+    line: usize,
+    /// In upper case.
+    keyword: String,
+    flags: Vec<String>,
+    words: Vec<String>,
+    has_heredoc: bool,
+}
+
+impl Dockerfile {
+    pub fn parse(text: &str) -> Self {
+        let all = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim_end));
+        let mut lines = all.filter(|(_, text)| !text.is_empty() && !text.trim_start().starts_with('#'));
+        let mut instructions = Vec::new();
+        while let Some((line, first)) = lines.next() {
+            let mut text = first.to_owned();
+            while text.ends_with('\\') {
+                text.pop();
+                text.push_str(lines.next().unwrap_or_default().1);
+            }
+            let mut words = text.split_whitespace().map(str::to_owned).peekable();
+            let keyword = words.next().unwrap_or_default().to_ascii_uppercase();
+            let flags = std::iter::from_fn(|| words.next_if(|word| word.starts_with("--"))).collect();
+            let (words, mut has_heredoc) = (Vec::from_iter(words), false);
+            for end in words.iter().filter_map(|word| word.strip_prefix("<<")) {
+                let end = end.trim_matches(['-', '"', '\'']);
+                if let Some(count) = lines.clone().position(|(_, text)| text.trim_start() == end) {
+                    has_heredoc = lines.nth(count).is_some();
+                }
+            }
+            instructions.push(Instruction { line, keyword, flags, words, has_heredoc });
+        }
+        Self(instructions)
+    }
+
+    /// The images that the stage `target` or else the last one needs, each with the ways in which the file names it.
+    pub fn images(&self, args: &Variables, target: Option<&str>) -> BTreeMap<String, BTreeSet<String>> {
+        let mut global = Variables::new();
+        for (name, value) in [("OS", "linux"), ("ARCH", go_architecture())] {
+            global.extend(["BUILD", "TARGET"].map(|side| (format!("{side}{name}"), value.to_owned())));
+        }
+        // Of each stage, its name and its sources, as written and as expanded.
+        let mut stages = Vec::<(Option<&String>, Vec<(&str, String)>)>::new();
+        let mut variables = global.clone();
+        for Instruction { keyword, flags, words, .. } in &self.0 {
+            if keyword == "ARG" {
+                for word in words {
+                    let (name, default) =
+                        word.split_once('=').map_or((&**word, None), |(name, it)| (name, Some(it)));
+                    let value = args.get(name).cloned().or_else(|| Some(expand(default?, &variables)));
+                    variables.extend(value.map(|value| (name.to_owned(), value)));
+                }
+            } else if keyword == "FROM" {
+                if stages.is_empty() {
+                    global.clone_from(&variables);
+                } else {
+                    variables.clone_from(&global);
+                }
+                stages.push((words.get(2), Vec::new()));
+            }
+            let options = flags.iter().flat_map(|flag| flag[2..].trim_start_matches("mount=").split(','));
+            let base = words.first().filter(|_| keyword == "FROM").map(String::as_str);
+            let written = options.filter_map(|option| option.strip_prefix("from=")).chain(base);
+            if let Some((_, sources)) = stages.last_mut() {
+                sources.extend(written.map(|text| (text, expand(text, &variables))));
+            }
+        }
+        let find = |name: &str, before: usize| {
+            let named = stages[..before]
+                .iter()
+                .rposition(|(own, _)| own.is_some_and(|own| own.eq_ignore_ascii_case(name)));
+            named.or_else(|| name.parse::<usize>().ok().filter(|number| *number < before))
+        };
+        let last = target
+            .filter(|name| !name.is_empty())
+            .map_or(stages.len().checked_sub(1), |name| find(name, stages.len()));
+        let (mut needed, mut images) =
+            (BTreeSet::from_iter(last), BTreeMap::<String, BTreeSet<String>>::new());
+        while let Some(stage) = needed.pop_last() {
+            for (written, name) in &stages[stage].1 {
+                if let Some(earlier) = find(name, stage) {
+                    needed.insert(earlier);
+                } else if !matches!(&**name, "" | "scratch") {
+                    images.entry(name.clone()).or_default().extend([(*written).to_owned(), name.clone()]);
+                }
+            }
+        }
+        images
+    }
+
+    /// Names the first instruction that this version of buildah lacks, and the remedy.
+    pub(super) fn too_new_for(&self, version @ (major, minor): (u32, u32)) -> Option<String> {
+        self.0.iter().find_map(|Instruction { line, flags, has_heredoc, .. }| {
+            // Debian and Ubuntu have removed heredocs from 1.33.
+            let (what, remedy) = if *has_heredoc && version < (1, 35) {
+                ("heredocs", "move the text into a file, or install buildah 1.35")
+            } else if flags.iter().any(|flag| flag.starts_with("--link")) && version < (1, 41) {
+                ("--link", "remove that flag, or install buildah 1.41")
+            } else {
+                return None;
+            };
+            Some(format!(
+                "line {line} of the Dockerfile: buildah {major}.{minor} lacks {what}\nnext: {remedy} or later"
+            ))
+        })
+    }
+}
+
+/// Removes quotes, and replaces `$NAME`, `${NAME}`, `${NAME:-DEFAULT}` and `${NAME:+OTHER}`, the innermost first.
+fn expand(text: &str, variables: &Variables) -> String {
+    // Quotes mark where a value begins, so that it does not continue a name before it.
+    let mut text = text.to_owned();
+    let mut before = text.len();
+    while let Some(at) = text[..before].rfind('$').filter(|_| text.len() <= EXPANDED_BYTES) {
+        let rest = &text[at + 1..];
+        let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
+        let (inside, rest) =
+            rest.strip_prefix('{').and_then(|rest| rest.split_once('}')).unwrap_or(rest.split_at(end));
+        let (name, rule) = inside.split_once(':').unwrap_or((inside, ""));
+        let value = variables.get(name).map_or("", String::as_str);
+        let value = rule.strip_prefix(if value.is_empty() { '-' } else { '+' }).unwrap_or(value);
+        (text, before) = (format!("{}'{value}{rest}", &text[..at]), at);
+    }
+    text.replace(['"', '\''], "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_images_of_needed_stages_are_found() {
+        let stages = "FROM a AS one\nFROM unused AS two\nFROM One\nCOPY --from=0 / /\nCOPY --from=b / /";
+        let cases = [
+            (stages, None, "a b"),
+            (stages, Some("two"), "unused"),
+            (stages, Some("typo"), ""),
+            ("\u{feff}from --platform=$BUILDPLATFORM \\\r\n# note\r\n  node as node\r\n", None, "node"),
+            ("FROM scratch\nRUN --mount=from=a,target=/a --mount=type=bind,from=b x --from=c", None, "a b"),
+            (
+                "ARG GIVEN=1 R\nARG I=\"${R:+$R/}a:$GIVEN$GIVEN\"\nFROM $I-${NO:-$TARGETOS}",
+                None,
+                "a:22-linux",
+            ),
+            ("ARG I=a\nFROM scratch\nARG I=b\nCOPY --from=$I / /\nFROM $I\nCOPY --from=0 / /", None, "a b"),
+            ("FROM a\nRUN python3 <<'END'\nfrom os import path\nEND", None, "a"),
+            ("FROM a\nRUN echo $((1 <<N))\nFROM b\\", None, "b"),
+        ];
+        for (text, target, expected) in cases {
+            let images = Dockerfile::parse(text).images(&[("GIVEN".into(), "2".into())].into(), target);
+            assert_eq!(Vec::from_iter(images.into_keys()).join(" "), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn syntax_that_buildah_lacks_is_named() {
+        let file = Dockerfile::parse("FROM a\n\nRUN <<END\ntrue\nEND\nCOPY --link a b");
+        let hint = |minor| file.too_new_for((1, minor)).unwrap_or_default();
+        assert!(hint(28).starts_with("line 3 of the Dockerfile: buildah 1.28 lacks heredocs\n"));
+        assert!(hint(39).starts_with("line 6 of the Dockerfile: buildah 1.39 lacks --link\n"));
+        assert_eq!(hint(41), "");
+    }
+}

@@ -1,0 +1,170 @@
+//! `capstan __build`: builds an image with buildah (ADR 62).
+//!
+//! buildah runs in a container that has only the programs of the machine, and nests another for each `RUN`. This
+//! process pulls the base images first, so the logins of the cell stay outside.
+
+pub(crate) mod dockerfile;
+
+use std::{
+    collections::BTreeSet,
+    env,
+    fs::{self, File},
+    io::{self, Read},
+    os::unix::fs::chown,
+    path::{Path, PathBuf},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use nix::sys::{
+    signal::{SigSet, Signal},
+    stat::{Mode, umask},
+};
+use rustix::fs::OFlags;
+use serde_json::json;
+
+use self::dockerfile::Dockerfile;
+use super::{Plan, mounts::open_in_root, process::capabilities, seccomp, start};
+use crate::{
+    enter,
+    failure::{Context, report, with_remedy},
+    image::{self, ImageConfig},
+    network::Bridges,
+    request::{Bind, BindSource, Build, FileContent, Launch, WORK},
+    tools,
+    userns::{CONTAINER_ROOT, enter_launcher_namespace},
+};
+
+/// The largest Dockerfile.
+const DOCKERFILE_BYTES_MAX: u64 = 1024 * 1024;
+/// What buildah needs of the machine: programs, libraries, and the CAs for `ADD https://…`.
+const SYSTEM: [&str; 7] =
+    ["/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", "/etc/ssl/certs", "/etc/pki/ca-trust"];
+
+/// Whether the container of a build would find it.
+pub fn has_buildah() -> bool {
+    env::split_paths(tools::SYSTEM_PATH).any(|dir| dir.join("buildah").is_file())
+}
+
+/// Returns the exit code.
+pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
+    // The lookup of a tag may leave a thread, which must not get SIGCHLD.
+    SigSet::from_iter([Signal::SIGUSR1, Signal::SIGCHLD]).thread_block()?;
+    umask(Mode::from_bits_truncate(0o022));
+    let entrance = enter::listen(&launch.dir)?;
+    // Another container may own the workspace.
+    enter_launcher_namespace()?;
+    let context = Path::new(&launch.container.dir).join(&build.context);
+    let (path, dockerfile) = read_dockerfile(&launch, &build, &context)?;
+    let bases = mount_bases(&mut launch, &build, &dockerfile)?;
+    let (root, written) = (launch.dir.join("empty"), launch.dir.join("image"));
+    [&root, &written].into_iter().try_for_each(fs::create_dir)?;
+    equip(&mut launch, &build.cache, &written)?;
+
+    let mut plan = Plan { nests: true, ..Plan::new(launch, &ImageConfig::default(), vec![root])? };
+    plan.command.extend([build.image, format!("--file={}", path.display())].into_iter().chain(bases));
+    plan.command.extend(build.target.map(|target| format!("--target={target}")));
+    plan.command.extend(build.args.iter().map(|(name, value)| format!("--build-arg={name}={value}")));
+    for FileContent { path, .. } in &plan.copies {
+        plan.command.push(format!("--secret=id={},src={path}", path.rsplit('/').next().unwrap_or_default()));
+    }
+    plan.command.push(context.display().to_string());
+    let code = start(&plan, entrance, Vec::new(), &Bridges::default())?;
+    if code == 0 {
+        for entry in fs::read_dir(written)? {
+            let entry = entry?;
+            fs::rename(entry.path(), Build::file(&build.output, &entry.file_name().to_string_lossy()))?;
+        }
+    } else if code < 128
+        && let Some(hint) = tools::version("buildah")?.1.and_then(|it| dockerfile.too_new_for(it))
+    {
+        report(hint);
+    }
+    Ok(code)
+}
+
+/// `context` and the returned path are those in the container.
+fn read_dockerfile(launch: &Launch, build: &Build, context: &Path) -> io::Result<(PathBuf, Dockerfile)> {
+    let top = launch.mounts.iter().find_map(|mount| match &mount.source {
+        BindSource::Owned(top) | BindSource::Shared(top) if mount.path == WORK => Some(top),
+        _ => None,
+    });
+    let top = File::open(top.ok_or(io::ErrorKind::NotFound)?)?;
+    let names =
+        build.dockerfile.as_deref().map_or_else(|| vec!["Dockerfile", "Containerfile"], |name| vec![name]);
+    for path in names.iter().map(|name| context.join(name)) {
+        let Ok(below) = path.strip_prefix(WORK) else { continue };
+        let Some(file) = open_in_root(&top, &below.to_string_lossy(), OFlags::NONBLOCK)? else { continue };
+        let mut bytes = Vec::new();
+        file.take(DOCKERFILE_BYTES_MAX + 1)
+            .read_to_end(&mut bytes)
+            .cannot(format_args!("read {}", below.display()))?;
+        if bytes.len() as u64 > DOCKERFILE_BYTES_MAX {
+            return Err(io::Error::other(format!(
+                "{} has more than {DOCKERFILE_BYTES_MAX} bytes",
+                below.display()
+            )));
+        }
+        return Ok((path, Dockerfile::parse(&String::from_utf8_lossy(&bytes))));
+    }
+    Err(with_remedy(
+        format_args!("there is no file {} in the context '{}'", names[0], build.context),
+        "check 'context' and 'dockerfile'; a step gets its files from 'workspace', 'inputs' or 'files'",
+    ))
+}
+
+/// Keeps exactly the base images in the cache. Returns the flags with which buildah finds them.
+fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> io::Result<Vec<String>> {
+    let (all, mut used, mut flags) = (build.cache.join("bases"), BTreeSet::new(), Vec::new());
+    fs::create_dir_all(&all)?;
+    for (number, (image, spellings)) in
+        dockerfile.images(&build.args, build.target.as_deref()).iter().enumerate()
+    {
+        let (dir, path) = (all.join(image::sha256(image.as_bytes())), format!("/from/{number}"));
+        let (digest, files) = image::export(&launch.store, image, &dir)
+            .map_err(|error| io::Error::other(format!("cannot pull {image}: {error}")))?;
+        report(format_args!("dir:{path} is {image}, {digest}"));
+        flags
+            .extend(spellings.iter().map(|name| format!("--build-context={name}=docker-image://dir:{path}")));
+        launch.mounts.push(Bind { source: BindSource::Host(files), path, read_only: true });
+        used.insert(dir);
+    }
+    let found = fs::read_dir(all)?.flatten().map(|entry| entry.path());
+    found.filter(|dir| !used.contains(dir)).try_for_each(fs::remove_dir_all)?;
+    Ok(flags)
+}
+
+/// Gives the container what `build.sh` needs.
+fn equip(launch: &mut Launch, cache: &Path, written: &Path) -> io::Result<()> {
+    let mut mount =
+        |source, path: &str, read_only| launch.mounts.push(Bind { source, path: path.to_owned(), read_only });
+    for (source, path) in SYSTEM.into_iter().filter_map(|path| Some((fs::canonicalize(path).ok()?, path))) {
+        mount(BindSource::Host(source), path, true);
+    }
+    // A loan would change the owners in the layers.
+    let layers = cache.join("layers");
+    fs::create_dir_all(&layers)?;
+    chown(&layers, Some(CONTAINER_ROOT), Some(CONTAINER_ROOT))?;
+    mount(BindSource::Host(layers), "/capstan/layers", false);
+    mount(BindSource::Owned(written.to_owned()), "/capstan/image", false);
+
+    // buildah itself pulls nothing, because it would bypass the cell's rules for registries.
+    let any = json!({"": [{"type": "insecureAcceptAnything"}]});
+    let policy =
+        json!({"default": [{"type": "reject"}], "transports": {"dir": any, "containers-storage": any}});
+    let files = [
+        ("/capstan/build.sh", include_str!("build.sh").to_owned()),
+        ("/etc/passwd", "root:x:0:0::/tmp:/bin/sh\n".to_owned()),
+        ("/etc/containers/policy.json", policy.to_string()),
+        ("/etc/containers/seccomp.json", seccomp::of_machine(&capabilities(&[], &[])?)?.to_string()),
+    ];
+    let file = |(path, text): (&str, String)| FileContent {
+        path: path.to_owned(),
+        base64: STANDARD.encode(text),
+        mode: 0o444,
+        source: None,
+    };
+    launch.files.extend(files.map(file));
+    launch.container.entrypoint = Some(vec!["bash".to_owned(), "/capstan/build.sh".to_owned()]);
+    launch.container.cap_add = vec!["SYS_ADMIN".to_owned()];
+    Ok(())
+}
