@@ -162,6 +162,7 @@ const HAS_VOLUMES: &str = "a run has volumes";
 const OF_VOLUMES: &[&str] = &[
     HAS_VOLUMES,
     "a cell deletes the directory of a removed volume",
+    "a build step completes",
     "a job with an image gets a machine",
     "a pull fails",
     "a step with services gets a machine",

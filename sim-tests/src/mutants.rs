@@ -471,6 +471,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("step-is-no-user", "A volume is moved or removed while a step mounts it."),
         ("step-memory-not-counted", "A machine starts more steps than its memory holds."),
         ("freed-memory-not-handed-out", "A step still waits after an instance has freed its memory."),
+        ("built-image-not-pushed", "A build step completes before the servers have its image."),
         ("services-need-no-images", "A host step with services starts on a machine without images."),
         ("job-on-node-without-images", "A job in an image starts on a machine without images."),
     ]),

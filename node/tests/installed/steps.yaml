@@ -209,6 +209,34 @@ steps:
 #$ fails 'runs=xxxxx\.' start then=false
 #$ prints 'runs=x\.' start
 
+--- # build
+args: {then: "true"}
+workspace: true
+steps:
+  fetch: |
+    mkdir src && echo hello >src/file && cat >src/Recipe <<'END'
+    FROM busybox AS one
+    RUN --mount=type=secret,id=PASSWORD echo "masked: $(cat /run/secrets/PASSWORD)" && date >/built
+    FROM busybox AS two
+    COPY --from=one /built /
+    ARG THEN
+    RUN --mount=target=/src cp /src/file / && chown 999:998 /file && ! unshare -U true && eval "$THEN"
+    HEALTHCHECK CMD test -e /built
+    FROM no/such-image
+    END
+  image:
+    build: {context: src, name: $ID, dockerfile: Recipe, target: two, args: {THEN: "${{ args.then }}"}}
+    secrets: {PASSWORD: rows/password}
+  test: {image: "${{ steps.image.image }}", run: 'test "$(stat -c %u:%g /file) $(cat /file)" = "999:998 hello"'}
+#$ prints 'masked: \*\*\*' start | tee "$DIR/first"
+#$ [[ $KIND = host ]] || exit 0
+#$ id=$(detach "$ID" 'then=setsid sleep 6262 & echo hang"ing"; sleep 6262')
+#$ grep -q hanging < <(timeout 120 capstan request log --follow "$id")
+#$ capstan request stop "$id" && fails STOPPED capstan request wait "$id"
+#$ not on "$MACHINE" sh -c 'grep -qzx "626[2]" /proc/[0-9]*/cmdline'
+#$ prints "$(grep -om1 'image=images.capstan/.*' "$DIR/first" || echo no-image)" start
+#$ on "$MACHINE" grep -rq --exclude-dir=layers 'test -e /built' /var/lib/capstan-work/images
+
 --- # cache-paths
 files: [tools]
 steps:

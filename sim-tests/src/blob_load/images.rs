@@ -54,7 +54,7 @@ pub(super) async fn remove(world: &World, server: Place, image: &ImageId) {
 }
 
 /// All images have the same base.
-fn files(name: &str, version: u8) -> ImageFiles {
+pub(crate) fn files(name: &str, version: u8) -> ImageFiles {
     let mut files = BTreeMap::<String, Bytes>::new();
     let config = json!({ "os": "linux", "architecture": "amd64", "author": name }).to_string();
     let [config, base, top] = [config.into_bytes(), vec![0; 200], vec![version; 100]].map(|content| {

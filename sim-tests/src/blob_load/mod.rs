@@ -5,7 +5,7 @@
 
 mod checks;
 mod faults;
-mod images;
+pub(crate) mod images;
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 

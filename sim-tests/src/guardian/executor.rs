@@ -15,7 +15,7 @@ use capstan_model::{
     ids::{Incarnation, RequestId},
 };
 use capstan_node::{
-    net::blobs::BlobSource,
+    net::blobs::{BlobSource, ImageFiles},
     work::executor::{
         BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey,
         Registered, Standing, StartRefused, StartSpec, Started, TryKey,
@@ -217,6 +217,10 @@ impl Executor for SimExecutor {
         let archive: Arc<dyn BlobSource> =
             Arc::new(Bytes::from(artifact_of(&(key.request, key.job, key.try_no))));
         ready(has_exited.then_some(archive).ok_or(ArtifactError::NotPacked)).boxed()
+    }
+
+    fn built_image(&self, key: TryKey) -> ImageFiles {
+        super::images::built(key).1
     }
 
     fn renew_lease(&self, until: BootTime) {

@@ -3,8 +3,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use capstan_container::request::{Launch, Store};
-use capstan_model::{requests::steps::JobImage, sometimes};
-use capstan_node::work::{instance::driver::DriverError, jobs::container::Containers};
+use capstan_model::{blobs::ImageId, machine::sha256, requests::steps::JobImage, sometimes};
+use capstan_node::{
+    net::blobs::ImageFiles,
+    work::{executor::TryKey, instance::driver::DriverError, jobs::container::Containers},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Longer than a cell needs to become silent, so that faults strike during pulls.
@@ -14,6 +17,10 @@ const PULL_MS_MAX: u64 = 4_000;
 pub(crate) struct SimContainers;
 
 impl Containers for SimContainers {
+    fn can_build(&self) -> bool {
+        true
+    }
+
     fn of_job(&self, image: &JobImage, name: String) -> Launch {
         Launch {
             store: Store {
@@ -41,6 +48,13 @@ impl Containers for SimContainers {
             range: Default::default(),
         }
     }
+}
+
+/// The image that a try of a `build` step leaves.
+pub(super) fn built(key: TryKey) -> (ImageId, ImageFiles) {
+    let files = crate::blob_load::images::files(&key.request.to_string(), 0);
+    let manifest = files("manifest.json").and_then(|file| file.read_range(0..file.size()?));
+    (ImageId { name: "built".into(), sha256: sha256::of(manifest.expect("it is in memory")) }, files)
 }
 
 /// `docker:///slow` takes some seconds. So does `docker:///flaky`, which then fails for every second instance.

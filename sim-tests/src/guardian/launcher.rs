@@ -28,6 +28,8 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
     if launch.command.ends_with(&Subcommand::Compose.args()) {
         capstan_model::sometimes!("a compose step deploys its files", spec.is_trusted);
         launch.command = ["moody", "800", "0"].map(str::to_owned).into();
+    } else if launch.build.is_some() {
+        launch.command = ["work", "600", "0"].map(str::to_owned).into();
     }
     let args = launch.command.split_off(1);
     (StartSpec { args, ..StartSpec::new(spec.key, launch.command.concat()) }, *launch)
@@ -48,9 +50,12 @@ pub(super) fn given(spec: &StartSpec, launch: &JobLaunch) -> Arc<Given> {
 pub(super) fn surround(key: TryKey, launch: &JobLaunch, mut course: Course) -> Course {
     if let Some(step) = &launch.step {
         let lines = "line\n".repeat((course.runs.as_millis() % 7 % 4) as usize);
-        let out = output_of(&(key.request, key.job, key.try_no));
+        let (name, out) = match launch.build {
+            Some(_) => ("image", super::images::built(key).0.to_string()),
+            None => ("out", output_of(&(key.request, key.job, key.try_no))),
+        };
         let data =
-            step.job_data([("out".into(), JsonText::string(&out))].into(), lines.as_bytes(), &launch.masks());
+            step.job_data([(name.into(), JsonText::string(&out))].into(), lines.as_bytes(), &launch.masks());
         course.job_data = data.expect("these outputs are small");
     }
     // A careless process prints its secrets.

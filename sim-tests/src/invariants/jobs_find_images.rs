@@ -1,16 +1,26 @@
-//! A job with an image or services starts only on a machine that runs images.
+//! A job with an image or services starts only on a machine that runs images. A build completes only after the
+//! servers have stored its image.
+
+use std::collections::BTreeSet;
 
 use capstan_invariants::claims::Claims;
 use capstan_model::{
-    requests::{event::WorkflowEvent, job::takes_slot, steps::CONTAINER},
+    blobs::ImageId,
+    requests::{
+        command::TryEnd,
+        event::WorkflowEvent,
+        job::takes_slot,
+        steps::{BUILD, CONTAINER},
+    },
     sometimes,
 };
 
 use super::Invariant;
 use crate::oracle::Observation;
 
+/// With all images that were ever stored.
 #[derive(Default)]
-pub(crate) struct JobsFindImages(Claims);
+pub(crate) struct JobsFindImages(Claims, BTreeSet<ImageId>);
 
 impl Invariant for JobsFindImages {
     fn name(&self) -> &'static str {
@@ -18,10 +28,26 @@ impl Invariant for JobsFindImages {
     }
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
-        let (Self(claims), Observation::Committed(committed)) = (self, observation) else { return Ok(()) };
+        let (Self(claims, stored), Observation::Committed(committed)) = (self, observation) else {
+            return Ok(());
+        };
+        let blobs = &committed.after.blobs;
+        stored.extend(blobs.images().map(|(id, _)| id).filter(|id| blobs.whole_image(id).is_ok()).cloned());
         for event in committed.workflow() {
             // Another invariant judges the claims.
             drop(claims.record(committed.index, event));
+            if let WorkflowEvent::TryEnded(ended) = event
+                && ended.report.end == TryEnd::Complete
+                && let Some(image) = ended.report.job_data.get("i.image")
+            {
+                sometimes!("a build step completes");
+                if !image.to_plain().parse::<ImageId>().is_ok_and(|id| stored.contains(&id)) {
+                    return Err(format!(
+                        "at {} a build completes without its image {image}",
+                        committed.index
+                    ));
+                }
+            }
             let WorkflowEvent::TryStarted { request, job, try_no, .. } = *event else { continue };
             let Some(claim) = claims.of(&claims.name(request, job, try_no)) else { continue };
             let spec = claims.spec(request, job);
@@ -29,7 +55,7 @@ impl Invariant for JobsFindImages {
             let mut steps = frame.into_iter().flat_map(|frame| &frame.steps);
             let has_services = takes_slot(&spec.job_type)
                 && steps.any(|step| step.name == spec.name && !step.services.is_empty());
-            if has_services || *spec.job_type == *CONTAINER {
+            if has_services || [CONTAINER, BUILD].contains(&&*spec.job_type) {
                 sometimes!("a step with services gets a machine", has_services);
                 sometimes!("a job with an image gets a machine");
                 if committed.after.record(claim.owner.node).is_some_and(|record| !record.offers(CONTAINER)) {

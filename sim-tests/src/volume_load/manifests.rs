@@ -79,7 +79,8 @@ pub(super) fn task(rng: &mut SmallRng, volume: &str) -> Value {
 pub(super) fn run(rng: &mut SmallRng) -> Value {
     let of_all = if rng.random_bool(0.5) { "image: alpine\n" } else { "" };
     let with_service = "  s: {run: [work, '300', '0'], needs: [], idempotent: true, services: {db: {image: db, ports: [1]}}}\n";
-    let last = if rng.random_bool(0.5) { with_service } else { "" };
+    let build = "  i: {build: {name: built}, needs: [], idempotent: true}\n";
+    let last = ["", with_service, build][rng.random_range(0..3)];
     let steps = "steps:
   a: {run: [work, '300', '0'], idempotent: true}
   b: {run: [work, '900', '0'], idempotent: true, image: busybox}

@@ -30,7 +30,7 @@ pub(super) fn run(schema: Schema, tools: &dyn SpecTools, console: &mut Console) 
 #[cfg(test)]
 mod tests {
     use capstan_formats::spec::steps::{
-        ACTIONS, ARG_KEYS, COMPOSE_KEYS, FILE_KEYS, HTTP_KEYS, OPTION_KEYS, SERVICE_KEYS,
+        ACTIONS, ARG_KEYS, BUILD_KEYS, COMPOSE_KEYS, FILE_KEYS, HTTP_KEYS, OPTION_KEYS, SERVICE_KEYS,
     };
     use serde_json::Value;
 
@@ -43,6 +43,7 @@ mod tests {
         for (part, keys) in [
             ("", &FILE_KEYS[..]),
             ("/$defs/step", &step),
+            ("/$defs/build", &BUILD_KEYS),
             ("/$defs/arg", &ARG_KEYS),
             ("/$defs/step/properties/compose", &COMPOSE_KEYS),
             ("/$defs/http", &HTTP_KEYS),

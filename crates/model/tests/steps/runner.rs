@@ -21,7 +21,7 @@ use capstan_model::{
         placement::adoption::{AdoptionCommand, Detached},
         request::LiveRequest,
         spec::Finding,
-        steps::{CONTAINER, Data, Scope, Template, Work},
+        steps::{BUILD, CONTAINER, Data, Scope, Template, Work},
         terms::RequestPolicy,
         triggers::{Cause, TriggerCommand, TriggerEvent},
         view::RunningTry,
@@ -59,6 +59,8 @@ enum Command {
         slots: Option<u32>,
         #[arg(key)]
         images: Option<bool>,
+        #[arg(key)]
+        buildah: Option<bool>,
     },
     /// Raises the cluster version.
     Version(u32),
@@ -179,8 +181,9 @@ impl goldenscript::Runner for Runner {
                 self.world.push(&files.collect()).map_err(|findings| lines(&findings))?;
                 return Ok(String::new());
             }
-            Command::Join { node, slots, images } => {
-                self.world.join_with(*node, slots.unwrap_or(9), images.map(|_| CONTAINER));
+            Command::Join { node, slots, images, buildah } => {
+                let types = [images.map(|_| CONTAINER), buildah.map(|_| BUILD)];
+                self.world.join_with(*node, slots.unwrap_or(9), &Vec::from_iter(types.into_iter().flatten()));
                 return Ok(String::new());
             }
             Command::Version(to) => {

@@ -124,12 +124,12 @@ impl World {
     }
 
     pub(crate) fn join(&mut self, node: u64, slots: u32) {
-        self.join_with(node, slots, None);
+        self.join_with(node, slots, &[]);
     }
 
-    pub(crate) fn join_with(&mut self, node: u64, slots: u32, job_type: Option<&str>) {
+    pub(crate) fn join_with(&mut self, node: u64, slots: u32, job_types: &[&str]) {
         let mut node = joined(node, 1);
-        node.job_types.extend(job_type.map(Arc::from));
+        node.job_types.extend(job_types.iter().copied().map(Arc::from));
         let own =
             [steps::RUN, steps::GROUP, steps::EACH, steps::REQUEST, "approval", "http-request", "lrp/apply"];
         node.job_types.extend(own.map(Arc::from));

@@ -55,15 +55,8 @@ fn obstacle(step: &str, error: &ArtifactError) -> Obstacle {
 pub(super) async fn upload(tools: &TryTools, key: TryKey, grace: Duration, outcome: &mut Outcome) {
     let put = async {
         let archive = tools.host.executor.packed_artifacts(key).await?;
-        let began = Instant::now();
-        loop {
-            match blobs::put(blob_caller(Arc::clone(&tools.host.link)), key.request, Arc::clone(&archive))
-                .await
-            {
-                Err(BlobError::Unavailable(_)) if began.elapsed() < grace => sleep(TRY_AGAIN).await,
-                stored => return stored.map_err(ArtifactError::Blob),
-            }
-        }
+        let put = || blobs::put(blob_caller(Arc::clone(&tools.host.link)), key.request, Arc::clone(&archive));
+        despite_outages(grace, put).await
     };
     let is_complete = outcome.end == TryEnd::Complete;
     match while_wanted(tools, key, put).await {
@@ -76,8 +69,22 @@ pub(super) async fn upload(tools: &TryTools, key: TryKey, grace: Duration, outco
     }
 }
 
+/// Repeats an upload while the servers are unavailable, for at most `grace`.
+pub(super) async fn despite_outages<T, F: Future<Output = Result<T, BlobError>>>(
+    grace: Duration,
+    put: impl Fn() -> F,
+) -> Result<T, ArtifactError> {
+    let began = Instant::now();
+    loop {
+        match put().await {
+            Err(BlobError::Unavailable(_)) if began.elapsed() < grace => sleep(TRY_AGAIN).await,
+            stored => return Ok(stored?),
+        }
+    }
+}
+
 /// Cancels a transfer when the cluster takes its try away.
-async fn while_wanted<T>(
+pub(super) async fn while_wanted<T>(
     tools: &TryTools,
     key: TryKey,
     transfer: impl Future<Output = Result<T, ArtifactError>>,

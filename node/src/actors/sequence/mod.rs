@@ -7,6 +7,7 @@
 
 mod artifacts;
 mod child;
+mod image_build;
 mod plan;
 pub(crate) mod prepare;
 mod report;
@@ -107,6 +108,7 @@ struct Held {
     stream_bytes_max: usize,
     trace_parent: Option<TraceParent>,
     has_artifacts: bool,
+    has_image: bool,
     grace: Duration,
     stage: Stage,
 }
@@ -179,6 +181,7 @@ impl Sequence {
             stream_bytes_max,
             trace_parent: job.trace_parent,
             has_artifacts: job.has_artifacts(),
+            has_image: job.pushes_images(),
             grace: job.grace,
             stage,
         };

@@ -13,7 +13,8 @@ use capstan_model::{
         command::{StartChild, TryEnd, TryId},
         json::{JsonMap, JsonText},
         steps::{
-            ARTIFACT, COMPOSE_FILES, COMPOSE_UP, Process, STATE, Scope, ServiceRun, StepError, StepRun, Work,
+            ARTIFACT, BUILD, COMPOSE_FILES, COMPOSE_UP, Process, STATE, Scope, ServiceRun, StepError,
+            StepRun, Work,
         },
     },
     secrets::{JobSecrets, SecretName},
@@ -25,7 +26,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{TRY_AGAIN, TryTools, artifacts, child, resources};
+use super::{TRY_AGAIN, TryTools, artifacts, child, image_build, resources};
 use crate::{
     net::link::Reported,
     work::{
@@ -139,6 +140,9 @@ impl Preparation<'_> {
         let work = self.evaluate(run, move |run| run.work(&secrets)).await?;
         let (run, process) = match work.map_err(|error| launch.masks().text(&error.to_string()))? {
             Work::Run(words, process) => (self.program(words), process),
+            Work::Job(args, process) if *self.job.job_type == *BUILD => {
+                (self.program(Vec::new()), image_build::prepare(&args, &mut launch, process)?)
+            }
             Work::Job(args, process) if self.job_type().needs_images() => {
                 let (words, Process { image, .. }) =
                     container::work(&args).map_err(|error| error.to_string())?;

@@ -14,7 +14,7 @@ use capstan_raft_store::handle::{ProposeError, ProposeOptions};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
-use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN, artifacts};
+use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN, artifacts, image_build};
 use crate::{
     net::link::Reported,
     work::executor::{Outcome, TryKey},
@@ -27,6 +27,7 @@ impl Sequence {
         held.stage = Stage::Reporting;
         let (mut stream_bytes_max, mut outcome) = (held.stream_bytes_max, outcome.into());
         let upload_grace = held.has_artifacts.then_some(held.grace);
+        let push_grace = held.has_image.then_some(held.grace);
         let (tools, actor, alarm) = (Rc::clone(&self.tools), ctx.address(), self.alarm.clone());
         let TryKey { request, job, try_no, epoch } = key;
         tracing::debug!(parent: &held.span, "ended");
@@ -34,6 +35,9 @@ impl Sequence {
             let _alarm = alarm;
             if let Some(grace) = upload_grace {
                 Box::pin(artifacts::upload(&tools, key, grace, Arc::make_mut(&mut outcome))).await;
+            }
+            if let Some(grace) = push_grace {
+                Box::pin(image_build::push(&tools, key, grace, Arc::make_mut(&mut outcome))).await;
             }
             failpoint!("try: ended, not reported");
             if buggify!("buggify: the report of a try is late") {

@@ -26,7 +26,7 @@ use tokio::sync::broadcast;
 
 use self::artifacts::{ArtifactError, Chunks};
 pub use self::outcome::Outcome;
-use crate::net::blobs::BlobSource;
+use crate::net::blobs::{BlobSource, ImageFiles};
 
 /// The time between two calls of [`Executor::lacks_space`].
 pub(crate) const DISK_POLL_EVERY: Duration = Duration::from_secs(1);
@@ -110,6 +110,11 @@ pub trait Executor: Send + Sync {
     /// The archive that the launcher of an ended try has left, until [`Executor::forget`].
     fn packed_artifacts(&self, key: TryKey)
     -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>>;
+
+    /// The image that an ended `build` step has left, until [`Executor::forget`].
+    fn built_image(&self, _: TryKey) -> ImageFiles {
+        Arc::new(|_: &str| Err(io::ErrorKind::NotFound.into()))
+    }
 
     /// Allows jobs to run until this moment. When the lease ends, each gets SIGKILL after its grace period.
     /// Before the first call, jobs need no lease. The lease never becomes shorter.

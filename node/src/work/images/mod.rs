@@ -66,6 +66,7 @@ pub struct Images {
     discarding: Semaphore,
     cluster_dns: Option<(SocketAddr, String)>,
     link_local: bool,
+    pub(crate) has_buildah: bool,
     pub(crate) range: AddressRange,
 }
 
@@ -100,6 +101,7 @@ impl Images {
             discarding: Semaphore::new(0),
             cluster_dns,
             link_local: settings.link_local,
+            has_buildah: capstan_container::has_buildah(),
             range,
         })
     }

@@ -29,6 +29,9 @@ pub trait Containers: Send + Sync {
     /// A container without a directory, a command, variables and mounts. The launcher adds those.
     fn of_job(&self, image: &JobImage, name: String) -> Launch;
 
+    /// Whether the machine had buildah when the node started.
+    fn can_build(&self) -> bool;
+
     /// Ready when the files of networks are up to date. A worker learns of a network with the job that joins it.
     fn refresh_networks(&self) -> BoxFuture<'_, ()> {
         ready(()).boxed()
@@ -44,6 +47,10 @@ impl Containers for Images {
     fn of_job(&self, JobImage { image, network }: &JobImage, name: String) -> Launch {
         let network = network.as_deref().map(|network| self.membership(network));
         Launch { network, is_of_job: true, ..self.launch(image.to_string(), Default::default(), name) }
+    }
+
+    fn can_build(&self) -> bool {
+        self.has_buildah
     }
 
     fn refresh_networks(&self) -> BoxFuture<'_, ()> {

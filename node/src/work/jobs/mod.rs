@@ -124,7 +124,7 @@ impl JobTypes {
         types.add(Arc::new(sleep::Sleep));
         types.add(Arc::new(shell_command::ShellCommand));
         types.add(Arc::new(http_request::HttpRequest));
-        for name in [steps::RUN, steps::CONTAINER, steps::GROUP, steps::EACH, steps::REQUEST] {
+        for name in [steps::RUN, steps::CONTAINER, steps::BUILD, steps::GROUP, steps::EACH, steps::REQUEST] {
             types.add(Arc::new(step::StepType(name)));
         }
         types.reach_lrps(watch::channel(lrp::Surface::default()).1);
@@ -172,7 +172,8 @@ impl JobTypes {
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let offered =
             self.types.iter().filter(|(_, job_type)| self.containers.is_some() || !job_type.needs_images());
-        offered.map(|(name, _)| name.as_ref())
+        let can_build = self.containers().is_some_and(Containers::can_build);
+        offered.map(|(name, _)| &**name).filter(move |name| can_build || *name != steps::BUILD)
     }
 
     /// The signature of each type. The caller of plugins bounds the number that run at the same time.

@@ -114,7 +114,7 @@ pub(super) fn restore<'a>(
 pub(super) fn mounts(launch: &JobLaunch, scratch: &Path) -> Vec<Bind> {
     let paths = launch.caches.iter().flat_map(|caches| caches.paths.values());
     let mount = |path: &Arc<str>| Bind {
-        source: BindSource::Owned(own_directory(scratch, path).join(FILES)),
+        source: BindSource::Owned(files(scratch, path)),
         path: path.to_string(),
         read_only: false,
     };
@@ -150,6 +150,11 @@ pub(super) fn print_hints(launch: &JobLaunch, top: &Path, end: End) {
             );
         }
     }
+}
+
+/// The directory of the cache with an absolute path.
+pub(super) fn files(scratch: &Path, path: &str) -> PathBuf {
+    own_directory(scratch, path).join(FILES)
 }
 
 fn own_directory(scratch: &Path, path: &str) -> PathBuf {

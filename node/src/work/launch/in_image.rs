@@ -11,14 +11,13 @@ use std::{
 
 use capstan_container::{
     PROGRAM, SHARING_NOTE, is_lent,
-    request::{self, Bind, BindSource},
+    request::{self, Bind, BindSource, Build, WORK},
 };
+use capstan_model::requests::steps::ImageBuild;
 
 use super::{JobLaunch, SECRETS_DIRECTORY, caches};
 use crate::config::environment::MACHINE_NAME;
 
-/// The directory with the files of a step.
-const WORK: &str = "/capstan/work";
 const SECRET_FILES: &str = "/run/secrets";
 /// The variables of the guardian that a job can use in a container.
 const PASSED_ON: [&str; 6] =
@@ -79,8 +78,13 @@ pub(super) fn command(
         request.env.push((variable.to_owned(), inside));
     }
 
-    request.mounts.extend(caches::mounts(launch, scratch));
-    let invocation = request.invocation();
+    let invocation = if let Some(build) = launch.build.clone() {
+        let cache = caches::files(scratch, ImageBuild::CACHE);
+        Build { cache, output: scratch.to_owned(), ..build }.invocation(&request)
+    } else {
+        request.mounts.extend(caches::mounts(launch, scratch));
+        request.invocation()
+    };
     let mut command = Command::new(PROGRAM);
     command.args(invocation.args).envs(invocation.env);
     Ok(command)

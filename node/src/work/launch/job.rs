@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use capstan_container::PROGRAM;
+use capstan_container::{PROGRAM, enter_launcher_namespace};
 use capstan_formats::text_file;
 use capstan_guardian::{
     client::start_failure,
@@ -86,6 +86,9 @@ pub struct JobLaunch {
     pub step: Option<StepOutputs>,
     /// The container in which the command runs. An empty program stands for that of the image.
     pub container: Option<capstan_container::request::Launch>,
+    /// What the container does instead of the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build: Option<capstan_container::request::Build>,
 }
 
 impl JobLaunch {
@@ -191,6 +194,10 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
         .map_err(|error| format!("cannot run {program}: {error}"))?;
     let packed = packer.pack().map_err(|error| error.to_string());
     caches::print_hints(launch, &top, end);
+    if launch.build.is_some() {
+        // The work user could not measure the layers.
+        enter_launcher_namespace().map_err(|error| error.to_string())?;
+    }
     caches::save(&caches, cache_use, masks);
     let written = read(&result_file, "the result file")?;
     let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();

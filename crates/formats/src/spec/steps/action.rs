@@ -18,8 +18,8 @@ use crate::{
 };
 
 /// A step has one of these keys.
-pub const ACTIONS: [&str; 9] =
-    ["run", "http", "approve", "sleep", "apply", "compose", "uses", "request", "steps"];
+pub const ACTIONS: [&str; 10] =
+    ["run", "http", "approve", "sleep", "build", "apply", "compose", "uses", "request", "steps"];
 /// The keys of `http`.
 pub const HTTP_KEYS: [&str; 6] = ["url", "method", "headers", "body", "expected_status", "timeout"];
 /// The longest script, in bytes. It is an argument of its shell, and Linux takes 128 KiB.
@@ -65,6 +65,7 @@ impl StepsReader<'_> {
             "approve" if matches!(tree.value, Value::Null) => Action::Approve(Template::default()),
             "approve" => Action::Approve(self.template(tree, key, visible)),
             "sleep" => self.sleep(tree, visible),
+            "build" => self.image_build(&name.value, tree, visible),
             "apply" => self.apply(tree, visible),
             "compose" => self.compose(tree, visible),
             "uses" | "request" => self.call(key, tree, fields.get("with"), visible),

@@ -4,6 +4,7 @@
 //! * `apply`: the manifest of an `apply` step. `services`: the containers beside a step.
 //! * `resources`: limits and volumes. `caches`: directories that outlive a request.
 //! * `visible`: the values that an expression may read at its place. `compose`: the keys of such a step.
+//! * `image_build`: the key `build`.
 
 mod action;
 mod apply;
@@ -12,6 +13,7 @@ mod artifacts;
 mod caches;
 mod compose;
 mod files;
+mod image_build;
 mod resources;
 mod services;
 mod step;
@@ -28,6 +30,7 @@ pub use self::{
     args::ARG_KEYS,
     compose::COMPOSE_KEYS,
     files::data_paths,
+    image_build::BUILD_KEYS,
     services::SERVICE_KEYS,
     step::OPTION_KEYS,
 };

@@ -242,6 +242,9 @@ impl StepsReader<'_> {
                 "artifacts" | "everywhere" | "grace" | "secret_files" if job_type == COMPOSE_FILES => {
                     "'run' and plugins"
                 }
+                "memory_mb" | "cpu_millis" if step.action.is_build() => continue,
+                "env" if step.action.is_build() => "'run' and plugins; write 'args' under 'build'",
+                "artifacts" if step.action.is_build() => "'run' and plugins",
                 "fail_fast" if step.continue_on_error => "a step without 'continue_on_error'",
                 "parallel" | "fail_fast" if step.each.is_none() => "a step with 'each' or 'everywhere'",
                 "skip_down" if fields.get("everywhere").is_none() => "a step with 'everywhere'",
@@ -362,7 +365,16 @@ impl StepsReader<'_> {
         visible: &Visible,
         check: fn(&str) -> Result<(), StepError>,
     ) -> Option<Template> {
-        let tree = fields.get(field)?;
+        Some(self.checked(fields.get(field)?, field, visible, check))
+    }
+
+    pub(super) fn checked(
+        &mut self,
+        tree: &Tree,
+        field: &str,
+        visible: &Visible,
+        check: fn(&str) -> Result<(), StepError>,
+    ) -> Template {
         let (before, name) = (self.reader.failures, self.template(tree, field, visible));
         if self.reader.failures == before
             && name.expressions().next().is_none()
@@ -370,7 +382,7 @@ impl StepsReader<'_> {
         {
             self.reader.fail(Rule::P1, tree.at, problem);
         }
-        Some(name)
+        name
     }
 
     pub(super) fn template(&mut self, tree: &Tree, field: &str, visible: &Visible) -> Template {
@@ -457,7 +469,13 @@ fn ended(step: &Step, mut ended: EndedSteps) -> EndedSteps {
         step.with_inner().filter(|step| !step.artifacts().is_empty()).map(|step| step.name.clone()).collect();
     ended.insert(
         Arc::clone(&step.name),
-        EndedStep { has_outputs, with_artifacts, is_uncertain: false, condition: None },
+        EndedStep {
+            has_outputs,
+            is_build: step.action.is_build(),
+            with_artifacts,
+            is_uncertain: false,
+            condition: None,
+        },
     );
     for inside in ended.values_mut() {
         // The outputs of an `each` are lists, with null for those that are missing.

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use capstan_model::requests::steps::{ArgType, Expression, Reference, STATE};
+use capstan_model::requests::steps::{ArgType, Expression, ImageBuild, Reference, STATE};
 
 use crate::spec::{Arg, did_you_mean};
 
@@ -19,6 +19,7 @@ pub(super) type EndedSteps = BTreeMap<Arc<str>, EndedStep>;
 pub(super) struct EndedStep {
     /// Whether it has other outputs than its state.
     pub(super) has_outputs: bool,
+    pub(super) is_build: bool,
     /// Itself, or the steps inside it, if they have `artifacts`.
     pub(super) with_artifacts: Arc<[Arc<str>]>,
     /// Whether it may have been skipped, or may have failed.
@@ -179,6 +180,8 @@ impl Visible {
             None
         } else if !ended.has_outputs {
             Some(format!("step '{step}' has only 'state'; name a step inside a group by itself"))
+        } else if ended.is_build && output != ImageBuild::OUTPUT {
+            Some(format!("step '{step}' has only 'image' and 'state'"))
         } else if ended.is_uncertain
             && !expression.has_default()
             && !self.conditions.iter().chain([expression]).any(is_checked)

@@ -114,7 +114,7 @@ impl AssignedJob {
     }
 
     pub fn pushes_images(&self) -> bool {
-        &*self.job_type == "step/build"
+        matches!(&self.input, JobInput::Step(run) if run.step.action.is_build())
     }
 
     pub fn has_artifacts(&self) -> bool {

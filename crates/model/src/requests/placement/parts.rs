@@ -20,7 +20,7 @@ use crate::{
         build::chain::{JobPlace, JobTypes, ValidChain},
         job::is_noop,
         request::LiveRequest,
-        steps::Workspace,
+        steps::{BUILD, Workspace},
         terms::RequestPolicy,
     },
 };
@@ -109,6 +109,9 @@ impl fmt::Display for Obstacle<'_> {
             Self::Unreachable => f.write_str("is unreachable"),
             Self::Drained => f.write_str("is drained or stopping"),
             Self::NoSlots => f.write_str("has no job slots"),
+            Self::NoJobType(BUILD) => {
+                f.write_str("cannot build images (install buildah, set cell.images, restart it)")
+            }
             Self::NoJobType(job_type) => write!(f, "lacks the job type {job_type}"),
             Self::TooOld => f.write_str("runs a version of Capstan that lacks a key of the step"),
             Self::NoCell => f.write_str("is no cell, which limits and volumes need"),

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    Action, Expression, Frame, JobImage, Scope, Step, StepError, args, title,
+    Action, Expression, Frame, ImageBuild, JobImage, Scope, Step, StepError, args, title,
     work::{items, sleep_args},
 };
 use crate::{
@@ -130,6 +130,9 @@ impl StepsBuilder {
                 drop(sleep_args(duration, scope)?);
             }
             Action::Job { job_type, args } if args.expressions().into_iter().all(is_known) => {
+                if step.action.is_build() {
+                    return ImageBuild::new(&args.render_fields(scope)?).map(|_| true);
+                }
                 let job = JobId::numbered(u32::try_from(self.calls.len()).expect("steps are bounded"));
                 let (name, args) = (step.name.clone(), args.render_args(job_type, scope)?);
                 self.creating.insert(job, (job_type.clone(), name.clone()));

@@ -79,6 +79,12 @@ pub enum StepError {
     Network(String),
     #[error("artifacts: '{0:.300}' {1}")]
     Artifacts(String, PatternError),
+    #[error(
+        "build: '{0:.300}' cannot name an image; write one such as shop-web, in lower case and without a tag"
+    )]
+    BuildName(String),
+    #[error("build: '{0:.300}' is not a relative path; put the files into a workspace in an earlier step")]
+    BuildPath(String),
     #[error("only the owner of the request can run this step")]
     NotOwner,
     #[error("env: {0} has more than 128 KiB with its name; pass a file in a workspace")]

@@ -10,6 +10,7 @@
 //! * `placement`: the machines on which steps run. `resources`: their limits and volumes.
 //! * `artifacts`, `patterns`: the files that steps keep and pass on.
 //! * `version`: the keys that older nodes lack. `compose`: the two jobs of such a step.
+//! * `image_build`: the key `build`.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
 //! * `services`: the containers beside a step. `overlap`: whether it has its workspace to itself.
 
@@ -21,6 +22,7 @@ mod chain;
 mod compose;
 mod error;
 mod expression;
+mod image_build;
 mod overlap;
 mod patterns;
 mod placement;
@@ -47,6 +49,7 @@ pub use self::{
     compose::{COMPOSE_FILES, COMPOSE_UP, is_project_char, is_project_name},
     error::{StepError, SyntaxError},
     expression::{Expression, ExpressionError, Reference, Scope, WITHHELD},
+    image_build::{BUILD, ImageBuild},
     patterns::{PATTERN_BYTES_MAX, PATTERNS_MAX, PathPattern, PatternError, Selection},
     resources::{MEMORY_MB, StepResources},
     run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun, check_network},
@@ -284,7 +287,7 @@ impl Frame {
         written(self) == written(other)
     }
 
-    /// Whether any step has an image or services.
+    /// Whether any step builds an image, or has one or services.
     pub fn has_images(&self) -> bool {
         self.steps.iter().any(|step| self.needs_images(step))
     }
@@ -344,7 +347,7 @@ impl Step {
             Action::Script(_) | Action::Program(_) => {
                 has_image || !self.services.is_empty() && !crate::mutant!("services-need-no-images")
             }
-            _ => self.inner().iter().any(|inner| inner.needs_images(has_image)),
+            action => action.is_build() || self.inner().iter().any(|inner| inner.needs_images(has_image)),
         }
     }
 
@@ -367,6 +370,7 @@ impl Step {
             Action::Script(_) | Action::Program(_) => "run",
             Action::Approve(_) => "approve",
             Action::Sleep(_) => "sleep",
+            action if action.is_build() => "build",
             Action::Job { job_type, .. } => job_type,
             Action::Request { request_type, .. } => request_type,
             Action::Group { .. } if self.is_compose() => "compose",

@@ -69,7 +69,7 @@ impl Step {
                 return steps.iter().filter_map(|step| step.workspace_user(has_image)).max();
             }
             Action::Script(_) | Action::Program(_) => has_image,
-            action if action.has_process() => self.called() == CONTAINER_JOB,
+            action if action.has_process() => self.called() == CONTAINER_JOB || action.is_build(),
             _ => return None,
         };
         // The work user puts these into the workspace.

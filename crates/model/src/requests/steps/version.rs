@@ -27,6 +27,7 @@ impl Step {
     pub(super) fn v5_key(&self) -> Option<&'static str> {
         first_set([
             ("compose", self.has_job_type(COMPOSE_FILES)),
+            ("build", self.action.is_build()),
             ("cache", !self.caches.is_empty()),
             ("grace", self.grace.is_some()),
             ("artifacts", self.transfers.is_some()),

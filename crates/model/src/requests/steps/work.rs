@@ -10,9 +10,9 @@ use capstan_types::cluster::is_loopback;
 use serde_json::json;
 
 use super::{
-    ARTIFACT, Action, COMPOSE_UP, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope,
-    Shape, Step, StepError, StepRun, Template, Workspace, expression::budget::Budget, overlap, placement,
-    request_outputs,
+    ARTIFACT, Action, COMPOSE_UP, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, ImageBuild,
+    Process, Scope, Shape, Step, StepError, StepRun, Template, Workspace, expression::budget::Budget,
+    overlap, placement, request_outputs,
 };
 use crate::{
     ids::RequestId,
@@ -188,7 +188,9 @@ impl<'a> StepTry<'a> {
     /// A worker of 0.3.0 does not know this field.
     fn owns_workspace(&self) -> bool {
         let worker = || self.state.workers.get(self.live.runs_on(self.job)?.node);
-        (self.environment.image.is_some() || self.step.called() == CONTAINER_JOB)
+        (self.environment.image.is_some()
+            || self.step.called() == CONTAINER_JOB
+            || self.step.action.is_build())
             && worker().is_none_or(|worker| worker.newest >= versions::V5)
             && overlap::may_own(self.state, self.live, self.job)
     }
@@ -199,6 +201,9 @@ impl<'a> StepTry<'a> {
         let created = &self.base.created;
         let user = self.frame.is_ad_hoc.then_some(&created.user);
         let full_name = |name| json!([user, created.request_type, name]).to_string().into();
+        if self.step.action.is_build() {
+            return BTreeMap::from([(full_name(&self.step.name), ImageBuild::CACHE.into())]);
+        }
         self.step.caches.iter().map(|(name, path)| (full_name(name), path.clone())).collect()
     }
 

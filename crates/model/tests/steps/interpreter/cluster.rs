@@ -12,7 +12,7 @@ use capstan_model::{
         build::preview,
         command::{DecideApproval, PauseRequest, ResumeRequest, StopRequest, TryEnd, TryId},
         json::{JsonMap, JsonText},
-        steps::{CONTAINER, Process, REQUEST_ID, StepTry, Work},
+        steps::{BUILD, CONTAINER, Process, REQUEST_ID, StepTry, Work},
         view::RunningTry,
     },
     time::Timestamp,
@@ -51,7 +51,7 @@ impl Cluster {
         world.raise(version);
         world.is_unchecked = !is_checked;
         for (node, name) in (2..).zip(MACHINES) {
-            world.join_with(node, 999, Some(CONTAINER));
+            world.join_with(node, 999, &[BUILD, CONTAINER]);
             world.announce(node, 1 << 20, None);
             let (node, name) = (NodeId(node), Some(name.into()));
             let set = SetLabels { node, name, is_reserved: None, values: BTreeMap::new() };

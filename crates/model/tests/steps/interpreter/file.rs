@@ -45,6 +45,7 @@ pub(super) struct Step {
 pub(super) enum Action {
     Run,
     Http,
+    Build,
     Uses,
     Apply,
     /// One of the two jobs of a `compose` step, which is their group.
@@ -171,6 +172,7 @@ impl Step {
         let values = self.reads.iter().map(as_json).collect::<Vec<_>>().join(";");
         vec![match &self.action {
             Action::Run => format!("run: [x, \"<{values}>\"]"),
+            Action::Build => format!("build: {{args: {{A: \"<{values}>\"}}}}"),
             Action::Http => format!("http: {{url: 'http://x.example', body: \"<{values}>\"}}"),
             Action::Apply => format!("apply: {{name: web, annotation: \"<{values}>\"}}"),
             Action::Sleep => "sleep: 1s".to_owned(),

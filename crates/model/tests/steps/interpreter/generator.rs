@@ -97,6 +97,7 @@ impl Generator<'_> {
             12 => Action::Uses,
             13 => Action::Apply,
             14 => Action::Sleep,
+            19 if !self.is_calm => Action::Build,
             _ => Action::Run,
         };
         let each = self.dice.percent(30).then(|| self.each(&action, continues, &mut visible));
@@ -146,7 +147,7 @@ impl Generator<'_> {
             has_workspace: is_group && dice.percent(15),
             ..Options::default()
         };
-        if matches!(action, Action::Run | Action::Http | Action::Uses | Action::Apply) {
+        if matches!(action, Action::Run | Action::Http | Action::Build | Action::Uses | Action::Apply) {
             let keys = ["lock: {name: l, max: 999}", "idempotent: true"];
             options.neutral.extend(keys.into_iter().filter(|_| dice.percent(30)));
         }

@@ -2,6 +2,7 @@
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
+use capstan_container::request::Build;
 use capstan_guardian::scratch;
 use capstan_model::{
     blobs::BlobId,
@@ -13,7 +14,7 @@ use tokio::{sync::broadcast, task::spawn_blocking};
 
 use super::{HostExecutor, space_at};
 use crate::{
-    net::blobs::BlobSource,
+    net::blobs::{BlobSource, ImageFiles},
     work::executor::{
         BootTime, ExecEvent, Executor, GuardianGone, Inheritance, Outcome, OutputPiece, OutputPlace,
         ProcessKey, Registered, StartRefused, StartSpec, Started, TryKey,
@@ -129,6 +130,14 @@ impl Executor for HostExecutor {
     ) -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>> {
         let scratch = scratch::folder(self.shared.jobs_in(), &ProcessKey::Try(key));
         async { Ok(Arc::new(artifacts::open_packed(scratch).await?) as Arc<dyn BlobSource>) }.boxed()
+    }
+
+    fn built_image(&self, key: TryKey) -> ImageFiles {
+        let scratch = scratch::folder(self.shared.jobs_in(), &ProcessKey::Try(key));
+        Arc::new(move |name: &str| {
+            let file = result_file::open(&Build::file(&scratch, name))?.ok_or(io::ErrorKind::NotFound)?;
+            Ok(Arc::new(file) as Arc<dyn BlobSource>)
+        })
     }
 
     fn renew_lease(&self, until: BootTime) {

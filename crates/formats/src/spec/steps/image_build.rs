@@ -1,0 +1,60 @@
+//! Reads the key `build`.
+
+use std::sync::Arc;
+
+use capstan_model::requests::steps::{Action, BUILD, Data, ImageBuild, Template};
+
+use super::{StepsReader, visible::Visible};
+use crate::{
+    spec::strict::Fields,
+    yaml::{Tree, Value},
+};
+
+/// The keys of `build`.
+pub const BUILD_KEYS: [&str; 5] = ["context", "name", "dockerfile", "target", "args"];
+const HABITS: [(&[&str], &str); 6] = [
+    (&["file"], "write 'dockerfile'"),
+    (&["build-args", "build_args"], "write args: {NAME: value}"),
+    (&["tag", "tags", "image", "push"], "the cluster stores the image under 'name' and its digest"),
+    (&["secrets", "secret_files"], "put it beside 'build', and write RUN --mount=type=secret,id=NAME"),
+    (&["platform", "platforms"], "the image is for the machine that builds it; choose that with 'where'"),
+    (&["cache_from", "cache_to", "cache-from", "cache-to"], "each machine caches the layers by itself"),
+];
+
+impl StepsReader<'_> {
+    pub(super) fn image_build(&mut self, step: &str, tree: &Tree, visible: &Visible) -> Action {
+        let (context, fields) = match tree.value {
+            Value::Mapping(_) => {
+                let fields = self.reader.fields(tree, "build", &BUILD_KEYS, &HABITS);
+                (self.checked_name(&fields, "context", visible, ImageBuild::check_path), fields)
+            }
+            _ => (Some(self.checked(tree, "build", visible, ImageBuild::check_path)), Fields::default()),
+        };
+        let name = self.checked_name(&fields, "name", visible, ImageBuild::check_name);
+        let texts = [
+            ("context", context),
+            ("name", name.or_else(|| Some(default_name(&self.request_type, step)))),
+            ("dockerfile", self.checked_name(&fields, "dockerfile", visible, ImageBuild::check_path)),
+            ("target", fields.get("target").map(|tree| self.template(tree, "target", visible))),
+        ];
+        let mut args: Vec<(Arc<str>, Data)> =
+            texts.into_iter().filter_map(|(key, text)| Some((key.into(), Data::Text(text?)))).collect();
+        if let Some(tree) = fields.get("args") {
+            let entries =
+                self.reader.entries(tree, "args", "{NAME: value}").into_iter().map(|(name, value)| {
+                    (self.reader.variable(name), Data::Text(self.template(value, &name.value, visible)))
+                });
+            args.push(("args".into(), Data::Mapping(entries.collect())));
+        }
+        // The request shows its image and keeps it, even if no step reads it.
+        self.read.entry(step.into()).or_default().insert(ImageBuild::OUTPUT.into());
+        Action::Job { job_type: BUILD.into(), args: Data::Mapping(args) }
+    }
+}
+
+fn default_name(request_type: &str, step: &str) -> Template {
+    // Long names of both still fit into a reference.
+    let both = format!("{request_type:.100} {step:.100}").to_ascii_lowercase();
+    let words = both.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    Template::literal(&Vec::from_iter(words).join("-"))
+}

@@ -1,0 +1,69 @@
+//! Prepares the try of a `build` step, and stores its image before its report.
+//!
+//! So a later step can run that image on any machine.
+
+use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
+
+use capstan_container::request::Build;
+use capstan_model::requests::{
+    command::TryEnd,
+    json::JsonMap,
+    steps::{ImageBuild, JobImage, Process, StepError},
+};
+use capstan_types::Image;
+
+use super::{
+    TryTools,
+    artifacts::{despite_outages, while_wanted},
+};
+use crate::{
+    net::{blobs, link::blob_caller},
+    work::{
+        executor::{Outcome, TryKey},
+        launch::JobLaunch,
+    },
+};
+
+/// No variable of the step reaches buildah, because it could change how that isolates a `RUN`.
+pub(super) fn prepare(
+    args: &JsonMap,
+    launch: &mut JobLaunch,
+    process: Process,
+) -> Result<Process, StepError> {
+    let build = ImageBuild::new(args)?;
+    if let Some(caches) = &mut launch.caches {
+        caches.paths =
+            caches.paths.iter().map(|(name, path)| (build.cache_name(name), Arc::clone(path))).collect();
+    }
+    for (name, value) in mem::take(&mut launch.secrets.variables) {
+        launch.secrets.files.entry(name).or_insert_with(|| value.into_bytes());
+    }
+    let ImageBuild { name, context, dockerfile, target, args } = build;
+    let image = format!("{}/{name}", Image::STORE);
+    launch.build = Some(Build { image, context, dockerfile, target, args, ..Build::default() });
+    Ok(Process { image: Some(JobImage::new("scratch", None)?), env: BTreeMap::new(), ..process })
+}
+
+/// Fails the outcome unless the servers have the image that it names.
+pub(super) async fn push(tools: &TryTools, key: TryKey, grace: Duration, outcome: &mut Outcome) {
+    if outcome.end != TryEnd::Complete || outcome.skipped || capstan_model::mutant!("built-image-not-pushed")
+    {
+        return;
+    }
+    let named = outcome.job_data.values().find_map(|output| output.to_plain().parse::<Image>().ok());
+    let Some(image) = named else {
+        return outcome.fail("build: the name of the image contains a secret; choose another");
+    };
+    let host = &tools.host;
+    let put = || {
+        blobs::put_image(
+            blob_caller(Arc::clone(&host.link)),
+            &image.repository,
+            host.executor.built_image(key),
+        )
+    };
+    if let Err(error) = while_wanted(tools, key, despite_outages(grace, put)).await {
+        outcome.job_data.clear();
+        outcome.fail(&format!("build: cannot store the image: {error}"));
+    }
+}
