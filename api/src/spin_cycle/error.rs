@@ -52,6 +52,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::NoSuchCell { .. }
             | InputError::NoLrpVersions { .. }
             | InputError::NoSuchImage { .. }
+            | InputError::AmbiguousPort(_)
             | InputError::RegistryUnreachable { .. }
             | InputError::NoSuchName { .. }
             | InputError::TooStale { .. }

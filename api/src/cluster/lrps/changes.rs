@@ -56,7 +56,9 @@ pub(crate) async fn apply(
         images::add_digest(api, &mut apply).await?;
         manifest.lrp.rootfs = apply.definition.rootfs.to_string();
         let image = images::add_volumes(api, &mut manifest, is_plan).await?;
-        if hosts::add_defaults(api, &mut manifest, image.as_ref()).await? || manifest.extras.like_docker {
+        if hosts::add_defaults(api, &mut manifest, image.as_ref(), is_plan).await?
+            || manifest.extras.like_docker
+        {
             apply = apply::command(api, head, &manifest, if_version)?;
         }
         Ok::<_, InputError>(image)

@@ -102,10 +102,8 @@ pub(crate) enum InputError {
     NoSuchImage { image: String, reason: String },
     #[error("cannot read the digest of the image {image}: {reason}; try again, or name it as IMAGE@sha256:…")]
     RegistryUnreachable { image: String, reason: String },
-    #[error(
-        "the hosts of {guid} need one port, but it exposes {exposed}: set ports, or x-capstan.port in compose"
-    )]
-    NoPortForHost { guid: String, exposed: String },
+    #[error(transparent)]
+    AmbiguousPort(capstan_model::ingress::defaults::AmbiguousPort),
     #[error("no LRP has the name {name}: GET /cluster/v1/endpoints lists the names")]
     NoSuchName {
         /// As sent.

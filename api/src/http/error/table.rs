@@ -100,7 +100,7 @@ impl ApiError {
                 InputError::NoLrpVersions { .. } => (S::NOT_FOUND, "no_versions"),
                 InputError::NoSuchImage { .. } => (S::UNPROCESSABLE_ENTITY, "no_such_image"),
                 InputError::RegistryUnreachable { .. } => (S::SERVICE_UNAVAILABLE, "registry_unreachable"),
-                InputError::NoPortForHost { .. } => (S::UNPROCESSABLE_ENTITY, "invalid_route"),
+                InputError::AmbiguousPort(_) => (S::UNPROCESSABLE_ENTITY, "invalid_route"),
                 InputError::NoSuchName { .. } => (S::NOT_FOUND, "no_such_name"),
                 InputError::TooStale { .. } => (S::SERVICE_UNAVAILABLE, "too_stale"),
                 InputError::NoSuchRequest { .. } => NO_SUCH_REQUEST,

@@ -1,10 +1,7 @@
-//! The defaults of a manifest with `routes.hosts`: the port of its image, and a health check.
+//! Reads the image for the [`defaults`] of a manifest with `routes.hosts`.
 
-use capstan_model::{
-    ingress::declared::{self, HOSTS},
-    processes::lrp::rollout,
-};
-use capstan_types::{Extended, Health, Image, LrpManifest, cluster::ImageDefaults};
+use capstan_model::{ingress::defaults, processes::lrp::rollout};
+use capstan_types::{Extended, Image, LrpManifest, cluster::ImageDefaults};
 
 use super::images;
 use crate::{context::Context, http::error::InputError};
@@ -14,20 +11,21 @@ pub(crate) async fn add_defaults(
     api: &Context,
     manifest: &mut Extended<LrpManifest>,
     known: Option<&ImageDefaults>,
+    is_plan: bool,
 ) -> Result<bool, InputError> {
-    let (view, LrpManifest { lrp, own }) = (api.parts.cluster.view(), &mut manifest.base);
+    let (view, lrp) = (api.parts.cluster.view(), &manifest.base.lrp);
     let state = view.state();
     // Manifests of earlier releases may have that key for another router. None of them has `like_docker`.
-    let hosts = lrp
-        .routes
-        .get(HOSTS)
-        .filter(|_| state.certificates.config().is_some() || manifest.extras.like_docker);
-    let routes: Vec<_> = hosts.iter().flat_map(|json| declared::read(HOSTS, json.get())).flatten().collect();
-    let Some(first) = routes.first() else { return Ok(false) };
-    let needs_port = lrp.ports.is_empty() && lrp.publish.is_empty();
-    let needs_check = own.health.is_none() && lrp.monitor.is_none();
+    let is_ours = state.certificates.config().is_some() || manifest.extras.like_docker;
+    if !is_ours || !defaults::are_missing(&manifest.base) {
+        return Ok(false);
+    }
     let image = match (known, Image::from_rootfs(&lrp.rootfs)) {
-        (None, Some(Ok(image))) if needs_port || needs_check => images::inspect(api, &image).await,
+        (None, Some(Ok(image))) => match images::inspect(api, &image).await {
+            // A plan comes before the push.
+            Err(InputError::NoSuchImage { .. }) if is_plan && image.is_stored() => return Ok(false),
+            read => read,
+        },
         _ => Ok(known.cloned().unwrap_or_default()),
     };
     let (exposed, has_check) = image.map(|image| (image.ports, image.has_healthcheck)).or_else(|error| {
@@ -38,18 +36,6 @@ pub(crate) async fn add_defaults(
             stored.and_then(|(desired, update)| rollout::manifest(state, &desired.guid, update.wanted));
         stored.map(|stored| (stored.lrp.ports.clone(), stored.own.health.is_none())).ok_or(error)
     })?;
-    if needs_port {
-        if exposed.len() != 1 {
-            let ports = exposed.iter().map(u16::to_string).collect::<Vec<_>>().join(" and ");
-            let exposed = if ports.is_empty() { "none".to_owned() } else { ports };
-            return Err(InputError::NoPortForHost { guid: lrp.process_guid.clone(), exposed });
-        }
-        lrp.ports = exposed;
-    }
-    // Otherwise a new instance would get requests before it listens.
-    if needs_check && !has_check {
-        let port = lrp.ports.iter().find(|port| first.port.is_none_or(|named| named == **port));
-        own.health = port.map(|port| Health { tcp: Some(*port), ..Health::default() });
-    }
+    defaults::add(&mut manifest.base, exposed, has_check).map_err(InputError::AmbiguousPort)?;
     Ok(true)
 }

@@ -7,7 +7,11 @@ use std::{
     rc::Rc,
 };
 
-use capstan_client::{Client, Image, cluster::ImageEntry};
+use capstan_client::{
+    Client, Image,
+    cluster::{ImageEntry, LrpManifest},
+};
+use capstan_model::ingress::defaults;
 
 use super::{
     control,
@@ -148,6 +152,7 @@ impl BuildWishes {
             if let Some(image) = build.as_ref().and_then(|build| built.get(&build.tag)) {
                 manifest.lrp.rootfs = image.rootfs();
                 manifest.extras.image_volumes = Some(volumes(&uploads.0[image]));
+                add_host_defaults(&mut manifest.base, &uploads.0[image])?;
             }
             for (path, entries) in packed.iter() {
                 let name = stored_name(&format!("{}{path}", manifest.lrp.process_guid));
@@ -245,6 +250,15 @@ fn volumes(image: &PackedImage) -> Vec<String> {
     let paths = image.config["config"]["Volumes"].as_object().into_iter().flatten();
     let paths = paths.map(|(path, _)| joined(Path::new("/"), Path::new(path)).display().to_string());
     Vec::from_iter(paths.filter(|path| path != "/").collect::<BTreeSet<_>>())
+}
+
+/// Nor can it read `EXPOSE` and `HEALTHCHECK`.
+fn add_host_defaults(manifest: &mut LrpManifest, image: &PackedImage) -> Result<(), Failure> {
+    let config = &image.config["config"];
+    let ports = config["ExposedPorts"].as_object().into_iter().flatten();
+    let ports = ports.filter_map(|(port, _)| port.trim_end_matches("/tcp").parse().ok()).collect();
+    defaults::add(manifest, ports, config["Healthcheck"]["Test"][1].is_string())
+        .map_err(|error| Failure::new(Exit::Refused, error.to_string(), "add x-capstan.port to the service"))
 }
 
 fn check(builds: &[Build]) -> Findings {

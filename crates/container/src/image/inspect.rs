@@ -46,7 +46,6 @@ fn defaults_of(digest: String, config: ImageConfig) -> ImageDefaults {
     (defaults.has_healthcheck, defaults.volumes) = (config.health().is_some(), Vec::from_iter(volumes));
     defaults.ports =
         config.exposed_ports.iter().filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect();
-    defaults.ports.dedup();
     (defaults.entrypoint, defaults.cmd) = (config.entrypoint, config.cmd);
     defaults.digest = digest;
     defaults

@@ -3,6 +3,7 @@
 //! [`declared`] reads the `routes` of one LRP. [`routes`] decides between LRPs.
 
 pub mod declared;
+pub mod defaults;
 pub mod routes;
 
 /// The name and the domain of the proxy's system LRP, and the name of its token.

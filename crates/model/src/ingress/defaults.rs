@@ -1,0 +1,51 @@
+//! The defaults of a manifest with `routes.hosts`: the port of its image, and a health check.
+
+use capstan_types::{Health, LrpManifest};
+
+use super::declared::{self, HOSTS, Route};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the hosts of {guid} need one port, but it exposes {exposed}: set ports, or x-capstan.port in compose"
+)]
+pub struct AmbiguousPort {
+    guid: String,
+    exposed: String,
+}
+
+/// Whether [`add`] depends on the image.
+pub fn are_missing(manifest: &LrpManifest) -> bool {
+    first_route(manifest).is_some() && (needs_port(manifest) || needs_check(manifest))
+}
+
+/// `exposed` and `has_check` describe the image.
+pub fn add(manifest: &mut LrpManifest, mut exposed: Vec<u16>, has_check: bool) -> Result<(), AmbiguousPort> {
+    let Some(first) = first_route(manifest) else { return Ok(()) };
+    if needs_port(manifest) {
+        exposed.dedup();
+        if exposed.len() != 1 {
+            let ports = exposed.iter().map(u16::to_string).collect::<Vec<_>>().join(" and ");
+            let exposed = if ports.is_empty() { "none".to_owned() } else { ports };
+            return Err(AmbiguousPort { guid: manifest.lrp.process_guid.clone(), exposed });
+        }
+        manifest.lrp.ports = exposed;
+    }
+    // Otherwise a new instance would get requests before it listens.
+    if needs_check(manifest) && !has_check {
+        let port = manifest.lrp.ports.iter().find(|port| first.port.is_none_or(|named| named == **port));
+        manifest.own.health = port.map(|port| Health { tcp: Some(*port), ..Health::default() });
+    }
+    Ok(())
+}
+
+fn first_route(manifest: &LrpManifest) -> Option<Route> {
+    declared::read(HOSTS, manifest.lrp.routes.get(HOSTS)?.get()).into_iter().find_map(Result::ok)
+}
+
+fn needs_port(manifest: &LrpManifest) -> bool {
+    manifest.lrp.ports.is_empty() && manifest.lrp.publish.is_empty()
+}
+
+fn needs_check(manifest: &LrpManifest) -> bool {
+    manifest.own.health.is_none() && manifest.lrp.monitor.is_none()
+}
