@@ -7,6 +7,7 @@
 mod archive_world;
 mod common;
 mod golden_common;
+mod images;
 mod log_invariants;
 mod lrp_runner;
 mod rollout_world;

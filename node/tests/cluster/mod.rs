@@ -64,6 +64,7 @@ mod spinc;
 mod spreading;
 mod stack;
 mod starters;
+mod stored_images;
 mod strangers;
 mod support_bundle;
 mod surviving_steps;

@@ -45,6 +45,7 @@ pub const TARGETS: &[Target] = &[
     targets::commands::TARGET,
     targets::compose::TARGET,
     targets::cron::TARGET,
+    targets::image_manifest::TARGET,
     targets::dns_query::TARGET,
     targets::dockerfile::TARGET,
     targets::event_stream::TARGET,

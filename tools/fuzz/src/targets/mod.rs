@@ -17,6 +17,7 @@ pub(crate) mod from_worker;
 pub(crate) mod guardian_frame;
 pub(crate) mod http_api;
 pub(crate) mod image_archive;
+pub(crate) mod image_manifest;
 pub(crate) mod layer;
 pub(crate) mod log_entry;
 pub(crate) mod node_config;
