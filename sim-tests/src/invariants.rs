@@ -42,6 +42,7 @@ mod nodes_return;
 mod nothing_before_its_version;
 mod old_programs_stop;
 mod on_sound_disks;
+mod orders_are_sparing;
 mod positions_in_order;
 pub(crate) mod ready_nodes_replicate;
 mod requests_end;
@@ -207,6 +208,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<steps_survive::StepsSurvive>::default(),
         Box::<locks_are_fair::LocksAreFair>::default(),
         Box::<locks_exclude::LocksExclude>::default(),
+        Box::<orders_are_sparing::OrdersAreSparing>::default(),
         Box::<secrets_stay_secret::SecretsStaySecret>::default(),
         Box::<schedules_fire_once::SchedulesFireOnce>::default(),
         Box::<ends_fire_once::EndsFireOnce>::default(),

@@ -20,6 +20,7 @@ pub mod backup_load;
 pub mod blob_load;
 pub mod budget_load;
 mod calls;
+mod certificate_load;
 mod console;
 pub mod corpus;
 pub mod counted;

@@ -454,6 +454,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
     ]),
     (Area::Secret, &[
         ("sealed-with-dropped-key", "A value is accepted with a key that a rotation has replaced."),
+        ("orders-do-not-back-off", "The wait after a failed order of a certificate does not grow."),
     ]),
     (Area::Trigger, &[
         ("fired-twice", "A schedule starts a request for a time that is no longer due."),

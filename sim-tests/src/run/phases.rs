@@ -13,7 +13,7 @@ use crate::trigger_load;
 use crate::{
     auth_load::{self, AuthClients},
     backup_load::Backups,
-    blob_load, budget_load,
+    blob_load, budget_load, certificate_load,
     events::{self, Tailers},
     faults,
     history::{self, Call, Outcome, linearizable},
@@ -202,6 +202,9 @@ impl Participants<'_> {
         let cleaning = tokio::task::spawn_local(cleaner::clean(world.clone()));
         let deciding = tokio::task::spawn_local(control::cleaner::clean(world.clone()));
         trigger_load::settle(&mut self.pipelines.client(plan.seed)).await;
+        if plan.pipelines.secrets > 0 {
+            certificate_load::settle(&mut self.pipelines.client(plan.seed)).await;
+        }
         secret_load::settle(world).await;
         settle(world).await;
         log_load::settle(world, plan.seed ^ LOGS).await;
@@ -246,6 +249,10 @@ impl Participants<'_> {
         }
         if plan.budget.kib.is_some() {
             operators.spawn_local(budget_load::operate(world.clone(), seed));
+        }
+        if plan.pipelines.secrets > 0 {
+            operators
+                .spawn_local(certificate_load::operate(self.pipelines.client(seed), !plan.is_faultless()));
         }
         if plan.pipelines.secrets > 0 && !plan.is_faultless() {
             operators.spawn_local(secret_load::lose_keys(world.clone(), seed));

@@ -61,6 +61,7 @@ use super::{
 };
 use crate::{
     blob_load,
+    certificate_load::SimIssuer,
     disk::Loss,
     guardian::{SimContainers, SimDrivers, SimExecutor},
     invariants::ready_nodes_replicate,
@@ -208,7 +209,7 @@ impl NodeParts {
             blobs: blobs.clone(),
             clock: Arc::clone(&self.clock) as _,
             cell: Some(cell),
-            issuer: Arc::new(capstan_node::net::tls::issuer::RealIssuer::default()),
+            issuer: Arc::new(SimIssuer(Arc::clone(&self.machines.oracle))),
             callbacks: Arc::new(Owners { entropy: Arc::clone(&entropy) }),
             entropy: Arc::clone(&entropy) as _,
             owner_lost_after: self.ground.timing.owner_lost_after,

@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
     certificates::{CertificateCommand, SealedValue, Source, host_secret, keys_secret, plan},
-    failpoint,
     machine::{command::Command, rejection::Rejection},
     secrets::SecretName,
 };
@@ -112,7 +111,6 @@ async fn obtain(tools: &Tools, host: &str, source: &Source) -> Result<(), String
         }
     };
     let CertifiedPem { pem, expires_at } = tools.issuer.issue(order).await?;
-    failpoint!("a certificate is issued, and not stored");
     // CAs limit duplicates, so this one is worth waiting for.
     loop {
         let store = CertificateCommand::Store {

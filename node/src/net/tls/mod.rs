@@ -1,6 +1,7 @@
 //! Keys and certificates.
 //!
 //! * `key`: the permanent key by which other nodes know this one.
+//! * [`issuer`]: the certificates of the ingress.
 
 pub mod authority;
 pub mod http;

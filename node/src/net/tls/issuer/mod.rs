@@ -1,4 +1,4 @@
-//! Gets the certificates of the ingress: from [`acme`], from the internal CA, or from an operator.
+//! Gets the certificates of the ingress: from ACME, from the internal CA, or from an operator.
 
 mod acme;
 

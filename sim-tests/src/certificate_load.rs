@@ -1,0 +1,162 @@
+//! An operator who routes hosts and changes their issuers, a simulated CA, and leaders that die during orders.
+//!
+//! It runs beside `secret_load`, which rotates and loses the keys. The invariants are `orders_are_sparing.rs` and
+//! `secrets_stay_secret.rs`.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::{
+    certificates::{PublicKeys, plan},
+    ingress::PROXY,
+    machine::{state::State, versions},
+    sometimes,
+    time::Timestamp,
+};
+use capstan_node::net::tls::issuer::{CertificateOrder, CertifiedPem, Issuer};
+use futures::future::LocalBoxFuture;
+use http::Method;
+use rand::RngExt;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    calls::Call,
+    disk::Loss,
+    oracle::Oracle,
+    pipelines::{AGAIN, PipelineClient},
+    secret_load::PLANTED,
+};
+
+/// The CA refuses the first, and never responds for the second.
+const HOSTS: [&str; 5] =
+    ["a-wrong.example.com", "b-hangs.example.com", "own.example.com", "shop.example.com", "wiki.internal"];
+const CONFIG: &str = "/cluster/v1/ingress/config";
+const LIFETIME: Duration = Duration::from_secs(30);
+const ISSUED_WITHIN: Duration = Duration::from_secs(120);
+
+pub(crate) struct SimIssuer(pub(crate) Arc<Oracle>);
+
+impl Issuer for SimIssuer {
+    fn generate_keys(&self, now: Timestamp) -> (PublicKeys, Vec<u8>) {
+        (PublicKeys { ca: String::new(), thumbprint: now.to_string() }, format!("{PLANTED} {now}").into())
+    }
+
+    fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, String>> {
+        Box::pin(async move {
+            if order.source.is_acme() {
+                sleep(Duration::from_secs(2)).await;
+                let served = self.0.committed_state().certificates.keys().map(|keys| keys.thumbprint.clone());
+                if served.as_ref().is_none_or(|served| !order.secret.ends_with(served.as_bytes())) {
+                    self.0.violated("servers respond to the challenges of the leader", format!("{served:?}"));
+                }
+                if order.host == HOSTS[0] {
+                    sometimes!("the CA refuses an order");
+                    return Err("wrong DNS".to_owned());
+                } else if order.host == HOSTS[1] {
+                    std::future::pending::<()>().await;
+                }
+            }
+            let pem = format!("{}\n-----END CERTIFICATE-----\n{PLANTED} of a host", order.host);
+            Ok(CertifiedPem { pem, expires_at: order.now.after(LIFETIME) })
+        })
+    }
+}
+
+/// Runs for as long as the faults last.
+pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool) {
+    loop {
+        sleep(Duration::from_millis(client.rng.random_range(200..2_000))).await;
+        let state = client.state();
+        let own = format!("/cluster/v1/secrets/ingress%2Fown%2F{}", HOSTS[2]);
+        let call = match client.rng.random_range(0..40) {
+            _ if !state.allows(versions::V5) => continue,
+            _ if state.lrps.desired(PROXY).is_none() => lrp(&HOSTS),
+            _ if state.certificates.config().is_none() => configure(0),
+            0 => configure(client.rng.random_range(0..2)),
+            1 => Call::new(Method::DELETE, CONFIG),
+            2..5 => lrp(&HOSTS[..client.rng.random_range(3..=HOSTS.len())]),
+            5..8 => Call::new(Method::PUT, own).with_body(format!("{PLANTED} of the operator")),
+            8 => Call::new(Method::DELETE, own),
+            9 => retry(HOSTS[client.rng.random_range(0..HOSTS.len())]),
+            10..20 if has_faults => {
+                kill_ordering_leader(&client, &state);
+                continue;
+            }
+            _ => continue,
+        };
+        client.send(&call).await;
+    }
+}
+
+fn kill_ordering_leader(client: &PipelineClient, state: &State) {
+    let world = &client.shared.world;
+    let attempts =
+        plan::source(state, HOSTS[3]).and_then(|source| state.certificates.attempts(HOSTS[3], &source));
+    let is_ordering =
+        attempts.is_some_and(|it| it.is_open && it.next_at > state.log_time().after(Duration::from_secs(13)));
+    let leads =
+        |node: &u64| world.machines.handle(*node).is_some_and(|it| it.leadership().borrow().is_some());
+    if is_ordering && let Some(leader) = world.serving().into_iter().find(leads) {
+        sometimes!("the leader is killed during an order");
+        world.machines.begin_again(leader, Loss::Process);
+    }
+}
+
+/// Waits until the good hosts of a healed cluster have their certificates. Then ends the renewals.
+pub(crate) async fn settle(client: &mut PipelineClient) {
+    let start = Instant::now();
+    loop {
+        let state = client.state();
+        let lacking = plan::hosts(&state).into_iter().find_map(|host| {
+            let source = plan::source(&state, &host).filter(|_| !HOSTS[..2].contains(&host.as_str()))?;
+            let is_fresh = state.certificates.issued(&host).is_some_and(|issued| {
+                issued.source == source && issued.renew_at.is_none_or(|at| at > state.log_time())
+            });
+            let is_possible = !source.is_acme() || plan::proxies_ready_at(&state).is_some();
+            (is_possible && !is_fresh).then_some((host, source))
+        });
+        let call = match lacking {
+            _ if start.elapsed() > ISSUED_WITHIN => {
+                let found = format!("{:?}", state.certificates);
+                return client.shared.calls.oracle().violated("each good host gets a certificate", found);
+            }
+            // Several faults in a row have caused a long back-off.
+            Some((host, source)) => {
+                state.certificates.attempts(&host, &source).filter(|it| it.count > 1).map(|_| retry(&host))
+            }
+            None if state.certificates.config().is_some() => Some(Call::new(Method::DELETE, CONFIG)),
+            None if state.lrps.desired(PROXY).is_some() => {
+                Some(Call::new(Method::DELETE, format!("/v1/desired_lrps/{PROXY}")))
+            }
+            None => return,
+        };
+        if let Some(call) = call {
+            client.send(&call).await;
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+fn configure(directory: u8) -> Call {
+    let config = json!({ "acme_directory": format!("https://ca.invalid/{directory}") });
+    Call::new(Method::PUT, CONFIG).with_body(config.to_string())
+}
+
+fn retry(host: &str) -> Call {
+    Call::new(Method::POST, format!("/cluster/v1/ingress/certificates/{host}/retry"))
+}
+
+/// One LRP is both the proxy and the sites.
+fn lrp(hosts: &[&str]) -> Call {
+    let manifest = json!({
+        "process_guid": PROXY,
+        "domain": PROXY,
+        "instances": 1,
+        "rootfs": "preloaded:sim",
+        "action": { "run": { "path": "serve", "user": "app" } },
+        "ports": [8080],
+        "health": { "command": ["check", "0", "0"], "every": "5s" },
+        "routes": { "hosts": hosts },
+    });
+    Call::new(Method::PUT, format!("/cluster/v1/lrps/{PROXY}")).with_body(manifest.to_string())
+}

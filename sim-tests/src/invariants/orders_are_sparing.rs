@@ -1,0 +1,60 @@
+//! CAs limit failures and duplicates. So whatever leaders do, a host has at most five failed attempts in an hour, and
+//! three in two minutes, unless an operator intervenes. No renewal is early, and the keys never change.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use capstan_model::{
+    certificates::{CertificateEvent, Issued},
+    machine::event::Event,
+    time::Timestamp,
+};
+
+use super::Invariant;
+use crate::oracle::Observation;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(crate) struct OrdersAreSparing {
+    /// The attempts of each host in a row.
+    begun: BTreeMap<String, Vec<Timestamp>>,
+}
+
+impl Invariant for OrdersAreSparing {
+    fn name(&self) -> &'static str {
+        "certificates are ordered only when they are due, and with one account"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Committed(committed) = observation else { return Ok(()) };
+        let (keys, at) = (committed.before.certificates.keys(), committed.after.log_time());
+        if keys.is_some() && keys != committed.after.certificates.keys() {
+            return Err(format!("index {} replaces {keys:?}", committed.index));
+        }
+        for event in &committed.events {
+            let Event::Certificate(CertificateEvent::Host { host, now: Some(now) }) = event else { continue };
+            // Few runs last long enough to show the attempts that would follow.
+            if now
+                .attempts
+                .as_ref()
+                .is_some_and(|it| !it.is_open && it.count > 1 && it.next_at.since(at) < MINUTE)
+            {
+                return Err(format!("{host} does not back off at {at}: {now:?}"));
+            }
+            let Some(attempts) = now.attempts.as_ref().filter(|attempts| attempts.is_open) else { continue };
+            let begun = self.begun.entry(host.clone()).or_default();
+            if attempts.count == 1 {
+                begun.clear();
+            }
+            begun.push(at);
+            let within = |time: Duration| begun.iter().filter(|begun| at.since(**begun) < time).count();
+            let is_fresh =
+                |old: &Issued| old.source == attempts.source && old.renew_at.is_none_or(|due| at < due);
+            if within(2 * MINUTE) > 3 || within(60 * MINUTE) > 5 || now.issued.as_ref().is_some_and(is_fresh)
+            {
+                return Err(format!("{host} is ordered at {begun:?}, and has {now:?}"));
+            }
+        }
+        Ok(())
+    }
+}
