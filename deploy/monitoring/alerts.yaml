@@ -156,6 +156,15 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires soon. Run capstan cluster doctor."
 
+      - alert: CapstanIngressCertificateFails
+        expr: max(capstan_ingress_certificates_failing) > 0
+        for: 15m
+        labels:
+          severity: warning
+          problem: certificate_expires
+        annotations:
+          summary: A host of the ingress gets no new certificate. Run capstan cluster doctor.
+
       - alert: CapstanAuthOff
         expr: min(capstan_auth_required) == 0
         for: 1h
