@@ -21,6 +21,7 @@ mod guardian_fencing;
 mod guardian_service;
 mod installed;
 mod instances;
+mod issuer;
 mod keepers;
 mod layers;
 mod limits;

@@ -255,6 +255,8 @@ async fn unknown_callers_may_only_make_open_calls() {
             } else if permission == Permission::Open && method == "POST" {
                 // This call needs a one-time code in its body, and the test sends none.
                 assert_eq!(answer.status(), StatusCode::BAD_REQUEST, "{method} {path}: {answer:?}");
+            } else if path.starts_with("/.well-known/") {
+                assert_eq!(json_of(&answer)["code"], "no_such_challenge", "the ingress is disabled");
             } else if permission == Permission::Open {
                 assert!(!answer.status().is_client_error(), "{method} {path}: {answer:?}");
             } else {

@@ -70,6 +70,11 @@ fn malformed_calls() {
 }
 
 #[test]
+fn certificates() {
+    run("certificates");
+}
+
+#[test]
 fn routes() {
     run("routes");
 }

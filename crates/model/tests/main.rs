@@ -23,6 +23,7 @@ mod assignment;
 mod auction;
 mod auth;
 mod blobs;
+mod certificates;
 mod containers;
 mod extras;
 mod golden;

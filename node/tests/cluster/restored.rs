@@ -40,10 +40,11 @@ const KEYED: &str = "/cluster/v1/variables/keyed";
 const KEY: [(&str, &str); 1] = [("Idempotency-Key", "once")];
 
 /// Calls that are not compared, with the reason.
-const LEFT_OUT: [(&str, &str); 26] = [
+const LEFT_OUT: &[(&str, &str)] = &[
     ("/cluster/v1/requests/{request_id}/artifacts/{artifact}", "backups have no blobs"),
     ("/cluster/v1/triggers/{request_type}/{trigger}", "the list of triggers has the same fields"),
     ("/ready", "the nodes are others"),
+    ("/.well-known/acme-challenge/{challenge}", "the cluster has no ingress"),
     ("/metrics", "the nodes are others"),
     ("/cluster/v1/status", "the nodes are others"),
     ("/cluster/v1/nodes", "the nodes are others"),

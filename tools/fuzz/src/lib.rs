@@ -44,6 +44,7 @@ pub const TARGETS: &[Target] = &[
     targets::backup::TARGET,
     targets::commands::TARGET,
     targets::compose::TARGET,
+    targets::certificate::TARGET,
     targets::cron::TARGET,
     targets::image_manifest::TARGET,
     targets::dns_query::TARGET,

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::cluster::{
     AlarmStatus, BackupStatus, BlobStoreStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode,
-    ImagePull, MemberRole, NextVersion, Role, StateBudget, Waiting, WorkerCount, WorkerHealth,
+    HostCertificate, ImagePull, MemberRole, NextVersion, Role, StateBudget, Waiting, WorkerCount,
+    WorkerHealth,
 };
 
 const NOW: &str = "2026-11-20T14:17:00Z";
@@ -117,6 +118,15 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         },
         Problem::NoLeader,
         "open the peer port (8741)",
+    ),
+    (
+        |all| {
+            let (host, error) = ("a.example.com".to_owned(), Some("NXDOMAIN".to_owned()));
+            facts(&mut all[0]).failing_certificates =
+                vec![HostCertificate { host, error, ..HostCertificate::default() }];
+        },
+        Problem::CertificateExpires,
+        "capstan ingress retry a.example.com",
     ),
     (|all| workers(all).brake = true, Problem::WorkerBrake, "the peer port (8741)"),
     (|all| workers(all).unreachable = some_workers(1), Problem::UnreachableWorkers, "--state unreachable"),
