@@ -219,8 +219,9 @@ steps:
     RUN --mount=type=secret,id=PASSWORD echo "masked: $(cat /run/secrets/PASSWORD)" && date >/built
     FROM busybox AS two
     COPY --from=one /built /
+    COPY file /
     ARG THEN
-    RUN --mount=target=/src cp /src/file / && chown 999:998 /file && ! unshare -U true && eval "$THEN"
+    RUN chown 999:998 /file && ! unshare -U true && eval "$THEN"
     HEALTHCHECK CMD test -e /built
     FROM no/such-image
     END

@@ -101,6 +101,18 @@ impl Dockerfile {
         images
     }
 
+    /// The line of the first `RUN` with a bind mount. buildah reuses its layer even if the files have changed
+    /// (buildah#5400, buildah#6609).
+    pub(super) fn bind_mount(&self) -> Option<usize> {
+        let binds = |flag: &String| {
+            flag.starts_with("--mount=") && (flag.contains("type=bind") || !flag.contains("type="))
+        };
+        self.0
+            .iter()
+            .find(|instruction| instruction.flags.iter().any(binds))
+            .map(|instruction| instruction.line)
+    }
+
     /// Names the first instruction that this version of buildah lacks, and the remedy.
     pub(super) fn too_new_for(&self, version @ (major, minor): (u32, u32)) -> Option<String> {
         self.0.iter().find_map(|Instruction { line, flags, has_heredoc, .. }| {
@@ -163,6 +175,15 @@ mod tests {
             let images = Dockerfile::parse(text).images(&[("GIVEN".into(), "2".into())].into(), target);
             assert_eq!(Vec::from_iter(images.into_keys()).join(" "), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn a_mount_without_a_type_is_a_bind_mount() {
+        let line = |mount| Dockerfile::parse(&format!("FROM a\nRUN --mount={mount} x")).bind_mount();
+        assert_eq!(
+            ["target=/a", "target=/a,type=bind", "type=cache,target=/a"].map(line),
+            [Some(2), Some(2), None]
+        );
     }
 
     #[test]

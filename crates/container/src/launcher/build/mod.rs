@@ -67,6 +67,12 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     for FileContent { path, .. } in &plan.copies {
         plan.command.push(format!("--secret=id={},src={path}", path.rsplit('/').next().unwrap_or_default()));
     }
+    if let Some(line) = dockerfile.bind_mount() {
+        report(format_args!(
+            "note: no layer is reused, because buildah would miss changes behind the mount in line {line}; use COPY"
+        ));
+        plan.command.push("--no-cache".to_owned());
+    }
     plan.command.push(context.display().to_string());
     let code = start(&plan, entrance, Vec::new(), &Bridges::default())?;
     if code == 0 {
