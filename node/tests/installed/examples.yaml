@@ -102,7 +102,7 @@
 #$ capstan lrp apply - <<<'{name: moving, image: "postgres:16", env: {POSTGRES_PASSWORD: pw}, update: {healthy_for: 1s},
 #$   stop: {after: 0s}, volumes: [{name: moving, path: /var/lib/postgresql/data}]}'
 #$ sql() { capstan exec moving -- psql postgres://postgres:pw@127.0.0.1 -Atc "$1"; }
-#$ move() { capstan lrp scale moving 0; await capstan volume move moving --cell "$1" --copy; capstan lrp scale moving 1; }
+#$ move() { capstan lrp scale moving 0; capstan volume move moving --cell "$1" --copy; capstan lrp scale moving 1; }
 #$ await sql 'create table t as select generate_series(1, 1000) n'
 #$ move w1
 #$ not on s2 test -e /var/lib/capstan-volumes/moving

@@ -31,7 +31,7 @@ stop: {within: 1s}
 #$ capstan volume export "$ID" --live | gzip >"$DIR/v.tgz"
 #$ inside 'echo start >>data/starts'
 #$ capstan lrp scale "$ID" 0
-#$ await capstan volume import "$ID" "$DIR/v.tgz" --yes
+#$ capstan volume import "$ID" "$DIR/v.tgz" --yes
 #$ head -c -20 "$DIR/v.tgz" | fails damaged capstan volume import "$ID" --yes
 #$ capstan lrp scale "$ID" 1
 #$ await prints 3 grep -c start "$DIR/starts"

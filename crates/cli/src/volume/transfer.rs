@@ -4,6 +4,7 @@ use std::{
     convert::Infallible,
     fs::File,
     io::{self, Read, Write},
+    pin::pin,
     sync::Arc,
     thread,
     time::Duration,
@@ -17,7 +18,7 @@ use capstan_client::{
     },
     words,
 };
-use futures::future::join_all;
+use futures::future::{join_all, select};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::{mpsc, oneshot},
@@ -60,14 +61,20 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<VolumeEntry, Failure> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let started = client.start_volume_transfer(name, start).await.map_err(about(name))?;
+    let mut interrupted = async || {
+        select(pin!(interrupt.recv()), pin!(terminate.recv())).await;
+        failed("interrupted")
+    };
+    let started = tokio::select! {
+        started = client.start_volume_transfer(name, start) => started.map_err(about(name))?,
+        failure = interrupted() => return Err(failure),
+    };
     let transfer = Transfer { client, name, started };
     let mut may_be_stored = false;
     let copied = tokio::select! {
         copied = transfer.copy(local, &mut may_be_stored, console) => copied,
         never = transfer.keep_alive() => match never {},
-        _ = interrupt.recv() => Err(failed("interrupted")),
-        _ = terminate.recv() => Err(failed("interrupted")),
+        failure = interrupted() => Err(failure),
     };
     if console.terminal.err {
         write!(console.err, "\r\x1b[K")?;
@@ -75,8 +82,10 @@ pub(super) async fn run(
     transfer.send_to_all(&ExecInput { close: true, ..ExecInput::default() }).await;
     // The next command must not find the volume held.
     let wait = if may_be_stored || copied.is_ok() { CELL_WAIT } else { CLOSE_WAIT };
-    let after =
-        timeout(wait, transfer.until(|volume| !transfer.is_active(volume))).await.ok().and_then(Result::ok);
+    let after = tokio::select! {
+        volume = transfer.until(|volume| !transfer.is_active(volume)) => volume.ok(),
+        _ = timeout(wait, interrupted()) => None,
+    };
     match (copied, after) {
         (_, Some(volume)) if transfer.is_stored(&volume) => Ok(volume),
         (Ok(volume), None) => {
@@ -182,7 +191,7 @@ impl Transfer<'_> {
             match &output {
                 Some(file) => write_in_background(Arc::clone(file), piece).await?,
                 None => {
-                    self.upload(ExecInput { offset, data: ExecBytes(piece), ..ExecInput::default() }).await?
+                    self.upload(ExecInput { offset, data: ExecBytes(piece), ..ExecInput::default() }).await?;
                 }
             }
             offset += bytes;
