@@ -9,6 +9,7 @@ pub(crate) mod metric;
 pub(crate) mod output_query;
 pub(crate) mod plain_callers;
 pub mod ports;
+mod proxy_polls;
 pub(crate) mod read;
 pub(crate) mod specs_in_use;
 pub(crate) mod streams;
@@ -29,6 +30,7 @@ use crate::{
             Authorities, InstanceOutput, InstanceUsage, JobOutput, JobTypes, LiveStatus, LogLines,
             MetricsPage, NodeHealth, OtherNodes, Workflows,
         },
+        proxy_polls::ProxyPolls,
         specs_in_use::{SpecsInUse, Versioned},
         streams::Streams,
     },
@@ -78,6 +80,7 @@ pub(crate) struct Context {
     pub(crate) streams: Streams,
     pub(crate) endpoints: endpoints::Kept,
     pub(crate) plain_callers: PlainCallers,
+    pub(crate) proxy_polls: ProxyPolls,
     /// Held while the node records a webhook call without a proof.
     pub(crate) unproved_hook: tokio::sync::Mutex<()>,
     specs: SpecsInUse,
@@ -89,6 +92,7 @@ impl Context {
             streams: Streams::new(parts.heartbeat_after),
             endpoints: endpoints::Kept::default(),
             plain_callers: PlainCallers::new(),
+            proxy_polls: ProxyPolls::new(),
             unproved_hook: tokio::sync::Mutex::new(()),
             specs: SpecsInUse::default(),
             parts,

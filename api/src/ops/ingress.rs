@@ -1,6 +1,7 @@
 //! The routes and the proxy of the ingress, for people.
 
 use capstan_model::{
+    ids::NodeId,
     ingress::{
         PROXY,
         declared::{HOSTS, Route, RouteError, Site},
@@ -10,6 +11,8 @@ use capstan_model::{
     processes::lrp::desired::Desired,
 };
 use capstan_types::cluster::IngressRoute;
+
+use crate::context::Context;
 
 /// Without the ingress, Diego's routes are for another router.
 pub(crate) fn routes_of(state: &State, desired: &Desired) -> Vec<IngressRoute> {
@@ -46,4 +49,12 @@ pub(crate) fn proxy_problem(state: &State) -> Option<String> {
     }
     let mut records = state.lrps.groups_of(&proxy.guid).flat_map(|(_, group)| group.records());
     (!records.any(|(_, actual)| actual.is_running())).then(|| format!("no instance of {PROXY} is healthy"))
+}
+
+/// The machines whose running proxies this node has not served lately.
+pub(crate) fn unheard_proxies(api: &Context, state: &State) -> Vec<String> {
+    let groups = state.lrps.desired(PROXY).into_iter().flat_map(|proxy| state.lrps.groups_of(&proxy.guid));
+    let running = groups.filter(|(_, group)| group.records().any(|(_, actual)| actual.is_running()));
+    let unheard = running.filter(|(key, _)| api.proxy_polls.is_stale(key.index));
+    unheard.map(|(key, _)| state.name(NodeId(key.index.into())).to_string()).collect()
 }

@@ -4,7 +4,7 @@ use capstan_model::auth::Operation::{Ingress, Read};
 use capstan_types::cluster::IngressRoute;
 use serde_json::{Map, Value};
 
-use super::{Route, get, json, parameters::MANAGED};
+use super::{Route, get, json, parameters::PROXY_INDEX};
 use crate::{cluster::ingress, context::auth::permission::Permission::Granted};
 
 pub(super) const ROUTES: &[Route] = &[
@@ -16,7 +16,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .local()
     .counted_as("read_lrp")
-    .with(&[MANAGED])
+    .with(&[PROXY_INDEX])
     .responses(&[(200, json::<Map<String, Value>>())])
     .refuses(&[503])
     .by(serve!(|api, call| ingress::configuration(api, call.head).await)),

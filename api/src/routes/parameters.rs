@@ -164,10 +164,10 @@ pub(super) const FOR_JOB: Parameter = query(
     "The job of that request. Until it uses a retry, all its calls get the response of the first",
 );
 
-pub(super) const MANAGED: Parameter = query(
-    "managed",
-    Form::OneOf(&["", "true", "false"]),
-    "For the proxies of `capstan ingress enable`: read with a majority, and add their health check",
+pub(super) const PROXY_INDEX: Parameter = query(
+    "index",
+    Form::From(0),
+    "The instance of `capstan-ingress` that calls: read with a majority, and add its health check",
 );
 
 pub(super) const PLAN: Parameter = query(

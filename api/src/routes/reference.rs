@@ -24,6 +24,7 @@ const TITLES: [&str; APIS.len() + 1] = [
     "Volumes",
     "Commands in instances",
     "Healthy endpoints",
+    "Routes of the ingress",
     "Requests, as in Spin Cycle",
     "Processes and tasks, as in the Receptor",
     "The web UI",

@@ -2,7 +2,10 @@
 
 mod traefik;
 
-use capstan_model::ingress::routes;
+use capstan_model::{
+    ingress::{PROXY, routes},
+    processes::lrp::actual::ActualKey,
+};
 use capstan_raft_store::handle::Consistency;
 use http::{HeaderValue, StatusCode, header::CACHE_CONTROL};
 
@@ -19,7 +22,8 @@ use crate::{
 
 /// Traefik keeps its configuration after an error, so an error is better than an old or partial one.
 pub(crate) async fn configuration(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
-    let (cluster, is_managed) = (&api.parts.cluster, query::bare_flag(head.query, "managed")?);
+    let (cluster, index) = (&api.parts.cluster, query::index(head.query)?);
+    let is_managed = index.is_some();
     let view = if is_managed {
         // These proxies ask the servers in turn, and must never go back in time.
         cluster.read(Consistency::Linearizable).await?
@@ -28,6 +32,12 @@ pub(crate) async fn configuration(api: &Context, head: &Head<'_>) -> Result<Resp
         cluster.view()
     };
     let served = certificates::served(api, view.state()).await?;
+    let lrps = &view.state().lrps;
+    if let Some((index, proxy)) = index.zip(lrps.desired(PROXY))
+        && lrps.group(&ActualKey::new(&proxy.guid, index)).is_some()
+    {
+        api.proxy_polls.note(index);
+    }
     let response = busy::elsewhere(move || {
         let body = traefik::configuration(view.state(), &served, is_managed);
         at_index(response::json(StatusCode::OK, &body), view.index())

@@ -1,6 +1,6 @@
 //! `capstan ingress ls`.
 
-use capstan_client::{Client, receptor::ActualLrpState};
+use capstan_client::{Client, doctor, receptor::ActualLrpState};
 use capstan_model::ingress::PROXY;
 use serde_json::json;
 
@@ -25,10 +25,12 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             json!({ "config": config, "proxies": proxies, "routes": routes, "certificates": certificates });
         return Ok(console.json(&all)?);
     }
-    let problem = client.cluster_status().await?.diagnosis.and_then(|facts| facts.proxy_problem);
+    let problem = doctor::proxy_problem(
+        client.nodes().await?.iter().filter_map(|node| node.status.as_ref()?.diagnosis.as_ref()),
+    );
     console.note(&escape::line(&match (config, problem) {
         (None, _) => "the ingress is disabled".to_owned(),
-        (_, Some(problem)) => format!("warning: {problem}; run capstan ingress enable again"),
+        (_, Some(problem)) => format!("warning: {problem}; see capstan cluster doctor"),
         (Some(config), None) => {
             let (http, https, ready, all) =
                 (config.http_port, config.https_port, proxies.len(), instances.len());

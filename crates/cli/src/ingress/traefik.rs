@@ -19,7 +19,7 @@ pub(super) const TOKEN_VARIABLE: &str = "TRAEFIK_PROVIDERS_HTTP_HEADERS_AUTHORIZ
 /// The host of the instance's own machine, as a Go template.
 const OWN_HOST: &str = "{{ regexReplaceAll `:[0-9]+$` (env `CF_INSTANCE_ADDR`) `` }}";
 const START: &str = "export TRAEFIK_ENTRYPOINTS_CAPSTAN_ADDRESS=:$PORT \
-    \"TRAEFIK_PROVIDERS_HTTP_ENDPOINT=http://127.0.0.1:$PORT/cluster/v1/ingress?managed\"; exec \"$0\"";
+    \"TRAEFIK_PROVIDERS_HTTP_ENDPOINT=http://127.0.0.1:$PORT/cluster/v1/ingress?index=$INSTANCE_INDEX\"; exec \"$0\"";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ProxyOptions {

@@ -79,6 +79,9 @@ pub struct Diagnosis {
     /// Why no proxy of the enabled ingress follows its routes; absent if one does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_problem: Option<String>,
+    /// The machines whose proxies have got no routes from this node for a minute; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unheard_proxies: Vec<String>,
     /// The problems of workers; absent except on the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workers: Option<WorkerHealth>,

@@ -5,6 +5,7 @@ use super::{
     seen::Observations,
     work::{number, reason},
 };
+use crate::cluster::Diagnosis;
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = &seen.best.diagnosis else { return Vec::new() };
@@ -12,9 +13,41 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         let problem = format!("the ingress leaves out {}", number(wrong, "route", "routes"));
         Finding::new(Problem::Alarm, problem, reason(wrong), NextStep::run("capstan ingress ls"))
     });
-    let proxy = facts.proxy_problem.clone().map(|evidence| {
-        let next = "run capstan ingress enable again, with the same options";
-        Finding::new(Problem::Alarm, "no proxy follows the routes of the ingress", evidence, next)
+    let proxy = proxy_problem(seen.diagnoses().map(|(_, facts)| facts)).map(|evidence| {
+        let next = NextStep::run("capstan lrp logs capstan-ingress --all")
+            .after("run capstan ingress enable again, with the same options; for the errors");
+        Finding::new(Problem::Alarm, "the ingress does not follow its routes", evidence, next)
     });
     proxy.into_iter().chain(routes).collect()
+}
+
+/// What is wrong with the proxies of the ingress, by the facts of all servers. A proxy needs only one of them.
+pub fn proxy_problem<'a>(servers: impl Iterator<Item = &'a Diagnosis>) -> Option<String> {
+    let mut servers = servers.filter(|facts| facts.led);
+    let first = servers.next()?;
+    let mut stale = first.unheard_proxies.clone();
+    for facts in servers {
+        stale.retain(|name| facts.unheard_proxies.contains(name));
+    }
+    let text = || format!("no server has sent routes to the proxy on {} for a minute", stale.join(", "));
+    first.proxy_problem.clone().or_else(|| (!stale.is_empty()).then(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proxy_is_stale_only_if_no_server_hears_it() {
+        let problem = |unheard: [&str; 2]| {
+            let facts = |name: &str| Diagnosis {
+                led: true,
+                unheard_proxies: vec![name.into()],
+                ..Diagnosis::default()
+            };
+            proxy_problem(unheard.map(facts).iter())
+        };
+        assert_eq!(problem(["s1", "s2"]), None);
+        assert!(problem(["s2", "s2"]).unwrap().contains("on s2"));
+    }
 }

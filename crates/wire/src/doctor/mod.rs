@@ -29,7 +29,10 @@ use std::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use self::seen::Observations;
-pub use self::seen::{best, reports};
+pub use self::{
+    ingress::proxy_problem,
+    seen::{best, reports},
+};
 use crate::{cluster::ClusterStatus, spin_cycle::UtcTime};
 
 /// The kind of a problem: a stable word for programs. `docs/reference/problems.md` explains each.

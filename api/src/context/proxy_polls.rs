@@ -1,0 +1,29 @@
+//! The last polls of the ingress's proxies. One that cannot poll stays healthy, with old routes and certificates.
+
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+
+use tokio::time::Instant;
+
+/// Longer than a poll with all its retries.
+const STALE_AFTER: Duration = Duration::from_secs(60);
+
+pub(crate) struct ProxyPolls {
+    started: Instant,
+    /// By index.
+    last: Mutex<BTreeMap<u32, Instant>>,
+}
+
+impl ProxyPolls {
+    pub(crate) fn new() -> Self {
+        Self { started: Instant::now(), last: Mutex::default() }
+    }
+
+    pub(crate) fn note(&self, index: u32) {
+        self.last.lock().expect("no holder panics").insert(index, Instant::now());
+    }
+
+    pub(crate) fn is_stale(&self, index: u32) -> bool {
+        self.last.lock().expect("no holder panics").get(&index).unwrap_or(&self.started).elapsed()
+            > STALE_AFTER
+    }
+}
