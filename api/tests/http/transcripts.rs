@@ -185,6 +185,11 @@ fn volumes() {
 }
 
 #[test]
+fn stored_images() {
+    run("stored_images");
+}
+
+#[test]
 fn tasks() {
     run("tasks");
 }
