@@ -228,7 +228,7 @@ steps:
   image:
     build: {context: src, name: $ID, dockerfile: Recipe, target: two, args: {THEN: "${{ args.then }}"}}
     secrets: {PASSWORD: rows/password}
-  test: {image: "${{ steps.image.image }}", run: 'test "$(stat -c %u:%g /file) $(cat /file)" = "999:998 hello"'}
+  test: {image: "${{ steps.image.image }}", run: 'test "$(stat -c %u:%g:%a /file) $(cat /file)" = "999:998:644 hello"'}
 #$ prints 'masked: \*\*\*' start | tee "$DIR/first"
 #$ [[ $KIND = host ]] || exit 0
 #$ id=$(detach "$ID" 'then=setsid sleep 6262 & echo hang"ing"; sleep 6262')

@@ -173,6 +173,18 @@ fn acl(mode: u32) -> Vec<u8> {
     [2].into_iter().chain(words).flat_map(u32::to_le_bytes).collect()
 }
 
+/// Lets others read what the group may read, as if the files had been created with the umask 022 instead of 027.
+pub(super) fn undo_umask(dir: &File) -> io::Result<()> {
+    walk(dir, |file, metadata| {
+        // A further link may be outside the private directory.
+        if metadata.is_dir() || metadata.is_file() && metadata.nlink() == 1 {
+            let mode = metadata.mode() | (plain_mode(file, metadata) >> 3 & 0o5);
+            // This fails for the files of other users of the machine.
+            let _ = fs::set_permissions(path_of(file), Permissions::from_mode(mode));
+        }
+    })
+}
+
 /// Visits everything below a directory. It follows no symlink, even if a container changes the tree meanwhile.
 fn walk(top: &File, visit: impl Fn(&File, &Metadata)) -> io::Result<()> {
     let entries = |dir: File| -> Vec<(Rc<File>, OsString)> {

@@ -23,7 +23,7 @@ use rustix::fs::OFlags;
 use serde_json::json;
 
 use self::dockerfile::Dockerfile;
-use super::{Plan, mounts::open_in_root, process::capabilities, seccomp, start};
+use super::{Plan, mounts::open_in_root, process::capabilities, seccomp, shared, start};
 use crate::{
     enter,
     failure::{Context, report, with_remedy},
@@ -54,7 +54,14 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     // Another container may own the workspace.
     enter_launcher_namespace()?;
     let context = Path::new(&launch.container.dir).join(&build.context);
-    let (path, dockerfile) = read_dockerfile(&launch, &build, &context)?;
+    let top = launch.mounts.iter().find_map(|mount| match &mount.source {
+        BindSource::Owned(top) | BindSource::Shared(top) if mount.path == WORK => Some(top),
+        _ => None,
+    });
+    let top = File::open(top.ok_or(io::ErrorKind::NotFound)?)?;
+    // `COPY` keeps modes, and the `USER` of an image must read the checkout of a host step.
+    shared::undo_umask(&top)?;
+    let (path, dockerfile) = read_dockerfile(&top, &build, &context)?;
     let bases = mount_bases(&mut launch, &build, &dockerfile)?;
     let (root, written) = (launch.dir.join("empty"), launch.dir.join("image"));
     [&root, &written].into_iter().try_for_each(fs::create_dir)?;
@@ -89,17 +96,12 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
 }
 
 /// `context` and the returned path are those in the container.
-fn read_dockerfile(launch: &Launch, build: &Build, context: &Path) -> io::Result<(PathBuf, Dockerfile)> {
-    let top = launch.mounts.iter().find_map(|mount| match &mount.source {
-        BindSource::Owned(top) | BindSource::Shared(top) if mount.path == WORK => Some(top),
-        _ => None,
-    });
-    let top = File::open(top.ok_or(io::ErrorKind::NotFound)?)?;
+fn read_dockerfile(top: &File, build: &Build, context: &Path) -> io::Result<(PathBuf, Dockerfile)> {
     let names =
         build.dockerfile.as_deref().map_or_else(|| vec!["Dockerfile", "Containerfile"], |name| vec![name]);
     for path in names.iter().map(|name| context.join(name)) {
         let Ok(below) = path.strip_prefix(WORK) else { continue };
-        let Some(file) = open_in_root(&top, &below.to_string_lossy(), OFlags::NONBLOCK)? else { continue };
+        let Some(file) = open_in_root(top, &below.to_string_lossy(), OFlags::NONBLOCK)? else { continue };
         let mut bytes = Vec::new();
         file.take(DOCKERFILE_BYTES_MAX + 1)
             .read_to_end(&mut bytes)
