@@ -51,8 +51,15 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     SigSet::from_iter([Signal::SIGUSR1, Signal::SIGCHLD]).thread_block()?;
     umask(Mode::from_bits_truncate(0o022));
     let entrance = enter::listen(&launch.dir)?;
+    let (root, written) = (launch.dir.join("empty"), launch.dir.join("image"));
+    [&root, &written].into_iter().try_for_each(fs::create_dir)?;
+    launch.container.entrypoint = Some(vec!["bash".to_owned(), "/capstan/build.sh".to_owned()]);
+    // It reads the secrets, which are closed to another user namespace.
+    let mut plan = Plan { nests: true, ..Plan::new(launch, &ImageConfig::default(), vec![root])? };
+
     // Another container may own the workspace.
     enter_launcher_namespace()?;
+    let launch = &mut plan.launch;
     let context = Path::new(&launch.container.dir).join(&build.context);
     let top = launch.mounts.iter().find_map(|mount| match &mount.source {
         BindSource::Owned(top) | BindSource::Shared(top) if mount.path == WORK => Some(top),
@@ -62,12 +69,9 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     // `COPY` keeps modes, and the `USER` of an image must read the checkout of a host step.
     shared::undo_umask(&top)?;
     let (path, dockerfile) = read_dockerfile(&top, &build, &context)?;
-    let bases = mount_bases(&mut launch, &build, &dockerfile)?;
-    let (root, written) = (launch.dir.join("empty"), launch.dir.join("image"));
-    [&root, &written].into_iter().try_for_each(fs::create_dir)?;
-    equip(&mut launch, &build.cache, &written)?;
+    let bases = mount_bases(launch, &build, &dockerfile)?;
+    equip(launch, &build.cache, &written)?;
 
-    let mut plan = Plan { nests: true, ..Plan::new(launch, &ImageConfig::default(), vec![root])? };
     plan.command.extend([build.image, format!("--file={}", path.display())].into_iter().chain(bases));
     plan.command.extend(build.target.map(|target| format!("--target={target}")));
     plan.command.extend(build.args.iter().map(|(name, value)| format!("--build-arg={name}={value}")));
@@ -172,7 +176,6 @@ fn equip(launch: &mut Launch, cache: &Path, written: &Path) -> io::Result<()> {
         source: None,
     };
     launch.files.extend(files.map(file));
-    launch.container.entrypoint = Some(vec!["bash".to_owned(), "/capstan/build.sh".to_owned()]);
     launch.container.cap_add = vec!["SYS_ADMIN".to_owned()];
     Ok(())
 }
