@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
+    ids::Incarnation,
     machine::{command::Command, event::Event, state::State},
     processes::lrp::{
         actual::{Actual, ActualKey, InstanceKey, Phase},
@@ -96,12 +97,14 @@ impl LastCopiesAreKept {
                 _ => {}
             }
         }
-        // Only the end of its incarnation gives up a pinned instance, or one with its own volume. Its
-        // node may return before convergence.
+        // Only the end of its incarnation gives up a pinned instance, or one with its own volume. That of
+        // an unreachable cell gives up all. Its node may return before convergence has removed their records.
         let lrps = &committed.after.lrps;
         let records = lrps.groups().flat_map(|(_, group)| group.records()).map(|(_, actual)| actual);
-        for actual in records.filter(|it| it.bindings.as_ref().is_some_and(|it| it.outlasts_silence())) {
-            if actual.instance().is_some_and(|instance| lrps.host_of(instance.cell).is_none()) {
+        for actual in records {
+            let Some(InstanceKey { cell, .. }) = actual.instance() else { continue };
+            let is_pinned = actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence());
+            if lrps.host_of(cell).is_none() && (is_pinned || was_unreachable(committed, cell)) {
                 self.forget(actual);
             }
         }
@@ -118,6 +121,12 @@ impl LastCopiesAreKept {
         }
         Ok(())
     }
+}
+
+/// Before this entry, or in it.
+fn was_unreachable(committed: &Committed, cell: Incarnation) -> bool {
+    committed.before.lrps.cell_of(cell).is_some_and(|cell| cell.silent)
+|| committed.commands.iter().any(|(command, reply)| reply.is_ok() && matches!(command, Command::Lrp(LrpCommand::CellSilent { incarnation, .. }) if *incarnation == cell))
 }
 
 fn guid(actual: &Actual) -> Option<u128> {
