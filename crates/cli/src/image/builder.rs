@@ -2,6 +2,7 @@
 
 use std::{
     fs, io,
+    path::Path,
     process::{Command, Stdio},
     time::Duration,
 };
@@ -47,6 +48,19 @@ pub(crate) struct Recipe {
     pub(crate) env: Vec<(String, String)>,
     /// Whether it reads the tags of its base images again.
     pub(crate) pull: bool,
+}
+
+impl Recipe {
+    /// buildah and podman reuse the layer of such a `RUN` even if the files have changed (buildah#5400, buildah#6609).
+    pub(super) fn has_bind_mount(&self) -> bool {
+        let named = self.flags.iter().filter_map(|flag| flag.strip_prefix("--file="));
+        let mut files = named.chain(["Containerfile", "Dockerfile"]);
+        let read = |file: &str| fs::read_to_string(Path::new(&self.context).join(file)).ok();
+        let text = self.inline.clone().or_else(|| files.find_map(read)).unwrap_or_default();
+        let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let mut mounts = lines.flat_map(str::split_whitespace).filter(|word| word.starts_with("--mount="));
+        mounts.any(|mount| mount.contains("type=bind") || !mount.contains("type="))
+    }
 }
 
 impl BuilderChoice {
@@ -113,7 +127,16 @@ impl Builder {
             command.arg("--file").arg(inline);
         }
         command.args(recipe.pull.then_some(if is_docker { "--pull" } else { "--pull-always" }));
-        command.args(&recipe.flags).arg("--").arg(&recipe.context).envs(recipe.env.iter().cloned());
+        command.args(&recipe.flags);
+        if !is_docker && recipe.has_bind_mount() {
+            let effect = "so each build starts anew and restarts the service; COPY avoids that";
+            console.note(&format!(
+                "note: the cache of {} misses changes in RUN --mount=type=bind, {effect}",
+                self.name()
+            ))?;
+            command.arg("--no-cache");
+        }
+        command.arg("--").arg(&recipe.context).envs(recipe.env.iter().cloned());
         console.note(&format!("{tag}: building with {} for {platform}", self.name()))?;
         // Only with the terminal itself does a builder show its progress in place.
         let status = tokio::process::Command::from(command).stdout(io::stderr()).status().await?;

@@ -104,3 +104,16 @@ fn an_image_must_have_the_platform_of_the_cells() {
     let wanted = ["linux/arm64/v8", "linux/aarch64", "linux/arm", "linux/amd64", "windows/arm64"];
     assert_eq!(wanted.map(|it| packed.check_platform("web", it).is_ok()), [true, true, false, false, false]);
 }
+
+#[test]
+fn bind_mounts_in_a_dockerfile_are_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let recipe = Recipe { context: dir.path().display().to_string(), ..Recipe::default() };
+    let found = |text: &str| {
+        std::fs::write(dir.path().join("Dockerfile"), text).unwrap();
+        recipe.has_bind_mount()
+    };
+    let texts =
+        ["RUN --mount=dst=/a,type=bind", "RUN --mount=dst=/a", "RUN --mount=type=cache", "# --mount=dst=/a"];
+    assert_eq!(texts.map(found), [true, true, false, false]);
+}
