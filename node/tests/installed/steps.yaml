@@ -238,6 +238,13 @@ steps:
 #$ prints "$(grep -om1 'image=images.capstan/.*' "$DIR/first" || echo no-image)" start
 #$ on "$MACHINE" grep -rq --exclude-dir=layers 'test -e /built' /var/lib/capstan-work/images
 
+--- # failed-build
+workspace: true
+steps:
+  fetch: printf 'FROM scratch\nCOPY --link missing /' >Dockerfile
+  image: {build: .}
+#$ fails 'line 2 of the Dockerfile: buildah .* lacks --link' start
+
 --- # cache-paths
 files: [tools]
 steps:

@@ -85,15 +85,15 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
         plan.command.push("--no-cache".to_owned());
     }
     plan.command.push(context.display().to_string());
+    // Once its pid namespace has ended, this process can start no other.
+    let hint = tools::version("buildah")?.1.and_then(|version| dockerfile.too_new_for(version));
     let code = start(&plan, entrance, Vec::new(), &Bridges::default())?;
     if code == 0 {
         for entry in fs::read_dir(written)? {
             let entry = entry?;
             fs::rename(entry.path(), Build::file(&build.output, &entry.file_name().to_string_lossy()))?;
         }
-    } else if code < 128
-        && let Some(hint) = tools::version("buildah")?.1.and_then(|it| dockerfile.too_new_for(it))
-    {
+    } else if let Some(hint) = hint.filter(|_| code < 128) {
         report(hint);
     }
     Ok(code)
