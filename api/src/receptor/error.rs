@@ -89,6 +89,7 @@ fn in_diegos_words(rejection: &Rejection) -> Option<(&'static str, String)> {
         Rejection::LrpTagMismatch { guid, .. } => {
             ("ResourceConflict", format!("Desired LRP with guid '{guid}' failed to update"))
         }
+        Rejection::Blobs(_) => ("InvalidRequest", rejection.to_string()),
         Rejection::SystemLrpScaled { .. } => ("ResourceConflict", rejection.to_string()),
         Rejection::NoSuchIndex { guid, index } => (
             "ActualLRPIndexNotFound",

@@ -133,16 +133,18 @@ fn an_lrp_needs_a_whole_image_and_keeps_those_of_its_versions() {
 }
 
 #[test]
-fn another_push_heals_a_lost_image() {
+fn another_push_heals_a_lost_image_or_a_user_gives_it_up() {
     let mut world = world();
     let missing = push(&mut world, "a").split_off(3);
     deploy(&mut world, "a").unwrap();
     let lost = BlobCommand::Report { node: NodeId(1), held: vec![], missing: missing.clone() };
-    world.apply(Command::Blobs(lost)).unwrap();
+    world.apply(Command::Blobs(lost.clone())).unwrap();
     assert_eq!(world.state().blobs.lost_images().count(), 1);
     deploy(&mut world, "a").expect("its cells may have it");
     assert_eq!(push(&mut world, "a"), missing);
     assert_eq!(world.state().blobs.lost_images().count(), 0);
+    world.apply(Command::Blobs(lost)).unwrap();
+    remove(&mut world, "a").unwrap();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A blob stays while a request that has uploaded it is live, and no new blob exceeds the quota. An image stays
+//! A blob stays while a request that has uploaded it is live, and no new blob exceeds the quota. A whole image stays
 //! while a live request names it, and keeps the rows of its blobs.
 
 use super::Invariant;
@@ -21,7 +21,14 @@ impl Invariant for BlobsAreKept {
                 return Err(format!("index {index} removes {id} of the live request {request}"));
             }
         }
-        for (id, _) in before.blobs.images().filter(|(id, _)| after.blobs.image(id).is_err()) {
+        // An entry with several commands may have reported a loss first.
+        let was_whole = |id| committed.commands.len() == 1 && before.blobs.whole_image(id).is_ok();
+        for id in before
+            .blobs
+            .images()
+            .map(|(id, _)| id)
+            .filter(|id| after.blobs.image(id).is_err() && was_whole(*id))
+        {
             let mut live = before.requests.iter().filter(|live| after.requests.get(&live.id()).is_some());
             if let Some(live) = live.find(|live| format!("{live:?}").contains(&id.to_string())) {
                 return Err(format!("index {index} removes {id} of the live request {}", live.id()));

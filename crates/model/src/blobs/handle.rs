@@ -28,7 +28,7 @@ pub enum BlobCommand {
     Expire,
     /// Begins or resumes a push. The image is whole once all its blobs are committed.
     DeclareImage(Arc<NewImage>),
-    /// Removes an image that nothing uses.
+    /// Removes an image that nothing uses, or that lacks blobs.
     RemoveImage(ImageId),
     /// Applies [`super::sweep_images`]. Proposed by the leader.
     SweepImages,

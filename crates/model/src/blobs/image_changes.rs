@@ -56,9 +56,10 @@ pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Ve
     Ok(reserved.chain([BlobEvent::Image { id: new.id.clone(), now: Some(Arc::new(image)) }]).collect())
 }
 
+/// An image without its blobs may go despite its users, because nobody may be able to build the same digest again.
 pub(super) fn remove(state: &State, id: &ImageId) -> Result<Vec<BlobEvent>, BlobError> {
-    state.blobs.image(id)?;
-    match image_users::all(state).get(id) {
+    let is_whole = state.blobs.missing(state.blobs.image(id)?).next().is_none();
+    match image_users::all(state).get(id).filter(|_| is_whole) {
         Some(users) => Err(BlobError::ImageInUse(users.join(", "))),
         None => Ok(removal(state, &BTreeSet::from([id]))),
     }
