@@ -70,7 +70,8 @@ pub(super) async fn run(
         client.remove_node(node.id, remove.lost, status.members_revision).await
     };
     let NodeRemoval { mut removed, .. } = removal.map_err(|error| refused(error, &status, node))?;
-    if remove.wait && !removed {
+    // The volumes of a worker count as lost only when the leader has forgotten it.
+    if !removed && (remove.wait || remove.lost && remove.lose_volumes) {
         if is_worker {
             wait_until_forgotten(&client, node, remove.wait_max).await?;
         } else {
