@@ -140,9 +140,9 @@ impl VolumeClient {
                 self.send(Method::DELETE, &format!("/cluster/v1/volumes/{volume}"), &Value::Null).await;
             }
             31..34 => self.back_up(volume).await,
-            40.. if state.allows(versions::V5) => self.transfer(volume).await,
             34 => self.send(Method::GET, "/cluster/v1/volumes", &Value::Null).await,
-            35..39 if kind == Kind::FixedPort => self.look_at_endpoints(guid).await,
+            35..=38 if kind == Kind::FixedPort => self.look_at_endpoints(guid).await,
+            40.. if state.allows(versions::V5) => self.transfer(volume).await,
             _ => self.send(Method::GET, &format!("{lrp}/explain"), &Value::Null).await,
         }
     }
