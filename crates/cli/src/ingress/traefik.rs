@@ -143,7 +143,8 @@ impl ProxyOptions {
             Some(ca) => ca.replace('{', ""),
             None => client.ca().await?,
         };
-        Ok(json!({ "http": {
+        // Without a certificate it refuses the handshake. Its self-signed one would alarm visitors.
+        Ok(json!({ "tls": { "options": { "default": { "sniStrict": true } } }, "http": {
             "routers": { "servers": {
                 "entryPoints": ["capstan"],
                 "rule": "ClientIP(`127.0.0.1`) && Host(`127.0.0.1`) && Path(`/cluster/v1/ingress`)",
