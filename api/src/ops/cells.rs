@@ -6,6 +6,7 @@ use capstan_model::{
     processes::lrp::{
         actual::{Actual, ActualKey, Presence},
         cell::{Cell, Used},
+        convergence::outlasts_drain,
         isolation::Isolation,
         restart::Restart,
     },
@@ -111,6 +112,6 @@ pub(crate) fn to_wire(state: &State, key: &ActualKey, presence: Presence, actual
         replacement_error: replacement.map(|actual| placement_error(&actual.phase)).unwrap_or_default(),
         stopping: actual.stopping().is_some(),
         usage: None,
-        pinned: actual.is_pinned(),
+        pinned: outlasts_drain(state, key, actual),
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use capstan_model::{
     ids::NodeId,
+    ingress::is_proxy,
     machine::state::State,
     processes::{
         lrp::{actual::Actual, cell::cell_id, guid::ProcessGuid},
@@ -38,6 +39,9 @@ pub(crate) fn to_wire(state: &State, name: &VolumeName, volume: &Volume) -> Volu
 pub(crate) fn pinned_to(state: &State, node: NodeId) -> Vec<String> {
     let mut guids: Vec<String> =
         state.lrps.pinned_to(node).map(|record| record.key.guid.to_string()).collect();
+    let here = state.lrps.cell_on(node).into_iter().flat_map(|cell| state.lrps.on_cell(cell.incarnation));
+    guids.extend(here.map(|it| &it.key.guid).filter(|guid| is_proxy(state, guid)).map(ToString::to_string));
+    guids.sort_unstable();
     guids.dedup();
     guids
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use capstan_model::{
-    failpoint, ids::Incarnation, machine::state::State, placement::assignment::Report, sometimes,
+    failpoint, ids::Incarnation, ingress::PROXY, machine::state::State, placement::assignment::Report,
+    processes::lrp::convergence::outlasts_drain, sometimes,
 };
 use capstan_raft_store::handle::ClusterHandle;
 use futures::TryFutureExt;
@@ -46,11 +47,12 @@ async fn as_server(cluster: &ClusterHandle, restarts: bool) {
 }
 
 /// The same for a worker. It does not know the other cells, so it waits for the replacement of every instance that
-/// is not pinned. `unacknowledged` is ready when its lease has ended.
+/// can move. `unacknowledged` is ready when its lease has ended.
 pub async fn as_worker(link: &dyn Link, restarts: bool, unacknowledged: impl Future<Output = ()>) {
     let has_work = || {
         let given = link.assignment();
-        let has_units = !given.tasks.is_empty() || given.instances.values().any(|it| !it.is_pinned());
+        let has_units = !given.tasks.is_empty()
+            || given.instances.values().any(|it| !it.is_pinned() && it.key.guid.as_str() != PROXY);
         given.tries.values().any(|it| !restarts || it.job.grace.is_zero()) || !restarts && has_units
     };
     let (send, may_keep_steps) =
@@ -118,7 +120,8 @@ async fn while_busy(mut changes: watch::Receiver<u64>, has_work: impl Fn() -> bo
 fn has_movable_units(state: &State, me: Incarnation) -> bool {
     let is_other_cell = || state.lrps.cells().any(|(_, cell)| cell.incarnation != me && cell.is_available());
     state.tasks.on_cell(me).next().is_some()
-        || state.lrps.on_cell(me).any(|record| !record.actual.is_pinned()) && is_other_cell()
+        || state.lrps.on_cell(me).any(|record| !outlasts_drain(state, record.key, record.actual))
+            && is_other_cell()
 }
 
 /// Whether this incarnation owns requests, or runs placed tries that have to end with it.

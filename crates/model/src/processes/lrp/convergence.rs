@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Lrps,
-    actual::{ActualKey, InstanceKey, Phase, Presence, StopCause},
+    actual::{Actual, ActualKey, InstanceKey, Phase, Presence, StopCause},
     consequences,
     crash::Restarts,
     desired::Desired,
@@ -23,6 +23,7 @@ use super::{
 use crate::{
     cluster::new_cluster::RAISED_BY,
     ids::{Incarnation, NodeId},
+    ingress,
     machine::state::State,
     time::Timestamp,
 };
@@ -102,7 +103,8 @@ fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
         return None;
     }
     let is_leaving = |instance: InstanceKey| state.is_leaving(instance.cell.node);
-    let stays = record.actual.is_pinned() && !record.actual.instance().is_some_and(is_leaving);
+    let stays =
+        outlasts_drain(state, key, record.actual) && !record.actual.instance().is_some_and(is_leaving);
     if is_active(record) && !stays {
         return Some(ConvergenceStep::Evacuate { key: key.clone() });
     }
@@ -110,6 +112,11 @@ fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
         && rollout::is_replaced(lrps, key)
         && !rollout::wants_old_copy(lrps, key);
     is_over.then(|| ConvergenceStep::Update(rollout::RolloutStep::Retire { key: key.clone() }))
+}
+
+/// Whether an instance stays on a drained cell, unless its node leaves the cluster.
+pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &Actual) -> bool {
+    actual.is_pinned() || ingress::is_proxy(state, &key.guid)
 }
 
 /// The instances of a cell that get another place when the cell is drained.
