@@ -142,7 +142,7 @@ impl VolumeClient {
             31..34 => self.back_up(volume).await,
             34 => self.send(Method::GET, "/cluster/v1/volumes", &Value::Null).await,
             35..=38 if kind == Kind::FixedPort => self.look_at_endpoints(guid).await,
-            40.. if state.allows(versions::V5) => self.transfer(volume).await,
+            n if n >= 40 && state.allows(versions::V5) => self.transfer(volume).await,
             _ => self.send(Method::GET, &format!("{lrp}/explain"), &Value::Null).await,
         }
     }
