@@ -134,7 +134,8 @@ pub(super) async fn relocate(
             show(&moved, "", output, console)?;
             if moved.state == VolumeState::Used {
                 console.note(
-                    "no data was copied; nothing starts with the volume unless that cell has its directory",
+                    "no data was copied; nothing starts with the volume unless that cell has its directory\n\
+                     to take the data along, move the volume back, and then again with --copy",
                 )?;
             }
             continue;
