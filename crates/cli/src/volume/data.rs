@@ -25,9 +25,6 @@ use crate::{
     text::escape,
 };
 
-/// A tar archive without entries.
-const EMPTY_ARCHIVE: &[u8] = &[0; 1024];
-
 #[derive(Debug, clap::Args)]
 pub struct Export {
     /// Name of the volume
@@ -147,11 +144,16 @@ pub(super) async fn relocate(
                 continue;
             }
             true => (VolumeTransferKind::Move, LocalEnd::None, " with its data"),
-            false => (VolumeTransferKind::Import, LocalEnd::Input(Box::new(EMPTY_ARCHIVE)), ", and empty"),
+            false => (VolumeTransferKind::Import, LocalEnd::Input(Box::new(empty_archive())), ", and empty"),
         };
         show(&transfer::run(client, name, &start(kind), local, console).await?, result, output, console)?;
     }
     Ok(())
+}
+
+/// A cell takes an archive without entries only with its checksum.
+fn empty_archive() -> impl Read {
+    io::repeat(0).take(1024).chain(&b"capstan crc32 b2aa7578\n"[..])
 }
 
 fn start(kind: VolumeTransferKind, cell: Option<String>) -> VolumeTransferStart {

@@ -65,6 +65,8 @@ fn a_bad_archive_is_refused_with_its_reason() {
         ("tar -c v/holes | head -c 5000", "ends inside this file"),
         ("gzip <v.tar | head -c -3", "damaged"),
         ("sed s/content/CONTENT/ v.tar", "checksum is wrong"),
+        ("head -c 9000 /dev/zero", "has zeros"),
+        ("head -c 1536 v.tar; head -c 9000 /dev/zero", "has zeros"),
         ("cat v.tar v.tar", "data after its end"),
         ("tar -cP --transform s,v/,../, v/hard", "leaves the volume"),
         ("ln -s .. up && tar -c --transform s,v/,up/, up v/hard", "through a symlink"),

@@ -42,6 +42,8 @@ pub fn unpack(input: &mut dyn Read, top: &File, owners: Owners, is_for_host: boo
     let mut archive = Archive::new(&mut input);
     let mut next = archive.next_entry().map_err(|_| no_archive())?;
     let record = next.as_ref().and_then(|first| first.record("comment")?.strip_prefix(MARK)).map(Vec::from);
+    // Zeros look like the end, and an interrupted download may leave them.
+    let needs_checksum = record.is_some() || next.is_none();
     let owner_of = |entry: &Entry| {
         let [user, group] = entry.owner();
         match record {
@@ -64,16 +66,17 @@ pub fn unpack(input: &mut dyn Read, top: &File, owners: Owners, is_for_host: boo
         next = archive.next_entry().map_err(damaged)?;
     }
     let expected = trailer(input.crc());
-    check_end(input.into_inner(), &expected).map_err(damaged)?;
+    check_end(input.into_inner(), &expected, needs_checksum).map_err(damaged)?;
     Ok(record.unwrap_or_default())
 }
 
 /// Reads all input, because the checksum of a compression comes last.
-fn check_end(mut input: impl BufRead, trailer: &[u8]) -> io::Result<()> {
+fn check_end(mut input: impl BufRead, trailer: &[u8], needs_checksum: bool) -> io::Result<()> {
     input.read_exact(&mut [0; 512]).map_err(|_| io::Error::other("its end is missing"))?;
     let rest =
         input.bytes().filter(|byte| !matches!(byte, Ok(0))).take(512).collect::<io::Result<Vec<u8>>>()?;
     match rest.len() {
+        0 if needs_checksum => Err(io::Error::other("it has zeros in place of its files or its checksum")),
         0 => Ok(()),
         _ if rest == trailer => Ok(()),
         length if length == trailer.len() => Err(io::Error::other("its checksum is wrong")),
