@@ -70,7 +70,9 @@ pub(super) async fn list(
         return Err(deployed::no_service(project, name));
     }
     services.retain(|it| ps.services.is_empty() || ps.services.contains(&it.service));
-    services.iter().try_for_each(|it| ingress::note_problems(&it.routes, console))?;
+    for service in &services {
+        ingress::note_problems(&service.routes, &client, console).await?;
+    }
     if options.output == Output::Json {
         return Ok(console.json(&services)?);
     } else if ps.quiet {
@@ -89,7 +91,9 @@ pub(super) async fn urls(
     console: &mut Console,
 ) -> Result<BTreeMap<String, Vec<String>>, Failure> {
     let services = statuses(client, project).await?;
-    services.iter().try_for_each(|it| ingress::note_problems(&it.routes, console))?;
+    for service in &services {
+        ingress::note_problems(&service.routes, client, console).await?;
+    }
     let urls = services.iter().map(|it| (it.service.clone(), it.urls.clone())).collect();
     show_table(services, client, console).await.map(|()| urls)
 }

@@ -81,13 +81,28 @@ pub(crate) async fn note_routes(
         for url in explained.routes.iter().filter_map(|route| route.url.as_ref()) {
             console.note(&escape::line(&format!("{guid}: {url}")))?;
         }
-        note_problems(&explained.routes, console)?;
+        note_problems(&explained.routes, client, console).await?;
     }
     Ok(())
 }
 
-/// Says why the ingress leaves routes out.
-pub(crate) fn note_problems(routes: &[IngressRoute], console: &mut Console) -> Result<(), Failure> {
+/// Says why the ingress leaves routes out, and which hosts lack a certificate.
+pub(crate) async fn note_problems(
+    routes: &[IngressRoute],
+    client: &Client,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let hosts: Vec<&String> = routes.iter().filter_map(|route| route.host.as_ref()).collect();
+    let certificates = if hosts.is_empty() { Vec::new() } else { client.ingress_certificates().await? };
+    for certificate in certificates.iter().filter(|it| hosts.contains(&&it.host)) {
+        let host = &certificate.host;
+        let line = match (&certificate.error, certificate.expires_at) {
+            (Some(error), _) => format!("warning: {host} gets no new certificate: {error}"),
+            (None, None) => format!("{host} has no certificate yet; capstan ingress ls shows when it has"),
+            (None, Some(_)) => continue,
+        };
+        console.note(&escape::line(&line))?;
+    }
     for route in routes {
         if let Some(problem) = &route.problem {
             console.note(&escape::line(&format!("warning: {}: {problem}", route.process_guid)))?;

@@ -103,7 +103,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         None => is_explained.then_some(None),
     };
     let routes = explained.as_ref().map_or(&[][..], |explained| &explained.routes[..]);
-    ingress::note_problems(routes, console)?;
+    ingress::note_problems(routes, &client, console).await?;
     let urls: Vec<&String> = routes.iter().filter_map(|route| route.url.as_ref()).collect();
     if options.output == Output::Json {
         let actual: Vec<Value> = actual

@@ -81,6 +81,7 @@ signal.pause()' &>challenge 3>&- &
 check_wrong_dns() {
   local orders
   prints broken.example.com echo "$(capstan cluster doctor 2>&1)"
+  prints 'broken.example.com gets no new certificate' echo "$(capstan lrp show diego 2>&1)"
   # Pebble tries each challenge three times, at one URL. Let's Encrypt allows five failures an hour.
   orders=$(grep -oE 'broken.example.com:80/.well-known/acme-challenge/[-_[:alnum:]]+' "$INSTALLED_CLUSTER/serve-acme/pebble.log" | sort -u | wc -l)
   echo "$orders orders for the host with wrong DNS" >&3
