@@ -1,4 +1,4 @@
-# Replaces the tables of examples/guestbook by those of a snapshot, in one transaction.
+# Replaces the database of examples/guestbook by a snapshot, in one transaction.
 #
 #   capstan request start restore-postgres snapshot=latest --wait
 args:
@@ -23,4 +23,11 @@ steps:
     steps:
       # After the loss of its machine, it may still be starting.
       ready: {run: until pg_isready; do sleep 1; done, timeout: 10m}
-      load: pg_restore --clean --if-exists --single-transaction --dbname="$PGDATABASE" db.dump
+      # Tables of a later migration may depend on those of the snapshot, so all schemas go first.
+      load: |
+        pg_restore --clean --if-exists --file=db.sql db.dump
+        psql --quiet --single-transaction --set=ON_ERROR_STOP=1 --file=- --file=db.sql >/dev/null <<'END'
+          select format('drop schema %I cascade', nspname) from pg_namespace where nspname !~ '^(pg_|information_schema$)' \gexec
+          create schema public authorization pg_database_owner;
+          grant usage on schema public to public;
+        END

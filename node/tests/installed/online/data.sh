@@ -51,16 +51,18 @@ refuse_bad_backups() {
   fails 'Dumping the contents of table "lost" failed' request backup-postgres
   prints '\b2 snapshots' request restic
 
-  # The view keeps the restore from dropping the table, after it has dropped its key.
+  # The trigger fails the restore after it has dropped everything. The view of a later migration must not.
+  sql "create function pg_catalog.refuse() returns event_trigger language plpgsql as 'begin raise ''no new tables''; end';
+    create event trigger refuse on ddl_command_start when tag in ('CREATE TABLE') execute function refuse()"
   sql 'drop table lost; delete from entries where id > 100; create view obstacle as select text from entries'
   in_uploads 'rm .hidden; touch newer'
   print_data >changed
-  fails 'cannot drop table' request restore-postgres snapshot=latest
+  fails 'no new tables' request restore-postgres snapshot=latest
   prints entries_pkey sql '\di'
   fails 'its files are unchanged' request restore-volume snapshot=00000000
   has_data changed
 
-  sql 'drop view obstacle'
+  sql 'drop event trigger refuse'
   follow_guide Restoring
   has_data saved
 }
