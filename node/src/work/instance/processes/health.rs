@@ -41,6 +41,10 @@ async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let is_local = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
     if let Some(listed) = addresses.last().filter(|listed| **listed != reached && is_local(listed)) {
         TcpStream::connect(listed).await.map_err(|error| {
+            // A relay resets the connection if nothing listens behind it.
+            if error.kind() == io::ErrorKind::ConnectionReset {
+                return error;
+            }
             io::Error::other(format!(
                 "the instance listens on {reached}, but callers use {listed}: {error}; listen on all addresses"
             ))
