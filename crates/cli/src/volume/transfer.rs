@@ -197,7 +197,7 @@ impl Transfer<'_> {
             offset += bytes;
             if shown_at.elapsed() >= every {
                 shown_at = Instant::now();
-                write!(console.err, "{}: copied {}{end}", self.name, words::size(offset))?;
+                write!(console.err, "{}: copied {} so far{end}", self.name, words::size(offset))?;
                 console.err.flush()?;
             }
         }
