@@ -139,3 +139,27 @@ async fn hosts_get_the_port_of_the_image_and_a_health_check() {
     plan("web", 422).await;
     plan("web-80-443", 422).await;
 }
+
+#[tokio::test]
+async fn the_hosts_return_with_the_good_version() {
+    let (node, api) = start().await;
+    enable(&api).await;
+    let lrp = |host: &str| {
+        json!({
+            "process_guid": "a", "domain": "x", "rootfs": "preloaded:cflinuxfs2", "instances": 1, "ports": [8080],
+            "routes": { "hosts": [host] }, "action": { "run": { "path": host, "user": "u" } },
+        })
+    };
+    let host =
+        async || call(&api, "GET", "/cluster/v1/ingress/routes", Value::Null, 200).await[0]["host"].take();
+    call(&api, "POST", "/v1/desired_lrps", lrp("good.test"), 201).await;
+    for (action, key) in [("announce", None), ("place", Some("a/0")), ("run", Some("a/0"))] {
+        step(&node.cluster, action, key, "").await.unwrap();
+    }
+    for next in ["bad.test", "worse.test"] {
+        call(&api, "PUT", "/cluster/v1/lrps/a", lrp(next), 202).await;
+        assert_eq!(host().await, next);
+    }
+    call(&api, "POST", "/cluster/v1/lrps/a/revert", Value::Null, 202).await;
+    assert_eq!(host().await, "good.test");
+}

@@ -196,6 +196,7 @@ fn updates() -> Vec<String> {
         term: 300,
         progress_at: Timestamp(301),
         healthy_max: 3,
+        good_hosts: None,
     };
     let stages = successors(Some(Stage::Canaries), |stage| match stage {
         Stage::Canaries => Some(Stage::Rolling),
@@ -219,7 +220,8 @@ fn updates() -> Vec<String> {
         label: "".into(),
     });
     let version = [value("version", &version)].into_iter();
-    let rollouts = stages.map(|stage| value("update", &rollout(stage)));
+    let renamed = Rollout { good_hosts: Some(r#"["a.test"]"#.into()), ..rollout(Stage::Rolling) };
+    let rollouts = stages.map(|stage| value("update", &rollout(stage))).chain([value("update", &renamed)]);
     version.chain(rollouts).chain(news.map(|news| value("news", &news))).collect()
 }
 

@@ -80,6 +80,7 @@ mod tests {
                 term: 1,
                 progress_at: Timestamp(0),
                 healthy_max: 1,
+                good_hosts: None,
             };
             needs_a_person(&rollout, Timestamp(100))
         };

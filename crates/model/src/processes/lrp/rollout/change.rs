@@ -8,6 +8,7 @@ use super::{
     Failure, OnFailure, Rollout, Stage, UpdateNews, UpdateStep, progress::Motion, records, steps::take_back,
 };
 use crate::{
+    ingress::declared::HOSTS,
     machine::versions,
     processes::lrp::{
         actual::{ActualKey, Group, Phase, Presence},
@@ -54,7 +55,8 @@ impl Change<'_> {
     /// from which the LRP returns. An owner begins without one, even if the same version has failed before.
     pub(super) fn begin(&mut self, to: u32, update: &Update, because: Option<Failure>) {
         let has_canaries = self.rollout.rules.canaries > 0 && self.is_untried(to);
-        self.redefine(to, update);
+        let restored = self.take_good_hosts(to).filter(|_| *update == Update::default());
+        self.redefine(to, restored.as_ref().unwrap_or(update));
         self.rollout.failed = because;
         self.rollout.wanted = to;
         self.rollout.stage = if has_canaries { Stage::Canaries } else { Stage::Rolling };
@@ -66,6 +68,15 @@ impl Change<'_> {
             self.draft.replace(&key, Presence::Ordinary, self.draw);
         }
         records::drop_old(self.draft, self.guid);
+    }
+
+    /// The change that brings back the hosts of the good version, if that is `to`.
+    fn take_good_hosts(&mut self, to: u32) -> Option<Update> {
+        let is_back = self.rollout.good == Some(to);
+        let hosts = self.rollout.good_hosts.take_if(|_| is_back)?;
+        let mut routes = self.draft.lrps.desired(self.guid.as_str())?.changeable.routes.clone();
+        routes.insert(HOSTS.into(), hosts);
+        Some(Update { routes: Some(routes), ..Update::default() })
     }
 
     /// Starts the instances of the wanted version that wait after crashes, with a new crash count.
@@ -133,6 +144,7 @@ impl Change<'_> {
         let has_run = self.draft.lrps.instances(self.guid) > 0 || !self.draft.allows(versions::V4);
         if has_run || untried.is_none() {
             self.rollout.good = Some(wanted);
+            self.rollout.good_hosts = None;
         }
         self.save();
         if let Some(stored) = untried.filter(|_| has_run) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Rollout, Rules, Stage, UpdateStep, change::Change};
 use crate::{
-    ingress::routes,
+    ingress::{declared::HOSTS, routes},
     machine::{rejection::Rejection, reply::CommandOutput, state::State, versions},
     processes::lrp::{
         Lrps,
@@ -53,6 +53,9 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     let begins = is_halted || to != change.rollout.wanted || state.lrps.rollout(guid.as_str()).is_none();
     sometimes!("a newer manifest replaces an unfinished update", begins && change.rollout.is_active());
     if begins {
+        if state.certificates.config().is_some() && change.rollout.good == Some(change.rollout.wanted) {
+            change.rollout.good_hosts = desired.changeable.routes.get(HOSTS).cloned();
+        }
         change.begin(to, changeable, None);
     } else {
         change.redefine(to, changeable);

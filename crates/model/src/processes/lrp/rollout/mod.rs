@@ -71,6 +71,9 @@ pub struct Rollout {
     pub progress_at: Timestamp,
     /// The most indexes that were healthy with the wanted version at the same time. One more is progress.
     pub healthy_max: u32,
+    /// `routes.hosts` from before the unfinished update. They return with the good version. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub good_hosts: Option<Arc<str>>,
 }
 
 /// New variants go at the end.
@@ -191,6 +194,7 @@ impl Rollout {
             term: 0,
             progress_at: Timestamp::ZERO,
             healthy_max: 0,
+            good_hosts: None,
         }
     }
 
