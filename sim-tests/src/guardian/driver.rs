@@ -164,7 +164,7 @@ impl Drivers for SimDrivers {
         self.held().keys().copied().collect()
     }
 
-    fn end_kept(&self, guid: u128, _within: Duration) -> BoxFuture<'static, ()> {
+    fn end_kept(&self, guid: u128, _after: Duration, _within: Duration) -> BoxFuture<'static, ()> {
         let Some(held) = self.held().remove(&guid) else { return ready(()).boxed() };
         let ended = self.line.ask(|gone| Message::Unit(guid, Order::End(gone)));
         async move {

@@ -16,6 +16,7 @@ use capstan_model::{
             actual::{ActualKey, InstanceKey},
             bindings::Bindings,
             guid::Guid,
+            rollout::Rules,
         },
         task::Outcome,
         volumes::{VolumeName, instance as own_volume},
@@ -358,8 +359,8 @@ impl Cell {
         sometimes!("a cell gets work that was stopped before its start");
         let (key, instance, reporter) = (key.clone(), *instance, self.reporter.clone());
         // A kept instance that has to stop gets SIGTERM first.
-        let within = StopRules::from(&*self.given(instance)).within;
-        let ended = self.cell.drivers.end_kept(instance.instance_guid, within);
+        let StopRules { after, within } = StopRules::from(&*self.given(instance));
+        let ended = self.cell.drivers.end_kept(instance.instance_guid, after, within);
         let ended = self.cell.shutdown.waits_for(ended);
         self.hold(&unit).cancel();
         let disowned = async move {
@@ -372,7 +373,8 @@ impl Cell {
     fn end_kept(&mut self, guid: u128, ctx: &Context<Self>) {
         sometimes!("a restarted node ends an instance that the cluster has replaced");
         // The cluster no longer has its record, which named the LRP and so the rules.
-        let ended = self.cell.drivers.end_kept(guid, StopRules::default().within);
+        let after = Duration::from_millis(Rules::default().stop_after_ms);
+        let ended = self.cell.drivers.end_kept(guid, after, StopRules::default().within);
         self.kept_ending += 1;
         self.spawn(ended, CellMessage::KeptOver, ctx);
     }

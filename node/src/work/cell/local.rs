@@ -31,7 +31,7 @@ use capstan_model::processes::{
 use capstan_raft_store::ports::Entropy;
 use capstan_types::IMAGE_SCHEME;
 use futures::future::{BoxFuture, FutureExt, ready};
-use tokio::{runtime::Handle, task::spawn_blocking};
+use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 
 use super::{CellTools, Driven, Drivers, capacity, contents::Work};
 use crate::{
@@ -187,11 +187,14 @@ impl Drivers for HostDrivers {
         self.kept.lock().expect("no holder panics").keys().copied().collect()
     }
 
-    fn end_kept(&self, guid: u128, within: Duration) -> BoxFuture<'static, ()> {
+    fn end_kept(&self, guid: u128, after: Duration, within: Duration) -> BoxFuture<'static, ()> {
         let Some(place) = self.take_kept(guid) else { return ready(()).boxed() };
         let (cell, id) = (Arc::clone(&self.cell), InstanceId(guid));
         async move {
             tracing::info!(instance = %id, "ending an instance that the cluster has stopped or replaced");
+            if !place.ports.ports().is_empty() {
+                sleep(after).await;
+            }
             cell.stop(id, within).await;
             // Other instances may get its ports only after its end.
             drop(place);

@@ -185,7 +185,7 @@ mod tests {
             Vec::new()
         }
 
-        fn end_kept(&self, _: u128, _: Duration) -> BoxFuture<'static, ()> {
+        fn end_kept(&self, _: u128, _: Duration, _: Duration) -> BoxFuture<'static, ()> {
             unreachable!("it has kept nothing")
         }
 

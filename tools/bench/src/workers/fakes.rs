@@ -92,7 +92,7 @@ impl Drivers for FakeProcesses {
         Vec::new()
     }
 
-    fn end_kept(&self, _guid: u128, _within: Duration) -> BoxFuture<'static, ()> {
+    fn end_kept(&self, _guid: u128, _after: Duration, _within: Duration) -> BoxFuture<'static, ()> {
         ready(()).boxed()
     }
 
