@@ -179,7 +179,7 @@ stop: {within: 1s}
 #$ buildah build --tag "$ID" "$DIR"
 #$ sed -i "s|PUSHED|$(capstan image push --builder buildah "$ID")|" "$FILE"
 #$ apply
-#$ prints '^FROM scratch' inside 'cat /large'
+#$ inside 'grep -x "FROM scratch" /large'
 #$ inside 'test "$(echo $(ls /www) $(stat -c %a:%u:%g /etc/key))" = "conf empty 400:70:71"'
 #$ fails Read-only inside 'touch /www/conf'
 
