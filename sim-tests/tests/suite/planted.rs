@@ -4,12 +4,14 @@ use capstan_sim_tests::mutants::{Mutant, hunt::violated};
 
 /// The seeds that caught bugs after a long search. They only save time: if one no longer does, the others follow.
 const FIRST_TRIES: &[(&str, u64)] = &[
+    ("address-given-twice", 2_000_002),
     ("empty-volume-made", 2_000_005),
-    ("freed-memory-not-handed-out", 2_000_021),
+    ("freed-memory-not-handed-out", 2_000_007),
     ("gateway-acknowledges-alone", 3_000_017),
     ("impaired-slot-handed-on", 3_000_007),
     ("lagging-server-deletes-blobs", 6_000_003),
     ("offer-not-withdrawn", 3_000_002),
+    ("partial-import-used", 2_000_005),
     ("pending-trigger-lost", 1_000_003),
     ("per-cell-ignored", 3_000_003),
     ("port-given-twice", 2_000_001),
@@ -20,9 +22,10 @@ const FIRST_TRIES: &[(&str, u64)] = &[
     ("revoke-ends-at-once", 3_000_005),
     ("sealed-with-dropped-key", 1_000_014),
     ("server-leaves-with-blobs", 6_000_000),
-    ("started-before-old-ended", 2_000_006),
+    ("services-need-no-images", 2_000_006),
+    ("started-before-old-ended", 2_000_003),
     ("step-ignores-pin", 2_000_001),
-    ("step-is-no-user", 2_000_001),
+    ("step-is-no-user", 2_000_002),
     ("step-memory-not-counted", 2_000_001),
 ];
 
