@@ -41,7 +41,7 @@ pub struct Enable {
     /// Domain that uses ACME although it is internal; can be repeated
     #[arg(long, value_name = "DOMAIN")]
     acme_domain: Vec<String>,
-    /// Port for HTTP, which redirects and answers ACME challenges
+    /// Port for HTTP, which redirects and responds to ACME challenges
     #[arg(long, value_name = "PORT", default_value_t = 80, value_parser = clap::value_parser!(u16).range(1..))]
     http_port: u16,
     /// Port for HTTPS

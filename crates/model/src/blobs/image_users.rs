@@ -28,7 +28,7 @@ pub fn named_by(rootfs: &str, sandbox: &Sandbox) -> Vec<Result<ImageId, BlobErro
     images.flatten().filter(Image::is_stored).map(|image| ImageId::of(&image)).collect()
 }
 
-/// The hashes that occur in hex in a text, or in an encoded value. There a few bytes beside one may look like digits.
+/// The hex digests in a string or an encoded value. In the latter, adjacent bytes may also look like hex digits.
 pub(crate) fn hashes_in(bytes: &[u8]) -> impl Iterator<Item = [u8; 32]> {
     let runs = bytes.split(|byte| !byte.is_ascii_hexdigit()).filter(|run| run.len() < 80);
     runs.flat_map(|run| run.windows(64)).filter_map(|digits| ids::from_hex(str::from_utf8(digits).ok()?))
