@@ -115,7 +115,7 @@ pub(crate) async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) ->
 fn free_base_port(nodes: usize) -> u16 {
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     loop {
-        let drawn = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
+        let drawn = crate::ports::free_address().port();
         let ports = (0..nodes as u16).flat_map(|i| [drawn.checked_add(i), drawn.checked_add(100 + i)]);
         if ports.clone().all(|port| port.is_some_and(is_free)) {
             return drawn;
