@@ -1,8 +1,9 @@
 //! After every entry, a system LRP has an index on each open cell that matches, and none where no reachable cell
-//! matches.
+//! matches. Only a placed proxy of the ingress stays on a silent cell.
 
 use capstan_model::{
     ids::NodeId,
+    ingress::PROXY,
     processes::lrp::actual::{ActualKey, StopCause},
 };
 
@@ -38,8 +39,10 @@ impl Invariant for SystemLrpsFollowCells {
                     .instance
                     .as_ref()
                     .is_some_and(|actual| actual.stopping() != Some(StopCause::Retired));
+                let is_proxy = guid.as_str() == PROXY
+                    && group.instance.as_ref().is_some_and(|actual| actual.instance().is_some());
                 if is_kept
-                    && !(lrps.cell_on(node).is_some_and(|cell| !cell.silent)
+                    && !(lrps.cell_on(node).is_some_and(|cell| !cell.silent || is_proxy)
                         && matches(state, node, selector))
                 {
                     return Err(format!("at {} {key} is not retired: {group:?}", committed.index));

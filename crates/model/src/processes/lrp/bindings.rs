@@ -28,6 +28,9 @@ pub struct Bindings {
     pub writes_to_host: bool,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub restarts: Option<Restarts>,
+    /// Whether it is a proxy of the ingress, which visitors may still reach when the leader cannot.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_proxy: bool,
 }
 
 impl Bindings {
@@ -58,7 +61,7 @@ impl Bindings {
 
     /// Whether the instance stays while its cell is only silent.
     pub fn outlasts_silence(&self) -> bool {
-        self.is_pinned() || self.has_own_volume
+        self.is_pinned() || self.has_own_volume || self.is_proxy
     }
 
     /// Whether the old instance has to end before an update starts the new one.

@@ -13,7 +13,7 @@ use super::{
     tag::{ModificationTag, Purpose},
 };
 use crate::{
-    ingress::routes,
+    ingress::{PROXY, routes},
     machine::{state::State, versions},
     time::Timestamp,
 };
@@ -138,7 +138,14 @@ impl Draft {
     }
 
     pub(super) fn claim(&mut self, key: &ActualKey, instance: InstanceKey) {
-        self.change(key, |actual| actual.phase = Phase::Claimed { instance, stopping: None });
+        let is_proxy =
+            key.guid.as_str() == PROXY && self.lrps.is_system(&key.guid) && self.allows(versions::V5);
+        self.change(key, |actual| {
+            actual.phase = Phase::Claimed { instance, stopping: None };
+            if is_proxy {
+                Arc::make_mut(actual.bindings.get_or_insert_default()).is_proxy = true;
+            }
+        });
     }
 
     /// Records that an instance is healthy. The evacuating one is no longer needed, unless an update keeps it

@@ -114,7 +114,7 @@ pub(super) fn joined(state: &State, node: NodeId) -> Vec<LrpEvent> {
     }
 }
 
-/// The cell of a node, if its instances still count. Of a silent cell, only those with a pin or a volume do.
+/// The cell of a node, if its instances still count. Of a silent cell, only those that outlast its silence do.
 fn present_cell(lrps: &Lrps, node: NodeId) -> Option<&Arc<Cell>> {
     let bindings = || lrps.bound_to(node).filter_map(|record| record.actual.bindings.as_ref());
     lrps.cells.get(&node).filter(|cell| !cell.silent || bindings().any(|it| it.outlasts_silence()))

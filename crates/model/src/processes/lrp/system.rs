@@ -64,10 +64,16 @@ pub(super) fn follow_all(state: &State, draft: &mut Draft, guid: &ProcessGuid) {
 }
 
 /// Whether the cell of an index needs its instance. A drained cell keeps one that it has, until convergence stops
-/// it.
+/// it. A silent cell keeps only a proxy.
 fn belongs(state: &State, draft: &Draft, desired: &Desired, key: &ActualKey) -> bool {
     let node = NodeId(key.index.into());
-    let Some(cell) = draft.lrps.cell_on(node).filter(|cell| !cell.silent) else { return false };
+    let has_proxy = || {
+        let hosted = draft.actual(key, Presence::Ordinary).filter(|actual| draft.lrps.is_hosted(actual));
+        hosted.is_some_and(|actual| actual.bindings.as_ref().is_some_and(|it| it.is_proxy))
+    };
+    let Some(cell) = draft.lrps.cell_on(node).filter(|cell| !cell.silent || has_proxy()) else {
+        return false;
+    };
     let has_instance =
         || draft.actual(key, Presence::Ordinary).is_some_and(|actual| actual.instance().is_some());
     state.matches(node, desired.definition.selector()) && (!cell.evacuating || has_instance())
