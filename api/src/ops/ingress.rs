@@ -1,14 +1,19 @@
 //! The routes and the proxy of the ingress, for people.
 
+use std::collections::BTreeMap;
+
 use capstan_model::{
     ids::NodeId,
     ingress::{
         PROXY,
         declared::{HOSTS, Route, RouteError, Site},
-        routes, token_secret,
+        is_proxy, routes, token_secret,
     },
     machine::state::State,
-    processes::lrp::desired::Desired,
+    processes::lrp::{
+        actual::{ActualKey, Phase},
+        desired::Desired,
+    },
 };
 use capstan_types::cluster::IngressRoute;
 
@@ -49,6 +54,27 @@ pub(crate) fn proxy_problem(state: &State) -> Option<String> {
     }
     let mut records = state.lrps.groups_of(&proxy.guid).flat_map(|(_, group)| group.records());
     (!records.any(|(_, actual)| actual.is_running())).then(|| format!("no instance of {PROXY} is healthy"))
+}
+
+/// The addresses of the machines that should run a proxy, but are down or cannot start it.
+pub(crate) fn dead_proxies(state: &State) -> BTreeMap<String, String> {
+    let proxy = state.lrps.desired(PROXY).filter(|proxy| is_proxy(state, &proxy.guid) && !state.is_held());
+    let Some(proxy) = proxy else { return BTreeMap::new() };
+    let if_dead = |node: NodeId| {
+        let record = state.record(node).filter(|_| state.is_known(node))?;
+        let group = state.lrps.group(&ActualKey::new(&proxy.guid, u32::try_from(node.0).ok()?));
+        let is_stuck =
+            group.and_then(|group| group.instance.as_ref()).is_none_or(|actual| match &actual.phase {
+                Phase::Crashed => true,
+                Phase::Unclaimed { placement_error } => !placement_error.is_empty(),
+                Phase::Claimed { .. } | Phase::Running { .. } => false,
+            });
+        let is_dead = state.lrps.cell_on(node).map_or(record.lost, |cell| cell.silent || is_stuck);
+        // The address of a worker has no port.
+        let address = record.http_address.rsplit_once(':').map_or(&*record.peer_address, |(host, _)| host);
+        is_dead.then(|| (state.name(node).to_string(), address.trim_matches(['[', ']']).to_owned()))
+    };
+    state.matching(proxy.definition.selector()).filter_map(if_dead).collect()
 }
 
 /// The machines whose running proxies this node has not served lately.

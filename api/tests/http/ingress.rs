@@ -7,7 +7,11 @@ use capstan_api::{
     Api, Parts,
     ports::{ImageTags, ResolveError},
 };
-use capstan_model::machine::versions::V5;
+use capstan_model::{
+    machine::{command::Command, versions::V5},
+    processes::lrp::command::LrpCommand,
+};
+use capstan_raft_store::handle::ProposeOptions;
 use capstan_types::cluster::ImageDefaults;
 use futures::future::{self, BoxFuture};
 use http::Request;
@@ -162,4 +166,30 @@ async fn the_hosts_return_with_the_good_version() {
     }
     call(&api, "POST", "/cluster/v1/lrps/a/revert", Value::Null, 202).await;
     assert_eq!(host().await, "good.test");
+}
+
+#[tokio::test]
+async fn the_proxy_of_an_unreachable_cell_stays_and_is_reported() {
+    let (node, api) = start().await;
+    let get = async |path: &str| call(&api, "GET", path, Value::Null, 200).await;
+    enable(&api).await;
+    step(&node.cluster, "announce", None, "").await.unwrap();
+    let lrp = json!({
+        "process_guid": "capstan-ingress", "domain": "x", "rootfs": "preloaded:cflinuxfs2", "ports": [8080],
+        "everywhere": { "kind": "server" }, "action": { "run": { "path": "p", "user": "u" } },
+    });
+    call(&api, "PUT", "/cluster/v1/lrps/capstan-ingress", lrp, 202).await;
+    for action in ["place", "run"] {
+        step(&node.cluster, action, Some("capstan-ingress/1"), "").await.unwrap();
+    }
+    let running = get("/v1/actual_lrps").await;
+    let (incarnation, term) = (node.cluster.incarnation(), node.cluster.view().state().term());
+    for (command, is_dead) in
+        [(LrpCommand::CellSilent { incarnation, term }, true), (LrpCommand::CellHeard { incarnation }, false)]
+    {
+        node.cluster.propose(Command::Lrp(command), ProposeOptions::progress()).await.unwrap().reply.unwrap();
+        step(&node.cluster, "converge", None, "").await.unwrap();
+        assert_eq!(get("/v1/actual_lrps").await, running);
+        assert_eq!(get("/cluster/v1/status").await["diagnosis"]["dead_proxies"].is_object(), is_dead);
+    }
 }

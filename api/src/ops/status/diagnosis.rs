@@ -77,6 +77,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
             )
         }),
         proxy_problem: ingress::proxy_problem(state),
+        dead_proxies: ingress::dead_proxies(state),
         unheard_proxies: ingress::unheard_proxies(api, state),
         servers_max: Some(SERVERS_MAX as u64),
         blobs: (state.blobs.count() > 0).then(|| blob_store(state, &cluster.status().voters)),

@@ -25,9 +25,10 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             json!({ "config": config, "proxies": proxies, "routes": routes, "certificates": certificates });
         return Ok(console.json(&all)?);
     }
-    let problem = doctor::proxy_problem(
-        client.nodes().await?.iter().filter_map(|node| node.status.as_ref()?.diagnosis.as_ref()),
-    );
+    let nodes = client.nodes().await?;
+    let mut servers = nodes.iter().filter_map(|node| node.status.as_ref()?.diagnosis.as_ref());
+    let problem = doctor::proxy_problem(servers.clone())
+        .or_else(|| doctor::dead_proxies(servers.find(|facts| facts.led)?));
     console.note(&escape::line(&match (config, problem) {
         (None, _) => "the ingress is disabled".to_owned(),
         (_, Some(problem)) => format!("warning: {problem}; see capstan cluster doctor"),

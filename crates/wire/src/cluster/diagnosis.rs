@@ -79,6 +79,9 @@ pub struct Diagnosis {
     /// Why no proxy of the enabled ingress follows its routes; absent if one does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_problem: Option<String>,
+    /// The address of each machine whose proxy is down or unreachable, by name; absent if there are none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dead_proxies: BTreeMap<String, String>,
     /// The machines whose proxies have got no routes from this node for a minute; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unheard_proxies: Vec<String>,

@@ -18,7 +18,19 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
             .after("run capstan ingress enable again, with the same options; for the errors");
         Finding::new(Problem::Alarm, "the ingress does not follow its routes", evidence, next)
     });
-    proxy.into_iter().chain(routes).collect()
+    let dead = dead_proxies(facts).map(|evidence| {
+        let next = NextStep::run("capstan lrp explain capstan-ingress")
+            .after("take these addresses out of the DNS records of your sites until their proxies run; for the cause");
+        Finding::new(Problem::Alarm, "visitors may reach an address without a proxy", evidence, next)
+    });
+    proxy.into_iter().chain(dead).chain(routes).collect()
+}
+
+/// Names the addresses that DNS should not lead to; `None` if there are none.
+pub fn dead_proxies(facts: &Diagnosis) -> Option<String> {
+    let all: Vec<_> =
+        facts.dead_proxies.iter().map(|(name, address)| format!("{address} ({name})")).collect();
+    (!all.is_empty()).then(|| format!("the proxy is down or unreachable at {}", all.join(", ")))
 }
 
 /// What is wrong with the proxies of the ingress, by the facts of all servers. A proxy needs only one of them.

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use self::seen::Observations;
 pub use self::{
-    ingress::proxy_problem,
+    ingress::{dead_proxies, proxy_problem},
     seen::{best, reports},
 };
 use crate::{cluster::ClusterStatus, spin_cycle::UtcTime};

@@ -75,6 +75,7 @@ lose_machine() {
   kill -KILL "$(<"$INSTALLED_CLUSTER/s2/pid")"
   point_dns "$SITE" 10.0.0.11
   await json 'length == 3' cell ls
+  prints 'unreachable at 10.0.0.12 .s2.' echo "$(capstan cluster doctor 2>&1)"
   follow_guide 'After the loss of a machine'
   await has_data saved
   await prints '<li>500</li>' visit "$SITE" 10.0.0.11
