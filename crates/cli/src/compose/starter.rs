@@ -10,7 +10,7 @@ use super::{
     deployed::{self, DeployedLrp},
     down,
     due::{Activity, ServiceAction},
-    watch::{Watch, activity, find_in_stderr},
+    watch::{Watch, activity, find_in_stderr, overtaken},
 };
 use crate::{
     console::Console,
@@ -82,7 +82,7 @@ pub(super) async fn run(
         }
     }
     if !left.is_empty() {
-        console.note(&format!("not applied yet: {}; another up continues with them", left.join(", ")))?;
+        console.note(&format!("not applied yet: {}; this command has not deployed them", left.join(", ")))?;
     }
     ended.unwrap_or_else(|_| {
         starter.first_crash()?;
@@ -176,7 +176,15 @@ impl Starter<'_> {
             StartKind::Task(service) => return self.create_task(service).await.map(|()| 0),
             StartKind::Nothing | StartKind::Return => return Ok(0),
         };
-        Ok(if restarts { client.restart_lrp(guid, Some(version)).await?.version } else { version })
+        if !restarts {
+            return Ok(version);
+        }
+        match client.restart_lrp(guid, Some(version)).await {
+            Err(error) if error.code() == Some("version_changed") => {
+                Err(overtaken(guid, "it has another version now"))
+            }
+            restarted => Ok(restarted?.version),
+        }
     }
 
     /// Never cancels the task of an earlier `up`: it may be a migration.
@@ -192,7 +200,15 @@ impl Starter<'_> {
             }
             down::unless_gone(client.delete_task(guid).await)?;
         }
-        Ok(client.create_extended_task(&task).await?)
+        match client.create_extended_task(&task).await {
+            Err(error)
+                if error.status() == Some(409)
+                    && client.task(guid).await.is_ok_and(|it| it.manifest.domain == task.domain) =>
+            {
+                Err(overtaken(guid, "it has started this task"))
+            }
+            created => Ok(created?),
+        }
     }
 
     async fn poll(&mut self, start: &Start<'_>) -> Result<(), Failure> {

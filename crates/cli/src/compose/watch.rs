@@ -4,18 +4,19 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use capstan_client::{
     CallError, Client, LogQuery, Stream,
-    cluster::{Course, ExplainedRecord, LrpUpdate},
+    cluster::{Course, ExplainedRecord, LrpUpdate, LrpVersions},
     receptor::{ActualLrpState, OutputEvent, OutputLine},
 };
 use tokio::time::{Instant, timeout};
 
 use super::{convert::Condition, due::Activity};
 use crate::{
-    failure::Failure,
+    failure::{Exit, Failure},
     lrp::{
         settle::{check_system_cells, is_settled, poll},
         words,
     },
+    text::escape,
 };
 
 /// A service may crash for this long, because another one may not be ready yet.
@@ -67,6 +68,17 @@ pub(super) fn activity(records: &[ExplainedRecord]) -> Activity {
     }
 }
 
+/// The failure of the loser of two concurrent deployments.
+pub(super) fn overtaken(guid: &str, change: &str) -> Failure {
+    let text = format!(
+        "another deployment has changed {guid} at the same time: {change}\n  \
+         this command has stopped and reverts nothing, so the project may have services of both"
+    );
+    let next = "let the other one finish; then capstan compose plan shows how your files differ, \
+                and capstan compose up overwrites its changes with yours";
+    Failure::new(Exit::Refused, text, next)
+}
+
 impl Watch {
     pub(super) fn of_version(version: u32) -> Self {
         Self { version, reason: "it is starting".to_owned(), ..Self::default() }
@@ -86,7 +98,14 @@ impl Watch {
     }
 
     pub(super) async fn poll(&mut self, client: &Client, guid: &str, is_alone: bool) -> Result<(), Failure> {
-        let (version, update) = (self.version, client.lrp_versions(guid, Some(1)).await?.update);
+        let (version, LrpVersions { update, versions, .. }) =
+            (self.version, client.lrp_versions(guid, Some(1)).await?);
+        if matches!(update.course_of(version), Course::Replaced) {
+            let winner = versions.iter().find(|it| it.version == update.version && !it.by.is_empty());
+            let by = winner.map(|it| format!(" by {}", escape::line(&it.by))).unwrap_or_default();
+            let change = format!("version {}{by} has replaced your version {version}", update.version);
+            return Err(overtaken(guid, &change));
+        }
         let mut records = client.explain_lrp(guid).await?.records;
         records.retain(|record| record.version == version && !record.stopping);
         self.has_exited = activity(&records) == Activity::Exited;
@@ -100,7 +119,7 @@ impl Watch {
             (self.reached, self.crash) = (Some(Condition::Completed), None);
             return Ok(());
         }
-        let has_failed = matches!(update.course_of(version), Course::Failed { .. } | Course::Replaced);
+        let has_failed = matches!(update.course_of(version), Course::Failed { .. });
         let crashed = records.iter().find(|record| record.state == ActualLrpState::Crashed);
         if (has_failed || crashed.is_some())
             && let Err(failure) = poll(client, guid, version).await
