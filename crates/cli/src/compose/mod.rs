@@ -4,6 +4,7 @@
 //! compares the result with the cluster, and `starter` executes that for `up`. The cluster stores no project: a project
 //! is a domain, and `deployed` keeps what later commands need in the annotations of its LRPs.
 
+mod certificates;
 mod classic;
 mod config;
 mod control;

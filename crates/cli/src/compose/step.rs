@@ -14,6 +14,7 @@ use capstan_os::{Draft, archive::Packer};
 use serde::{Deserialize, Deserializer};
 
 use super::{
+    certificates,
     convert::Project,
     finding::{Findings, Origin},
     load::{Disk, Selection, StepFiles, Variables, joined},
@@ -104,8 +105,10 @@ impl ComposeStep {
         let (wait_max, console) =
             (Duration::from_secs(self.wait_secs.unwrap_or(WAIT_SECS)), &mut Console::of_process());
         let deploy = async {
-            up::execute(&wishes, wait_max, Consent { yes: false }, &selection, client, console).await?;
-            ps::urls(&self.project, client, console).await
+            let plan =
+                up::execute(&wishes, wait_max, Consent { yes: false }, &selection, client, console).await?;
+            let certified = certificates::wait(&plan, wait_max, client, console).await;
+            certified.and(ps::urls(&self.project, client, console).await)
         };
         Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(deploy)?)
     }

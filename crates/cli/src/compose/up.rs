@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, mem, time::Duration};
 use capstan_client::Client;
 
 use super::{
-    classic, down,
+    certificates, classic, down,
     due::ServiceAction,
     load::Selection,
     plan::{self, ProjectPlan, Wishes},
@@ -59,7 +59,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let plan = execute(&up.wishes, up.patience.limit(), up.consent, selection, &client, console).await?;
-    ps::run(&plan.project.name, options, console).await
+    let certified = certificates::wait(&plan, up.patience.limit(), &client, console).await;
+    certified.and(ps::run(&plan.project.name, options, console).await)
 }
 
 pub(super) async fn execute(

@@ -8,6 +8,7 @@ mod loading;
 mod networks;
 mod placing;
 mod step;
+mod waiting;
 
 use std::{collections::BTreeMap, path::Path};
 
