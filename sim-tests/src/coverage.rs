@@ -14,6 +14,7 @@ pub const JUDGED_FROM: u64 = 400;
 /// Only sweeps of this size must reach the rare places: fewer than one seed in 150 does.
 const RARE_JUDGED_FROM: u64 = 5_000;
 const RARE: &[&str] = &[
+    "an index returns to the good version after the loss of its old copy",
     "a caller has lost a permission when the command is applied",
     "an incarnation reports just before it is declared lost",
     "a silent cell reports before its instances are replaced",

@@ -197,6 +197,7 @@ fn updates() -> Vec<String> {
         progress_at: Timestamp(301),
         healthy_max: 3,
         good_hosts: None,
+        has_lost_copy: false,
     };
     let stages = successors(Some(Stage::Canaries), |stage| match stage {
         Stage::Canaries => Some(Stage::Rolling),
@@ -222,6 +223,8 @@ fn updates() -> Vec<String> {
     let version = [value("version", &version)].into_iter();
     let renamed = Rollout { good_hosts: Some(r#"["a.test"]"#.into()), ..rollout(Stage::Rolling) };
     let rollouts = stages.map(|stage| value("update", &rollout(stage))).chain([value("update", &renamed)]);
+    let lost = Rollout { has_lost_copy: true, ..rollout(Stage::Rolling) };
+    let rollouts = rollouts.chain([value("update", &lost)]);
     version.chain(rollouts).chain(news.map(|news| value("news", &news))).collect()
 }
 

@@ -435,6 +435,31 @@ fn an_index_that_loses_its_cell_waits_for_its_turn() {
 }
 
 #[test]
+fn a_lost_old_copy_returns_before_the_update_continues() {
+    // With one cell, both copies are lost.
+    for (version, cells, canaries, behaviour, serving, last) in [
+        (versions::V4, 2, 0, Behaviour::NeverHealthy, vec![], 1),
+        (versions::V5, 2, 0, Behaviour::NeverHealthy, vec![1], 1),
+        (versions::V5, 1, 0, Behaviour::NeverHealthy, vec![1], 1),
+        (versions::V5, 2, 1, Behaviour::NeverHealthy, vec![1], 1),
+        (versions::V5, 2, 0, Behaviour::Good, vec![2], 2),
+    ] {
+        let rules = Rules { canaries, ..Rules::default() };
+        let mut world = begun(rules, 1, &vec![1_000; cells], true);
+        world.raise(version);
+        let (_, old, _) = world.instances().remove(0);
+        let next = world.manifest(behaviour, 50, None, rules);
+        update(&mut world, next);
+        world.restart(old.cell.node.0);
+        settle(&mut world);
+        assert_eq!(healthy_versions(&world), serving, "{version}, {cells} cells, {behaviour:?}");
+        assert!(world.instances().iter().any(|(_, _, actual)| actual.version == 2), "the update continues");
+        finish(&mut world, &mut Watch::new(rules));
+        assert_eq!(healthy_versions(&world), [last]);
+    }
+}
+
+#[test]
 fn a_plan_may_find_a_cell_for_an_index_that_had_none() {
     let mut world = World::new(&[210], true);
     let first = world.manifest(Behaviour::Good, 100, Some(3), Rules::default());

@@ -81,6 +81,7 @@ mod tests {
                 progress_at: Timestamp(0),
                 healthy_max: 1,
                 good_hosts: None,
+                has_lost_copy: false,
             };
             needs_a_person(&rollout, Timestamp(100))
         };

@@ -147,7 +147,11 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
             ConvergenceStep::Replace { key, presence } => {
                 sometimes!("a lost cell's instance is replaced", presence == Presence::Ordinary);
                 sometimes!("an evacuating instance is lost with its cell", presence == Presence::Evacuating);
+                let copy = draft.actual(&key, presence).filter(|_| presence == Presence::Evacuating);
                 without_second_run(&mut draft, &key, |draft| draft.replace(&key, presence, draw));
+                if let Some(copy) = copy.filter(|copy| !copy.is_idle()) {
+                    rollout::restore_lost_copy(&mut draft, &key, &copy);
+                }
             }
             ConvergenceStep::Evacuate { key } => {
                 without_second_run(&mut draft, &key, |draft| evacuate(draft, &key, draw));

@@ -52,7 +52,7 @@ impl<'a> Active<'a> {
             .filter_map(|(motion, index)| self.step_of(motion, index))
             .take(STEPS_MAX)
             .collect();
-        let at_once = self.rollout.rules.at_once as usize;
+        let at_once = if self.awaits_good_copy() { 0 } else { self.rollout.rules.at_once as usize };
         let free =
             at_once.saturating_sub(self.moving().take(at_once).count() + self.recent().take(at_once).count());
         self.renew(free.min(STEPS_MAX).max(self.hopeless()), &mut steps);
@@ -64,6 +64,14 @@ impl<'a> Active<'a> {
             steps.extend(abandoned.map(|key| RolloutStep::Renew { key, version: self.others() }));
         }
         steps
+    }
+
+    /// Whether the good version starts again after a loss. See [`records::restore_lost_copy`].
+    fn awaits_good_copy(&self) -> bool {
+        let mut unhealthy = self.outdated().take_while(|(service, _)| *service != Service::Up);
+        self.rollout.has_lost_copy
+            && unhealthy
+                .any(|(service, key)| service == Service::Down && self.version_of(&key) == self.rollout.good)
     }
 
     /// Whether the indexes beside the canaries have to return to the good version.

@@ -62,6 +62,7 @@ impl Change<'_> {
         self.rollout.stage = if has_canaries { Stage::Canaries } else { Stage::Rolling };
         self.rollout.waits_since = None;
         self.rollout.healthy_max = 0;
+        self.rollout.has_lost_copy = false;
         self.grant();
         // Crashed instances of this version start again, and their earlier crashes no longer count.
         for key in self.moving(|motion| motion == Motion::Crashed) {

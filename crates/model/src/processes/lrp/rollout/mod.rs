@@ -38,8 +38,8 @@ pub(super) use self::{
     manifest::duration,
     progress::Progress,
     records::{
-        forget, has_safe_old_copy, is_replaced, keeps_old_copy, next_version, note_health, scaled,
-        wants_old_copy,
+        forget, has_safe_old_copy, is_replaced, keeps_old_copy, next_version, note_health, restore_lost_copy,
+        scaled, wants_old_copy,
     },
 };
 pub use self::{
@@ -74,6 +74,10 @@ pub struct Rollout {
     /// `routes.hosts` from before the unfinished update. They return with the good version. Since version 5.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub good_hosts: Option<Arc<str>>,
+    /// Whether this update has lost an old copy with its cell. It then waits for instances of the good version that
+    /// start. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub has_lost_copy: bool,
 }
 
 /// New variants go at the end.
@@ -195,6 +199,7 @@ impl Rollout {
             progress_at: Timestamp::ZERO,
             healthy_max: 0,
             good_hosts: None,
+            has_lost_copy: false,
         }
     }
 

@@ -3,15 +3,18 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Order, Rollout, Stage, progress::Motion};
-use crate::processes::lrp::{
-    Lrps,
-    actual::{Actual, ActualKey, Group, Presence, StopCause},
-    cell::Cell,
-    desired::Desired,
-    draft::Draft,
-    event::LrpEvent,
-    guid::ProcessGuid,
-    version,
+use crate::{
+    machine::versions,
+    processes::lrp::{
+        Lrps,
+        actual::{Actual, ActualKey, Group, Presence, StopCause},
+        cell::Cell,
+        desired::Desired,
+        draft::Draft,
+        event::LrpEvent,
+        guid::ProcessGuid,
+        version,
+    },
 };
 
 /// The version that the next record of an index gets. `before` is the last one: an index that moves because
@@ -144,6 +147,31 @@ pub(in crate::processes::lrp) fn scaled(draft: &mut Draft, guid: &ProcessGuid) {
         let stage = if is_untried { Stage::Rolling } else { rollout.stage };
         Some(Rollout { stage, healthy_max: 0, progress_at: at, ..rollout.clone() }).filter(Rollout::is_active)
     });
+}
+
+/// Gives an index the good version back, if its old `copy` was lost before the new one is healthy: that may never
+/// happen. Only the first loss resets the progress deadline, so that the update ends.
+pub(in crate::processes::lrp) fn restore_lost_copy(draft: &mut Draft, key: &ActualKey, copy: &Actual) {
+    let (lrps, at) = (&draft.lrps, draft.at);
+    let was_good = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| {
+        rollout.is_active() && rollout.good == Some(copy.version) && rollout.wanted != copy.version
+    });
+    let gives_way = draft.actual(key, Presence::Ordinary).is_some_and(|new| {
+        let serves = new.is_running() && lrps.is_hosted(&new);
+        let is_exclusive = new.bindings.as_ref().is_some_and(|bindings| bindings.is_exclusive());
+        new.version != copy.version && new.stopping().is_none() && !serves && !is_exclusive
+    });
+    if draft.allows(versions::V5) && was_good && copy.stopping().is_none() && gives_way {
+        sometimes!("an index returns to the good version after the loss of its old copy");
+        draft.renew(key, copy.version);
+        measure_again(draft, &key.guid, |rollout| {
+            (!rollout.has_lost_copy).then(|| Rollout {
+                has_lost_copy: true,
+                progress_at: at,
+                ..rollout.clone()
+            })
+        });
+    }
 }
 
 fn measure_again(draft: &mut Draft, guid: &ProcessGuid, next: impl FnOnce(&Rollout) -> Option<Rollout>) {
