@@ -372,7 +372,7 @@ impl Cell {
 
     fn end_kept(&mut self, guid: u128, ctx: &Context<Self>) {
         sometimes!("a restarted node ends an instance that the cluster has replaced");
-        // The cluster no longer has its record, which named the LRP and so the rules.
+        // For an instance of an earlier release, which kept no rules. The cluster no longer has its record.
         let after = Duration::from_millis(Rules::default().stop_after_ms);
         let ended = self.cell.drivers.end_kept(guid, after, StopRules::default().within);
         self.kept_ending += 1;

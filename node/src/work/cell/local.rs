@@ -50,6 +50,7 @@ use crate::{
                 DoorLease, Folders, HostCell, HostDriver, Instance, Kept, Volumes, output_name,
                 task_output_name,
             },
+            stop::StopRules,
         },
     },
 };
@@ -79,6 +80,8 @@ struct Allocation {
     own_network: bool,
     /// The number of its last process, if the guardian has kept it.
     last_number: Option<u32>,
+    /// The rules with which a kept instance has started.
+    stop_rules: Option<StopRules>,
 }
 
 /// The machine of a cell.
@@ -131,14 +134,20 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         tracing::warn!(%error, "cannot open the file next-port: instances may get recently used ports");
     }
     let place = |kept: Kept| {
-        let Kept { id, ports: mappings, own_network, door, last_number, .. } = kept;
+        let Kept { id, ports: mappings, own_network, door, last_number, stop_rules, .. } = kept;
         let door = door.map(|(host, ticket)| DoorLease {
             port: ports.retake(vec![PortMapping { container: 0, host }]),
             ticket,
         });
         (
             id.0,
-            Allocation { ports: ports.retake(mappings), door, own_network, last_number: Some(last_number) },
+            Allocation {
+                ports: ports.retake(mappings),
+                door,
+                own_network,
+                last_number: Some(last_number),
+                stop_rules,
+            },
         )
     };
     let kept = Mutex::new(kept.into_iter().map(place).collect());
@@ -189,6 +198,7 @@ impl Drivers for HostDrivers {
 
     fn end_kept(&self, guid: u128, after: Duration, within: Duration) -> BoxFuture<'static, ()> {
         let Some(place) = self.take_kept(guid) else { return ready(()).boxed() };
+        let StopRules { after, within } = place.stop_rules.unwrap_or(StopRules { after, within });
         let (cell, id) = (Arc::clone(&self.cell), InstanceId(guid));
         async move {
             tracing::info!(instance = %id, "ending an instance that the cluster has stopped or replaced");
@@ -335,12 +345,13 @@ impl HostDrivers {
             door,
             own_network: self.networks != Networks::Machine,
             last_number: None,
+            stop_rules: None,
         })
     }
 
     fn describe(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, DriverError> {
         let Parts { work, output, identity, env, mut resources, place } = parts;
-        let Allocation { ports, door, own_network, last_number } = place;
+        let Allocation { ports, door, own_network, last_number, .. } = place;
         let mut contents = work.contents(self.address)?;
         let mut environment =
             Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };

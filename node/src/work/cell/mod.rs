@@ -68,7 +68,8 @@ pub trait Drivers: Send + Sync {
 
     /// Ends a kept instance or task that the cluster has stopped or replaced. [`Drivers::kept`] leaves it
     /// out at once, and the future is ready when nothing of it is left. Its processes have the time `within`
-    /// from SIGTERM to SIGKILL. One with ports first serves for the time `after`. Has no effect on others.
+    /// from SIGTERM to SIGKILL. One with ports first serves for the time `after`. The rules of
+    /// [`Driver::keep_stop_rules`] override both times. Has no effect on others.
     fn end_kept(&self, guid: u128, after: Duration, within: Duration) -> BoxFuture<'static, ()>;
 
     /// Starts nothing yet. If the guardian has kept the instance, the driver continues it.

@@ -11,7 +11,7 @@ pub use capstan_types::receptor::OutputEvent;
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde_json::value::RawValue;
 
-use super::actions::Scope;
+use super::{actions::Scope, stop::StopRules};
 pub use super::{error::DriverError, secrets::Secrets};
 
 /// Runs the processes of one instance, moves its files and keeps its output.
@@ -74,6 +74,9 @@ pub trait Driver: Send + Sync {
 
     /// Stores all further output with this version of the LRP, and with its events.
     fn tag_output(&self, _version: u32) {}
+
+    /// Keeps these rules for the next incarnation of the node. Call it before [`Driver::open`].
+    fn keep_stop_rules(&self, _rules: StopRules) {}
 }
 
 /// Why an instance cannot start.

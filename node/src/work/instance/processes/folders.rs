@@ -132,6 +132,7 @@ mod tests {
             own_network: false,
             door: None,
             last_number: 1,
+            stop_rules: None,
         };
         folders.clean_up(AGE_MAX, &[note], |folder| fs::remove_dir_all(folder)).unwrap();
         let left = [folders.instance(kept), folders.instance(gone)].map(|folder| folder.exists());

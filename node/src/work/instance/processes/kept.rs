@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use capstan_guardian::protocol::instance::{InstanceId, KeptInstance};
 use serde::{Deserialize, Serialize};
 
-use crate::work::instance::ports::PortMapping;
+use crate::work::instance::{ports::PortMapping, stop::StopRules};
 
 /// The first process in the network of its instance has at least this number; a download before it has a
 /// lower one. With that process the guardian opens the network. So the number of the last process shows the
@@ -25,6 +25,8 @@ pub struct Kept {
     pub door: Option<(u16, [u8; 16])>,
     /// The number of its last process.
     pub last_number: u32,
+    /// `None` for a task, and if release 0.3 or an earlier one has started it.
+    pub stop_rules: Option<StopRules>,
 }
 
 /// The note that the guardian keeps for the next incarnation of the node, which may be of a later program. A
@@ -36,8 +38,13 @@ pub(super) enum Note {
 }
 
 impl Note {
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("the name of an output is a text")
+    /// The rules follow the note, where earlier releases ignore them. So a rollback keeps the instance.
+    pub(super) fn to_bytes(&self, stop_rules: Option<StopRules>) -> Vec<u8> {
+        let bytes = match stop_rules {
+            Some(StopRules { after, within }) => postcard::to_stdvec(&(self, after, within)),
+            None => postcard::to_stdvec(self),
+        };
+        bytes.expect("the name of an output is a text")
     }
 }
 
@@ -46,11 +53,14 @@ impl Kept {
     /// its own processes had not begun. Then only the relay has its network, and no other process can enter
     /// it.
     pub fn read(kept: &KeptInstance) -> Option<Self> {
-        let (output, ports, own_network, door) = match postcard::from_bytes(&kept.note).ok()? {
+        let (note, rest) = postcard::take_from_bytes::<Note>(&kept.note).ok()?;
+        let stop_rules = postcard::from_bytes(rest).ok().map(|(after, within)| StopRules { after, within });
+        let (output, ports, own_network, door) = match note {
             Note::V1 { output, ports, own_network } => (output, ports, own_network, None),
             Note::WithDoor { output, ports, door, ticket } => (output, ports, false, Some((door, ticket))),
         };
-        let kept = Self { id: kept.id, output, ports, own_network, door, last_number: kept.last_number };
+        let kept =
+            Self { id: kept.id, output, ports, own_network, door, last_number: kept.last_number, stop_rules };
         let has_relay = kept.own_network && !kept.ports.is_empty();
         (!has_relay || kept.last_number >= FIRST_INSIDE).then_some(kept)
     }
@@ -58,6 +68,8 @@ impl Kept {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const ID: InstanceId = InstanceId(5);
@@ -67,7 +79,7 @@ mod tests {
     }
 
     fn read(note: &Note, last_number: u32) -> Option<Kept> {
-        Kept::read(&KeptInstance { id: ID, note: note.to_bytes(), last_number })
+        Kept::read(&KeptInstance { id: ID, note: note.to_bytes(None), last_number })
     }
 
     /// Later programs read exactly these bytes.
@@ -75,7 +87,7 @@ mod tests {
     fn a_note_keeps_its_bytes() {
         let ports = vec![PortMapping { container: 8080, host: 61_001 }];
         let bytes = [&[0, 5][..], b"web/3", &[1, 0x90, 0x3f, 0xc9, 0xdc, 3, 1]].concat();
-        assert_eq!(note(true, ports.clone()).to_bytes(), bytes);
+        assert_eq!(note(true, ports.clone()).to_bytes(None), bytes);
         let kept = Kept {
             id: ID,
             output: "web/3".into(),
@@ -83,12 +95,24 @@ mod tests {
             own_network: true,
             door: None,
             last_number: 70_000,
+            stop_rules: None,
         };
         assert_eq!(Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 70_000 }), Some(kept));
 
         let with_door = Note::WithDoor { output: "a".into(), ports: vec![], door: 5, ticket: [7; 16] };
-        assert_eq!(with_door.to_bytes(), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
+        assert_eq!(with_door.to_bytes(None), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
         assert_eq!(read(&with_door, 1).unwrap().door, Some((5, [7; 16])));
+    }
+
+    #[test]
+    fn stop_rules_follow_the_note_that_earlier_releases_read() {
+        let rules = StopRules { after: Duration::from_secs(20), within: Duration::from_secs(90) };
+        let note = note(false, vec![]);
+        let bytes = note.to_bytes(Some(rules));
+        assert_eq!(bytes, [note.to_bytes(None), vec![20, 0, 90, 0]].concat());
+        assert_eq!(postcard::from_bytes::<Note>(&bytes).unwrap(), note);
+        let kept = Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 1 }).unwrap();
+        assert_eq!(kept.stop_rules, Some(rules));
     }
 
     #[test]

@@ -68,6 +68,7 @@ use super::{
     environment::Environment,
     network::{Networks, namespace::Namespace},
     ports::PortLease,
+    stop::StopRules,
 };
 use crate::work::images::Images;
 
@@ -102,6 +103,8 @@ pub struct HostDriver {
     output: PathBuf,
     /// Set by [`Driver::tag_output`].
     version: OnceLock<u32>,
+    /// Set by [`Driver::keep_stop_rules`].
+    stop_rules: OnceLock<StopRules>,
     environment: Environment,
     resources: Resources,
     contents: Contents,
@@ -242,6 +245,7 @@ impl HostDriver {
             last_number,
             next_number: Mutex::new(Some(last_number.unwrap_or(0) + 1)),
             version: OnceLock::new(),
+            stop_rules: OnceLock::new(),
             secrets: OnceLock::new(),
             namespace: OnceLock::new(),
             launch: OnceLock::new(),
@@ -353,7 +357,7 @@ impl Driver for HostDriver {
                 return Err(OpenError::Refused("the guardian is gone".to_owned()));
             }
             if self.last_number.is_none() {
-                self.cell.host.open(self.id, self.note().to_bytes());
+                self.cell.host.open(self.id, self.note().to_bytes(self.stop_rules.get().copied()));
             }
             let made = spawn_blocking(move || folders.make()).await.map_err(io::Error::other).flatten();
             made.map_err(|error| OpenError::Failed(format!("making its folders: {error}")))?;
@@ -439,6 +443,10 @@ impl Driver for HostDriver {
 
     fn tag_output(&self, version: u32) {
         self.version.get_or_init(|| version);
+    }
+
+    fn keep_stop_rules(&self, rules: StopRules) {
+        self.stop_rules.get_or_init(|| rules);
     }
 }
 

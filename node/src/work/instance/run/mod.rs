@@ -60,6 +60,7 @@ impl InstanceRun {
         if !self.continues {
             say_creating(&*self.driver, &self.definition.log_source);
         }
+        self.driver.keep_stop_rules(self.stop_rules);
         let last = match open(&*self.driver, clearance).await {
             Err(OpenError::Refused(reason)) => Observation::Refused { reason },
             Err(OpenError::NoKey(reason)) => Observation::NoKey { reason },
