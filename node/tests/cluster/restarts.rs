@@ -1,5 +1,7 @@
 //! A guardian service keeps the instances of a node while the node restarts.
 
+use std::time::{Duration, Instant};
+
 use capstan_client::{
     EventQuery, ReadOptions,
     cluster::{PastEvent, Verdict},
@@ -10,12 +12,13 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use serde_json::json;
 
 use crate::harness::{
     Cluster, Plan,
     beats::Beats,
     cli::User,
-    lrps::{GUID, all_dead, desire, node_of, pid, pids, running, script, serving},
+    lrps::{GUID, all_dead, call, desire, node_of, pid, pids, running, script, serving},
     until,
 };
 
@@ -114,6 +117,28 @@ async fn instances_outlive_a_killed_node_that_returns_in_time() {
     assert_eq!(running(&mut cluster, 3, |_| true).await, before);
     assert_eq!(pids(&before).await, pids_before);
     has_no_gap(&cluster, &kept).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kept_instance_that_was_replaced_gets_its_own_stop_delay() {
+    let mut cluster = Cluster::start_as(Plan { guardians: true, ..Plan::default() }).await;
+    cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
+    let (path, mut lrp) = (format!("/cluster/v1/lrps/{GUID}"), serving(1));
+    lrp["stop"] = json!({ "after": "9s" });
+    call(&mut cluster, "PUT", &path, &lrp, 202).await;
+    let old = running(&mut cluster, 1, |_| true).await.remove(0);
+    let old_pid = pid(&old).await;
+    // Only its replacement gets this rule.
+    lrp["stop"] = json!({ "after": "0s" });
+    call(&mut cluster, "PUT", &path, &lrp, 202).await;
+    cluster.node(node_of(&old)).kill();
+    running(&mut cluster, 1, |lrp| lrp.instance_guid != old.instance_guid).await;
+
+    let returned = Instant::now();
+    cluster.node(node_of(&old)).start();
+    all_dead(&[old_pid]).await;
+    assert!(returned.elapsed() >= Duration::from_secs(9), "it ended after {:?}", returned.elapsed());
     cluster.end().await;
 }
 
