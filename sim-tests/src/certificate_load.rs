@@ -1,7 +1,8 @@
 //! An operator who routes hosts and changes their issuers, a simulated CA, and leaders that die during orders.
 //!
 //! It runs beside `secret_load`, which rotates and loses the keys. The invariants are `orders_are_sparing.rs` and
-//! `secrets_stay_secret.rs`.
+//! `secrets_stay_secret.rs`. Some runs also drain the nodes of proxies, and change hosts in updates that fail:
+//! see `sites_stay_online.rs`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,15 +16,17 @@ use capstan_model::{
 use capstan_node::net::tls::issuer::{CertificateOrder, CertifiedPem, Issuer};
 use futures::future::LocalBoxFuture;
 use http::Method;
-use rand::RngExt;
-use serde_json::json;
+use rand::{RngExt, seq::IndexedRandom};
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     calls::Call,
     disk::Loss,
+    lrps::FAULTY,
     oracle::Oracle,
     pipelines::{AGAIN, PipelineClient},
+    plan::Plan,
     secret_load::PLANTED,
 };
 
@@ -62,8 +65,14 @@ impl Issuer for SimIssuer {
     }
 }
 
+/// Whether the proxy is a system LRP, as that of `ingress enable`: in half of the runs that focus on secrets.
+pub(crate) fn has_proxies(plan: &Plan) -> bool {
+    plan.pipelines.secrets > 1 && (4..12).contains(&(plan.seed % 16))
+}
+
 /// Runs for as long as the faults last.
-pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool) {
+pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_proxies: bool) {
+    let lrp = |hosts: &[&str]| apply(&manifest(hosts, has_proxies));
     loop {
         sleep(Duration::from_millis(client.rng.random_range(200..2_000))).await;
         let state = client.state();
@@ -81,6 +90,19 @@ pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool) {
             10..20 if has_faults => {
                 kill_ordering_leader(&client, &state);
                 continue;
+            }
+            20..25 if has_proxies && has_faults => {
+                let Some(node) = client.shared.world.serving().choose(&mut client.rng).copied() else {
+                    continue;
+                };
+                client.send(&Call::new(Method::POST, format!("/cluster/v1/nodes/{node}/drain"))).await;
+                sleep(Duration::from_secs(2)).await;
+                Call::new(Method::POST, format!("/cluster/v1/nodes/{node}/undrain"))
+            }
+            25..33 if has_proxies && state.lrps.rollout(PROXY).is_some_and(|it| it.good.is_some()) => {
+                let mut faulty = manifest(&HOSTS[client.rng.random_range(1..3)..], true);
+                (faulty["action"]["run"]["path"], faulty["log_guid"]) = ("missing".into(), FAULTY.into());
+                apply(&faulty)
             }
             _ => continue,
         };
@@ -147,16 +169,25 @@ fn retry(host: &str) -> Call {
 }
 
 /// One LRP is both the proxy and the sites.
-fn lrp(hosts: &[&str]) -> Call {
-    let manifest = json!({
+fn manifest(hosts: &[&str], is_system: bool) -> Value {
+    let mut manifest = json!({
         "process_guid": PROXY,
         "domain": PROXY,
-        "instances": 1,
         "rootfs": "preloaded:sim",
         "action": { "run": { "path": "serve", "user": "app" } },
         "ports": [8080],
         "health": { "command": ["check", "0", "0"], "every": "5s" },
         "routes": { "hosts": hosts },
     });
+    if is_system {
+        manifest["everywhere"] = json!({});
+        manifest["update"] = json!({ "healthy_for": "500ms", "within": "12s" });
+    } else {
+        manifest["instances"] = 1.into();
+    }
+    manifest
+}
+
+fn apply(manifest: &Value) -> Call {
     Call::new(Method::PUT, format!("/cluster/v1/lrps/{PROXY}")).with_body(manifest.to_string())
 }

@@ -388,6 +388,7 @@ const EXPECTED: &[&str] = &[
     "a cell gets work that was stopped before its start",
     "a domain expires",
     "a domain is fresh for longer before it expires",
+    "an index returns to the good version after the loss of its old copy",
     "an evacuating instance is lost with its cell",
     "a lost cell's instance is replaced",
     "a node is gone while instances run on it",

@@ -49,6 +49,7 @@ mod requests_end;
 mod requests_keep_their_specs;
 mod schedules_fire_once;
 mod secrets_stay_secret;
+mod sites_stay_online;
 mod sound_disks_read_true;
 mod sound_state;
 mod steps_get_their_resources;
@@ -210,6 +211,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<locks_exclude::LocksExclude>::default(),
         Box::<orders_are_sparing::OrdersAreSparing>::default(),
         Box::<secrets_stay_secret::SecretsStaySecret>::default(),
+        Box::<sites_stay_online::SitesStayOnline>::default(),
         Box::<schedules_fire_once::SchedulesFireOnce>::default(),
         Box::<ends_fire_once::EndsFireOnce>::default(),
         Box::<steps_get_their_resources::StepsGetTheirResources>::default(),

@@ -455,6 +455,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
     (Area::Secret, &[
         ("sealed-with-dropped-key", "A value is accepted with a key that a rotation has replaced."),
         ("orders-do-not-back-off", "The wait after a failed order of a certificate does not grow."),
+        ("drain-stops-proxy", "A drain stops the proxy of the ingress, as it does other system instances."),
+        ("revert-keeps-new-hosts", "The hosts of a failed update stay after its revert."),
     ]),
     (Area::Trigger, &[
         ("fired-twice", "A schedule starts a request for a time that is no longer due."),

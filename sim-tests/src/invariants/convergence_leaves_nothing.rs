@@ -1,5 +1,6 @@
 //! Each convergence gives all instances of drained cells other places, also in the middle of an update, unless
-//! they are pinned. System instances wait for the other work there. The cluster gives up nodes that stay away for too long, and at the end no node is away.
+//! they are pinned or proxies. System instances wait for the other work there. The cluster gives up nodes that
+//! stay away for too long, and at the end no node is away.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use capstan_model::{
     time::Timestamp,
 };
 
-use super::Invariant;
+use super::{Invariant, sites_stay_online::keeps_proxy};
 use crate::{ledger::Committed, oracle::Observation};
 
 /// A leader gives up an overdue node before it appends more than this many entries. Only one entry in each
@@ -112,7 +113,9 @@ fn on_drained(state: &State) -> impl Iterator<Item = (&ActualKey, u128)> {
     });
     records.filter_map(move |record| {
         let group = state.lrps.group(record.key)?;
-        let is_wanted = record.actual.stopping().is_none() && !record.actual.is_pinned();
+        let is_wanted = record.actual.stopping().is_none()
+            && !record.actual.is_pinned()
+            && !keeps_proxy(state, record.key);
         let is_alone = group.instance.is_some() && group.evacuating.is_none();
         let instance = record.actual.instance().filter(|_| is_wanted && is_alone)?;
         Some((record.key, instance.instance_guid))

@@ -251,8 +251,11 @@ impl Participants<'_> {
             operators.spawn_local(budget_load::operate(world.clone(), seed));
         }
         if plan.pipelines.secrets > 0 {
-            operators
-                .spawn_local(certificate_load::operate(self.pipelines.client(seed), !plan.is_faultless()));
+            operators.spawn_local(certificate_load::operate(
+                self.pipelines.client(seed),
+                !plan.is_faultless(),
+                certificate_load::has_proxies(plan),
+            ));
         }
         if plan.pipelines.secrets > 0 && !plan.is_faultless() {
             operators.spawn_local(secret_load::lose_keys(world.clone(), seed));

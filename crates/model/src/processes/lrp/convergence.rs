@@ -116,7 +116,7 @@ fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
 
 /// Whether an instance stays on a drained cell, unless its node leaves the cluster.
 pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &Actual) -> bool {
-    actual.is_pinned() || ingress::is_proxy(state, &key.guid)
+    actual.is_pinned() || (ingress::is_proxy(state, &key.guid) && !mutant!("drain-stops-proxy"))
 }
 
 /// The instances of a cell that get another place when the cell is drained.

@@ -1,0 +1,86 @@
+//! DNS records name the machines of the proxies and the hosts of the sites. So a drain stops no proxy, and an update
+//! that reverts brings back the hosts from before it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_model::{
+    ids::NodeId,
+    ingress::PROXY,
+    machine::{command::Command, event::Event, state::State},
+    processes::lrp::{
+        actual::{ActualKey, StopCause},
+        command::LrpCommand,
+        event::LrpEvent,
+        guid::ProcessGuid,
+    },
+};
+
+use super::Invariant;
+use crate::{ledger::Committed, oracle::Observation};
+
+#[derive(Default)]
+pub(crate) struct SitesStayOnline {
+    /// The hosts from before each unfinished update.
+    hosts: BTreeMap<ProcessGuid, Arc<str>>,
+}
+
+impl Invariant for SitesStayOnline {
+    fn name(&self) -> &'static str {
+        "a proxy outlasts a drain, and hosts outlast a failed update"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Committed(committed) = observation else { return Ok(()) };
+        let mut updated = BTreeSet::new();
+        for event in &committed.events {
+            match event {
+                // No client kills a proxy.
+                Event::Lrp(LrpEvent::StopAsked { key, cause: StopCause::Killed, .. })
+                    if keeps_proxy(&committed.before, key) && keeps_proxy(&committed.after, key) =>
+                {
+                    return Err(format!("at {} {key} has to stop", committed.index));
+                }
+                Event::Lrp(LrpEvent::RolloutChanged { guid, .. }) => _ = updated.insert(guid),
+                _ => {}
+            }
+        }
+        updated.into_iter().try_for_each(|guid| self.follow_hosts(committed, guid))
+    }
+}
+
+impl SitesStayOnline {
+    fn follow_hosts(&mut self, committed: &Committed, guid: &ProcessGuid) -> Result<(), String> {
+        let Committed { before, after, index, .. } = committed;
+        let hosts =
+            |state: &State| state.lrps.desired(guid.as_str())?.changeable.routes.get("hosts").cloned();
+        let known = self.hosts.remove(guid);
+        let rollouts = before.lrps.rollout(guid.as_str()).zip(after.lrps.rollout(guid.as_str()));
+        let Some((was, now)) = rollouts.filter(|(was, now)| was.good == now.good) else { return Ok(()) };
+        let applies = committed.commands.iter().filter(
+            |(command, _)| matches!(command, Command::Lrp(LrpCommand::Apply(apply)) if apply.guid == *guid),
+        );
+        let kept = match (was.good == Some(was.wanted), now.good == Some(now.wanted), applies.count()) {
+            (true, false, 1) if has_ingress(before) && has_ingress(after) => hosts(before),
+            (false, false, 0 | 1) => known,
+            (false, true, 0) if known.is_some() && known != hosts(after) => {
+                return Err(format!("at {index} {guid} reverts to {:?}, and not to {known:?}", hosts(after)));
+            }
+            _ => None,
+        };
+        self.hosts.extend(kept.map(|hosts| (guid.clone(), hosts)));
+        Ok(())
+    }
+}
+
+/// Whether this is a proxy on a node that stays in the cluster.
+pub(super) fn keeps_proxy(state: &State, key: &ActualKey) -> bool {
+    let is_proxy = key.guid.as_str() == PROXY && state.lrps.is_system(&key.guid);
+    is_proxy && has_ingress(state) && !state.is_leaving(NodeId(key.index.into()))
+}
+
+fn has_ingress(state: &State) -> bool {
+    state.certificates.config().is_some()
+}
