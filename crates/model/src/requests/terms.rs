@@ -163,6 +163,7 @@ impl RequestPolicy {
     pub(crate) fn needs_v5(&self) -> bool {
         self.data_stays
             || self.title.is_some()
+            || self.parts.iter().any(|part| part.needs.demand.is_some())
             || self.frame.as_ref().is_some_and(|frame| {
                 !frame.private.is_empty() || frame.workspace_demand.is_some() || frame.v5_key().is_some()
             })

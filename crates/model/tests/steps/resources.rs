@@ -22,7 +22,13 @@ use capstan_model::{
         },
         volumes::VolumeCommand,
     },
-    requests::{archive, command::TryEnd, json::JsonMap, steps::RUN},
+    requests::{
+        archive,
+        command::TryEnd,
+        job::CONTAINER_JOB,
+        json::{JsonMap, JsonText},
+        steps::{CONTAINER, RUN},
+    },
 };
 use serde_json::json;
 
@@ -87,7 +93,11 @@ fn add_worker(world: &mut World, newest: u32) -> u64 {
     let admit = AdmitWorker { invitation: id, hash, key, name: "w".into(), newest };
     world.apply(Command::Workers(WorkersCommand::Admit(Box::new(admit)))).unwrap();
     let (NodeId(node), _) = world.state().workers.by_key(key).unwrap();
-    let joined = Box::new(NodeJoined { slots: 9, job_types: vec![RUN.into()], ..joined(node, 1) });
+    let joined = Box::new(NodeJoined {
+        slots: 9,
+        job_types: vec![CONTAINER_JOB.into(), CONTAINER.into(), RUN.into()],
+        ..joined(node, 1)
+    });
     world.apply(Command::Workers(WorkersCommand::Joined { joined, newest })).unwrap();
     world.announce(node, 1_000, None);
     node
@@ -237,6 +247,35 @@ fn an_old_worker_gets_no_step_with_a_key_that_it_would_ignore() {
                 start(&mut world, 1, &file);
                 assert_eq!(running(&world).is_empty(), newest == V4, "version {newest}: {file}");
             }
+        }
+    }
+}
+
+#[test]
+fn an_old_worker_gets_no_step_with_a_stored_image() {
+    for file in [
+        "steps: {a: {run: x, image: 'IMAGE'}}",
+        "steps: {a: {uses: container, with: {image: 'IMAGE'}}}",
+        "args: {i: {default: 'IMAGE'}}\nimage: ${{ args.i }}\nsteps: {a: x}",
+        "steps: {a: {run: x, each: ['IMAGE'], image: '${{ item }}'}}",
+        "workspace: true\nsteps: {a: x, g: {image: 'IMAGE', steps: {b: x}}}",
+        "steps: {push: x, a: {run: x, image: '${{ steps.push.i }}'}}",
+    ] {
+        for (newest, registry, runs) in
+            [(V4, "images.capstan", false), (V4, "a.test", true), (V5, "images.capstan", true)]
+        {
+            let (mut world, image) = (cluster(&[100]), format!("{registry}/web@sha256:{}", "a".repeat(64)));
+            add_worker(&mut world, newest);
+            start(&mut world, 1, &format!("where: {{name: w}}\n{}", file.replace("IMAGE", &image)));
+            let push = world.running().find(|it| &*it.spec.name == "push").map(|it| it.id);
+            if let Some(push) = push {
+                let outputs = JsonMap::from_iter([("i".into(), JsonText::string(&image))]);
+                world.end(push, TryEnd::Complete, &outputs).unwrap();
+                world.prepare_tries();
+            }
+            let found =
+                (running(&world).starts_with("a@"), why_unmatched(&world).contains("w runs a version"));
+            assert_eq!(found, (runs, !runs), "version {newest}, {registry}: {file}");
         }
     }
 }

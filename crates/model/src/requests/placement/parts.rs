@@ -57,7 +57,7 @@ pub struct Needs {
     pub selector: Selector,
     /// Sorted.
     pub job_types: Vec<Arc<str>>,
-    /// Set for steps with a key of cluster version 5.
+    /// Set for steps with a key of cluster version 5, or a stored image.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub demand: Option<Arc<Demand>>,
 }
@@ -113,7 +113,9 @@ impl fmt::Display for Obstacle<'_> {
                 f.write_str("cannot build images (install buildah, set cell.images, restart it)")
             }
             Self::NoJobType(job_type) => write!(f, "lacks the job type {job_type}"),
-            Self::TooOld => f.write_str("runs a version of Capstan that lacks a key of the step"),
+            Self::TooOld => {
+                f.write_str("runs a version of Capstan that is too old for a key or the image of the step")
+            }
             Self::NoCell => f.write_str("is no cell, which limits and volumes need"),
             Self::NoGuardianService => f.write_str("has no guardian service, which 'grace' needs"),
             Self::HeldVolume(name) => write!(f, "is copying the volume {name}"),

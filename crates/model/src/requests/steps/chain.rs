@@ -47,7 +47,7 @@ impl Frame {
     ) -> Result<(ValidChain, RequestPolicy), StepError> {
         if self.workspace == Workspace::Own {
             self.workspace_types = self.find_workspace_types();
-            self.workspace_demand = self.find_workspace_demand().map(Arc::new);
+            self.workspace_demand = self.find_workspace_demand(&scope).map(Arc::new);
         }
         let count = match &self.shape {
             Shape::Each { items, .. } => items.len(),
@@ -134,7 +134,7 @@ impl Frame {
 
     /// A step that may be skipped must not wait for a lock, a plugin, images, a machine or a decision. So its job
     /// is a [`GROUP`], which waits for nothing, and either skips it or starts it in a frame of its own. The same
-    /// holds for a step whose `where` reads outputs.
+    /// holds for a step whose `where` reads outputs, or whose image is an output: not every worker pulls stored images.
     fn job_type(&self, step: &Step, scope: &Scope) -> Arc<str> {
         let is_known = |expression: &Expression| self.knows(expression, scope);
         let runs =
@@ -144,9 +144,15 @@ impl Frame {
         let is_usable = |expression: &Expression| {
             is_known(expression) && (self.shape == Shape::Single || expression.evaluate(scope).is_ok())
         };
-        let is_machine_open = self
-            .selector(step)
-            .is_some_and(|selector| runs.is_none() || !selector.expressions().into_iter().all(is_usable));
+        let is_image_open = self.workspace == Workspace::None
+            && self.shape != Shape::Single
+            && step
+                .image(self.environment.image.as_ref())
+                .is_some_and(|image| image.only_expression().is_some_and(|it| !is_known(it)));
+        let is_machine_open = is_image_open
+            || self
+                .selector(step)
+                .is_some_and(|selector| runs.is_none() || !selector.expressions().into_iter().all(is_usable));
         let job_type = match &step.action {
             _ if step.each.is_some() => EACH,
             Action::Request { .. } => REQUEST,

@@ -91,13 +91,20 @@ impl Frame {
             Workspace::IfAlive(_) => (vec![job_type.clone()], Sharing::Workspace),
             Workspace::Own | Workspace::Of(_) => (self.workspace_types.clone(), Sharing::Workspace),
         };
-        Ok((Needs { demand: self.demand(step).map(Arc::new), ..Needs::new(selector, job_types) }, sharing))
+        Ok((
+            Needs { demand: self.demand(step, scope).map(Arc::new), ..Needs::new(selector, job_types) },
+            sharing,
+        ))
     }
 
-    /// `None` unless the step or its workspace has a key of version 5.
-    fn demand(&self, step: &Step) -> Option<Demand> {
+    /// `None` unless the step or its workspace has a key of version 5, or a stored image.
+    fn demand(&self, step: &Step, scope: &Scope) -> Option<Demand> {
         let mut demand = match self.workspace {
-            Workspace::None | Workspace::IfAlive(_) => step.v5_key().map(|_| Demand::default()),
+            Workspace::None | Workspace::IfAlive(_) => {
+                let is_new =
+                    step.v5_key().is_some() || step.has_stored_image(self.environment.image.as_ref(), scope);
+                is_new.then(Demand::default)
+            }
             Workspace::Own | Workspace::Of(_) => self.workspace_demand.as_deref().cloned(),
         }?;
         demand.has_grace |= step.has_grace();
@@ -109,8 +116,11 @@ impl Frame {
     }
 
     /// What all steps in the workspace of this frame need of its host.
-    pub(super) fn find_workspace_demand(&self) -> Option<Demand> {
-        self.v5_key()?;
+    pub(super) fn find_workspace_demand(&self, scope: &Scope) -> Option<Demand> {
+        let image = self.environment.image.as_ref();
+        if self.v5_key().is_none() && !self.steps.iter().any(|step| step.has_stored_image(image, scope)) {
+            return None;
+        }
         let (mut demand, mut left) = (Demand::default(), Vec::from_iter(&self.steps));
         while let Some(step) = left.pop() {
             demand.has_grace |= step.has_grace();

@@ -1,10 +1,12 @@
 //! The keys that need cluster version 5. Before it, the cluster refuses a file that has one. After it, no worker of
-//! 0.3.0 hosts a step or a workspace that has one.
+//! 0.3.0 hosts a step or a workspace that has one, or a stored image.
 
-use super::{COMPOSE_FILES, Frame, Step};
+use capstan_types::Image;
+
+use super::{Action, COMPOSE_FILES, Data, Frame, Scope, Step, Template};
 use crate::{
     machine::{state::State, versions},
-    requests::{build::graph::BuildError, spec::Sequence},
+    requests::{build::graph::BuildError, job::CONTAINER_JOB, spec::Sequence},
 };
 
 impl Sequence {
@@ -23,6 +25,30 @@ impl Frame {
 }
 
 impl Step {
+    /// The image of its own process. `default` is that of its group or file.
+    pub(super) fn image(&self, default: Option<&Template>) -> Option<Template> {
+        match &self.action {
+            Action::Script(_) | Action::Program(_) => self.environment.image.as_ref().or(default).cloned(),
+            Action::Job { job_type, args } if **job_type == *CONTAINER_JOB => {
+                match &args.fields().iter().find(|(name, _)| &**name == "image")?.1 {
+                    Data::Text(image) => Some(image.clone()),
+                    Data::Literal(image) => Some(Template::literal(&image.to_plain())),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether it, or a step inside it, has an image of the cluster's store, as far as `scope` tells.
+    pub(super) fn has_stored_image(&self, default: Option<&Template>, scope: &Scope) -> bool {
+        let known =
+            |image: Template| image.render_with(|_, part| Ok(part.text(scope).unwrap_or_default())).ok();
+        let inherited = self.environment.image.as_ref().or(default);
+        self.image(default).and_then(known).is_some_and(|image| image.split('/').next() == Some(Image::STORE))
+            || self.inner().iter().any(|inner| inner.has_stored_image(inherited, scope))
+    }
+
     /// Without those of inner steps.
     pub(super) fn v5_key(&self) -> Option<&'static str> {
         first_set([
