@@ -291,7 +291,10 @@ pub(super) fn read_download(blobs: &Path, manifest: &str) -> io::Result<Record> 
     let (found, wanted) = (format!("{os}/{architecture}"), format!("linux/{}", go_architecture()));
     if os != "linux" || !Image::runs_on(&architecture, go_architecture()) {
         let found = found.escape_debug().to_string();
-        return Err(io::Error::other(format!("the image is for {found:.50}, and this cell is {wanted}")));
+        return Err(io::Error::other(format!(
+            "the image is for {found:.50}, and this cell is {wanted}; build it for {wanted}, or label the \
+             cells of its platform and select them with 'where' (compose: deploy.placement.constraints)"
+        )));
     }
     let count = manifest.layers.len();
     if !(1..=Image::LAYERS_MAX).contains(&count) {

@@ -120,6 +120,7 @@ fn an_unknown_damaged_or_foreign_image_is_refused_with_the_reason() {
     let foreign_platform = json!({"os": "linux", "architecture": "s390x"});
     let foreign = cell.registry.push("app:foreign", &foreign_platform, &layers);
     cell.assert_refused(&foreign, "the image is for linux/s390x");
+    cell.assert_refused(&foreign, "select them with 'where'");
     let index = |tag: &str, members: &[(&str, &serde_json::Value)]| {
         let manifests = members.iter().map(|(image, platform)| {
             let (kind, digest) = ("application/vnd.oci.image.manifest.v1+json", cell.registry.digest(image));
