@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+pub use capstan_types::ImageHealth;
 use capstan_types::{Container, Extras};
 use serde::{Deserialize, Serialize};
 
@@ -96,15 +97,6 @@ pub enum ImageRequest {
 pub struct Pulled {
     pub digest: String,
     pub health: Option<ImageHealth>,
-}
-
-/// The `HEALTHCHECK` of an image.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ImageHealth {
-    pub command: Vec<String>,
-    pub every_ms: u64,
-    pub timeout_ms: u64,
-    pub retries: u32,
 }
 
 /// `capstan __container`: runs one container, and exits with its status.

@@ -30,6 +30,7 @@ mod container;
 mod egress;
 mod extras;
 mod image;
+mod image_config;
 mod lrp;
 mod manifest;
 mod names;
@@ -46,6 +47,7 @@ pub use self::{
     egress::{EgressRule, IcmpInfo, PortRange},
     extras::{Extended, Extras, PathOptions, TIME_ZONE_PATHS},
     image::{IMAGE_SCHEME, Image, InvalidImage},
+    image_config::{ImageConfig, ImageHealth},
     lrp::{DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, ModificationTag, Routes},
     manifest::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules},
     names::member_names,

@@ -127,7 +127,7 @@ async fn inspect_stored(store: BlobStore, image: ImageId) -> Result<ImageDefault
     };
     let blob = store.look_up(|blobs| blobs.whole_image(&image)?.config().ok_or(BlobError::NotInImage)).await;
     let chunks: Vec<_> = store.read(blob.map_err(failed)?).try_collect().await.map_err(failed)?;
-    let defaults = capstan_container::image::defaults(image.digest(), &chunks.concat());
+    let defaults = ImageDefaults::read(image.digest(), &chunks.concat());
     defaults.map_err(|error| failed(BlobError::InvalidImage(format!("its configuration: {error}"))))
 }
 

@@ -1,15 +1,11 @@
 //! Makes the images of a project on this machine: those of `build`, and those of large local paths. It uploads none
 //! before all are complete.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-    rc::Rc,
-};
+use std::{collections::BTreeMap, path::Path, rc::Rc};
 
 use capstan_client::{
-    Client, Image,
-    cluster::{ImageEntry, LrpManifest},
+    Client, Extended, Image,
+    cluster::{ImageDefaults, ImageEntry, LrpManifest},
 };
 use capstan_model::ingress::defaults;
 
@@ -17,7 +13,7 @@ use super::{
     control,
     convert::{Build, Service},
     finding::Findings,
-    load::{Selection, is_remote, joined},
+    load::{Selection, is_remote},
     pack::pack,
     place::Survey,
     planner::{read_tag, without_digest},
@@ -151,8 +147,7 @@ impl BuildWishes {
         for Service { build, manifest, packed, .. } in services.iter_mut().map(|service| &mut **service) {
             if let Some(image) = build.as_ref().and_then(|build| built.get(&build.tag)) {
                 manifest.lrp.rootfs = image.rootfs();
-                manifest.extras.image_volumes = Some(volumes(&uploads.0[image]));
-                add_host_defaults(&mut manifest.base, &uploads.0[image])?;
+                add_defaults(manifest, &uploads.0[image])?;
             }
             for (path, entries) in packed.iter() {
                 let name = stored_name(&format!("{}{path}", manifest.lrp.process_guid));
@@ -245,19 +240,15 @@ impl Uploads {
     }
 }
 
-/// The paths of `VOLUME`, which the cluster cannot read before the upload.
-fn volumes(image: &PackedImage) -> Vec<String> {
-    let paths = image.config["config"]["Volumes"].as_object().into_iter().flatten();
-    let paths = paths.map(|(path, _)| joined(Path::new("/"), Path::new(path)).display().to_string());
-    Vec::from_iter(paths.filter(|path| path != "/").collect::<BTreeSet<_>>())
-}
-
-/// Nor can it read `EXPOSE` and `HEALTHCHECK`.
-fn add_host_defaults(manifest: &mut LrpManifest, image: &PackedImage) -> Result<(), Failure> {
-    let config = &image.config["config"];
-    let ports = config["ExposedPorts"].as_object().into_iter().flatten();
-    let ports = ports.filter_map(|(port, _)| port.trim_end_matches("/tcp").parse().ok()).collect();
-    defaults::add(manifest, ports, config["Healthcheck"]["Test"][1].is_string())
+/// The cluster cannot read `VOLUME`, `EXPOSE` and `HEALTHCHECK` before the upload.
+fn add_defaults(manifest: &mut Extended<LrpManifest>, image: &PackedImage) -> Result<(), Failure> {
+    let found = ImageDefaults::read(String::new(), image.config.to_string().as_bytes()).map_err(|error| {
+        let text =
+            format!("the image of {} has an invalid configuration: {error}", manifest.lrp.process_guid);
+        Failure::new(Exit::Refused, text, "correct its Dockerfile or its base image")
+    })?;
+    manifest.extras.image_volumes = Some(found.volumes);
+    defaults::add(&mut manifest.base, found.ports, found.has_healthcheck)
         .map_err(|error| Failure::new(Exit::Refused, error.to_string(), "add x-capstan.port to the service"))
 }
 

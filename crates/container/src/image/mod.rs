@@ -6,7 +6,6 @@
 
 pub(crate) mod archive;
 mod cluster;
-mod config;
 mod export;
 mod inspect;
 mod pull;
@@ -24,12 +23,11 @@ use std::{
 };
 
 use capstan_types::Image;
+pub use capstan_types::ImageConfig;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 pub(crate) use self::export::export;
-pub use self::{
-    config::ImageConfig, inspect::defaults, pull::go_architecture, store::LocalImage, unpack::unpack,
-};
+pub use self::{pull::go_architecture, store::LocalImage, unpack::unpack};
 use crate::{
     PROGRAM,
     launcher::reclaim,

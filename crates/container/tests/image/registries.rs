@@ -39,7 +39,7 @@ fn a_tag_is_read_each_time_and_its_last_digest_serves_while_the_registry_fails()
     assert_eq!((&*config.user, &*config.working_dir, &*config.stop_signal), ("app", "/www", "SIGKILL"));
     assert_eq!([&config.entrypoint[..], &config.cmd].concat(), ["httpd", "-f", "-p", "8080"]);
     assert_eq!((&config.env[1][..], &config.volumes[0][..]), ("GREETING=hello", "/data"));
-    let ImageHealth { command, every_ms, timeout_ms, retries } = config.health().unwrap();
+    let ImageHealth { command, every_ms, timeout_ms, retries, .. } = config.health().unwrap();
     assert_eq!((&*command[0], every_ms, timeout_ms, retries), ("wget", 1000, 5000, 2));
 
     // A present image needs no registry, and a digest overrides the tag.

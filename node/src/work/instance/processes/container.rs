@@ -186,7 +186,7 @@ impl HostDriver {
     }
 }
 
-fn health_of(ImageHealth { command, every_ms, timeout_ms, retries }: ImageHealth) -> Health {
+fn health_of(ImageHealth { command, every_ms, timeout_ms, retries, .. }: ImageHealth) -> Health {
     Health::Command { command: command.into_iter().map(Into::into).collect(), every_ms, timeout_ms, retries }
 }
 

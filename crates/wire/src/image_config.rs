@@ -1,36 +1,40 @@
 //! The configuration of an image (OCI image specification, `config.md`), with Docker's `Healthcheck`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Deserializer, de::IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
-use crate::request::ImageHealth;
+use crate::{cluster::ImageDefaults, null_is_empty};
 
 /// The defaults of an image for its containers. What the image does not set is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
+#[non_exhaustive]
 pub struct ImageConfig {
-    #[serde(deserialize_with = "or_default")]
+    /// Its `ENTRYPOINT`.
+    #[serde(deserialize_with = "null_is_empty")]
     pub entrypoint: Vec<String>,
-    #[serde(deserialize_with = "or_default")]
+    /// Its `CMD`.
+    #[serde(deserialize_with = "null_is_empty")]
     pub cmd: Vec<String>,
     /// Each is `NAME=VALUE`.
-    #[serde(deserialize_with = "or_default")]
+    #[serde(deserialize_with = "null_is_empty")]
     pub env: Vec<String>,
     /// `USER` or `USER:GROUP`, by name or id.
-    #[serde(deserialize_with = "or_default")]
+    #[serde(deserialize_with = "null_is_empty")]
     pub user: String,
-    #[serde(deserialize_with = "or_default")]
+    /// Its `WORKDIR`.
+    #[serde(deserialize_with = "null_is_empty")]
     pub working_dir: String,
     /// A name such as `SIGINT` or `INT`, or a number.
-    #[serde(deserialize_with = "or_default")]
+    #[serde(deserialize_with = "null_is_empty")]
     pub stop_signal: String,
     /// The paths of `VOLUME`.
     #[serde(deserialize_with = "keys")]
     pub volumes: Vec<String>,
     /// Each is `PORT` or `PORT/PROTOCOL`.
     #[serde(deserialize_with = "keys")]
-    pub exposed_ports: Vec<String>,
+    exposed_ports: Vec<String>,
     healthcheck: Option<Healthcheck>,
 }
 
@@ -38,7 +42,7 @@ pub struct ImageConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Healthcheck {
-    #[serde(deserialize_with = "or_default")]
+    #[serde(deserialize_with = "null_is_empty")]
     test: Vec<String>,
     interval: u64,
     timeout: u64,
@@ -46,7 +50,50 @@ struct Healthcheck {
     start_period: u64,
 }
 
+/// The `HEALTHCHECK` of an image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ImageHealth {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// Its `--interval`.
+    pub every_ms: u64,
+    /// Its `--timeout`.
+    pub timeout_ms: u64,
+    /// Its `--retries`.
+    pub retries: u32,
+}
+
+#[derive(Deserialize)]
+struct ConfigBlob {
+    config: Option<ImageConfig>,
+}
+
+impl ImageDefaults {
+    /// Reads the configuration blob of the image with this digest.
+    ///
+    /// # Errors
+    /// It is not JSON, or a field has the wrong type.
+    pub fn read(digest: String, blob: &[u8]) -> serde_json::Result<Self> {
+        Ok(serde_json::from_slice::<ConfigBlob>(blob)?.config.unwrap_or_default().defaults(digest))
+    }
+}
+
 impl ImageConfig {
+    /// What manifests take from the image with this digest.
+    pub fn defaults(&self, digest: String) -> ImageDefaults {
+        let volumes: BTreeSet<String> = self.volumes.iter().filter_map(|path| absolute(path)).collect();
+        let ports = self.exposed_ports.iter().filter_map(|port| port.trim_end_matches("/tcp").parse().ok());
+        ImageDefaults {
+            digest,
+            entrypoint: self.entrypoint.clone(),
+            cmd: self.cmd.clone(),
+            volumes: Vec::from_iter(volumes),
+            ports: ports.collect(),
+            has_healthcheck: self.health().is_some(),
+        }
+    }
+
     /// The image's `HEALTHCHECK`, unless that is `NONE`.
     pub fn health(&self) -> Option<ImageHealth> {
         let check = self.healthcheck.as_ref()?;
@@ -62,18 +109,26 @@ impl ImageConfig {
     }
 
     /// Whether its `HEALTHCHECK` has a `--start-period`, which [`Self::health`] leaves out.
-    pub(crate) fn has_start_period(&self) -> bool {
+    pub fn has_start_period(&self) -> bool {
         self.health().is_some() && self.healthcheck.as_ref().is_some_and(|check| check.start_period > 0)
     }
 }
 
-/// Go writes an empty list or map as `null`.
-fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(json: D) -> Result<T, D::Error> {
-    Option::deserialize(json).map(Option::unwrap_or_default)
+/// Cleans a path as Docker does. `None` for the root.
+fn absolute(path: &str) -> Option<String> {
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => _ = names.pop(),
+            name => names.push(name),
+        }
+    }
+    (!names.is_empty()).then(|| format!("/{}", names.join("/")))
 }
 
 fn keys<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<String>, D::Error> {
-    or_default(json).map(|map: BTreeMap<String, IgnoredAny>| map.into_keys().collect())
+    null_is_empty(json).map(|map: BTreeMap<String, IgnoredAny>| map.into_keys().collect())
 }
 
 #[cfg(test)]
@@ -81,6 +136,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn defaults_have_clean_paths_and_only_tcp_ports() {
+        let blob = br#"{"config": {"Volumes": {"/": {}, "/a/../b/": {}, "b": {}},
+            "ExposedPorts": {"53/udp": {}, "80/tcp": {}, "81": {}}}}"#;
+        let defaults = ImageDefaults::read(String::new(), blob).unwrap();
+        assert_eq!((defaults.volumes, defaults.ports), (vec!["/b".to_owned()], vec![80, 81]));
+    }
 
     #[test]
     fn a_health_check_gets_dockers_defaults() {
