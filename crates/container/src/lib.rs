@@ -40,5 +40,5 @@ pub use self::{
         is_lent,
     },
     network::{AddressRange, PrivateNetwork},
-    userns::enter_launcher_namespace,
+    userns::{enter_launcher_namespace, has_id_range},
 };

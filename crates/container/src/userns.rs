@@ -75,6 +75,11 @@ fn start_writer(kind: &str, map: [[u32; 3]; 2]) -> io::Result<Child> {
     shell.args(map.as_flattened().iter().map(u32::to_string)).stdin(Stdio::piped()).spawn().cannot("run sh")
 }
 
+/// Whether a user has the subordinate ids that containers need.
+pub fn has_id_range(uid: Uid) -> bool {
+    range_start("uid", uid).is_ok()
+}
+
 pub(crate) fn range_start(kind: &str, uid: Uid) -> io::Result<u32> {
     let file = format!("/etc/sub{kind}");
     let name = User::from_uid(uid)?.map_or_else(|| uid.to_string(), |user| user.name);

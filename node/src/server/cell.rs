@@ -6,17 +6,17 @@ use std::{
     sync::Arc,
 };
 
-use capstan_container::AddressRange;
+use capstan_container::{AddressRange, has_id_range};
 use capstan_guardian::protocol::instance::KeptInstance;
 use capstan_model::processes::lrp::{cell::Capacity, isolation::Unlimited};
-use nix::unistd::geteuid;
+use nix::unistd::{User, geteuid};
 use tracing::{info, warn};
 
 use super::{error::ServerError, work_parts::Host};
 use crate::{
-    config::{CellSettings, Config, directory},
+    config::{CellSettings, Config, Start, directory},
     net::dns::DnsServer,
-    os::work_user::WorkUser,
+    os::work_user::{WorkUser, default_user},
     work::{
         cell::{self, CellTools, local::CellMachine},
         exec::transfers::HostTransfers,
@@ -36,6 +36,16 @@ pub(super) fn images(
     if !settings.enabled || !settings.images {
         return Ok(None);
     }
+    if executor.work_directory().is_none() && only_work_user_has_ids() {
+        let reason = "only the work user has ids for containers, and work is not isolated\n\
+                      next: stop the node, run capstan isolate as root, and start the service capstan";
+        // `capstan isolate` comes after the restore.
+        if matches!(config.start, Start::Restore(_)) {
+            warn!("this node runs no containers yet: {reason}");
+            return Ok(None);
+        }
+        return Err(ServerError::Containers(reason.to_owned()));
+    }
     let range = AddressRange::of_machine(settings.container_range);
     let range = range.map_err(|error| ServerError::Containers(format!("cell.container_range: {error}")))?;
     let make = || {
@@ -50,6 +60,12 @@ pub(super) fn images(
         )
     };
     Ok(Some(Arc::new(make().map_err(ServerError::system("prepare for containers"))?)))
+}
+
+/// The package `capstan-containers` gives none to the user of the node.
+fn only_work_user_has_ids() -> bool {
+    !has_id_range(geteuid())
+        && User::from_name(&default_user()).ok().flatten().is_some_and(|user| has_id_range(user.uid))
 }
 
 fn work_user(config: &Config, executor: &HostExecutor) -> io::Result<WorkUser> {
@@ -109,7 +125,8 @@ pub(super) async fn make_cell(
     let made = tokio::task::spawn_blocking(move || cell::local::tools(&settings, machine, kept));
     let cell = made.await.map_err(io::Error::other).flatten().map_err(failed)?;
     let Capacity { memory_mb, disk_mb, containers } = cell.capacity;
-    let CellSettings { zone, netns, images, .. } = &config.settings.cell;
+    let CellSettings { zone, netns, .. } = &config.settings.cell;
+    let images = images.is_some();
     info!(zone, address, memory_mb, disk_mb, containers, netns, images, kept = kept_count, "offering a cell");
     if !geteuid().is_root() {
         info!("not started as root: all instances and tasks run as one user, whichever their manifests name");

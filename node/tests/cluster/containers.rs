@@ -185,6 +185,49 @@ async fn a_node_that_cannot_run_containers_does_not_start() {
     assert!(log.contains("cannot run containers") && log.contains("/etc/subuid"), "{log}");
 }
 
+/// Lets node 1 start as this user and group, without isolation.
+fn run_alone_as(cluster: &mut Cluster, id: u32) {
+    let top = cluster.directory.path().to_owned();
+    let [binary, wrapper] = ["capstan", "as-user"].map(|name| top.join(name));
+    let node = cluster.node(1);
+    node.configure_alone();
+    fs::copy(&node.program, &binary).unwrap();
+    let as_user = format!("setpriv --reuid {id} --regid {id} --clear-groups");
+    fs::write(&wrapper, format!("#!/bin/sh\nHOME={top:?} exec {as_user} {binary:?} \"$@\"\n")).unwrap();
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+    std::os::unix::fs::chown(&top, Some(id), None).unwrap();
+    (node.program, node.is_isolated) = (wrapper, false);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_without_ids_restores_a_cell_and_is_told_to_isolate_it() {
+    const DAEMON: u32 = 1;
+    if !allow_containers() {
+        return;
+    }
+    let mut cluster = Cluster::place(1).await;
+    run_alone_as(&mut cluster, DAEMON);
+    let [backup, restored] = ["a.backup", "restored"].map(|name| cluster.directory.path().join(name));
+    let (node, backup) = (cluster.node(1), backup.to_str().unwrap());
+    node.start_with(&["--found", "--cell-enabled", "false"]);
+    node.ready().await;
+    let token = fs::read_to_string(node.data.join("admin-token")).unwrap();
+    User::of(&[node.http]).with_token(token.trim()).done(&["backup", "save", backup]).await;
+    std::os::unix::fs::chown(backup, Some(DAEMON), None).unwrap();
+    node.kill();
+
+    node.data = restored;
+    node.configure_alone();
+    let arguments = ["--restore", backup, "--cell-enabled", "true", "--cell-images", "true"];
+    node.start_with(&arguments);
+    until("the restored cell", async || node.log().contains("offering a cell").then_some(())).await;
+    node.kill();
+    node.start_with(&arguments[2..]);
+    assert_eq!(node.exit().await.code(), Some(78));
+    let log = node.log();
+    assert!(log.contains("cannot run containers: only the work user") && !log.contains("usermod"), "{log}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_privileges_removes_the_files_of_a_killed_job() {
     if !allow_containers() {
@@ -193,15 +236,9 @@ async fn a_node_without_privileges_removes_the_files_of_a_killed_job() {
     let registry = Registry::start();
     let mut cluster = Cluster::place(1).await;
     let top = cluster.directory.path().to_owned();
-    let [binary, wrapper, steps] = ["capstan", "as-nobody", "steps.yaml"].map(|name| top.join(name));
+    let steps = top.join("steps.yaml");
+    run_alone_as(&mut cluster, 65_534);
     let node = cluster.node(1);
-    node.configure_alone();
-    fs::copy(&node.program, &binary).unwrap();
-    let as_nobody = "setpriv --reuid nobody --regid 65534 --clear-groups";
-    fs::write(&wrapper, format!("#!/bin/sh\nHOME={top:?} exec {as_nobody} {binary:?} \"$@\"\n")).unwrap();
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
-    std::os::unix::fs::chown(&top, Some(65_534), None).unwrap();
-    (node.program, node.is_isolated) = (wrapper, false);
     let arguments = ["--found", "--cell-enabled", "true", "--cell-images", "true"];
     node.start_with(&arguments);
     node.ready().await;
