@@ -6,6 +6,7 @@ mod disk_space;
 mod draft;
 mod proc;
 pub mod socket_files;
+pub mod volume_archive;
 
 pub use self::{
     disk_space::Space,

@@ -11,7 +11,7 @@ use capstan_client::{
     Client,
     cluster::{VolumeEntry, VolumeState, VolumeTransferKind, VolumeTransferStart},
 };
-use capstan_os::Draft;
+use capstan_os::{Draft, volume_archive};
 
 use super::{
     about, show,
@@ -144,16 +144,14 @@ pub(super) async fn relocate(
                 continue;
             }
             true => (VolumeTransferKind::Move, LocalEnd::None, " with its data"),
-            false => (VolumeTransferKind::Import, LocalEnd::Input(Box::new(empty_archive())), ", and empty"),
+            false => {
+                let archive = Box::new(io::Cursor::new(volume_archive::empty()));
+                (VolumeTransferKind::Import, LocalEnd::Input(archive), ", and empty")
+            }
         };
         show(&transfer::run(client, name, &start(kind), local, console).await?, result, output, console)?;
     }
     Ok(())
-}
-
-/// A cell takes an archive without entries only with its checksum.
-fn empty_archive() -> impl Read {
-    io::repeat(0).take(1024).chain(&b"capstan crc32 b2aa7578\n"[..])
 }
 
 fn start(kind: VolumeTransferKind, cell: Option<String>) -> VolumeTransferStart {

@@ -86,8 +86,3 @@ fn open(directory: impl AsFd, path: impl AsRef<Path>, flags: OFlags) -> io::Resu
 fn travels(name: &[u8]) -> bool {
     name.starts_with(b"user.") || name.starts_with(b"system.posix_acl_") || name == b"security.capability"
 }
-
-/// `crc` covers the archive with the first block of its end.
-fn trailer(crc: &flate2::Crc) -> Vec<u8> {
-    format!("capstan crc32 {:08x}\n", crc.sum()).into_bytes()
-}

@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use capstan_os::volume_archive::trailer;
 use flate2::CrcWriter;
 use rustix::{
     buffer::spare_capacity,
@@ -17,7 +18,7 @@ use rustix::{
 };
 use tar::{EntryType, Header};
 
-use super::{MARK, Owners, open, trailer, travels};
+use super::{MARK, Owners, open, travels};
 use crate::image::at;
 
 /// Later holes of a file travel as zeros, so that its map stays below the 1 MiB that readers take.

@@ -56,6 +56,12 @@ fn a_tree_survives_and_gnu_tar_agrees_in_both_directions() {
 }
 
 #[test]
+fn the_empty_archive_is_accepted() {
+    let (top, archive) = (tempfile::tempdir().unwrap(), capstan_os::volume_archive::empty());
+    unpack(&mut archive.as_slice(), &File::open(top.path()).unwrap(), owners(), false).unwrap();
+}
+
+#[test]
 fn a_bad_archive_is_refused_with_its_reason() {
     let top = exported();
     for (script, reason) in [

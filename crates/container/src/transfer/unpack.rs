@@ -11,7 +11,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use capstan_os::Space;
+use capstan_os::{Space, volume_archive::trailer};
 use flate2::CrcReader;
 use rustix::{
     fs::{
@@ -22,7 +22,7 @@ use rustix::{
 };
 use tar::EntryType;
 
-use super::{MARK, Owners, open, trailer, travels};
+use super::{MARK, Owners, open, travels};
 use crate::{
     image::{
         archive::{Archive, Entry},

@@ -1,0 +1,15 @@
+//! The end of a volume's archive: two blocks of zeros, as in tar, and then a checksum.
+
+use flate2::Crc;
+
+/// `crc` covers the archive with the first block of its end.
+pub fn trailer(crc: &Crc) -> Vec<u8> {
+    format!("capstan crc32 {:08x}\n", crc.sum()).into_bytes()
+}
+
+/// An archive without entries. A cell accepts that only with its checksum.
+pub fn empty() -> Vec<u8> {
+    let mut crc = Crc::new();
+    crc.update(&[0; 512]);
+    [vec![0; 1024], trailer(&crc)].concat()
+}
