@@ -20,8 +20,9 @@ pub enum TransferKind {
     Export,
     /// An export that does not hold the volume.
     LiveExport,
+    /// The only kind that deletes the directory which the receiver had.
     Import,
-    /// An import that gives the volume of a removed node a new cell.
+    /// An import that gives the volume of a removed node a new cell, or an unused volume its first data.
     Recover {
         to: NodeId,
     },
@@ -148,6 +149,9 @@ pub(super) fn begin(
     let lrps = state.lrps.mounting(name).filter_map(|guid| state.lrps.desired(guid.as_str()));
     let has_image = lrps.map(|lrp| Image::from_rootfs(&lrp.definition.rootfs).is_some()).max();
     let is_for_host = is_for_host || has_image == Some(false);
+    // A directory of an unused volume has data that the cluster does not know, as after a restore.
+    let is_first = kind == TransferKind::Import && !volume.was_used;
+    let kind = if is_first { TransferKind::Recover { to: volume.node } } else { kind };
     let transfer = Transfer {
         revision: state.index(),
         ticket,
