@@ -176,6 +176,7 @@ const OF_VOLUMES: &[&str] = &[
     "a volume moves",
     "a volume moves with its data",
     "the copy of a volume is interrupted",
+    "a failed import leaves no volume",
     "an index leaves its volume because of labels",
     "an instance waits for the end of one with its volume or its port",
     "the directory of a used volume is missing",

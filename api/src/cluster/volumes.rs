@@ -81,10 +81,12 @@ pub(crate) async fn transfer(
         (VolumeTransferKind::Import, Some(cell), _) => {
             TransferKind::Recover { to: node_of(api, cell).await? }
         }
+        (VolumeTransferKind::Create, Some(cell), _) => TransferKind::Create { to: node_of(api, cell).await? },
         (VolumeTransferKind::Move, Some(cell), false) => TransferKind::Move { to: node_of(api, cell).await? },
         _ => {
             let reason =
-                "a move needs cell, an export takes none, and only an import takes for_host".to_owned();
+                "move and create need cell, an export takes none, and only import and create take for_host"
+                    .to_owned();
             return Err(InputError::Body { reason }.into());
         }
     };

@@ -25,6 +25,7 @@ fn any_command() -> impl Strategy<Value = &'static str> {
         "volume move VOLUME NODE",
         "volume copy VOLUME NODE",
         "volume import VOLUME NODE",
+        "volume import_new VOLUME NODE",
         "volume recover VOLUME NODE",
         "volume closed VOLUME NODE",
         "volume received VOLUME NODE",

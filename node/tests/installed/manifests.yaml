@@ -33,6 +33,8 @@ stop: {within: 1s}
 #$ capstan lrp scale "$ID" 0
 #$ capstan volume import "$ID" "$DIR/v.tgz" --yes
 #$ head -c -20 "$DIR/v.tgz" | fails damaged capstan volume import "$ID" --yes
+#$ head -c -20 "$DIR/v.tgz" | fails damaged capstan volume import "$ID-2" --cell "$MACHINE"
+#$ fails 'there is no volume' capstan volume import "$ID-2" "$DIR/v.tgz"
 #$ capstan lrp scale "$ID" 1
 #$ await prints 3 grep -c start "$DIR/starts"
 

@@ -4,16 +4,16 @@
 //! A transfer replaces a directory only by whole data, and only after its commit. The old cell deletes its copy after
 //! that. No instance starts with the replaced data, and in the end no volume is held.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    machine::state::State,
-    processes::volumes::{VolumeName, Volumes, transfer::TransferPhase},
+    machine::{event::Event, state::State},
+    processes::volumes::{VolumeEvent, VolumeName, Volumes, transfer::TransferPhase},
     sometimes,
 };
 
 use super::Invariant;
-use crate::{net::Place, oracle::Observation, volume_load::directories::DirectoryChange};
+use crate::{ledger::Committed, net::Place, oracle::Observation, volume_load::directories::DirectoryChange};
 
 #[derive(Default)]
 pub(crate) struct VolumesKeepTheirData {
@@ -31,6 +31,7 @@ impl Invariant for VolumesKeepTheirData {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
+                keeps_records(committed)?;
                 self.volumes = committed.after.volumes.clone();
                 let mut usable = self
                     .volumes
@@ -91,6 +92,27 @@ impl VolumesKeepTheirData {
             Err(format!("{change:?} {name} on node {node}, which has {volume:?}"))
         }
     }
+}
+
+/// Without `volume rm`, only the record of a failed first import goes.
+fn keeps_records(committed: &Committed) -> Result<(), String> {
+    let mut changed = BTreeMap::new();
+    for event in &committed.events {
+        let Event::Volume(VolumeEvent { name, now }) = event else { continue };
+        let before = changed
+            .insert(name, *now)
+            .unwrap_or_else(|| committed.before.volumes.get(name.as_str()).copied());
+        if let (Some(it), None) = (before, now)
+            && !it.is_removing
+            && !committed.after.is_gone(it.node)
+        {
+            sometimes!("a failed import leaves no volume");
+            if it.was_used || it.transfer.is_none_or(|transfer| transfer.revision != it.revision) {
+                return Err(format!("index {} drops {name}: {it:?}", committed.index));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// A volume whose cell has yet to delete or transfer it, and could.

@@ -31,7 +31,12 @@ pub(super) fn draw(seed: u64) -> Plan {
     let plan = plan.unwrap_or_else(|| narrow::draw(seed, Moment::Volumes));
     let think_max = Duration::from_millis(600 << rng.random_range(0..3));
     Plan {
-        volumes: VolumeLoad { clients: 2, think_max, are_images_uneven: true },
+        volumes: VolumeLoad {
+            clients: 2,
+            think_max,
+            are_images_uneven: true,
+            creates_by_import: seed % 16 >= 8,
+        },
         auth: AuthLoad::default(),
         specs: SpecLoad::default(),
         versions: VersionsLoad::default(),

@@ -57,6 +57,9 @@ pub struct VolumeLoad {
     /// Whether node 2 runs no images, and all others also run them for jobs. Otherwise all cells take images,
     /// and no job has one.
     pub are_images_uneven: bool,
+    /// Whether imports create the volumes.
+    #[serde(default)]
+    pub creates_by_import: bool,
 }
 
 impl VolumeLoad {
@@ -109,8 +112,7 @@ impl VolumeClient {
         let (guid, kind, volume) = LRPS[self.rng.random_range(0..LRPS.len())];
         let lrp = format!("/cluster/v1/lrps/{guid}");
         if state.volumes.get(volume).is_none() {
-            let body = json!({ "cell": cell_id(self.any_node()) });
-            return self.send(Method::PUT, &format!("/cluster/v1/volumes/{volume}"), &body).await;
+            return self.create(volume, load).await;
         }
         match self.rng.random_range(0..45) {
             _ if state.lrps.desired(guid).is_none() => self.apply(guid, kind, volume).await,
@@ -145,6 +147,15 @@ impl VolumeClient {
             n if n >= 40 && state.allows(versions::V5) => self.transfer(volume).await,
             _ => self.send(Method::GET, &format!("{lrp}/explain"), &Value::Null).await,
         }
+    }
+
+    async fn create(&mut self, volume: &str, load: VolumeLoad) {
+        let (path, cell) = (format!("/cluster/v1/volumes/{volume}"), cell_id(self.any_node()));
+        if self.state().allows(versions::V5) && load.creates_by_import {
+            let body = json!({ "kind": "create", "cell": cell, "ticket": self.rng.random::<u64>() });
+            return self.send(Method::POST, &format!("{path}/transfer"), &body).await;
+        }
+        self.send(Method::PUT, &path, &json!({ "cell": cell })).await;
     }
 
     async fn apply(&mut self, guid: &str, kind: Kind, volume: &str) {

@@ -7,7 +7,7 @@ use capstan_sim_tests::{
 
 #[test]
 fn runs_with_volumes_violate_nothing() {
-    for seed in VOLUME_SEEDS.take(8) {
+    for seed in VOLUME_SEEDS.take(10) {
         assert_eq!(violated(None, seed), None, "seed {seed}");
     }
 }

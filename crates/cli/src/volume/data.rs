@@ -14,7 +14,7 @@ use capstan_client::{
 use capstan_os::{Draft, volume_archive};
 
 use super::{
-    about, show,
+    about, find, show,
     transfer::{self, LocalEnd},
 };
 use crate::{
@@ -97,18 +97,29 @@ pub(super) async fn import(
         true => Box::new(io::stdin()),
         false => Box::new(File::open(&path).map_err(at(&path))?),
     };
-    let volume = match (client.volume(&name).await, &cell) {
-        (Ok(volume), _) if volume.state == VolumeState::Lost => volume,
-        (_, Some(cell)) => client.create_volume(&name, cell).await.map_err(about(&name))?,
-        (Err(error), None) if error.code() == Some("no_such_volume") => {
-            return Err(about(&name)(error).suggesting("add --cell NODE to create it"));
+    let (kind, cell) = match (find(client, &name).await?, cell) {
+        (None, None) => {
+            let text = format!("there is no volume {name}");
+            return Err(Failure::new(Exit::NotFound, text, "add --cell NODE to create it"));
         }
-        (found, None) => found?,
+        (None, cell) => (VolumeTransferKind::Create, cell),
+        (Some(volume), cell) if volume.state == VolumeState::Lost => (VolumeTransferKind::Import, cell),
+        (Some(volume), cell) => {
+            if let Some(cell) = cell.filter(|cell| !is_on(&volume, cell)) {
+                // The cluster resolves the name, and refuses another cell.
+                client.create_volume(&name, &cell).await.map_err(about(&name))?;
+            }
+            if volume.state == VolumeState::Used {
+                confirm::ask(
+                    &escape::line(&format!("Replace all data of volume {name}?")),
+                    consent,
+                    console,
+                )?;
+            }
+            (VolumeTransferKind::Import, None)
+        }
     };
-    if volume.state == VolumeState::Used {
-        confirm::ask(&escape::line(&format!("Replace all data of volume {name}?")), consent, console)?;
-    }
-    let mut start = start(VolumeTransferKind::Import, cell.filter(|_| volume.state == VolumeState::Lost));
+    let mut start = start(kind, cell);
     start.for_host = for_host;
     let volume = transfer::run(client, &name, &start, LocalEnd::Input(input), console).await?;
     show(&volume, " with the imported data", output, console)
@@ -122,9 +133,6 @@ pub(super) async fn relocate(
 ) -> Result<(), Failure> {
     let Move { names, cell, copy, empty } = wish;
     let start = |kind| start(kind, Some(cell.clone()));
-    let is_there = |volume: &VolumeEntry| {
-        volume.state != VolumeState::Lost && (volume.cell == cell || volume.cell_name.as_ref() == Some(&cell))
-    };
     for name in &names {
         if !copy && !empty {
             let moved = client.move_volume(name, &cell).await.map_err(about(name))?;
@@ -139,7 +147,7 @@ pub(super) async fn relocate(
         }
         let volume = client.volume(name).await.map_err(about(name))?;
         let (kind, local, result) = match copy {
-            true if is_there(&volume) => {
+            true if is_on(&volume, &cell) => {
                 show(&volume, " already", output, console)?;
                 continue;
             }
@@ -152,6 +160,10 @@ pub(super) async fn relocate(
         show(&transfer::run(client, name, &start(kind), local, console).await?, result, output, console)?;
     }
     Ok(())
+}
+
+fn is_on(volume: &VolumeEntry, cell: &str) -> bool {
+    volume.state != VolumeState::Lost && (volume.cell == cell || volume.cell_name.as_deref() == Some(cell))
 }
 
 fn start(kind: VolumeTransferKind, cell: Option<String>) -> VolumeTransferStart {

@@ -158,6 +158,13 @@ fn about(name: &str) -> impl Fn(CallError) -> Failure {
     }
 }
 
+async fn find(client: &Client, name: &str) -> Result<Option<VolumeEntry>, Failure> {
+    match client.volume(name).await {
+        Err(error) if error.code() == Some("no_such_volume") => Ok(None),
+        found => Ok(Some(found?)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::Value;

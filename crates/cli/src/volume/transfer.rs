@@ -25,7 +25,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::about;
+use super::{about, find};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -87,20 +87,21 @@ pub(super) async fn run(
         _ = timeout(wait, interrupted()) => None,
     };
     match (copied, after) {
-        (_, Some(volume)) if transfer.is_stored(&volume) => Ok(volume),
+        (_, Some(Some(volume))) if transfer.is_stored(&volume) => Ok(volume),
         (Ok(volume), None) => {
             console.note("a cell has yet to finish; capstan volume ls shows when it has")?;
             Ok(volume)
         }
-        (Ok(_), Some(volume)) => Ok(volume),
+        (Ok(volume), Some(after)) => Ok(after.unwrap_or(volume)),
         (Err(_), None) if may_be_stored => {
             let text = format!(
                 "lost the cluster at the end: volume {name} has either all its old data, or all the new"
             );
             Err(Failure::new(Exit::Unknown, text, "run the command again"))
         }
-        (Err(Failure::Message(mut message)), _) => {
-            message.text = format!("cannot copy volume {name}, which is unchanged: {}", message.text);
+        (Err(Failure::Message(mut message)), after) => {
+            let result = if matches!(after, Some(None)) { "was not created" } else { "is unchanged" };
+            message.text = format!("cannot copy volume {name}, which {result}: {}", message.text);
             Err(Failure::Message(message))
         }
         (Err(failure), _) => Err(failure),
@@ -129,14 +130,14 @@ impl Transfer<'_> {
         let is_export = self.started.receiver.is_none();
         let decided = self.until(|volume| is_export || self.is_stored(volume) || !self.is_active(volume));
         let volume = timeout(CELL_WAIT, decided).await.map_err(|_| failed("a cell does not respond"))??;
-        if self.is_stored(&volume) || self.is_active(&volume) { Ok(volume) } else { Err(failed(ENDED)) }
+        volume.filter(|it| self.is_stored(it) || self.is_active(it)).ok_or_else(|| failed(ENDED))
     }
 
     /// A cell opens its session when it learns of the transfer.
     async fn await_sessions(&self) -> Result<(), Failure> {
         for session in self.sessions() {
             while self.client.write_exec(session, &ExecInput::default()).await.is_err() {
-                if !self.is_active(&self.client.volume(self.name).await?) {
+                if find(self.client, self.name).await?.is_none_or(|volume| !self.is_active(&volume)) {
                     // The receiver may know why.
                     self.follow(self.started.receiver.as_deref(), None).await?;
                     return Err(failed(ENDED));
@@ -231,10 +232,11 @@ impl Transfer<'_> {
             .await;
     }
 
-    async fn until(&self, is_done: impl Fn(&VolumeEntry) -> bool) -> Result<VolumeEntry, Failure> {
+    /// `None` if the volume is gone, as after a failed import that was to create it.
+    async fn until(&self, is_done: impl Fn(&VolumeEntry) -> bool) -> Result<Option<VolumeEntry>, Failure> {
         loop {
-            match self.client.volume(self.name).await.map_err(Failure::from) {
-                Ok(volume) if is_done(&volume) => return Ok(volume),
+            match find(self.client, self.name).await {
+                Ok(volume) if volume.as_ref().is_none_or(&is_done) => return Ok(volume),
                 Err(failure) if !failure.is_unavailable() => return Err(failure),
                 _ => sleep(POLL_EVERY).await,
             }

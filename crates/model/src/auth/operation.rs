@@ -151,7 +151,10 @@ impl Operation {
             ) => Self::Start,
             Command::Volume(VolumeCommand::Create { .. }) => Self::WriteLrps,
             Command::Volume(VolumeCommand::BeginTransfer { kind, .. }) => match kind {
-                TransferKind::Export | TransferKind::LiveExport | TransferKind::Import => Self::WriteLrps,
+                TransferKind::Export
+                | TransferKind::LiveExport
+                | TransferKind::Import
+                | TransferKind::Create { .. } => Self::WriteLrps,
                 TransferKind::Recover { .. } | TransferKind::Move { .. } => Self::WriteCluster,
             },
             Command::Volume(VolumeCommand::Move { .. }) => Self::WriteCluster,

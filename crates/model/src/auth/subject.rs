@@ -77,7 +77,9 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::Volume(VolumeCommand::BeginTransfer { name, kind, .. }) => match kind {
             TransferKind::Export | TransferKind::LiveExport => format!("began to export volume {name}"),
             TransferKind::Import => format!("began to import volume {name}"),
-            TransferKind::Recover { to } => format!("began to import volume {name} on {}", names.cell(*to)),
+            TransferKind::Recover { to } | TransferKind::Create { to } => {
+                format!("began to import volume {name} on {}", names.cell(*to))
+            }
             TransferKind::Move { to } => format!("began to move volume {name} to {}", names.cell(*to)),
         },
         Command::Volume(VolumeCommand::Move { name, to }) => {

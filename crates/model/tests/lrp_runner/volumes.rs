@@ -53,6 +53,7 @@ impl Runner {
             "live" => begin(name, TransferKind::LiveExport),
             "import" => begin(name, TransferKind::Import),
             "recover" => begin(name, TransferKind::Recover { to: node }),
+            "import_new" => begin(name, TransferKind::Create { to: node }),
             "copy" => begin(name, TransferKind::Move { to: node }),
             "closed" => advance(name, TransferProgress::Closed),
             "received" => advance(name, TransferProgress::Received),

@@ -93,7 +93,7 @@ pub struct VolumeLocation {
 pub struct VolumeTransferStart {
     /// The direction of the data.
     pub kind: VolumeTransferKind,
-    /// The new cell: for a move, and for the import of a lost volume.
+    /// The new cell: for `move` and `create`, and for the import of a lost volume.
     pub cell: Option<String>,
     /// A random number, which keeps other callers from the sessions.
     pub ticket: u64,
@@ -124,6 +124,8 @@ pub enum VolumeTransferKind {
     Import,
     /// Through the caller to another cell.
     Move,
+    /// An import that creates the volume. A failure leaves none, unless another caller has asked for it meanwhile.
+    Create,
 }
 
 /// The exec sessions of a transfer. Each responds with 404 until its cell has opened it. The end of either cancels the

@@ -19,7 +19,7 @@ const NAMED: usize = 5;
 /// New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeCommand {
-    /// Changes nothing if the volume exists on this node.
+    /// Also succeeds if the volume exists on this node.
     Create {
         name: VolumeName,
         node: NodeId,
@@ -115,18 +115,18 @@ pub(crate) fn handle(state: &State, command: &VolumeCommand) -> Result<Option<Vo
             Some(transfer::begin(state, name, kind, ticket, is_for_host)?)
         }
         VolumeCommand::AdvanceTransfer { revision, node, progress, .. } => {
-            before.map(|volume| transfer::advance(state, volume, revision, node, progress))
+            before.and_then(|volume| transfer::advance(state, name, volume, revision, node, progress))
         }
     };
     Ok((now != before).then(|| VolumeEvent { name: name.clone(), now }))
 }
 
-fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<Volume, Rejection> {
+pub(super) fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<Volume, Rejection> {
     match state.volumes.get(name.as_str()) {
         // Its cell can no longer report the end of the removal.
         Some(old) if old.is_removing && state.is_gone(old.node) => {}
         Some(old) if old.is_removing => return Err(Rejection::VolumeRemoving { name: name.clone() }),
-        Some(old) if old.node == node => return Ok(*old),
+        Some(old) if old.node == node => return Ok(old.made_permanent()),
         Some(old) => return Err(Rejection::VolumeExists { name: name.clone(), node: old.node }),
         None if state.volumes.by_name.len() >= VOLUMES_MAX => {
             return Err(Rejection::TooMany { what: "volumes".to_owned(), count_max: VOLUMES_MAX as u64 });

@@ -7,8 +7,9 @@ use capstan_types::Image;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Volume, VolumeEvent, VolumeName,
-    handle::{check_cell, check_idle, check_unmounted},
+    Users, Volume, VolumeEvent, VolumeName,
+    handle::{check_cell, check_idle, check_unmounted, create},
+    users,
 };
 use crate::{
     ids::NodeId,
@@ -27,6 +28,10 @@ pub enum TransferKind {
         to: NodeId,
     },
     Move {
+        to: NodeId,
+    },
+    /// An import that adds the record, and removes it if it fails.
+    Create {
         to: NodeId,
     },
 }
@@ -94,14 +99,17 @@ impl Transfer {
     }
 
     pub fn sender(&self) -> Option<NodeId> {
-        (!matches!(self.kind, TransferKind::Import | TransferKind::Recover { .. })).then_some(self.from)
+        matches!(self.kind, TransferKind::Export | TransferKind::LiveExport | TransferKind::Move { .. })
+            .then_some(self.from)
     }
 
     pub fn receiver(&self) -> Option<NodeId> {
         match self.kind {
             TransferKind::Export | TransferKind::LiveExport => None,
             TransferKind::Import => Some(self.from),
-            TransferKind::Recover { to } | TransferKind::Move { to } => Some(to),
+            TransferKind::Recover { to } | TransferKind::Move { to } | TransferKind::Create { to } => {
+                Some(to)
+            }
         }
     }
 
@@ -119,6 +127,16 @@ impl Volume {
             .is_some_and(|it| it.kind != TransferKind::LiveExport && it.phase != TransferPhase::Discarding)
     }
 
+    /// Makes the record outlast the failure of the import that has added it.
+    pub(super) fn made_permanent(mut self) -> Self {
+        if let Some(transfer) = &mut self.transfer
+            && let TransferKind::Create { to } = transfer.kind
+        {
+            transfer.kind = TransferKind::Recover { to };
+        }
+        self
+    }
+
     /// The nodes whose assignments have it.
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         self.transfer.into_iter().flat_map(|transfer| transfer.actors()).chain([self.node])
@@ -132,7 +150,13 @@ pub(super) fn begin(
     ticket: u64,
     is_for_host: bool,
 ) -> Result<Volume, Rejection> {
-    let volume = *state.volumes.usable(name)?;
+    let volume = match (kind, state.volumes.get(name.as_str())) {
+        (TransferKind::Create { to }, None) => create(state, name, to)?,
+        (TransferKind::Create { .. }, Some(old)) => {
+            return Err(Rejection::VolumeExists { name: name.clone(), node: old.node });
+        }
+        _ => *state.volumes.usable(name)?,
+    };
     check_idle(name, &volume)?;
     match (kind, state.is_gone(volume.node)) {
         (TransferKind::Recover { .. }, true) => {}
@@ -175,29 +199,37 @@ pub(super) fn begin(
 /// A late report changes nothing, nor does that of another node.
 pub(super) fn advance(
     state: &State,
+    name: &VolumeName,
     volume: Volume,
     revision: u64,
     node: NodeId,
     progress: TransferProgress,
-) -> Volume {
+) -> Option<Volume> {
     use TransferPhase::{Copying, Discarding, Installing};
     let is_meant = |it: &Transfer| it.revision == revision && it.actors().any(|actor| actor == node);
-    let Some(transfer) = volume.transfer.filter(is_meant) else { return volume };
+    let Some(transfer) = volume.transfer.filter(is_meant) else { return Some(volume) };
     let next = |phase| Volume { transfer: Some(Transfer { phase, ..transfer }), ..volume };
     match (transfer.phase, progress) {
         (Copying, TransferProgress::Received) if transfer.receiver() == Some(node) => {
-            Volume { node, revision, was_used: true, is_imported: true, ..next(Installing) }
+            Some(Volume { node, revision, was_used: true, is_imported: true, ..next(Installing) })
         }
         (Installing, TransferProgress::Installed)
             if transfer.sender().is_some_and(|it| !state.is_gone(it)) =>
         {
-            next(Discarding)
+            Some(next(Discarding))
         }
         (Copying, TransferProgress::Closed)
         | (Installing, TransferProgress::Installed)
-        | (Discarding, TransferProgress::Discarded) => Volume { transfer: None, ..volume },
-        _ => volume,
+        | (Discarding, TransferProgress::Discarded) => end(state, name, volume),
+        _ => Some(volume),
     }
+}
+
+/// The volume after its transfer. Unlike `volume rm`, `None` asks no cell to delete a directory.
+fn end(state: &State, name: &VolumeName, volume: Volume) -> Option<Volume> {
+    let is_new = volume.transfer.is_some_and(|it| matches!(it.kind, TransferKind::Create { .. }));
+    let stays = !is_new || volume.was_used || users(state, name) != Users::default();
+    stays.then_some(Volume { transfer: None, ..volume })
 }
 
 /// Ends the transfers that wait for a removed node, and those whose sessions have ended with an incarnation.
@@ -215,16 +247,17 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
             || transfer.actors().any(|node| state.is_gone(node) || is_copying && ended == Some(node))
     };
     let change = |(name, volume): (&VolumeName, &Volume)| {
-        let transfer = match volume.transfer? {
-            transfer if is_over(transfer) => None,
+        let now = match volume.transfer? {
+            transfer if is_over(transfer) => end(state, name, *volume),
             transfer @ Transfer { kind: TransferKind::Move { to }, .. }
                 if matches!(event, Event::NewCluster { .. }) =>
             {
-                Some(Transfer { kind: TransferKind::Recover { to }, ..transfer })
+                let transfer = Some(Transfer { kind: TransferKind::Recover { to }, ..transfer });
+                Some(Volume { transfer, ..*volume })
             }
             _ => return None,
         };
-        Some(VolumeEvent { name: name.clone(), now: Some(Volume { transfer, ..*volume }) })
+        Some(VolumeEvent { name: name.clone(), now })
     };
     state.volumes.iter().filter_map(change).collect()
 }
