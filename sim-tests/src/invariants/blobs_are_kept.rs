@@ -1,8 +1,13 @@
 //! A blob stays while a request that has uploaded it is live, and no new blob exceeds the quota. A whole image stays
 //! while a live request names it, and keeps the rows of its blobs.
 
+use capstan_model::{
+    blobs::{Blob, BlobCommand, BlobEvent, ImageId, StoredImage},
+    machine::{command::Command, event::Event},
+};
+
 use super::Invariant;
-use crate::oracle::Observation;
+use crate::{ledger::Committed, oracle::Observation};
 
 #[derive(Default)]
 pub(crate) struct BlobsAreKept;
@@ -21,14 +26,8 @@ impl Invariant for BlobsAreKept {
                 return Err(format!("index {index} removes {id} of the live request {request}"));
             }
         }
-        // An entry with several commands may have reported a loss first.
-        let was_whole = |id| committed.commands.len() == 1 && before.blobs.whole_image(id).is_ok();
-        for id in before
-            .blobs
-            .images()
-            .map(|(id, _)| id)
-            .filter(|id| after.blobs.image(id).is_err() && was_whole(*id))
-        {
+        let removed = before.blobs.images().filter(|(id, _)| after.blobs.image(id).is_err());
+        for (id, _) in removed.filter(|(id, image)| !is_given_up(committed, id, image)) {
             let mut live = before.requests.iter().filter(|live| after.requests.get(&live.id()).is_some());
             if let Some(live) = live.find(|live| format!("{live:?}").contains(&id.to_string())) {
                 return Err(format!("index {index} removes {id} of the live request {}", live.id()));
@@ -47,4 +46,25 @@ impl Invariant for BlobsAreKept {
         }
         Ok(())
     }
+}
+
+/// Whether a user has removed the image while it lacked a blob. The same entry may have lost or stored that first.
+fn is_given_up(committed: &Committed, id: &ImageId, image: &StoredImage) -> bool {
+    // The removal of a server takes its copies without an event of the blob.
+    let has_no_copy = |blob: &Blob| blob.holders.iter().all(|node| committed.after.is_gone(*node));
+    let mut missing = image.blobs.clone();
+    missing.retain(|blob| committed.before.blobs.get(*blob).is_none_or(has_no_copy));
+    for event in &committed.events {
+        match event {
+            Event::Blob(BlobEvent::Image { id: removed, now: None }) if removed == id => break,
+            Event::Blob(BlobEvent::Blob { id: blob, now: Some(now) }) if image.blobs.contains(blob) => {
+                missing.retain(|other| other != blob);
+                missing.extend(has_no_copy(now).then_some(*blob));
+            }
+            _ => {}
+        }
+    }
+    let mut done = committed.commands.iter().filter(|(_, reply)| reply.is_ok());
+    !missing.is_empty()
+        && done.any(|(it, _)| matches!(it, Command::Blobs(BlobCommand::RemoveImage(of)) if of == id))
 }

@@ -123,10 +123,13 @@ impl LastCopiesAreKept {
     }
 }
 
-/// Before this entry, or in it.
+/// At its end. It may have become unreachable in this entry, or reachable again.
 fn was_unreachable(committed: &Committed, cell: Incarnation) -> bool {
-    committed.before.lrps.cell_of(cell).is_some_and(|cell| cell.silent)
-|| committed.commands.iter().any(|(command, reply)| reply.is_ok() && matches!(command, Command::Lrp(LrpCommand::CellSilent { incarnation, .. }) if *incarnation == cell))
+    let last = committed.events.iter().rev().find_map(|event| match event {
+        Event::Lrp(LrpEvent::CellChanged(now)) if now.incarnation == cell => Some(&**now),
+        _ => None,
+    });
+    last.or_else(|| committed.before.lrps.cell_of(cell)).is_some_and(|cell| cell.silent)
 }
 
 fn guid(actual: &Actual) -> Option<u128> {

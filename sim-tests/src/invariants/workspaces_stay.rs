@@ -1,11 +1,14 @@
 //! No step runs in a workspace without the files of its predecessors. Each new directory has another path in
 //! the simulator, so all steps of a workspace must get the same one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    ids::RequestId,
-    requests::{event::WorkflowEvent, steps::Workspace},
+    ids::{JobId, RequestId},
+    requests::{
+        event::WorkflowEvent,
+        steps::{COMPOSE_UP, Workspace},
+    },
 };
 
 use super::Invariant;
@@ -14,6 +17,8 @@ use crate::oracle::Observation;
 #[derive(Default)]
 pub(crate) struct WorkspacesStay {
     of_requests: BTreeMap<RequestId, Workspace>,
+    /// The jobs that deploy a compose project. They have the node's token, so they must get no workspace.
+    deployments: BTreeSet<(RequestId, JobId)>,
     /// The first path of each workspace.
     paths: BTreeMap<RequestId, String>,
 }
@@ -29,18 +34,18 @@ impl Invariant for WorkspacesStay {
                 for event in committed.workflow() {
                     let WorkflowEvent::RequestCreated { request, terms, .. } = event else { continue };
                     self.of_requests.extend(terms.frame.as_ref().map(|frame| (request.id, frame.workspace)));
+                    let jobs = request.chain.jobs().iter().filter(|job| &*job.job_type == COMPOSE_UP);
+                    self.deployments.extend(jobs.map(|job| (request.id, job.id)));
                 }
                 Ok(())
             }
             Observation::ProcessStarted { process } => {
                 let request = process.key.request;
-                let workspace = self.of_requests.get(&request).copied().unwrap_or_default();
+                let deploys = self.deployments.contains(&(request, process.key.job));
+                let workspace =
+                    self.of_requests.get(&request).filter(|_| !deploys).copied().unwrap_or_default();
                 let (holder, path) = match (workspace, &process.given.workspace) {
                     (Workspace::None | Workspace::IfAlive(_), None) => return Ok(()),
-                    // The job that deploys a compose project gets its files as an input. No other name has a `-`.
-                    (_, None) if process.given.inputs.keys().any(|step| step.ends_with("-files")) => {
-                        return Ok(());
-                    }
                     (Workspace::Own, Some(path)) => (request, path),
                     (Workspace::Of(holder) | Workspace::IfAlive(holder), Some(path)) => (holder, path),
                     _ => return Err(format!("{process:?} should run in {workspace:?}")),
