@@ -31,7 +31,9 @@ impl Placed {
     pub(crate) fn new(host: HostTools) -> Self {
         let known = Rc::<RefCell<Arc<Assignment>>>::default();
         let tools = Rc::new(TryTools::new(host, Source::Host(Rc::clone(&known))));
-        Self { adopter: Adopter::new(&*tools.host.executor), tools, known, sequences: BTreeMap::new() }
+        let adopter = Adopter::new(&*tools.host.executor);
+        tools.staged.borrow_mut().extend(&adopter.unadopted);
+        Self { adopter, tools, known, sequences: BTreeMap::new() }
     }
 
     /// Takes a newer assignment. The sequences look only at the tries that have changed.
@@ -60,7 +62,7 @@ impl Placed {
             }
         }
         self.tools.host.executor.keep_workspaces(&|request| now.workspaces.contains(&request));
-        self.tools.host.executor.keep_inputs(&|key| has_try(&now, key));
+        self.tools.remove_unused_inputs();
     }
 
     /// Passes the end of a try to the sequence of its request. Returns whether the try is or was placed here.

@@ -69,6 +69,7 @@ impl Owner {
         failpoint!("actor: the owner looks");
         let view = self.cluster.view();
         self.link.follow_requests(view.state());
+        self.tools.remove_unused_inputs();
         let (requests, me) = (&view.state().requests, self.cluster.incarnation());
         let has_work = |id: &RequestId| requests.get(id).is_some_and(|live| live.has_work_for(me));
         match touched {

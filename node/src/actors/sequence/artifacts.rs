@@ -31,6 +31,7 @@ pub(super) async fn download(
         for id in ids {
             let stage = async {
                 let chunks = blobs::get(blob_caller(Arc::clone(&tools.host.link)), id);
+                tools.staged.borrow_mut().insert(key);
                 tools.host.executor.stage_input(key, id, chunks).await
             };
             archives.push(while_wanted(tools, key, stage).await.map_err(|error| obstacle(step, &error))?);

@@ -30,6 +30,8 @@ pub(in crate::actors) struct TryTools {
     pub(super) evaluating: Mutex<()>,
     /// The tries that an earlier incarnation has started.
     pub(in crate::actors) adopted: RefCell<BTreeSet<TryKey>>,
+    /// The tries that may have a directory of inputs.
+    pub(in crate::actors) staged: RefCell<BTreeSet<TryKey>>,
 }
 
 pub(in crate::actors) enum Source {
@@ -56,7 +58,21 @@ pub(super) struct Wanted {
 
 impl TryTools {
     pub(in crate::actors) fn new(host: HostTools, source: Source) -> Self {
-        Self { host, source, evaluating: Mutex::new(()), adopted: RefCell::default() }
+        Self {
+            host,
+            source,
+            evaluating: Mutex::new(()),
+            adopted: RefCell::default(),
+            staged: RefCell::default(),
+        }
+    }
+
+    /// Removes the inputs of the tries that the source no longer has.
+    pub(in crate::actors) fn remove_unused_inputs(&self) {
+        for key in self.staged.borrow_mut().extract_if(.., |key| self.snapshot().job(self.id(*key)).is_none())
+        {
+            self.host.executor.remove_inputs(key);
+        }
     }
 
     /// Only an owner has retries and children.

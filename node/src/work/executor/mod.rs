@@ -104,8 +104,8 @@ pub trait Executor: Send + Sync {
         chunks: Chunks,
     ) -> BoxFuture<'static, Result<PathBuf, ArtifactError>>;
 
-    /// Removes the staged inputs of other tries than these.
-    fn keep_inputs(&self, _is_kept: &dyn Fn(TryKey) -> bool) {}
+    /// Removes the staged inputs of a try, if it has any.
+    fn remove_inputs(&self, _key: TryKey) {}
 
     /// The archive that the launcher of an ended try has left, until [`Executor::forget`].
     fn packed_artifacts(&self, key: TryKey)

@@ -113,15 +113,12 @@ impl Executor for HostExecutor {
         blob: BlobId,
         chunks: Chunks,
     ) -> BoxFuture<'static, Result<PathBuf, ArtifactError>> {
-        self.shared.known().staged.insert(key);
         artifacts::stage(artifacts::inputs_folder(self.shared.jobs_in(), key), blob, chunks).boxed()
     }
 
-    fn keep_inputs(&self, is_kept: &dyn Fn(TryKey) -> bool) {
-        for key in self.shared.known().staged.extract_if(.., |key| !is_kept(*key)) {
-            let shared = Arc::clone(&self.shared);
-            spawn_blocking(move || shared.remove_folder(&artifacts::inputs_folder(shared.jobs_in(), key)));
-        }
+    fn remove_inputs(&self, key: TryKey) {
+        let shared = Arc::clone(&self.shared);
+        spawn_blocking(move || shared.remove_folder(&artifacts::inputs_folder(shared.jobs_in(), key)));
     }
 
     fn packed_artifacts(

@@ -20,7 +20,7 @@ use tokio::{
 use super::Shared;
 use crate::work::executor::{
     GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered, Standing, StartRefused,
-    StartSpec, Started, TryKey,
+    StartSpec, Started,
 };
 
 /// The processes of this incarnation.
@@ -34,8 +34,6 @@ pub(super) struct Known {
     /// Every process that has not ended, with the words for its outcome.
     pub(super) started: BTreeMap<ProcessKey, Origin>,
     pub(super) ended: BTreeMap<ProcessKey, Arc<Outcome>>,
-    /// The tries with a directory of inputs.
-    pub(super) staged: BTreeSet<TryKey>,
     /// The ended tries whose scratch directories are gone.
     pub(super) removed: BTreeSet<ProcessKey>,
     /// The directory around each workspace.

@@ -38,8 +38,7 @@ impl Shared {
         {
             let mut known = self.known();
             let (node, has_begun, started) = (known.node, known.has_begun, inheritance.tries.clone());
-            let staged = inheritance.try_keys().collect();
-            *known = Known { node, staged, has_begun, started, inheritance, ..Known::default() };
+            *known = Known { node, has_begun, started, inheritance, ..Known::default() };
         }
         let shared = Arc::clone(self);
         // Removing a directory does not panic.
