@@ -181,7 +181,12 @@ fn of_requests(
     let is_open = |request: &&RequestSummary| {
         request.finished_at > Some(failed_since) && !model::is_retried(view, request.id)
     };
-    let mut open: Vec<RequestSummary> = failed.requests.iter().filter(is_open).cloned().collect();
+    let mut open = Vec::new();
+    for request in failed.requests.iter().filter(is_open) {
+        if model::superseded_by(view.state(), view, request)?.is_none() {
+            open.push(request.clone());
+        }
+    }
     open.sort_by_key(|request| Reverse(request.finished_at));
     let live = &view.state().requests;
     let roots = || live.iter().filter(|request| request.terms.parent.is_none());

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use capstan_model::{
     ids::JobId,
-    machine::command::Command,
+    machine::{command::Command, versions::V5},
     requests::{
         command::{FinishTry, TryEnd, TryReport},
         json::JsonMap,
@@ -50,7 +50,11 @@ async fn page(node: &TestNode, path: &str) -> String {
 
 /// Starts a request and returns its id.
 async fn start(node: &TestNode) -> String {
-    let create = json!({ "type": "fleet", "args": { "hosts": ["db1", "db2"] } });
+    start_with(node, "fleet", json!({ "hosts": ["db1", "db2"] })).await
+}
+
+async fn start_with(node: &TestNode, kind: &str, args: Value) -> String {
+    let create = json!({ "type": kind, "args": args });
     let created = call(node, Request::post("/api/v1/requests"), &create).await;
     let created: Value = serde_json::from_str(&created).unwrap();
     created["id"].as_str().unwrap().to_owned()
@@ -58,12 +62,16 @@ async fn start(node: &TestNode) -> String {
 
 /// Ends all running tries. The first one fails.
 async fn end_with_a_failure(node: &TestNode) -> JobId {
+    end_tries(node, true).await
+}
+
+async fn end_tries(node: &TestNode, first_fails: bool) -> JobId {
     let mut failed = None;
     loop {
         let view = node.cluster.view();
         let Some(running) = view.state().running_under(node.cluster.incarnation()).next() else { break };
         let id = running.id;
-        let has_failed = *failed.get_or_insert(id.job) == id.job;
+        let has_failed = *failed.get_or_insert(id.job) == id.job && first_fails;
         let errors = Tail { bytes: b"connecting\nno route to the host\n", dropped: 0 };
         let report = TryReport {
             end: if has_failed { TryEnd::Failed } else { TryEnd::Complete },
@@ -117,6 +125,38 @@ async fn a_failed_request_needs_attention_until_it_is_retried() {
     call(&node, Request::post(format!("/cluster/v1/requests/{id}/retry")), &Value::Null).await;
     let now = page(&node, NOW).await;
     assert!(!now.contains(&failed), "{now}");
+}
+
+#[tokio::test]
+async fn a_failure_leaves_now_after_a_later_success_for_the_same_target() {
+    let node = TestNode::start().await;
+    node.raise_to(V5).await;
+    let ship = "args: {stage: '', commit: ''}\nlimit: {max: 1, by: [stage]}\nsteps: {wait: {sleep: 1s}}";
+    let files =
+        json!({ "files": [{ "path": "a.yaml", "text": SPECS }, { "path": "ship.yaml", "text": ship }] });
+    call(&node, Request::put("/cluster/v1/specs").header(IF_NONE_MATCH, "*"), &files).await;
+    let hosts = |host: &str| json!({ "hosts": [host] });
+    let commit = |stage: &str, commit: &str| json!({ "stage": stage, "commit": commit });
+    let cases = [
+        ("fleet", hosts("db1"), hosts("db2"), hosts("db1")),
+        ("ship", commit("live", "a"), commit("test", "b"), commit("live", "b")),
+    ];
+    for (kind, failing, other, same) in cases {
+        let run = async |args: &Value, fails: bool| {
+            let id = start_with(&node, kind, args.clone()).await;
+            end_tries(&node, fails).await;
+            id
+        };
+        run(&failing, false).await;
+        let failed = run(&failing, true).await;
+        let card = format!("id=\"f-{failed}\"");
+        run(&other, false).await;
+        assert!(page(&node, NOW).await.contains(&card), "{kind}");
+        let success = run(&same, false).await;
+        assert!(!page(&node, NOW).await.contains(&card), "{kind}");
+        let detail = page(&node, &format!("/cluster/v1/requests/{failed}")).await;
+        assert_eq!(serde_json::from_str::<Value>(&detail).unwrap()["superseded_by"], success);
+    }
 }
 
 #[tokio::test]

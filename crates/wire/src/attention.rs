@@ -1,6 +1,7 @@
 //! Selects what needs a person. `capstan status` and the page Now of the web UI show the result.
 //!
-//! Both add all pending approvals, and all requests that failed [recently](FAILED_WITHIN) and were not retried.
+//! Both add all pending approvals, and all requests that failed [recently](FAILED_WITHIN) and have neither a retry
+//! nor a later success.
 
 use std::{cmp::Reverse, time::Duration};
 

@@ -1,7 +1,7 @@
 //! A request as `/cluster/v1` shows it.
 
 use capstan_model::{
-    ids::{JobId, TryNo},
+    ids::{JobId, RequestId, TryNo},
     machine::state::State,
     requests::{
         archive::Extras,
@@ -16,7 +16,12 @@ use capstan_types::cluster::{ApprovalDecision, AwaitedApproval, JobState, Reques
 
 use crate::{http::times::utc, ops::machines};
 
-pub(crate) fn detail(detail: &view::RequestDetail, extras: &Extras, state: &State) -> RequestDetail {
+pub(crate) fn detail(
+    detail: &view::RequestDetail,
+    extras: &Extras,
+    superseded_by: Option<RequestId>,
+    state: &State,
+) -> RequestDetail {
     let (summary, requests) = (&detail.summary, &state.requests);
     let live = requests.get(&summary.id);
     let turn = |live: &LiveRequest| {
@@ -45,6 +50,7 @@ pub(crate) fn detail(detail: &view::RequestDetail, extras: &Extras, state: &Stat
         paused: paused.map(|pause| RequestPause { by: pause.by.to_string(), since: utc(pause.since) }),
         retry_of: retry_of.map(|retry_of| retry_of.request.to_string()),
         retried_by: extras.retried_by.iter().map(ToString::to_string).collect(),
+        superseded_by: superseded_by.map(|id| id.to_string()),
         awaiting: requests
             .family(summary.id)
             .flat_map(LiveRequest::awaiting)

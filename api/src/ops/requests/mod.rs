@@ -20,5 +20,6 @@ use capstan_types::cluster::RequestDetail;
 pub(crate) fn detail(view: &View, request: RequestId) -> Result<Option<RequestDetail>, LoadError> {
     let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
     let extras = archive::extras(view.state(), view, request)?;
-    Ok(Some(detail::detail(&detail, &extras, view.state())))
+    let superseded_by = archive::superseded_by(view.state(), view, &detail.summary)?;
+    Ok(Some(detail::detail(&detail, &extras, superseded_by, view.state())))
 }

@@ -38,7 +38,7 @@ pub(super) struct Unfinished {
     pub(super) has_more: bool,
 }
 
-/// The failed requests of the last day that nobody has retried, the newest first.
+/// The failed requests of the last day without a retry or a later success, the newest first.
 pub(super) struct Failures {
     pub(super) requests: Vec<RequestDetail>,
     /// Whether older ones were not read.
@@ -79,7 +79,9 @@ async fn failures(client: &Client, now: UtcTime) -> Result<Failures, CallError> 
     let mut requests = Vec::new();
     while let Some(detail) = details.next().await {
         match detail {
-            Ok(request) if request.retried_by.is_empty() => requests.push(request),
+            Ok(request) if request.retried_by.is_empty() && request.superseded_by.is_none() => {
+                requests.push(request);
+            }
             Ok(_) => {}
             // The history has dropped it since the list was read.
             Err(error) if matches!(error.status(), Some(404 | 410)) => {}

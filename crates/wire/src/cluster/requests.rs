@@ -51,6 +51,9 @@ pub struct RequestDetail {
     pub retry_of: Option<String>,
     /// The requests that retry this one: the last hundred, by id.
     pub retried_by: Vec<String>,
+    /// For a failed request, a later run that has succeeded; absent without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub superseded_by: Option<String>,
     /// The jobs that wait for an approval.
     pub awaiting: Vec<AwaitedApproval>,
     /// The decisions about approvals, by job, then try.

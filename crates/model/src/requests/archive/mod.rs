@@ -18,6 +18,7 @@ mod metered;
 mod place;
 mod range;
 mod sorted;
+mod superseded;
 mod tries;
 mod trim;
 
@@ -35,6 +36,7 @@ pub use self::{
     find::{FIND_ROWS_MAX, Found, Page, find, requests},
     place::{ArchiveCursor, InvalidPlace},
     range::Archive,
+    superseded::superseded_by,
     tries::{Try, has_tries, origin_of_try, ran_on, tries},
     trim::{
         Beside, TRIMMED_ROWS_MAX, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs, trim_requests,

@@ -36,7 +36,7 @@ pub struct Now {
     pub approvals_next: Option<String>,
     /// Those that wait for a promotion, then those that have failed.
     pub updates: Counted<ListedUpdate>,
-    /// Failed requests that were not retried, the newest first.
+    /// Failed requests without a retry or a later success, the newest first.
     pub failed: Counted<ListedRequest>,
     /// How far back the page shows failures, such as `24h`.
     pub since: String,
