@@ -4,6 +4,7 @@
 //! The address names an index. The page shows the instances around it, and the output of all or of that one.
 
 pub(super) mod container;
+mod crashes;
 pub(super) mod instances;
 mod output;
 mod past;
@@ -125,6 +126,7 @@ pub fn page(shown: &Process) -> Page {
     blocks.extend(container::block(shown));
     blocks.extend([
         instances::block(shown),
+        crashes::block(shown),
         instances::usage(shown),
         Block::new("room", room::room(shown)),
         output::block(shown),

@@ -100,6 +100,7 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
         (false, None) => (Look::Bad, "has no cell"),
     };
     let crashes = shown.past.crashes(record);
+    let of_others = shown.past.all_crashes(index) - crashes;
     let markup = html! {
         tr id=(id) {
             td {
@@ -122,6 +123,7 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
             td.usual[crashes == 0] data-name="Crashes" {
                 (crashes)
                 @if !record.crash_reason.is_empty() { " " small.dim { (record.crash_reason) } }
+                @if of_others > 0 { " " small { a href="#crashes" { "+" (of_others) " in other versions" } } }
             }
             td.day data-name="Last 24 hours" { (lane(&shown.past, record, shown.now)) }
             td { @if shown.refused.is_none() && !record.evacuating { (stop(shown, record)) } }

@@ -56,6 +56,11 @@ impl Past {
         own.filter(|news| matches!(news.step, InstanceStep::Crashed { .. })).count()
     }
 
+    /// The crashes at an index, of all versions.
+    pub(super) fn all_crashes(&self, index: u32) -> usize {
+        self.of(index).filter(|news| matches!(news.step, InstanceStep::Crashed { .. })).count()
+    }
+
     /// When an index without an instance lost it, or was first wanted. `None` if that was too long ago.
     pub(super) fn down_since(&self, index: u32) -> Option<UtcTime> {
         let has_instance =

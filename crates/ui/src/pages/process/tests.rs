@@ -248,6 +248,18 @@ fn an_instance_has_only_the_crashes_of_its_version() {
 }
 
 #[test]
+fn crashes_keep_their_reasons_after_an_update() {
+    let mut shown =
+        process("web", vec![ExplainedRecord { version: 8, ..record(0, ActualLrpState::Running) }]);
+    let crash = news(0, 300, InstanceStep::Crashed { reason: "<out of memory>".to_owned() });
+    shown.past.news = vec![InstanceNews { version: 7, ..crash }; 12];
+    let html = page(&shown).content().into_string();
+    let parts =
+        ["changes\">&lt;out of memory&gt;", "&amp;version=7#output", "+12 in other versions", ">2 more in"];
+    assert_eq!(parts.map(|part| html.matches(part).count()), [10, 10, 1, 1], "{html}");
+}
+
+#[test]
 fn an_evacuated_index_has_two_rows() {
     let old = ExplainedRecord { evacuating: true, ..record(0, ActualLrpState::Running) };
     let shown = process("web", vec![record(0, ActualLrpState::Claimed), old]);
