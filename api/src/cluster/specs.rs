@@ -86,7 +86,12 @@ pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
     check_needs(api, &specs).await?;
-    let command = Command::PushSpecs(Arc::new(PushSpecs { files, expected, by: head.caller().name }));
+    let command = Command::PushSpecs(Arc::new(PushSpecs {
+        files,
+        expected,
+        by: head.caller().name,
+        ..Default::default()
+    }));
     propose(api, command, trigger_count(&specs) > 0, options).await
 }
 

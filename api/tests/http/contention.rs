@@ -67,7 +67,7 @@ impl Pushing {
         let id = SpecsId::of([("a.yaml", &*text)]);
         let files = vec![SpecFile { path: "a.yaml".into(), text: text.into() }];
         let expected = cluster.view().state().specs.current_id();
-        let push = Arc::new(PushSpecs { files, expected, by: "".into() });
+        let push = Arc::new(PushSpecs { files, expected, by: "".into(), ..Default::default() });
         cluster.propose(Command::PushSpecs(push), ProposeOptions::client()).await.unwrap().reply.unwrap();
         id
     }

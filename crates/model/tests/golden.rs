@@ -176,7 +176,7 @@ fn sample_trim() -> TrimRequests {
 fn push() -> PushSpecs {
     let file = |path: &str, text: &str| SpecFile { path: path.into(), text: text.into() };
     let files = vec![file("a.yaml", "text"), file("b/c.yaml", "")];
-    PushSpecs { files, expected: None, by: "ann".into() }
+    PushSpecs { files, expected: None, by: "ann".into(), ..Default::default() }
 }
 
 fn answer_after(answer: &CommandOutput) -> Option<CommandOutput> {

@@ -94,6 +94,7 @@ fn push(files: &[(&str, &str)], expected: Option<SpecsId>) -> Command {
         files: files.iter().map(file).collect(),
         expected,
         by: "ann".into(),
+        ..Default::default()
     }))
 }
 

@@ -137,7 +137,7 @@ mod tests {
 
     fn push(text: &str, expected: Option<SpecsId>) -> PushSpecs {
         let files = vec![SpecFile { path: "a.yaml".into(), text: text.into() }];
-        PushSpecs { files, expected, by: "".into() }
+        PushSpecs { files, expected, by: "".into(), ..Default::default() }
     }
 
     #[test]

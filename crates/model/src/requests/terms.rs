@@ -74,6 +74,9 @@ pub struct RequestPolicy {
     pub data_stays: bool,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub title: Option<Arc<str>>,
+    /// The project to which it belongs, and with whose rights it acts. The steps of a file have that of the file.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub project: Option<Arc<str>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,6 +166,7 @@ impl RequestPolicy {
     pub(crate) fn needs_v5(&self) -> bool {
         self.data_stays
             || self.title.is_some()
+            || self.project.is_some()
             || self.parts.iter().any(|part| part.needs.demand.is_some())
             || self.frame.as_ref().is_some_and(|frame| {
                 !frame.private.is_empty() || frame.workspace_demand.is_some() || frame.v5_key().is_some()

@@ -78,7 +78,7 @@ fn update(update: Update) -> Command {
 
 fn push(text: &str) -> Command {
     let files = vec![SpecFile { path: "a.yaml".into(), text: text.into() }];
-    Command::PushSpecs(Arc::new(PushSpecs { files, expected: None, by: "ann".into() }))
+    Command::PushSpecs(Arc::new(PushSpecs { files, expected: None, by: "ann".into(), ..Default::default() }))
 }
 
 #[test]
@@ -140,7 +140,14 @@ fn smaller_specs_make_room_in_a_state_that_old_specs_fill() {
 
     let files = vec![SpecFile { path: "a.yaml".into(), text: "sequences: {}".into() }];
     let expected = world.replica.state.specs.current_id();
-    world.reply(Command::PushSpecs(Arc::new(PushSpecs { files, expected, by: "ann".into() }))).unwrap();
+    world
+        .reply(Command::PushSpecs(Arc::new(PushSpecs {
+            files,
+            expected,
+            by: "ann".into(),
+            ..Default::default()
+        })))
+        .unwrap();
     world.reply(put("new", 1)).unwrap();
 }
 

@@ -170,8 +170,12 @@ impl World {
         self.specs = Arc::new(linted.into_specs()?);
         let files =
             files.iter().map(|(path, text)| SpecFile { path: (**path).into(), text: (**text).into() });
-        let push =
-            PushSpecs { files: files.collect(), expected: self.state().specs.current_id(), by: "".into() };
+        let push = PushSpecs {
+            files: files.collect(),
+            expected: self.state().specs.current_id(),
+            by: "".into(),
+            ..Default::default()
+        };
         self.apply(Command::PushSpecs(Arc::new(push))).unwrap();
         let declare = |TriggerSpec { name, when, .. }: &TriggerSpec| Declared {
             name: name.clone(),

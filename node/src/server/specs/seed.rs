@@ -21,7 +21,8 @@ const RETRY_WAIT: Duration = Duration::from_millis(500);
 /// The cluster refuses the files, and would refuse them again.
 pub async fn seed(files: &[SpecFile], cluster: &ClusterHandle) -> Result<(), Rejection> {
     while cluster.view().state().specs.current().is_none() {
-        let push = PushSpecs { files: files.to_vec(), expected: None, by: SEEDER.into() };
+        let push =
+            PushSpecs { files: files.to_vec(), expected: None, by: SEEDER.into(), ..Default::default() };
         let pushed = cluster.propose(Command::PushSpecs(push.into()), ProposeOptions::client()).await;
         match pushed.map(|committed| committed.reply) {
             Ok(Ok(_)) => tracing::info!("pushed the first request specs to the cluster"),

@@ -206,6 +206,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> D
         parent: Some(parent),
         priority,
         origin: live.terms.origin.clone(),
+        project: live.terms.project.clone().or_else(|| terms.project.clone()),
         ..(**terms).clone()
     });
     let mut draft = Draft::of_report(state, at, id.incarnation);

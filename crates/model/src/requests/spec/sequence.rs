@@ -41,6 +41,8 @@ pub struct Sequence {
     pub options: RequestOptions,
     /// Its `where`: one machine runs its jobs. Only in Spin Cycle's format.
     pub selector: Option<Data>,
+    /// The project for which its file was pushed.
+    pub project: Option<Arc<str>>,
 }
 
 impl Sequence {
@@ -58,6 +60,7 @@ impl Sequence {
             description,
             options,
             selector: None,
+            project: None,
         }
     }
 

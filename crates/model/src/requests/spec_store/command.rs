@@ -5,9 +5,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::SpecsId;
+use crate::machine::encoding::added;
 
-/// Replaces the current specs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Replaces the files of one project, or all files that belong to none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushSpecs {
     /// All files, sorted by path, each path once.
     pub files: Vec<SpecFile>,
@@ -15,6 +16,11 @@ pub struct PushSpecs {
     pub expected: Option<SpecsId>,
     /// The caller; empty if unknown.
     pub by: Arc<str>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub project: Option<Arc<str>>,
+    /// The version whose other files the node has checked these against. It must still be the current one.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub checked: Option<Option<SpecsId>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
