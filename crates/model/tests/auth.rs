@@ -151,7 +151,7 @@ fn put() -> Command {
 /// The reason, if a command was refused because of its author.
 fn because(reply: &Reply) -> Option<DeniedBecause> {
     match reply {
-        Err(Rejection::Denied(denied)) => Some(denied.because),
+        Err(Rejection::Denied(denied)) => Some(denied.because.clone()),
         _ => None,
     }
 }

@@ -6,7 +6,11 @@
 use std::{fmt::Debug, iter::successors, sync::Arc};
 
 use capstan_model::{
-    auth::{AuthCommand, Denied, DeniedBecause, NotAuthenticated, Operation, PolicyChange, token::TokenId},
+    auth::{
+        AuthCommand, Denied, DeniedBecause, NotAuthenticated, Operation, PolicyChange,
+        projects::{ObjectKind, OutOfScope},
+        token::TokenId,
+    },
     blobs::BlobError,
     cluster::{
         members::InvitationId,
@@ -274,7 +278,13 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
                 (DeniedBecause::NotGranted, _) => denied(*operation, DeniedBecause::NoRole(*operation)),
                 (DeniedBecause::NoRole(_), _) => denied(*operation, DeniedBecause::Internal),
                 (DeniedBecause::Internal, _) => denied(*operation, DeniedBecause::Confined),
-                (DeniedBecause::Confined, _) => Rejection::NoSuchToken { id: token() },
+                (DeniedBecause::Confined, _) => denied(*operation, DeniedBecause::Scoped(*operation)),
+                (DeniedBecause::Scoped(_), _) => {
+                    let object = ObjectKind::HostAccess.named("a host process");
+                    let because = OutOfScope::Reference { project: "shop".into(), object, owner: None };
+                    denied(*operation, DeniedBecause::OutOfScope(because.into()))
+                }
+                (DeniedBecause::OutOfScope(_), _) => Rejection::NoSuchToken { id: token() },
             }
         }
         Rejection::NoSuchToken { .. } => Rejection::TokenExists { id: token() },

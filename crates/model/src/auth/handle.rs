@@ -4,31 +4,27 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Auth, AuthCommand, AuthEvent, Author, Caller, CreateToken, Denied, DeniedBecause, Operation,
-    PolicyChange, authorise,
+    PolicyChange,
     policy::{check_role, checked_roles, invalid},
-    sign_in,
+    projects, sign_in,
     token::{DROPPED_MAX, LIFETIME_SECS_MAX, TOKENS_MAX, Token, TokenId},
 };
 use crate::{
-    machine::{command::Command, rejection::Rejection, reply::CommandOutput},
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput, state::State},
     time::Timestamp,
 };
 
 /// Accepts a command if its author still has the permission for it.
-pub(crate) fn admit(
-    auth: &Auth,
-    now: Timestamp,
-    author: &Author,
-    command: &Command,
-) -> Result<(), Rejection> {
-    let caller = auth.caller(author, now);
+pub(crate) fn admit(state: &State, author: &Author, command: &Command) -> Result<(), Rejection> {
+    let auth = &state.auth;
+    let caller = auth.caller(author, state.log_time());
     sometimes!("a caller is unknown when the command is applied", caller.is_err());
     let caller = caller?;
     let Some(operation) = Operation::of(command) else {
         let because = DeniedBecause::Internal;
         return Err(Denied { caller: caller.name, operation: Operation::Administer, because }.into());
     };
-    let authorised = authorise(auth.policy(), &caller, operation, author.acl.as_ref());
+    let authorised = projects::authorise_command(state, &caller, operation, author.acl.as_ref(), command);
     sometimes!("a caller has lost a permission when the command is applied", authorised.is_err());
     authorised?;
     if let Command::Auth(AuthCommand::ChangePolicy(change)) = command {

@@ -9,6 +9,7 @@
 //!   operations that take a permission. [`Acl`]: the permissions in a spec.
 //! * [`policy`]: the rules that the cluster sets for callers. [`token`]: tokens, of which only a hash is
 //!   kept. `handle` decides on commands about both. [`sign_in`]: tokens of browsers.
+//! * [`projects`]: roles that apply only to the names of one project.
 //! * [`audit`]: records of the changes that callers make, as rows.
 
 mod acl;
@@ -21,6 +22,7 @@ mod handle;
 mod live;
 mod operation;
 pub mod policy;
+pub mod projects;
 pub mod sign_in;
 mod subject;
 pub mod token;

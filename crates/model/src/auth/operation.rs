@@ -120,6 +120,23 @@ impl Operation {
         }
     }
 
+    /// Whether a scoped role can grant it. The others concern the whole cluster.
+    pub fn can_be_scoped(self) -> bool {
+        match self {
+            Self::ReadRequests
+            | Self::Start
+            | Self::Stop
+            | Self::Read
+            | Self::Endpoints
+            | Self::WriteVariables
+            | Self::WriteLrps
+            | Self::ExecInLrps
+            | Self::WriteSecrets
+            | Self::WriteSpecs => true,
+            Self::Metrics | Self::WriteCluster | Self::Administer | Self::Ingress => false,
+        }
+    }
+
     /// The operation that a command needs; `None` if only the cluster itself proposes it.
     pub fn of(command: &Command) -> Option<Self> {
         Some(match command {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Caller, operation::only_monitor};
+use super::{Caller, operation::only_monitor, projects::Projects};
 use crate::machine::{
     encoding::added,
     rejection::{Rejection, check_size},
@@ -28,17 +28,36 @@ pub struct AuthPolicy {
     /// token may do: read requests, and start and stop those without an ACL.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub confine_monitoring: bool,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub projects: Projects,
 }
 
 impl Default for AuthPolicy {
     fn default() -> Self {
-        Self { required: false, strict: false, admin_roles: vec!["admin".into()], confine_monitoring: false }
+        Self {
+            required: false,
+            strict: false,
+            admin_roles: vec!["admin".into()],
+            confine_monitoring: false,
+            projects: Projects::default(),
+        }
     }
 }
 
 impl AuthPolicy {
     pub fn is_admin(&self, caller: &Caller) -> bool {
         self.any_is_admin(&caller.roles)
+    }
+
+    pub fn has_scoped_role(&self, caller: &Caller) -> bool {
+        caller.roles.iter().any(|role| self.projects.split(role).is_some())
+    }
+
+    /// Whether the caller has only scoped roles, and so may do nothing outside their projects.
+    pub fn is_scoped(&self, caller: &Caller) -> bool {
+        caller.roles.iter().all(|role| self.projects.split(role).is_some())
+            && !caller.roles.is_empty()
+            && !self.is_admin(caller)
     }
 
     /// Whether [`Self::confine_monitoring`] applies to the caller. Without required tokens it would be

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Acl, AuthPolicy, Caller, Operation, roles_that_grant};
+use super::{Acl, AuthPolicy, Caller, Operation, projects::OutOfScope, roles_that_grant};
 
 /// A caller lacks a permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -18,7 +18,7 @@ pub struct Denied {
 }
 
 /// The reason why a caller lacks a permission. New variants go at the end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum DeniedBecause {
     /// The cluster requires authentication, and the call has none.
     #[error("authentication required")]
@@ -44,6 +44,11 @@ pub enum DeniedBecause {
     /// See [`AuthPolicy::confine_monitoring`].
     #[error("a token with only the roles metrics and endpoints has no access to requests")]
     Confined,
+    /// The caller has only scoped roles, and they grant the operation nowhere, or not for the whole cluster.
+    #[error("its roles are scoped to projects, and do not cover this: it takes an admin role{}", other_roles(*.0))]
+    Scoped(Operation),
+    #[error("{0}")]
+    OutOfScope(Box<OutOfScope>),
 }
 
 fn quote(caller: &str) -> String {
@@ -57,7 +62,7 @@ fn other_roles(operation: Operation) -> String {
     }
 }
 
-/// Refuses an operation that the caller has no permission for. `acl` is the ACL in the request's spec, as in
+/// Refuses an operation that no unscoped role of the caller permits. `acl` is the ACL in the request's spec, as in
 /// [`super::Author::acl`]; it matters only for [`Operation::Start`] and [`Operation::Stop`].
 pub fn authorise(
     policy: &AuthPolicy,
@@ -91,6 +96,14 @@ fn decide(
     }
     if policy.required && caller.is_anonymous() {
         return Err(DeniedBecause::Anonymous);
+    }
+    if policy.is_scoped(caller) {
+        return Err(DeniedBecause::Scoped(operation));
+    }
+    if policy.has_scoped_role(caller) {
+        let roles =
+            caller.roles.iter().filter(|role| policy.projects.split(role).is_none()).cloned().collect();
+        return decide(policy, &Caller { name: Arc::clone(&caller.name), roles }, operation, acl);
     }
     match operation.of_acl() {
         Some(wanted) => match acl {

@@ -29,6 +29,6 @@ where
         if mutant!("author-not-checked-in-apply") {
             return Ok(());
         }
-        auth::admit(&self.state.auth, self.state.log_time, author, &opened.command)
+        auth::admit(self.state, author, &opened.command)
     }
 }

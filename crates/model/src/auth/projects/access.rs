@@ -1,0 +1,152 @@
+//! The permissions of scoped roles. Within its project, `ROLE@PROJECT` counts as `ROLE` for [`authorise`].
+
+use std::{fmt, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Object, ObjectKind};
+use crate::auth::{Acl, AuthPolicy, Caller, Denied, DeniedBecause, Operation, authorise, sufficient_roles};
+
+/// The reason why scoped roles do not suffice. Stored in replies: new variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OutOfScope {
+    /// The caller has none of these roles in the project of the object. Without roles, any would do.
+    Role { object: Object<'static>, owner: Option<Arc<str>>, roles: Vec<String> },
+    /// The work of a project references something outside it.
+    Reference { project: Arc<str>, object: Object<'static>, owner: Option<Arc<str>> },
+}
+
+/// Refuses an operation on an object, unless a role grants it everywhere or in the project of the object.
+pub fn authorise_on(
+    policy: &AuthPolicy,
+    caller: &Caller,
+    operation: Operation,
+    acl: Option<&Acl>,
+    object: &Object<'_>,
+) -> Result<(), Denied> {
+    authorise_in(policy, caller, operation, acl, object, policy.projects.owner(object))
+}
+
+/// As [`authorise_on`], for an object whose project does not follow from its name.
+pub fn authorise_in(
+    policy: &AuthPolicy,
+    caller: &Caller,
+    operation: Operation,
+    acl: Option<&Acl>,
+    object: &Object<'_>,
+    project: Option<&str>,
+) -> Result<(), Denied> {
+    let Err(denied) = authorise(policy, caller, operation, acl) else { return Ok(()) };
+    if !policy.has_scoped_role(caller) || !operation.can_be_scoped() {
+        return Err(denied);
+    }
+    let project = project.filter(|project| policy.projects.get(project).is_some());
+    if project.is_some_and(|project| is_granted(policy, caller, operation, acl, project)) {
+        return Ok(());
+    }
+    let is_open = operation == Operation::ReadRequests || !policy.strict && acl == Some(&Acl::default());
+    let roles = if is_open { Vec::new() } else { sufficient_roles(policy, operation, acl) };
+    let because = OutOfScope::Role { object: object.to_static(), owner: project.map(Arc::from), roles };
+    Err(because.deny(caller, operation))
+}
+
+/// Refuses an operation that the caller may do in no project. It admits a call whose objects are checked later.
+pub fn authorise_somewhere(policy: &AuthPolicy, caller: &Caller, operation: Operation) -> Result<(), Denied> {
+    authorise(policy, caller, operation, None).or_else(|denied| {
+        let mut scoped = caller.roles.iter().filter_map(|role| policy.projects.split(role));
+        let is_any = scoped.any(|(_, project)| is_granted(policy, caller, operation, None, project));
+        if is_any { Ok(()) } else { Err(denied) }
+    })
+}
+
+fn is_granted(
+    policy: &AuthPolicy,
+    caller: &Caller,
+    operation: Operation,
+    acl: Option<&Acl>,
+    project: &str,
+) -> bool {
+    let local = |role: &str| Some(Arc::<str>::from(role.strip_suffix(project)?.strip_suffix('@')?));
+    let roles = caller.roles.iter().filter_map(|role| local(role)).collect();
+    let member = Caller { name: Arc::clone(&caller.name), roles };
+    // An ACL may name `deploy` or `deploy@shop`.
+    let mut acl = acl.cloned();
+    for entry in acl.iter_mut().flat_map(|Acl(entries)| entries) {
+        if let Some(role) = local(&entry.role) {
+            entry.role = role;
+        }
+    }
+    operation.can_be_scoped()
+        && policy.projects.get(project).is_some()
+        && !member.roles.is_empty()
+        && authorise(policy, &member, operation, acl.as_ref()).is_ok()
+}
+
+impl OutOfScope {
+    pub fn deny(self, caller: &Caller, operation: Operation) -> Denied {
+        Denied {
+            caller: Arc::clone(&caller.name),
+            operation,
+            because: DeniedBecause::OutOfScope(self.into()),
+        }
+    }
+}
+
+impl std::error::Error for OutOfScope {}
+
+impl fmt::Display for OutOfScope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Role { object, owner, roles } => {
+                let suffix = owner.as_ref().map(|owner| format!("@{owner}")).unwrap_or_default();
+                let scoped =
+                    |role: &String| format!("{}{suffix}", role.strip_suffix(&suffix).unwrap_or(role));
+                let roles = roles.iter().map(scoped).collect::<Vec<_>>().join(", ");
+                match (owner, &*roles) {
+                    (None, "") => write!(f, "{object} belongs to no project, so it takes an unscoped role"),
+                    (None, _) => {
+                        write!(
+                            f,
+                            "{object} belongs to no project, so it takes one of the unscoped roles {roles}"
+                        )
+                    }
+                    (Some(owner), "") => {
+                        write!(
+                            f,
+                            "{object} belongs to project {owner}, so it takes a role such as reader@{owner}"
+                        )
+                    }
+                    (Some(owner), _) => {
+                        write!(f, "{object} belongs to project {owner}, so it takes one of {roles}")
+                    }
+                }
+            }
+            Self::Reference { project, object, owner } => {
+                write!(f, "project {project} may not use {object}")?;
+                match (owner, object.kind) {
+                    (Some(owner), _) => {
+                        write!(f, ", which belongs to project {owner}: that takes an unscoped role")
+                    }
+                    (None, ObjectKind::HostAccess) => {
+                        write!(
+                            f,
+                            ": that takes an unscoped role, or capstan project set {project} --allow-host"
+                        )
+                    }
+                    (None, ObjectKind::HostName) => {
+                        write!(
+                            f,
+                            ": that takes an unscoped role, or capstan project set {project} --add-host HOST"
+                        )
+                    }
+                    (None, ObjectKind::Secret | ObjectKind::Variable | ObjectKind::SpecFile) => {
+                        write!(f, ": that takes an unscoped role, or a name that begins with {project}/")
+                    }
+                    (None, _) => {
+                        write!(f, ": that takes an unscoped role, or the name {project} or {project}-NAME")
+                    }
+                }
+            }
+        }
+    }
+}

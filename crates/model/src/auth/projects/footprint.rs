@@ -1,0 +1,93 @@
+//! The objects that a command changes or references.
+
+use super::{Object, ObjectKind, authorise_in};
+use crate::{
+    auth::{Acl, Caller, Denied, Operation, authorise},
+    machine::{command::Command, state::State},
+};
+
+/// A scoped role permits a command only if all of this lies within its one project.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Footprint<'a> {
+    /// The object that the command changes.
+    pub subject: Object<'a>,
+    /// The project of the subject.
+    pub project: Option<&'a str>,
+    pub references: Vec<Object<'a>>,
+}
+
+/// Refuses a command that the caller has no permission for. `operation` is [`Operation::of`] the command.
+pub fn authorise_command(
+    state: &State,
+    caller: &Caller,
+    operation: Operation,
+    acl: Option<&Acl>,
+    command: &Command,
+) -> Result<(), Denied> {
+    let policy = state.auth.policy();
+    let Err(denied) = authorise(policy, caller, operation, acl) else { return Ok(()) };
+    let footprint = policy.has_scoped_role(caller).then(|| Footprint::of(state, command)).flatten();
+    let Footprint { subject, project, references } = footprint.ok_or(denied)?;
+    authorise_in(policy, caller, operation, acl, &subject, project)?;
+    let mut references = references.iter();
+    references
+        .try_for_each(|object| policy.projects.check_use(project.unwrap_or_default(), object))
+        .map_err(|because| because.deny(caller, operation))
+}
+
+impl<'a> Footprint<'a> {
+    /// For a subject whose name decides its project.
+    pub fn new(state: &'a State, subject: Object<'a>, references: Vec<Object<'a>>) -> Self {
+        Self { project: state.auth.policy().projects.owner(&subject), subject, references }
+    }
+
+    /// `None` if the command concerns the whole cluster, so that no scoped role permits it.
+    pub fn of(state: &'a State, command: &'a Command) -> Option<Self> {
+        let only = |subject| Some(Self::new(state, subject, Vec::new()));
+        match command {
+            Command::CreateRequest(_)
+            | Command::CreateWithTerms(_)
+            | Command::DecideApproval(_)
+            | Command::StopRequest(_)
+            | Command::PauseRequest(_)
+            | Command::ResumeRequest(_)
+            | Command::PushSpecs(_)
+            | Command::RevertSpecs(_)
+            | Command::Trigger(_) => None,
+            Command::PutVariable { name, .. } | Command::DeleteVariable { name, .. } => {
+                only(ObjectKind::Variable.named(name.as_str()))
+            }
+            Command::Lrp(_)
+            | Command::Task(_)
+            | Command::Volume(_)
+            | Command::Auth(_)
+            | Command::Blobs(_)
+            | Command::Secrets(_)
+            | Command::Certificates(_)
+            | Command::SetSetting(_)
+            | Command::DrainNode { .. }
+            | Command::UndrainNode { .. }
+            | Command::Members(_)
+            | Command::Workers(_)
+            | Command::Release
+            | Command::FoundCluster { .. }
+            | Command::NodeJoined(_)
+            | Command::FinishTry(_)
+            | Command::StartRetry(_)
+            | Command::NodeLost { .. }
+            | Command::TakeOver
+            | Command::StartChild(_)
+            | Command::ReportBudget { .. }
+            | Command::NodeLeaving { .. }
+            | Command::EndSuspended { .. }
+            | Command::PlaceParts(_)
+            | Command::FailUnmatched(_)
+            | Command::AcceptTry(_)
+            | Command::Adoption(_)
+            | Command::SetImpaired { .. }
+            | Command::Expire(_)
+            | Command::TrimEvents { .. }
+            | Command::TrimRequests(_) => None,
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Projects: name prefixes to which a role can be scoped, as in `operator@shop` (ADR 65).
+//!
+//! [`Projects::owner`] decides to which project an [`Object`] belongs, and [`authorise_on`] whether a caller may
+//! act on it. [`Footprint`] has the objects of a command.
+
+mod access;
+mod footprint;
+mod object;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    access::{OutOfScope, authorise_in, authorise_on, authorise_somewhere},
+    footprint::{Footprint, authorise_command},
+    object::{Object, ObjectKind},
+};
+use crate::ingress::PROXY;
+
+/// It occurs only in an added field, so the names of its fields are stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Projects {
+    live: BTreeMap<Arc<str>, Project>,
+    /// Their roles stay scoped, and grant nothing. As ordinary roles they could read all requests.
+    removed: BTreeSet<Arc<str>>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Project {
+    /// Whether its roles may use [`ObjectKind::HostAccess`].
+    pub allow_host: bool,
+    /// The host names that it may route, in lower case. `*.example.com` matches subdomains at any depth.
+    pub hosts: BTreeSet<Arc<str>>,
+}
+
+impl FromIterator<(Arc<str>, Project)> for Projects {
+    fn from_iter<I: IntoIterator<Item = (Arc<str>, Project)>>(projects: I) -> Self {
+        Self { live: projects.into_iter().collect(), removed: BTreeSet::new() }
+    }
+}
+
+impl Projects {
+    pub fn is_empty(&self) -> bool {
+        self.live.is_empty()
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Project> {
+        self.live.get(name)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Project)> {
+        self.live.iter()
+    }
+
+    /// The role and the project in `ROLE@PROJECT`; `None` for an ordinary role.
+    pub fn split<'a>(&self, role: &'a str) -> Option<(&'a str, &'a str)> {
+        if self.live.is_empty() && self.removed.is_empty() {
+            return None;
+        }
+        role.rsplit_once('@')
+            .filter(|(_, name)| self.live.contains_key(*name) || self.removed.contains(*name))
+    }
+
+    /// The project to which an object belongs, whether or not the object exists.
+    pub fn owner(&self, object: &Object<'_>) -> Option<&str> {
+        if self.is_empty() {
+            return None;
+        }
+        let name = &*object.name;
+        match object.kind {
+            ObjectKind::Lrp
+            | ObjectKind::Task
+            | ObjectKind::Domain
+            | ObjectKind::LogStream
+            | ObjectKind::Volume
+            | ObjectKind::Network
+            | ObjectKind::Endpoint
+            | ObjectKind::RequestType => self.by_prefix(name),
+            ObjectKind::Image | ObjectKind::Trigger | ObjectKind::Lock | ObjectKind::Cache => {
+                self.by_prefix(name.split('/').next()?)
+            }
+            ObjectKind::Secret | ObjectKind::Variable => match name.split_once('/')? {
+                ("compose", rest) => self.by_prefix(rest.split_once('/')?.0),
+                (directory, _) => self.named(directory),
+            },
+            ObjectKind::SpecFile => self.named(name.split_once('/')?.0),
+            ObjectKind::HostName => self.by_host(&name.to_ascii_lowercase()),
+            ObjectKind::Request | ObjectKind::HostAccess => None,
+        }
+    }
+
+    /// Refuses an object that the work of a project may not reference.
+    pub fn check_use(&self, project: &str, object: &Object<'_>) -> Result<(), OutOfScope> {
+        let owner = self.owner(object);
+        let is_allowed = match object.kind {
+            ObjectKind::HostAccess => self.get(project).is_some_and(|project| project.allow_host),
+            _ => owner == Some(project),
+        };
+        if is_allowed {
+            return Ok(());
+        }
+        Err(OutOfScope::Reference {
+            project: project.into(),
+            object: object.to_static(),
+            owner: owner.map(Arc::from),
+        })
+    }
+
+    fn named(&self, name: &str) -> Option<&str> {
+        self.live.get_key_value(name).map(|(name, _)| &**name)
+    }
+
+    /// The project with the longest name that is the whole name, or the part before a hyphen.
+    fn by_prefix(&self, name: &str) -> Option<&str> {
+        if name.starts_with(PROXY) {
+            return None;
+        }
+        let prefixes = name.rmatch_indices('-').map(|(at, _)| &name[..at]);
+        [name].into_iter().chain(prefixes).find_map(|prefix| self.named(prefix))
+    }
+
+    /// The project with the most specific pattern.
+    fn by_host(&self, host: &str) -> Option<&str> {
+        let wildcards = host.match_indices('.').map(|(at, _)| format!("*{}", &host[at..]));
+        [host.to_owned()].into_iter().chain(wildcards).find_map(|pattern| self.with_pattern(&pattern))
+    }
+
+    fn with_pattern(&self, pattern: &str) -> Option<&str> {
+        self.iter().find(|(_, project)| project.hosts.contains(pattern)).map(|(name, _)| &**name)
+    }
+}

@@ -1,0 +1,83 @@
+//! The things that can belong to a project.
+
+use std::{borrow::Cow, fmt};
+
+use serde::{Deserialize, Serialize};
+
+/// A name with its kind, such as `volume shop-data`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Object<'a> {
+    pub kind: ObjectKind,
+    pub name: Cow<'a, str>,
+}
+
+/// Stored in replies: new variants go at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ObjectKind {
+    Lrp,
+    Task,
+    Domain,
+    /// A `log_guid` or a `metrics_guid`.
+    LogStream,
+    Volume,
+    Network,
+    Endpoint,
+    /// In the store of the cluster, by its name without the digest.
+    Image,
+    Secret,
+    Variable,
+    HostName,
+    RequestType,
+    Trigger,
+    Lock,
+    Cache,
+    SpecFile,
+    /// By its id. It stores its project, so it needs [`super::authorise_in`].
+    Request,
+    /// Anything that needs [`super::Project::allow_host`]. The name describes it: `a host process`.
+    HostAccess,
+}
+
+impl ObjectKind {
+    pub fn named<'a>(self, name: impl Into<Cow<'a, str>>) -> Object<'a> {
+        Object { kind: self, name: name.into() }
+    }
+
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Lrp => "LRP",
+            Self::Task => "task",
+            Self::Domain => "domain",
+            Self::LogStream => "log stream",
+            Self::Volume => "volume",
+            Self::Network => "network",
+            Self::Endpoint => "endpoint",
+            Self::Image => "image",
+            Self::Secret => "secret",
+            Self::Variable => "variable",
+            Self::HostName => "host name",
+            Self::RequestType => "request type",
+            Self::Trigger => "trigger",
+            Self::Lock => "lock",
+            Self::Cache => "cache",
+            Self::SpecFile => "spec file",
+            Self::Request => "request",
+            Self::HostAccess => "host access",
+        }
+    }
+}
+
+impl Object<'_> {
+    pub fn to_static(&self) -> Object<'static> {
+        self.kind.named(self.name.to_string())
+    }
+}
+
+impl fmt::Display for Object<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.kind != ObjectKind::HostAccess {
+            write!(f, "{} ", self.kind.noun())?;
+        }
+        write!(f, "{}", self.name.escape_debug())
+    }
+}
