@@ -2,16 +2,20 @@
 
 use std::borrow::Cow;
 
-use capstan_types::cluster::LrpSummary;
+use capstan_model::{auth::projects::ObjectKind, machine::state::State};
+use capstan_types::{Image, cluster::LrpSummary};
 use capstan_ui::{
     page::Page,
-    pages::processes::{self as ui, Filter, Processes, ROWS_MAX},
+    pages::processes::{self as ui, Details, Filter, Processes, ROWS_MAX},
 };
 
 use super::Reading;
 use crate::{
     http::{error::ApiError, query, times::timestamp},
-    ops::lrps::{summary::summaries, updates},
+    ops::{
+        ingress,
+        lrps::{summary::summaries, updates},
+    },
 };
 
 /// The most processes with problems before the list of all.
@@ -34,6 +38,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     };
     let counts = state.lrps.counts();
     let updates = updates::of(state, problems.iter().chain(&list));
+    let details = problems.iter().chain(&list).filter_map(|lrp| details(state, &lrp.process_guid)).collect();
     Ok(ui::page(&Processes {
         filter,
         running: counts.running + counts.evacuating,
@@ -42,9 +47,21 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         has_more_problems: more_problems.is_some(),
         list,
         updates,
+        details,
         next,
         tasks: state.tasks.len(),
     }))
+}
+
+fn details(state: &State, guid: &str) -> Option<(String, Details)> {
+    let desired = state.lrps.desired(guid)?;
+    let details = Details {
+        project: state.auth.policy().projects.owner(&ObjectKind::Lrp.named(guid)).map(str::to_owned),
+        version: state.lrps.rollout(guid).map(|rollout| rollout.wanted),
+        image: Image::from_rootfs(&desired.definition.rootfs).and_then(Result::ok),
+        urls: ingress::routes_of(state, desired).into_iter().filter_map(|route| route.url).collect(),
+    };
+    Some((guid.to_owned(), details))
 }
 
 pub(super) fn filter(query: &str) -> Result<Filter, ApiError> {

@@ -5,7 +5,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use capstan_types::cluster::{LrpSummary, LrpUpdate};
+use capstan_types::{
+    Image,
+    cluster::{LrpSummary, LrpUpdate},
+};
 use maud::{Markup, html};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -38,10 +41,52 @@ pub struct Processes {
     pub list: Vec<LrpSummary>,
     /// By guid. Complete updates may be left out.
     pub updates: BTreeMap<String, LrpUpdate>,
+    /// By guid.
+    pub details: BTreeMap<String, Details>,
     /// The guid after which the next page begins; `None` on the last page.
     pub next: Option<String>,
     /// The number of tasks in all domains.
     pub tasks: usize,
+}
+
+/// What the row of a process shows beside its summary.
+#[derive(Debug, Clone, Default)]
+pub struct Details {
+    pub project: Option<String>,
+    /// The wanted version; `None` if no manifest was applied yet.
+    pub version: Option<u32>,
+    pub image: Option<Image>,
+    pub urls: Vec<String>,
+}
+
+/// A heading, and the content of a cell below it.
+type Column = (&'static str, fn(&Details) -> Markup);
+
+const COLUMNS: [Column; 3] = [
+    ("Project", |details| html! { @if let Some(project) = &details.project { (project) } }),
+    ("Version", |details| {
+        html! {
+            @if let Some(version) = details.version { (version) " " }
+            @if let Some(image) = &details.image { small.dim title=(image) { (image.without_digest()) } }
+        }
+    }),
+    ("URL", |details| {
+        html! {
+            @if let [url, more @ ..] = &details.urls[..] {
+                a href=(url) rel="noreferrer" { (url.trim_start_matches("https://")) }
+                @if !more.is_empty() { " " small.dim { "+" (more.len()) } }
+            }
+        }
+    }),
+];
+
+impl Processes {
+    /// The columns of details that are not empty on this page.
+    fn columns(&self) -> impl Iterator<Item = Column> {
+        COLUMNS
+            .into_iter()
+            .filter(|(_, cell)| self.details.values().any(|details| !cell(details).0.is_empty()))
+    }
 }
 
 /// The part of the list that the address names.
@@ -126,7 +171,7 @@ fn problems(shown: &Processes) -> Block {
     let all = Filter { only_problems: true, after: None, ..shown.filter.clone() }.address();
     let row = |lrp: &LrpSummary| row(shown, "x", lrp, html! { " " small { (domain(&lrp.domain)) } });
     let rows = shown.problems.iter().map(row).collect();
-    table("problems", rows, |table| {
+    table(shown, "problems", rows, |table| {
         html! {
             h2 { "With problems" }
             (table)
@@ -145,11 +190,11 @@ fn list(shown: &Processes) -> Block {
     others.sort_by_key(|lrp| &lrp.domain);
     let by_domain = others.chunk_by(|one, next| one.domain == next.domain);
     let rows = by_domain.flat_map(|lrps| {
-        let heading = lrps.first().map(|lrp| heading(&lrp.domain));
+        let heading = lrps.first().map(|lrp| heading(shown, &lrp.domain));
         heading.into_iter().chain(lrps.iter().map(move |lrp| row(shown, "p", lrp, html! {})))
     });
     let next = shown.next.as_ref().map(|next| Filter { after: Some(next.clone()), ..shown.filter.clone() });
-    table("processes", rows.collect(), |table| {
+    table(shown, "processes", rows.collect(), |table| {
         html! {
             @if !others.is_empty() {
                 @if !shown.problems.is_empty() { h2 { "Others" } }
@@ -160,11 +205,17 @@ fn list(shown: &Processes) -> Block {
     })
 }
 
-fn table(id: &str, rows: Vec<Row>, around: impl Fn(Markup) -> Markup) -> Block {
+fn table(shown: &Processes, id: &str, rows: Vec<Row>, around: impl Fn(Markup) -> Markup) -> Block {
     Block::list(id, rows, |rows| {
         around(html! {
             table.sheet.processes {
-                thead { tr { th { "Process" } th { "Running" } th { "Problem" } } }
+                thead {
+                    tr {
+                        th { "Process" } th { "Running" }
+                        @for (name, _) in shown.columns() { th { (name) } }
+                        th { "Problem" }
+                    }
+                }
                 tbody id={ (id) "-rows" } { (rows) }
             }
         })
@@ -178,10 +229,10 @@ fn domain(name: &str) -> Markup {
 }
 
 /// The row above the processes of a domain.
-fn heading(name: &str) -> Row {
+fn heading(shown: &Processes, name: &str) -> Row {
     let id = format!("d-{:016x}", xxh3_64(name.as_bytes()));
     let markup = html! {
-        tr.domain id=(id) { th colspan="3" scope="rowgroup" { "Domain " (domain(name)) } }
+        tr.domain id=(id) { th colspan=(3 + shown.columns().count()) scope="rowgroup" { "Domain " (domain(name)) } }
     };
     Row::new(id, markup)
 }
@@ -215,6 +266,9 @@ fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row 
                 @if let Some((look, word)) = update { " " (badge(look, word)) }
             }
             td data-name="Running" { (amount(&parts, (*wanted).into(), &words, &words)) }
+            @for (name, cell) in shown.columns() {
+                td data-name=(name) { @if let Some(details) = shown.details.get(guid) { (cell(details)) } }
+            }
             td {
                 (problem)
                 // The text is about one instance.

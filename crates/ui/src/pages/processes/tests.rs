@@ -28,6 +28,7 @@ fn shown(list: Vec<LrpSummary>) -> Processes {
         has_more_problems: false,
         list,
         updates: BTreeMap::new(),
+        details: BTreeMap::new(),
         next: None,
         tasks: 0,
     }
@@ -66,6 +67,19 @@ fn an_update_has_a_word_until_it_is_complete() {
     let list = updates.iter().map(|(guid, _)| lrp(guid, "shop", 3)).collect();
     let updates = updates.map(|(guid, update)| (guid.to_owned(), update)).into();
     compare(&page(&Processes { updates, ..shown(list) }), "processes-updates.html");
+}
+
+#[test]
+fn a_row_has_the_project_the_version_and_the_url() {
+    let details = Details {
+        project: Some("shop".to_owned()),
+        version: Some(7),
+        image: Image::from_rootfs("docker:///nginx#1.27").and_then(Result::ok),
+        urls: ["https://shop.example.com", "https://www.example.com"].map(String::from).into(),
+    };
+    let list = vec![lrp("shop-web", "shop", 3), lrp("dns", "infra", 3)];
+    let details = [("shop-web".to_owned(), details)].into();
+    compare(&page(&Processes { details, ..shown(list) }), "processes-details.html");
 }
 
 #[test]
