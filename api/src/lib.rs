@@ -32,7 +32,7 @@ pub use self::{
     context::{
         Parts,
         access::{Access, Credentials},
-        auth::{permission::Permission, secret::GeneratedToken},
+        auth::{permission::Permission, scoped::Scoped, secret::GeneratedToken},
         endpoints::Tables,
         ports,
         specs_in_use::SpecsInUse,
@@ -51,7 +51,7 @@ pub use self::{
         status::diagnosis::blob_store,
         volumes::{lost_volumes, stranded_lrps},
     },
-    routes::{Route, routes},
+    routes::{Route, all as all_routes, routes},
     service::{ACCESS_LOG, Api},
 };
 

@@ -4,7 +4,7 @@ use capstan_model::requests::run::approval::ApprovalPlace;
 use http::StatusCode;
 
 use crate::{
-    context::{Context, read},
+    context::{Context, Visible, read},
     http::{
         error::ApiError,
         query,
@@ -23,6 +23,6 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
         return Err(query::refused("after", after, "is not `next` of a page of approvals").into());
     }
     let view = read::view(&api.parts.cluster, head).await?;
-    let page = pending(view.state(), after.as_deref(), limit);
+    let page = pending(view.state(), &Visible::requests(&view, head), after.as_deref(), limit);
     Ok(at_index(response::json(StatusCode::OK, &page), view.index()))
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     certificates::{CertificateCommand, Config, OWN_PREFIX, plan},
     machine::{command::Command, state::State, versions::V5},
     secrets::{KeyId, SecretName},
@@ -19,7 +20,7 @@ use tokio_rustls::rustls::{
 
 use super::secrets;
 use crate::{
-    context::{Context, auth, ports::KeyError, read},
+    context::{Context, Visible, auth, ports::KeyError, read},
     http::{
         error::{ApiError, InputError},
         json_body,
@@ -58,7 +59,9 @@ pub(crate) async fn disable(api: &Context, head: &Head<'_>) -> Result<Response, 
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    Ok(at_index(response::json(StatusCode::OK, &host_certificates(view.state())), view.index()))
+    let (visible, mut list) = (Visible::objects(&view, head), host_certificates(view.state()));
+    list.retain(|certificate| visible.has(ObjectKind::HostName, &certificate.host));
+    Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
 pub(crate) async fn retry(api: &Context, head: &Head<'_>, host: &str) -> Result<Response, ApiError> {

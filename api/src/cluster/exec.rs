@@ -1,7 +1,7 @@
 //! Commands in running instances. The cell of the instance keeps the session; this node only forwards calls.
 
 use capstan_model::{
-    auth::{AuthCommand, Author, RecordExec},
+    auth::{AuthCommand, Author, Operation, RecordExec, projects::ObjectKind},
     ids::NodeId,
     machine::{command::Command, state::State, versions::V4},
     processes::lrp::{
@@ -18,7 +18,7 @@ use http::StatusCode;
 
 use crate::{
     context::{
-        Context, auth,
+        Context, Visible, auth,
         ports::{ExecError, SessionKey},
     },
     http::{
@@ -124,7 +124,14 @@ fn find(api: &Context, head: &Head<'_>, id: &str) -> Result<(NodeId, SessionKey)
     };
     let (node, number) = id.split_once('-').and_then(parse).ok_or(ExecError::NoSession)?;
     let view = api.parts.cluster.view();
-    if view.state().record(node).is_none() {
+    // The session of a transfer has no owner, and its client chooses the number.
+    let visible = Visible::new(view.state(), &head.caller(), Operation::ExecInLrps);
+    let is_foreign = !visible.is_all()
+        && view.state().volumes.iter().any(|(name, volume)| {
+            volume.transfer.is_some_and(|transfer| transfer.number() == number)
+                && !visible.has(ObjectKind::Volume, name.as_str())
+        });
+    if is_foreign || view.state().record(node).is_none() {
         return Err(ExecError::NoSession);
     }
     Ok((node, SessionKey { number, caller: caller(head) }))

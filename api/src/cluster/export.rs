@@ -14,7 +14,7 @@ use capstan_types::cluster::ExportedRequest;
 use futures::FutureExt;
 
 use crate::{
-    context::{Context, archive, read, streams::Open},
+    context::{Context, Visible, archive, read, streams::Open},
     http::{
         error::ApiError,
         query,
@@ -39,7 +39,8 @@ pub(crate) async fn export(api: &Context, head: &Head<'_>) -> Result<Response, A
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
     let next = filter.is_some().then_some(page);
-    let reader = Reader { open, view, filter: filter.unwrap_or_default(), with_logs };
+    let filter = Visible::requests(&view, head).narrow(filter.unwrap_or_default());
+    let reader = Reader { open, view, filter, with_logs };
     let pieces = Pieces::unfold((reader, next), |(reader, next)| reader.piece(next).boxed());
     Ok(at_index(response::in_pieces(response::LINES, pieces), index))
 }

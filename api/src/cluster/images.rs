@@ -4,6 +4,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use bytes::Bytes;
 use capstan_model::{
+    auth::projects::ObjectKind,
     blobs::{self, BlobCommand, BlobError, ImageId, NewImage, StoredImage, image_users},
     machine::{command::Command, rejection::Rejection, state::State},
 };
@@ -16,7 +17,7 @@ use http::StatusCode;
 
 use super::refused;
 use crate::{
-    context::{Context, auth, busy, read},
+    context::{Context, Visible, auth, busy, read},
     http::{
         error::{ApiError, ArchiveError},
         json_body, query,
@@ -27,9 +28,11 @@ use crate::{
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
+    let visible = Visible::objects(&view, head);
     let listed = busy::elsewhere(move || {
         let (state, mut list) = (view.state(), ImageList::default());
         let (mut users, mut images) = (image_users::all(state), Vec::from_iter(state.blobs.images()));
+        images.retain(|(id, _)| visible.has(ObjectKind::Image, &id.name));
         images.sort_by_key(|&(id, image)| (&id.name, Reverse(image.pushed_at)));
         for (id, image) in images {
             let mut entry = to_wire(state, id, image);

@@ -4,7 +4,7 @@ use capstan_model::history::EventPlace;
 use http::StatusCode;
 
 use crate::{
-    context::{Context, archive, read},
+    context::{Context, Visible, archive, read},
     http::{
         error::{ApiError, InputError},
         query,
@@ -12,8 +12,8 @@ use crate::{
         response::{self, Response, at_index},
     },
     ops::events::{
-        filter::EventFilter,
-        past::{event_id, past},
+        filter::{EventFilter, is_visible},
+        past::{event_id, select},
     },
 };
 
@@ -25,7 +25,11 @@ pub(super) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let (filter, index) = (EventFilter::of(view.state(), head.query)?, view.index());
-    let page = archive::read(view, move |view| past(view, &filter, place, limit)).await?;
+    let visible = Visible::objects(&view, head);
+    let page = archive::read(view, move |view| {
+        select(view, &filter, place, limit, |event| is_visible(view, &visible, event))
+    })
+    .await?;
     Ok(at_index(response::json(StatusCode::OK, &page), index))
 }
 

@@ -19,7 +19,7 @@ use http::StatusCode;
 use tokio::time::Instant;
 
 use crate::{
-    context::{Context, auth, read},
+    context::{Context, Visible, auth, read},
     http::{
         error::{ApiError, InputError, SecretError, requests::Refusal},
         headers, query,
@@ -38,7 +38,8 @@ const RESEALED_AT_ONCE: usize = 64;
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let specs = api.specs_in_use(view.state()).await?.specs;
-    Ok(at_index(response::json(StatusCode::OK, &secrets::list(view.state(), &specs)), view.index()))
+    let list = secrets::list(view.state(), &specs, &Visible::objects(&view, head));
+    Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
 /// The body is the value.

@@ -1,13 +1,32 @@
 //! `/cluster/v1/status`: the cluster as this node sees it. The response needs no other node.
 
+use capstan_types::cluster::Diagnosis;
 use http::StatusCode;
 
 use crate::{
-    context::Context,
-    http::response::{self, Response},
+    context::{Context, Visible},
+    http::{
+        request::Head,
+        response::{self, Response},
+    },
     ops::status::seen,
 };
 
-pub(crate) fn status(api: &Context) -> Response {
-    response::json(StatusCode::OK, &seen(api))
+pub(crate) fn status(api: &Context, head: &Head<'_>) -> Response {
+    let mut status = seen(api);
+    // Clients need the servers, the version and the platform. Problems may name the objects of any project.
+    if !Visible::objects(&api.parts.cluster.view(), head).is_all() {
+        status.alarms.clear();
+        status.diagnosis = status.diagnosis.map(|all| Diagnosis {
+            redacted: true,
+            led: all.led,
+            auth_required: all.auth_required,
+            held: all.held,
+            one_voter_is_enough: all.one_voter_is_enough,
+            certificate: all.certificate,
+            platform: all.platform,
+            ..Diagnosis::default()
+        });
+    }
+    response::json(StatusCode::OK, &status)
 }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::requests;
 use crate::{
-    context::{Context, archive, auth, read},
+    context::{Context, Visible, archive, auth, read},
     http::{
         error::{ApiError, CreateError, InputError},
         headers,
@@ -39,7 +39,10 @@ const TIMES: usize = 5;
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
-    let list = archive::read(view, |view| Ok(triggers::list(view.state()))).await?;
+    let visible = Visible::requests(&view, head);
+    let specs = if visible.is_all() { None } else { Some(api.specs_in_use(view.state()).await?.specs) };
+    let list =
+        archive::read(view, move |view| Ok(triggers::list(view.state(), specs.as_deref(), &visible))).await?;
     Ok(at_index(response::json(StatusCode::OK, &list), index))
 }
 

@@ -11,7 +11,7 @@ use http::{StatusCode, header::ETAG};
 
 use super::refused;
 use crate::{
-    context::{Context, auth, read},
+    context::{Context, Visible, auth, read},
     http::{
         error::{ApiError, InputError},
         headers, query,
@@ -76,7 +76,8 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     let prefix = query::first(head.query, "prefix").unwrap_or_default();
     let after = query::first(head.query, "after");
     let view = read::view(&api.parts.cluster, head).await?;
-    let list = page(&view.state().variables, &prefix, after.as_deref(), limit);
+    let list =
+        page(&view.state().variables, &Visible::objects(&view, head), &prefix, after.as_deref(), limit);
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 

@@ -1,6 +1,7 @@
 //! `/cluster/v1/volumes`. These calls change only records. Cells create and delete the directories.
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     ids::NodeId,
     machine::{command::Command, rejection::Rejection},
     processes::{
@@ -19,7 +20,7 @@ use http::StatusCode;
 
 use super::{exec::session_id, refused};
 use crate::{
-    context::{Context, auth, busy, read},
+    context::{Context, Visible, auth, busy, read},
     http::{
         error::{ApiError, ArchiveError, InputError},
         json_body,
@@ -32,10 +33,12 @@ use crate::{
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
+    let visible = Visible::objects(&view, head);
     // There may be thousands of volumes, and the users of each are searched among the work of its cell.
     let listed = busy::elsewhere(move || {
         let state = view.state();
-        let volumes = state.volumes.iter().map(|(name, volume)| to_wire(state, name, volume)).collect();
+        let shown = state.volumes.iter().filter(|(name, _)| visible.has(ObjectKind::Volume, name.as_str()));
+        let volumes = shown.map(|(name, volume)| to_wire(state, name, volume)).collect();
         at_index(response::json(StatusCode::OK, &VolumeList { volumes }), view.index())
     });
     Ok(listed.await.map_err(ArchiveError::from)?)

@@ -23,6 +23,7 @@ use capstan_raft_store::{
 };
 use serde_json::Value;
 
+pub(crate) use self::auth::visible::Visible;
 use crate::{
     context::{
         plain_callers::PlainCallers,

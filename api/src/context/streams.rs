@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::auth::{Author, Credential, Operation, token::TokenId};
+use capstan_model::auth::{AuthPolicy, Author, Credential, Operation, token::TokenId};
 use capstan_raft_store::handle::{ClusterHandle, View};
 use metrics::Gauge;
 use tokio::{sync::watch, time::Instant};
@@ -52,6 +52,9 @@ pub(crate) struct Open {
     author: Author,
     /// The caller must be allowed this operation for as long as the stream is open.
     operation: Operation,
+    /// The policy when the stream began, if the caller had a scoped role. Under another policy its objects may belong
+    /// to another project, so an endless stream ends, and the client connects again.
+    scoped_under: Option<Box<AuthPolicy>>,
     _counted: Counted,
     _place: StreamSlot,
 }
@@ -148,6 +151,8 @@ impl Streams {
         let (cluster, health) = (cluster.clone(), Arc::clone(health));
         let heartbeat_after = self.heartbeat_after;
         let counted = Counted::new(&self.open);
+        let view = cluster.view();
+        let policy = view.state().auth.policy();
         Ok(Open {
             cluster,
             health,
@@ -155,6 +160,7 @@ impl Streams {
             heartbeat_after,
             author,
             operation: Operation::Read,
+            scoped_under: policy.has_scoped_role(&head.caller()).then(|| Box::new(policy.clone())),
             _counted: counted,
             _place: place,
         })
@@ -207,7 +213,8 @@ impl Open {
     /// # Errors
     /// [`StreamError::Draining`] and [`StreamError::Denied`].
     pub(crate) fn may_continue_stale(&self, view: &View) -> Result<(), StreamError> {
-        permission::may_continue(view.state(), &self.author, self.operation)?;
+        let accepts_scoped = self.scoped_under.as_deref() == Some(view.state().auth.policy());
+        permission::may_continue(view.state(), &self.author, self.operation, accepts_scoped)?;
         let record = view.state().nodes.get(&self.cluster.node_id());
         let is_over = *self.stopping.borrow()
             || self.health.draining()
@@ -221,7 +228,12 @@ impl Open {
     /// # Errors
     /// [`StreamError::Draining`] and [`StreamError::Denied`].
     pub(crate) fn may_finish(&self, operation: Operation) -> Result<(), StreamError> {
-        permission::may_continue(self.cluster.view().state(), &self.author, operation)?;
+        permission::may_continue(
+            self.cluster.view().state(),
+            &self.author,
+            operation,
+            self.scoped_under.is_some(),
+        )?;
         if *self.stopping.borrow() { Err(StreamError::Draining) } else { Ok(()) }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     certificates::{Source, plan},
     machine::state::State,
     processes::lrp::desired::Desired,
@@ -13,7 +14,7 @@ use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::{OutdatedInstances, SecretEntry, SecretList};
 
 use crate::{
-    context::Context,
+    context::{Context, Visible},
     http::{
         error::{ApiError, InputError},
         times::utc,
@@ -23,7 +24,7 @@ use crate::{
 /// The most users that are named for one secret.
 const USERS_MAX: usize = 100;
 
-pub(crate) fn list(state: &State, specs: &Specs) -> SecretList {
+pub(crate) fn list(state: &State, specs: &Specs, visible: &Visible) -> SecretList {
     let (mut users, mut outdated) = (users(state, specs), outdated(state));
     // These do not prevent a removal, which returns them to another issuer.
     for host in plan::hosts(state) {
@@ -41,7 +42,8 @@ pub(crate) fn list(state: &State, specs: &Specs) -> SecretList {
             used_by: users.remove(name).unwrap_or_default(),
             outdated: outdated.remove(name).unwrap_or_default(),
         };
-    SecretList { secrets: state.secrets.iter().filter(|(name, _)| !name.is_managed()).map(entry).collect() }
+    let is_shown = |name: &SecretName| !name.is_managed() && visible.has(ObjectKind::Secret, name.as_str());
+    SecretList { secrets: state.secrets.iter().filter(|(name, _)| is_shown(name)).map(entry).collect() }
 }
 
 /// The users of each secret, such as `request migrate`.

@@ -4,19 +4,23 @@ use std::iter;
 
 use capstan_model::{
     machine::state::State,
-    requests::triggers::{self, Delivery, Trigger, When},
+    requests::{
+        spec::Specs,
+        triggers::{self, Delivery, Trigger, When},
+    },
 };
 use capstan_types::cluster::{
     DueTime, HookDelivery, RequestPause, TriggerEntry, TriggerList, TriggerMiss, TriggerRun,
 };
 
-use crate::http::times::utc;
+use crate::{context::Visible, http::times::utc};
 
-/// Each with its next time.
-pub(crate) fn list(state: &State) -> TriggerList {
-    TriggerList {
-        triggers: state.triggers.iter().map(|(name, trigger)| to_wire(state, name, trigger, 1)).collect(),
-    }
+/// Each with its next time. Without usable specs, no trigger has a project.
+pub(crate) fn list(state: &State, specs: Option<&Specs>, visible: &Visible) -> TriggerList {
+    let shown = state.triggers.iter().filter(|(name, _)| {
+        specs.map_or(visible.is_all(), |specs| visible.has_type(specs, triggers::request_type(name)))
+    });
+    TriggerList { triggers: shown.map(|(name, trigger)| to_wire(state, name, trigger, 1)).collect() }
 }
 
 /// `times` is the number of due times.

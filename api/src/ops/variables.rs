@@ -1,14 +1,23 @@
 //! Lists variables.
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     ids::VariableName,
     variables::{Variable, Variables},
 };
 use capstan_types::cluster::{VariableEntry, VariableList};
 
+use crate::context::Visible;
+
 /// At most `limit` variables whose names begin with `prefix` and come after `after`.
-pub(crate) fn page(variables: &Variables, prefix: &str, after: Option<&str>, limit: usize) -> VariableList {
-    let page = variables.list(prefix, after, limit);
+pub(crate) fn page(
+    variables: &Variables,
+    visible: &Visible,
+    prefix: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> VariableList {
+    let page = variables.list(prefix, after, limit, |name| visible.has(ObjectKind::Variable, name));
     VariableList {
         variables: page.variables.iter().map(|(name, variable)| entry(name, variable)).collect(),
         next: page.next.map(|name| name.as_str().to_owned()),

@@ -1,6 +1,7 @@
 //! `/v1/actual_lrps`: the instances of LRPs, one record for each index.
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     machine::command::Command,
     processes::lrp::{
         actual::{ActualKey, Group},
@@ -12,7 +13,7 @@ use http::StatusCode;
 
 use super::{at_index, error, page::PageQuery, propose};
 use crate::{
-    context::{Context, read},
+    context::{Context, Visible, read},
     http::{
         error::{ApiError, lrps::Refusal},
         request::{Head, decode_segment},
@@ -27,6 +28,8 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     let after = wanted.after.as_deref().map(page_key).transpose()?;
     let view = read::view(&api.parts.cluster, head).await?;
     let groups = view.state().lrps.groups_after(after.as_ref());
+    let visible = Visible::objects(&view, head);
+    let groups = groups.filter(|(key, _)| visible.has(ObjectKind::Lrp, key.guid.as_str()));
     let records = groups.filter_map(|(key, group)| {
         let (presence, actual) = group.resolved(wanted.domain())?;
         Some((format!("{}/{}", key.guid, key.index), shapes::actual(key, presence, actual)))

@@ -3,6 +3,10 @@
 use std::sync::Arc;
 
 use capstan_model::{
+    auth::{
+        Operation,
+        projects::{ObjectKind, authorise_on},
+    },
     machine::command::Command,
     processes::lrp::{
         command::{Desire, LrpCommand, UpdateDesired},
@@ -15,9 +19,9 @@ use http::{StatusCode, header::ETAG};
 
 use super::{at_index, error, go_json, page::PageQuery, placement_tags, propose, tag};
 use crate::{
-    context::{Context, read},
+    context::{Context, Visible, read},
     http::{
-        error::{ApiError, CreateError, lrps::Refusal},
+        error::{ApiError, CreateError, InputError, lrps::Refusal},
         request::{Head, decode_segment},
         response::{Response, empty},
     },
@@ -49,7 +53,14 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     let wanted = PageQuery::of(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let all = view.state().lrps.desired_after(wanted.after.as_deref());
-    let of_domain = all.filter(|desired| wanted.includes(&desired.definition.domain));
+    let visible = Visible::objects(&view, head);
+    let all = all.filter(|desired| visible.has(ObjectKind::Lrp, desired.guid.as_str()));
+    let mut of_domain = all.filter(|desired| wanted.includes(&desired.definition.domain)).peekable();
+    // With an empty list, `compose down` would report success for the services of another project.
+    if let Some(domain) = wanted.domain().filter(|_| of_domain.peek().is_none()) {
+        let (policy, domain) = (view.state().auth.policy(), ObjectKind::Domain.named(domain));
+        authorise_on(policy, &head.caller(), Operation::Read, None, &domain).map_err(InputError::from)?;
+    }
     let page = wanted.response(of_domain.map(|desired| (desired.guid.to_string(), shapes::desired(desired))));
     Ok(at_index(page, view.index()))
 }

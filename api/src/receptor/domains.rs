@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use capstan_model::{machine::command::Command, processes::lrp::command::LrpCommand};
+use capstan_model::{
+    auth::projects::ObjectKind, machine::command::Command, processes::lrp::command::LrpCommand,
+};
 use http::StatusCode;
 
 use super::{at_index, max_age, propose};
 use crate::{
-    context::{Context, read},
+    context::{Context, Visible, read},
     http::{
         error::ApiError,
         request::{Head, decode_segment},
@@ -20,7 +22,9 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     let view = read::view(&api.parts.cluster, head).await?;
     // Log time stands still without writes, but domains still expire.
     let now = view.state().log_time().max(api.parts.clock.wall());
-    let fresh: Vec<&str> = view.state().lrps.domains.fresh(now).map(|domain| &**domain).collect();
+    let visible = Visible::objects(&view, head);
+    let fresh = view.state().lrps.domains.fresh(now).map(|domain| &**domain);
+    let fresh: Vec<&str> = fresh.filter(|domain| visible.has(ObjectKind::Domain, domain)).collect();
     Ok(at_index(response::json(StatusCode::OK, &fresh), view.index()))
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     machine::command::Command,
     processes::{
         lrp::guid::Guid,
@@ -17,7 +18,7 @@ use http::StatusCode;
 
 use super::{at_index, error, go_json, placement_tags, propose};
 use crate::{
-    context::{Context, read},
+    context::{Context, Visible, read},
     http::{
         error::{ApiError, CreateError, lrps::Refusal},
         query,
@@ -50,7 +51,8 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let domain = query::first(head.query, "domain").filter(|domain| !domain.is_empty());
     let view = read::view(&api.parts.cluster, head).await?;
-    let all = view.state().tasks.iter();
+    let visible = Visible::objects(&view, head);
+    let all = view.state().tasks.iter().filter(|task| visible.has(ObjectKind::Task, task.guid.as_str()));
     let wanted = all.filter(|task| domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain));
     let shown: Vec<_> = wanted.map(|task| shapes::task(task)).collect();
     Ok(at_index(response::json(StatusCode::OK, &shown), view.index()))

@@ -1,9 +1,9 @@
 //! The calls about healthy endpoints. Any node responds to them from its own state, also without a leader.
 
-use capstan_model::auth::Operation::Endpoints;
+use capstan_model::auth::{Operation::Endpoints, projects::ObjectKind};
 use capstan_types::cluster::{EndpointList, EndpointLists};
 
-use super::{Content::Json, Route, get, parameters::OF_ENDPOINTS};
+use super::{Content::Json, Route, Scoped, get, parameters::OF_ENDPOINTS};
 use crate::{
     cluster::endpoints::{self, any_format},
     context::auth::permission::Permission::Granted,
@@ -21,6 +21,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with(OF_ENDPOINTS)
     .responses(&[(200, Json(any_format::<EndpointLists>))])
     .refuses(&[429, 503])
+    .scoped(Scoped::Filtered)
     .by(serve!(|api, call| endpoints::list(api, call.head).await)),
     get(
         "get_endpoints",
@@ -33,5 +34,6 @@ pub(super) const ROUTES: &[Route] = &[
     .with(OF_ENDPOINTS)
     .responses(&[(200, Json(any_format::<EndpointList>))])
     .refuses(&[429, 503])
+    .scoped(Scoped::Path(ObjectKind::Endpoint))
     .by(serve!(|api, call| endpoints::get(api, call.head, call.params[0]).await)),
 ];

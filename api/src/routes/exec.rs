@@ -1,11 +1,11 @@
 //! The calls that run a command in an instance.
 
-use capstan_model::auth::Operation::ExecInLrps;
+use capstan_model::auth::{Operation::ExecInLrps, projects::ObjectKind};
 use capstan_types::cluster::{
     EXEC_BYTES_MAX, ExecAccepted, ExecInput, ExecOutput, ExecRead, ExecStart, ExecStarted,
 };
 
-use super::{Route, json, post};
+use super::{Route, Scoped, json, post};
 use crate::{cluster::exec, context::auth::permission::Permission::Granted};
 
 /// The largest body with a command, in bytes.
@@ -22,6 +22,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<ExecStart>(), COMMAND_BYTES_MAX)
     .responses(&[(201, json::<ExecStarted>())])
     .refuses(&[409, 503, 504])
+    .scoped(Scoped::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| exec::start(api, call.head, call.params[0], &call.body).await)),
     post(
         "write_exec_input",
@@ -34,6 +35,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<ExecInput>(), 2 * EXEC_BYTES_MAX)
     .responses(&[(200, json::<ExecAccepted>())])
     .refuses(&[409, 503])
+    .scoped(Scoped::Checked)
     .by(serve!(|api, call| exec::input(api, call.head, call.params[0], &call.body).await)),
     post(
         "read_exec_output",
@@ -45,5 +47,6 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<ExecRead>(), 1024)
     .responses(&[(200, json::<ExecOutput>())])
     .refuses(&[409, 503])
+    .scoped(Scoped::Checked)
     .by(serve!(|api, call| exec::output(api, call.head, call.params[0], &call.body).await)),
 ];

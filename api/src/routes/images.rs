@@ -1,9 +1,12 @@
 //! The calls about the images in the cluster's own store.
 
-use capstan_model::auth::Operation::{Read, WriteLrps};
+use capstan_model::auth::{
+    Operation::{Read, WriteLrps},
+    projects::ObjectKind,
+};
 use capstan_types::cluster::{BlobUpload, ImageEntry, ImageList, ImagePush};
 
-use super::{Content, Route, delete, get, json, parameters::CHUNK_OFFSET, post, put};
+use super::{Content, Route, Scoped, delete, get, json, parameters::CHUNK_OFFSET, post, put};
 use crate::{
     cluster::images, context::auth::permission::Permission::Granted, http::limits::REQUEST_BYTES_MAX,
 };
@@ -13,6 +16,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("read_lrp")
         .reads()
         .responses(&[(200, json::<ImageList>())])
+        .scoped(Scoped::Filtered)
         .by(serve!(|api, call| images::list(api, call.head).await)),
     post(
         "push_image",
@@ -24,6 +28,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<ImagePush>(), REQUEST_BYTES_MAX)
     .responses(&[(200, json::<ImageEntry>())])
     .refuses(&[409])
+    .scoped(Scoped::Checked)
     .by(serve!(|api, call| images::declare(api, call.head, &call.body).await)),
     put(
         "upload_image_blob",
@@ -36,6 +41,7 @@ pub(super) const ROUTES: &[Route] = &[
     .may_take(Content::Bytes, REQUEST_BYTES_MAX)
     .responses(&[(200, json::<BlobUpload>())])
     .refuses(&[409, 503, 507])
+    .scoped(Scoped::Path(ObjectKind::Image))
     .by(serve!(|api, call| images::upload(api, call.head, call.params, call.body).await)),
     delete(
         "remove_image",
@@ -47,5 +53,6 @@ pub(super) const ROUTES: &[Route] = &[
     .writes()
     .responses(&[(204, Content::Empty)])
     .refuses(&[409])
+    .scoped(Scoped::Path(ObjectKind::Image))
     .by(serve!(|api, call| images::remove(api, call.head, call.params[0]).await)),
 ];

@@ -49,7 +49,10 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 pub(crate) use self::filter::{Found, Matched, filter};
 use self::parameters::{Parameter, SEGMENTS};
 use crate::{
-    context::{Context, auth::permission::Permission},
+    context::{
+        Context,
+        auth::{permission::Permission, scoped::Scoped},
+    },
     http::{
         error::{ApiError, InputError},
         limits::REQUEST_BYTES_MAX,
@@ -79,6 +82,7 @@ pub struct Route {
     /// A name in braces stands for one segment, which is never empty.
     pub path: &'static str,
     pub permission: Permission,
+    pub scoped: Scoped,
     /// One sentence without a full stop.
     pub description: &'static str,
     /// Unique; generated clients name their methods after it.
@@ -158,7 +162,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
 }
 
 /// All rows of the table.
-pub(crate) fn all() -> impl Iterator<Item = &'static Route> {
+pub fn all() -> impl Iterator<Item = &'static Route> {
     routes().chain(ui::ROUTES)
 }
 
@@ -195,6 +199,7 @@ impl Route {
             method,
             path,
             permission,
+            scoped: Scoped::Denied,
             description,
             id,
             handler: serve!(|_, _| Err(InputError::JobRunnerOnly.into())),
@@ -215,6 +220,11 @@ impl Route {
     /// Shares the metrics of other calls. Few labels keep the page of metrics small.
     const fn counted_as(self, counted_as: &'static str) -> Self {
         Self { counted_as, ..self }
+    }
+
+    /// Opens the route to scoped roles. It then needs a case in the test `scoped_routes`.
+    const fn scoped(self, scoped: Scoped) -> Self {
+        Self { scoped, ..self }
     }
 
     const fn local(self) -> Self {

@@ -1,7 +1,10 @@
 //! The routes of steps, triggers and secrets.
 
 use capstan_model::{
-    auth::Operation::{Read, ReadRequests, Start, Stop, WriteLrps, WriteSecrets},
+    auth::{
+        Operation::{Read, ReadRequests, Start, Stop, WriteLrps, WriteSecrets},
+        projects::ObjectKind,
+    },
     secrets::SECRET_BYTES_MAX,
 };
 use capstan_types::cluster::{
@@ -11,7 +14,7 @@ use capstan_types::cluster::{
 
 use super::{
     Content::{Bytes, Empty, Json},
-    Route,
+    Route, Scoped,
     cluster::{SPECS_BYTES_MAX, refused_specs, steer},
     delete, get, json,
     parameters::{IF_CHANGED, LOCATION},
@@ -37,6 +40,7 @@ pub(super) const ROUTES: &[Route] = &[
     ))
     .takes(json::<RunFile>(), SPECS_BYTES_MAX)
     .responses(&[(201, json::<RequestDetail>()), (400, Json(refused_specs))])
+    .scoped(Scoped::Checked)
     .by(serve!(|api, call| run::run(api, call.head, &call.body).await)),
     start(post(
         "schedule_request",
@@ -45,6 +49,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Start a request at a later time",
     ))
     .takes(json::<ScheduleRequest>(), REQUEST_BYTES_MAX)
+    .scoped(Scoped::Checked)
     .by(serve!(|api, call| scheduled::create(api, call.head, &call.body).await)),
     get(
         "list_artifacts",
@@ -55,6 +60,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_request")
     .reads()
     .responses(&[(200, json::<Vec<ArtifactEntry>>())])
+    .scoped(Scoped::Path(ObjectKind::Request))
     .by(serve!(|api, call| requests::get(api, call.head, call.params[0], artifacts).await)),
     get(
         "get_artifact",
@@ -66,6 +72,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .responses(&[(200, Bytes)])
     .refuses(&[410])
+    .scoped(Scoped::Path(ObjectKind::Request))
     .by(serve!(|api, call| artifact::download(api, call.head, call.params).await)),
     steer(put(
         "force_stop_request",
@@ -73,12 +80,14 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Stop),
         "Stop a request, also the steps of its `finally`",
     ))
+    .scoped(Scoped::Checked)
     .by(serve!(|api, call| pause::force_stop(api, call.head, call.params[0]).await)),
     // Triggers.
     get("list_triggers", "/cluster/v1/triggers", Granted(ReadRequests), "List the triggers")
         .counted_as("triggers")
         .reads()
         .responses(&[(200, json::<TriggerList>())])
+        .scoped(Scoped::Filtered)
         .by(serve!(|api, call| triggers::list(api, call.head).await)),
     get(
         "show_trigger",
@@ -89,6 +98,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("triggers")
     .reads()
     .responses(&[(200, json::<TriggerEntry>())])
+    .scoped(Scoped::Path(ObjectKind::Trigger))
     .by(serve!(|api, call| triggers::get(api, call.head, call.params).await)),
     start(post(
         "run_trigger",
@@ -96,6 +106,7 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Start),
         "Start the request of a trigger now",
     ))
+    .scoped(Scoped::Checked)
     .by(serve!(|api, call| triggers::run(api, call.head, call.params).await)),
     change_trigger(post(
         "pause_trigger",
@@ -103,6 +114,7 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Start),
         "Pause a trigger",
     ))
+    .scoped(Scoped::Checked)
     .by(serve!(|api, call| triggers::pause(api, call.head, call.params, true).await)),
     change_trigger(post(
         "resume_trigger",
@@ -110,6 +122,7 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Start),
         "Resume a paused trigger",
     ))
+    .scoped(Scoped::Checked)
     .by(serve!(|api, call| triggers::pause(api, call.head, call.params, false).await)),
     // Open, because the caller proves that it knows the secret of the webhook instead.
     post(
@@ -129,6 +142,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("secrets")
         .reads()
         .responses(&[(200, json::<SecretList>())])
+        .scoped(Scoped::Filtered)
         .by(serve!(|api, call| secrets::list(api, call.head).await)),
     put_secret(put("put_secret", "/cluster/v1/secrets/{secret}", Granted(WriteSecrets), "Set a secret")),
     put_secret(put(
@@ -180,10 +194,21 @@ const fn put_secret(route: Route) -> Route {
         .with(&[IF_CHANGED])
         .responses(RESPONSES)
         .refuses(&[409]);
-    route.by(serve!(|api, call| secrets::put(api, call.head, call.params, &call.body).await))
+    route.scoped(Scoped::Path(ObjectKind::Secret)).by(serve!(|api, call| secrets::put(
+        api,
+        call.head,
+        call.params,
+        &call.body
+    )
+    .await))
 }
 
 const fn delete_secret(route: Route) -> Route {
     let route = route.counted_as("secrets").writes().responses(&[(204, Empty)]).refuses(&[409]);
-    route.by(serve!(|api, call| secrets::delete(api, call.head, call.params).await))
+    route.scoped(Scoped::Path(ObjectKind::Secret)).by(serve!(|api, call| secrets::delete(
+        api,
+        call.head,
+        call.params
+    )
+    .await))
 }

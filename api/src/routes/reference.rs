@@ -4,13 +4,16 @@ use std::{fmt::Write as _, io::Write as _};
 
 use goldenfile::Mint;
 
-use super::{APIS, Route, ui};
+use super::{APIS, Permission, Route, Scoped, ui};
 
 const HEAD: &str = "\
 # Routes
 
 This page lists the API calls that a node serves. [Calling the HTTP API](api.md) has the rules that they
 share. `GET /cluster/v1/openapi.json` describes parameters, bodies and responses for programs.
+
+The column *scoped roles* says whether a role such as `operator@shop` counts: for objects of its
+[own project](../operations/projects.md), in a list that is *filtered* to these, or for data that all projects share (*yes*).
 
 The last column is the value of the label `operation` in the [metrics](metrics.md) of API calls.
 ";
@@ -36,7 +39,7 @@ fn the_reference_of_routes_is_current() {
     for (title, routes) in TITLES.into_iter().zip(APIS.iter().copied().chain([ui::ROUTES])) {
         write!(
             page,
-            "\n## {title}\n\n| call | purpose | needs | largest body | counted as |\n|---|---|---|---|---|\n"
+            "\n## {title}\n\n| call | purpose | needs | scoped roles | largest body | counted as |\n|---|---|---|---|---|---|\n"
         )
         .unwrap();
         routes.iter().for_each(|route| page.push_str(&row(route)));
@@ -47,8 +50,9 @@ fn the_reference_of_routes_is_current() {
 
 fn row(route: &Route) -> String {
     let Route { method, path, description, permission, counted_as, .. } = route;
+    let scoped = if *permission == Permission::Open { Scoped::Shared } else { route.scoped };
     let body = route.body.map(|body| size(body.bytes_max)).unwrap_or_default();
-    format!("| `{method} {path}` | {description} | {permission} | {body} | `{counted_as}` |\n")
+    format!("| `{method} {path}` | {description} | {permission} | {scoped} | {body} | `{counted_as}` |\n")
 }
 
 fn size(bytes: usize) -> String {

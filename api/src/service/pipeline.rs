@@ -21,6 +21,7 @@ use crate::{
         auth::{
             self,
             permission::{self, Permission},
+            scoped::{Scoped, check_path},
         },
     },
     http::{
@@ -155,7 +156,8 @@ impl Pipeline {
         if permission == Permission::Open {
             return self.serve_found(found?, head, body).await;
         }
-        let checked = self.check_caller(&self.cluster().view(), surface, permission, head);
+        let scoped = found.as_ref().map_or(Scoped::Shared, |found| found.route.scoped);
+        let checked = self.check_caller(&self.cluster().view(), surface, permission, scoped, head);
         let identity = match checked {
             // This node may not have applied a new token or role, so the newest state decides.
             Err(error)
@@ -164,7 +166,7 @@ impl Pipeline {
             {
                 let newest = self.cluster().read(Consistency::Linearizable).await?;
                 sometimes!("a denied caller is checked against the newest state");
-                self.check_caller(&newest, surface, permission, head)
+                self.check_caller(&newest, surface, permission, scoped, head)
             }
             checked => checked,
         };
@@ -184,6 +186,7 @@ impl Pipeline {
         view: &View,
         surface: Surface,
         permission: Permission,
+        scoped: Scoped,
         head: &Head<'_>,
     ) -> Result<Identity, ApiError> {
         let identity = auth::identify(view.state(), &self.access, surface, head)?;
@@ -191,7 +194,7 @@ impl Pipeline {
         if surface == Surface::Receptor && self.access.is_guarded() && is_anonymous {
             return Err(Refusal::Unauthorized.into());
         }
-        permission::check(view.state(), &identity.caller, permission)?;
+        permission::check(view.state(), &identity.caller, permission, scoped)?;
         Ok(identity)
     }
 
@@ -204,6 +207,12 @@ impl Pipeline {
         let params = params.each_ref().map(String::as_str);
         // An overloaded node must still answer calls about its health and status.
         let _admitted = if route.work == Work::Local { None } else { Some(self.calls.admit()?) };
+        if let (Scoped::Path(kind), Permission::Granted(operation), Some(by)) =
+            (route.scoped, route.permission, head.by)
+            && self.cluster().view().state().auth.policy().has_scoped_role(&by.caller)
+        {
+            Box::pin(check_path(&self.handlers.context, &by.caller, operation, kind, params)).await?;
+        }
         let is_large =
             route.body_bytes_max().is_some_and(|bytes_max| limits::may_be_large(head.headers, bytes_max));
         let mut lease = (route.permission == Permission::Open && is_large).then(|| self.large_bodies.lease());

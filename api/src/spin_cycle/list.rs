@@ -17,7 +17,7 @@ use http::HeaderValue;
 
 use super::{archive, json::Layout, requests};
 use crate::{
-    context::{Context, read, streams::Open},
+    context::{Context, Visible, read, streams::Open},
     http::{
         error::{ApiError, ArchiveError},
         headers,
@@ -33,6 +33,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     let filters::RequestQuery { filter, page } = filters::read(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let Some(filter) = filter else { return Ok(whole(head, &view, &[])) };
+    let filter = Visible::requests(&view, head).narrow(filter);
     let limit = page.limit.map_or(PIECE_REQUESTS, |limit| limit.min(PIECE_REQUESTS));
     let found = find(&view, &filter, Page { limit: Some(limit), ..page }).await?;
     let Some(last) = found.last().filter(|_| found.len() == limit) else {

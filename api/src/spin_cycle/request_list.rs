@@ -4,7 +4,7 @@ use http::StatusCode;
 
 use super::json;
 use crate::{
-    context::Context,
+    context::{Context, Visible},
     http::{error::ApiError, request::Head, response::Response},
     ops::requests::types::entries,
 };
@@ -12,5 +12,9 @@ use crate::{
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = api.parts.cluster.view();
     let in_use = api.specs_in_use(view.state()).await?;
-    Ok(json::response(StatusCode::OK, &entries(&in_use.specs), json::Layout::of(head)))
+    Ok(json::response(
+        StatusCode::OK,
+        &entries(&in_use.specs, &Visible::requests(&view, head)),
+        json::Layout::of(head),
+    ))
 }

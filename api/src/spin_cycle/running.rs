@@ -19,7 +19,7 @@ use capstan_types::spin_cycle::{JobStatus, RunningStatus};
 
 use super::requests;
 use crate::{
-    context::{Context, read},
+    context::{Context, Visible, read},
     http::{error::ApiError, query, request::Head, response::Response, times::unix_nanos},
     ops::{machines, requests::shapes},
 };
@@ -49,9 +49,11 @@ pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Response, 
     let only = query::first(head.query, "requestId").filter(|id| !id.is_empty());
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
+    let visible = Visible::requests(&view, head);
     let wanted: Vec<&LiveRequest> = state
         .requests
         .in_state(RequestState::Running)
+        .filter(|live| visible.has_project(live.terms.project.as_deref()))
         .filter(|live| only.as_ref().is_none_or(|only| live.root().to_string() == **only))
         .collect();
     let statuses = statuses(api, &wanted, only.is_some() && wanted.len() == 1).await;

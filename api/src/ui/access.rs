@@ -13,7 +13,7 @@ use capstan_ui::{
     pages::access::{self as ui, Access, Audit, NewToken, ROWS_MAX, Records, Right, Tokens, View as Screen},
 };
 
-use super::{Reading, request::missing_role};
+use super::Reading;
 use crate::{
     context::archive,
     http::{
@@ -26,7 +26,7 @@ use crate::{
 /// # Errors
 /// Failed reads, and [`InputError::Name`] for an `after` that is not the id of a token.
 pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
-    let refused = missing_role(reading, Operation::Administer, None);
+    let refused = reading.missing_role(Operation::Administer, None, None);
     let view = match (&*text(reading, "view"), &refused) {
         ("tokens", None) => Screen::Tokens(Ok(tokens(reading)?)),
         ("tokens", Some(refused)) => Screen::Tokens(Err(refused.clone())),
@@ -45,8 +45,11 @@ fn text(reading: &Reading, name: &str) -> String {
 
 fn right(reading: &Reading, operation: Operation) -> Right {
     // The specs of most requests have no ACL.
-    let refused = missing_role(reading, operation, Some(&Acl::default()));
-    Right { operation: operation.name().to_owned(), refused }
+    let acl = Acl::default();
+    let refused = reading.missing_role(operation, Some(&acl), None);
+    let all = reading.policy().projects.iter().map(|(name, _)| name.to_string());
+    let projects = all.filter(|name| reading.may(operation, Some(&acl), Some(name.as_str()))).collect();
+    Right { operation: operation.name().to_owned(), refused, projects }
 }
 
 fn tokens(reading: &Reading) -> Result<Tokens, InputError> {

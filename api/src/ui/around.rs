@@ -5,17 +5,20 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{auth::Operation, cluster::settings::PlainHttp, ids::NodeId, machine::state::State};
+use capstan_model::{cluster::settings::PlainHttp, ids::NodeId, machine::state::State};
 use capstan_raft_store::runtime;
 use capstan_types::{
     cluster::is_loopback,
     doctor::{self, Finding},
     spin_cycle::UtcTime,
 };
-use capstan_ui::{document::Around, pages::cluster::behind};
+use capstan_ui::{
+    document::{Around, navigation},
+    pages::cluster::behind,
+};
 use tokio::time::Instant;
 
-use super::{Reading, Ui};
+use super::{Reading, Ui, pages::Screen};
 use crate::{context::Context, http::times::utc, ops::nodes};
 
 /// The time between two looks at all nodes, while a browser has a page open.
@@ -99,6 +102,9 @@ pub(super) fn around(reading: &Reading, condition: Condition, version: String) -
     let state = reading.view.state();
     let Condition { leaderless_since, behind, findings } = condition;
     let caller = &reading.caller.name;
+    let is_denied = |address: &&str| {
+        Screen::at(address.trim_start_matches("/ui/")).is_ok_and(|screen| screen.admit(reading).is_err())
+    };
     Around {
         version,
         user: (!caller.is_empty()).then(|| caller.to_string()),
@@ -111,7 +117,8 @@ pub(super) fn around(reading: &Reading, condition: Condition, version: String) -
         state_at: utc(state.log_time()),
         behind,
         // Readers without this right must not learn the status of nodes.
-        findings: if reading.refusal(Operation::Read, None).is_none() { findings } else { 0 },
+        findings: if reading.objects.is_all() { findings } else { 0 },
+        denied: navigation().filter(is_denied).collect(),
         now: reading.now,
     }
 }

@@ -62,7 +62,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         machines,
         findings,
         drains,
-        refused: reading.refusal(Operation::WriteCluster, None),
+        refused: reading.refusal(Operation::WriteCluster, None, None),
         now: reading.now,
     }))
 }

@@ -23,14 +23,14 @@ use capstan_ui::{
 use self::steps::Steps;
 use super::{Reading, listed::Remembered};
 use crate::{
-    context::archive,
+    context::{Visible, archive},
     http::{
         error::{ApiError, InputError},
         query,
         times::timestamp,
     },
     ops::events::{
-        filter::EventFilter,
+        filter::{EventFilter, is_visible},
         past::{event_id, select},
     },
 };
@@ -51,8 +51,9 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     };
     let found = match EventsQuery::read(reading.view.state(), query, reading.now) {
         Ok(wanted) => {
-            let ui = Arc::clone(&reading.ui);
-            Ok(archive::read(reading.view.clone(), move |view| wanted.find(&ui.listed, view)).await?)
+            let (ui, visible) = (Arc::clone(&reading.ui), reading.objects.clone());
+            Ok(archive::read(reading.view.clone(), move |view| wanted.find(&ui.listed, view, &visible))
+                .await?)
         }
         Err(message) => Err(message),
     };
@@ -81,9 +82,13 @@ impl EventsQuery {
         Ok(Self { filter, start: Start::read(query, now)? })
     }
 
-    fn find(&self, remembered: &Remembered, view: &View) -> Result<Found, LoadError> {
+    fn find(&self, remembered: &Remembered, view: &View, visible: &Visible) -> Result<Found, LoadError> {
         let steps = Steps::new(view);
-        let find = |place, limit| select(view, &self.filter, place, limit, |event| steps.have(event));
+        let find = |place, limit| {
+            select(view, &self.filter, place, limit, |event| {
+                is_visible(view, visible, event) && steps.have(event)
+            })
+        };
         let (place, mut page) = match self.start {
             Start::Newest(None) => (PagePosition::Newest { newer: 0 }, find(EventPlace::Newest, ROWS_MAX)?),
             Start::Newest(Some(first)) => {

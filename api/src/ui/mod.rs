@@ -31,6 +31,7 @@ mod processes;
 mod recent;
 mod request;
 mod requests;
+mod rights;
 mod specs;
 mod start;
 mod tasks;
@@ -39,7 +40,7 @@ mod variables;
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    auth::{Acl, Caller, Operation},
+    auth::{Caller, Operation},
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
@@ -62,7 +63,7 @@ use self::{
 };
 pub(crate) use self::{csp::guard, live::follow};
 use crate::{
-    context::{Context, auth, read},
+    context::{Context, Visible, read},
     http::{
         browsers,
         error::{ApiError, InputError},
@@ -114,6 +115,9 @@ pub(crate) struct Reading {
     /// The state to show. A page reads nothing newer.
     pub(crate) view: View,
     pub(crate) caller: Caller,
+    /// See [`Visible::objects`].
+    pub(crate) objects: Visible,
+    pub(crate) requests: Visible,
     /// The query of the page's address, as sent.
     pub(crate) query: String,
     /// Whether the user asked for the page. A page of another site can make a browser load any address. Such
@@ -127,14 +131,9 @@ impl Reading {
     fn new(ui: Arc<Ui>, view: View, caller: Caller, query: String, is_asked: bool) -> Self {
         let api = Arc::clone(&ui.api);
         let now = utc(Timestamp(api.parts.clock.wall().as_secs() * 1_000_000_000));
-        Self { api, ui, view, caller, query, is_asked, now }
-    }
-
-    /// The reason why the reader lacks the right to an operation; `None` if it is allowed. For
-    /// `Action::refused`.
-    pub(crate) fn refusal(&self, operation: Operation, acl: Option<&Acl>) -> Option<String> {
-        let policy = self.view.state().auth.policy();
-        auth::requests::check(policy, &self.caller, operation, acl).err().map(|denied| denied.to_string())
+        let [objects, requests] = [Operation::Read, Operation::ReadRequests]
+            .map(|operation| Visible::new(view.state(), &caller, operation));
+        Self { api, ui, view, caller, objects, requests, query, is_asked, now }
     }
 }
 

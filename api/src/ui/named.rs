@@ -1,6 +1,9 @@
 //! `/ui/triggers`, `/ui/secrets` and `/ui/volumes`. The parameter `name` selects those whose names contain it.
 
-use capstan_model::auth::Operation;
+use capstan_model::{
+    auth::{Operation, projects::ObjectKind},
+    requests::triggers::request_type,
+};
 use capstan_ui::{
     page::Page,
     pages::{
@@ -11,9 +14,9 @@ use capstan_ui::{
     },
 };
 
-use super::{Reading, request::missing_role};
+use super::Reading;
 use crate::{
-    context::auth::requests::acl_of,
+    context::auth::{requests::acl_of, visible::project_of_type},
     http::{error::ApiError, query},
     ops,
 };
@@ -21,11 +24,13 @@ use crate::{
 pub(super) async fn triggers(reading: &Reading) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let specs = reading.api.specs_in_use(state).await?.specs;
-    let Named { name, first, more } = select(reading, state.triggers.iter(), |(name, _)| name);
+    let all = state.triggers.iter().filter(|(name, _)| reading.requests.has_type(&specs, request_type(name)));
+    let Named { name, first, more } = select(reading, all, |(name, _)| name);
     let listed = first.into_iter().map(|(name, trigger)| {
         let entry = ops::triggers::to_wire(state, name, trigger, 1);
         let acl = acl_of(&specs, &entry.request, state.auth.policy());
-        ListedTrigger { entry, refused: missing_role(reading, Operation::Start, acl.as_ref()) }
+        let project = project_of_type(&specs, &entry.request);
+        ListedTrigger { entry, refused: reading.missing_role(Operation::Start, acl.as_ref(), project) }
     });
     Ok(triggers::page(&Named { name, first: listed.collect(), more }, reading.now))
 }
@@ -33,13 +38,14 @@ pub(super) async fn triggers(reading: &Reading) -> Result<Page, ApiError> {
 pub(super) async fn secrets(reading: &Reading) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let specs = reading.api.specs_in_use(state).await?.specs;
-    let all = ops::secrets::list(state, &specs).secrets;
+    let all = ops::secrets::list(state, &specs, &reading.objects).secrets;
     Ok(secrets::page(&select(reading, all.into_iter(), |secret| &secret.name)))
 }
 
 pub(super) fn volumes(reading: &Reading) -> Page {
     let state = reading.view.state();
-    let Named { name, first, more } = select(reading, state.volumes.iter(), |(name, _)| name.as_str());
+    let all = state.volumes.iter().filter(|(name, _)| reading.objects.has(ObjectKind::Volume, name.as_str()));
+    let Named { name, first, more } = select(reading, all, |(name, _)| name.as_str());
     let shown = first.into_iter().map(|(name, volume)| ops::volumes::to_wire(state, name, volume));
     volumes::page(&Named { name, first: shown.collect(), more })
 }

@@ -58,7 +58,7 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
         requests,
         events: events.events,
         types,
-        refused: reading.refusal(Operation::WriteCluster, None),
+        refused: reading.refusal(Operation::WriteCluster, None, None),
         now: reading.now,
     }))
 }

@@ -6,13 +6,15 @@
 use std::{borrow::Cow, cmp::Reverse, sync::Arc, time::Duration};
 
 use capstan_model::{
-    auth::Operation,
+    auth::{Operation, projects::ObjectKind},
     ids::RequestId,
     machine::{rows::LoadError, state::State},
     processes::lrp::version,
     requests::{
         archive::{self as model, Filter},
         request::{LiveRequest, RequestState},
+        spec::Specs,
+        terms::RequestPolicy,
         view::RequestSummary,
     },
     time::Timestamp,
@@ -39,7 +41,7 @@ use super::{
     request::{acl, format_of},
 };
 use crate::{
-    context::archive,
+    context::{Visible, archive},
     http::{
         error::ApiError,
         query,
@@ -61,6 +63,8 @@ const OUTPUTS_MAX: usize = 10;
 /// The parts of the page about requests.
 struct OfRequests {
     failed: Counted<ListedRequest>,
+    /// Of the failed requests on the page, in their order.
+    terms: Vec<Arc<RequestPolicy>>,
     running: Counted<ListedRequest>,
     day: Day,
 }
@@ -71,22 +75,34 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         Ok(when) => timestamp(when.from(reading.now)),
         Err(fault) => return Err(query::refused("since", &since, &format!("is {fault}")).into()),
     };
-    let (ui, now) = (Arc::clone(&reading.ui), timestamp(reading.now));
-    let read = move |view: &View| of_requests(&ui.listed, view, failed_since, now);
+    let (ui, visible, now) = (Arc::clone(&reading.ui), reading.requests.clone(), timestamp(reading.now));
+    let read = move |view: &View| of_requests(&ui.listed, view, &visible, failed_since, now);
     let (requests, findings) = join(archive::read(reading.view.clone(), read), findings(reading)).await;
-    let OfRequests { failed, running, day } = requests?;
-    let (approvals, approvals_next) = approvals(reading).await;
+    let OfRequests { failed, terms, running, day } = requests?;
+    // Without specs, only callers with an admin role may decide or retry.
+    let specs = reading.api.specs_in_use(reading.view.state()).await.ok().map(|in_use| in_use.specs);
+    let specs = specs.as_deref();
+    let denied = failed.first.iter().zip(terms).filter(|(listed, terms)| {
+        let acl = acl(reading, specs, &listed.request.kind, format_of(terms));
+        !reading.may(Operation::Start, acl.as_ref(), terms.project.as_deref())
+    });
+    let denied_retries = denied.map(|(listed, _)| listed.request.id.clone()).collect();
+    let (approvals, approvals_next) = approvals(reading, specs);
     let state = reading.view.state();
-    let lrps = ops::lrps::summary::summaries(state, now, true, None, COUNTED_MAX);
+    let lrps = ops::lrps::summary::summaries(state, &reading.objects, now, true, None, COUNTED_MAX);
     let has_more_lrps = lrps.len() == COUNTED_MAX;
-    let updates = updates::waiting_or_failed(state, failed_since).take(COUNTED_MAX).collect();
-    let found = Attention::of(findings, updates, lrps, ops::triggers::list(state).triggers);
+    let updates =
+        updates::waiting_or_failed(state, &reading.objects, failed_since).take(COUNTED_MAX).collect();
+    let found =
+        Attention::of(findings, updates, lrps, ops::triggers::list(state, specs, &reading.requests).triggers);
     let lrps = found.processes.into_iter().filter_map(|lrp| listed_lrp(state, lrp)).collect();
     Ok(ui::page(&Now {
         approvals,
         approvals_next,
         updates: open_updates(reading, found.updates).await,
         failed,
+        denied_retries,
+        may_start: reading.may_start_any(specs),
         since,
         lrps: Counted::of(lrps, has_more_lrps),
         findings: found.findings,
@@ -99,6 +115,9 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
 
 /// The problems that the doctor finds now.
 async fn findings(reading: &Reading) -> Vec<Finding> {
+    if !reading.objects.is_all() {
+        return Vec::new();
+    }
     let views = nodes::views(&reading.api).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
     doctor::findings(&statuses, reading.now)
@@ -115,7 +134,7 @@ async fn open_updates(
     reading: &Reading,
     open: Vec<(OpenUpdate, Option<LrpSummary>)>,
 ) -> Counted<ListedUpdate> {
-    let (state, refused) = (reading.view.state(), reading.refusal(Operation::WriteLrps, None));
+    let state = reading.view.state();
     let open: Vec<_> = open
         .into_iter()
         .filter_map(|(open, lrp)| Some((state.lrps.desired(&open.process_guid)?, open.update, lrp)))
@@ -133,26 +152,34 @@ async fn open_updates(
         update,
         lrp: lrp.and_then(|lrp| listed_lrp(state, lrp)),
         last_lines: last_lines.next().unwrap_or_default(),
-        refused: refused.clone(),
+        refused: reading.refusal(
+            Operation::WriteLrps,
+            None,
+            reading.owner(ObjectKind::Lrp, desired.guid.as_str()),
+        ),
     });
     Counted::of(listed.collect(), has_more)
 }
 
 /// The approvals of all requests, and the cursor behind those on the page.
-async fn approvals(reading: &Reading) -> (Counted<Approval>, Option<String>) {
+fn approvals(reading: &Reading, specs: Option<&Specs>) -> (Counted<Approval>, Option<String>) {
     let state = reading.view.state();
     let after = query::first(&reading.query, "approvals");
-    let page = approvals::pending(state, after.as_deref(), SHOWN_MAX);
-    let rest = page.next.as_deref().map(|next| approvals::pending(state, Some(next), COUNTED_MAX));
+    let page = approvals::pending(state, &reading.requests, after.as_deref(), SHOWN_MAX);
+    let rest = page
+        .next
+        .as_deref()
+        .map(|next| approvals::pending(state, &reading.requests, Some(next), COUNTED_MAX));
     let rest = rest.unwrap_or_default();
-    // Without specs, only callers with an admin role may decide.
-    let specs = reading.api.specs_in_use(state).await.ok().map(|in_use| in_use.specs);
     let first = page.approvals.into_iter().map(|awaited| {
         let live = awaited.request_id.parse::<RequestId>().ok().and_then(|id| state.requests.get(&id));
-        let acl = live
-            .and_then(|live| acl(reading, specs.as_deref(), &awaited.request_type, format_of(&live.terms)));
+        let acl = live.and_then(|live| acl(reading, specs, &awaited.request_type, format_of(&live.terms)));
         Approval {
-            refused: reading.refusal(Operation::Start, acl.as_ref()),
+            refused: reading.refusal(
+                Operation::Start,
+                acl.as_ref(),
+                live.and_then(|live| live.terms.project.as_deref()),
+            ),
             args: live
                 .map(|live| listed::about(live.terms.title.as_deref(), &live.created.args))
                 .unwrap_or_default(),
@@ -167,6 +194,7 @@ async fn approvals(reading: &Reading) -> (Counted<Approval>, Option<String>) {
 fn of_requests(
     remembered: &Remembered,
     view: &View,
+    visible: &Visible,
     failed_since: Timestamp,
     now: Timestamp,
 ) -> Result<OfRequests, LoadError> {
@@ -174,7 +202,7 @@ fn of_requests(
     let from = present_hour.before(HOUR * (HOURS as u32 - 1));
     let ended = |state: RequestState, since: Timestamp| {
         let filter = Filter { states: vec![state], since: Some(since), ..Filter::default() };
-        find(view, &filter, None, COUNTED_MAX)
+        find(view, &visible.narrow(filter), None, COUNTED_MAX)
     };
     let failed = ended(RequestState::Failed, failed_since.min(from))?;
     let stopped = ended(RequestState::Stopped, from)?;
@@ -189,16 +217,22 @@ fn of_requests(
     }
     open.sort_by_key(|request| Reverse(request.finished_at));
     let live = &view.state().requests;
-    let roots = || live.iter().filter(|request| request.terms.parent.is_none());
+    let roots = || {
+        live.iter().filter(|request| {
+            request.terms.parent.is_none() && visible.has_project(request.terms.project.as_deref())
+        })
+    };
     let oldest: Vec<RequestSummary> = roots().take(SHOWN_MAX).map(LiveRequest::summary).collect();
+    let terms = open.iter().take(SHOWN_MAX).map(|request| model::terms(view.state(), view, request.id));
     Ok(OfRequests {
+        terms: terms.collect::<Result<_, _>>()?,
         failed: Counted {
             first: remembered.list(view, &open[..open.len().min(SHOWN_MAX)])?,
             count: open.len(),
             has_more: is_cut(&failed),
         },
         running: Counted { first: remembered.list(view, &oldest)?, count: roots().count(), has_more: false },
-        day: day(view, from, &failed, &stopped)?,
+        day: day(view, visible, from, &failed, &stopped)?,
     })
 }
 
@@ -213,7 +247,13 @@ fn is_cut(found: &Found) -> bool {
 
 /// Counts the requests that ended in each hour. The archive numbers requests in the order of their ends, so
 /// the totals need no search. Only failed and stopped requests are read.
-fn day(view: &View, from: Timestamp, failed: &Found, stopped: &Found) -> Result<Day, LoadError> {
+fn day(
+    view: &View,
+    visible: &Visible,
+    from: Timestamp,
+    failed: &Found,
+    stopped: &Found,
+) -> Result<Day, LoadError> {
     let archive = view.state().archive;
     let mut hours = Vec::with_capacity(HOURS);
     let (mut first, mut start) = (archive.first_ended_from(view, from)?, from);
@@ -229,6 +269,13 @@ fn day(view: &View, from: Timestamp, failed: &Found, stopped: &Found) -> Result<
         let after = request.finished_at?.0.checked_sub(from.0)? / nanos(HOUR);
         Some(usize::try_from(after).unwrap_or(HOURS).min(HOURS - 1))
     };
+    if !visible.is_all() {
+        // The numbers of the archive count all projects.
+        let own =
+            find(view, &visible.narrow(Filter { since: Some(from), ..Filter::default() }), None, usize::MAX)?;
+        hours.fill(Hour::default());
+        own.requests.iter().filter_map(hour_of).for_each(|hour| hours[hour].ended += 1);
+    }
     failed.requests.iter().filter_map(hour_of).for_each(|hour| hours[hour].failed += 1);
     stopped.requests.iter().filter_map(hour_of).for_each(|hour| hours[hour].stopped += 1);
     Ok(Day { from: utc(from), hours, has_more: is_cut(failed) || is_cut(stopped) })

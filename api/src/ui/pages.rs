@@ -3,7 +3,10 @@
 use std::{ptr, time::Duration};
 
 use capstan_model::{
-    auth::{Operation, authorise},
+    auth::{
+        Denied, Operation, authorise,
+        projects::{ObjectKind, authorise_somewhere},
+    },
     ids::RequestId,
     machine::state::State,
     requests::request::LiveRequest,
@@ -14,10 +17,13 @@ use super::{
     Reading, access, cluster, events, manifest, named, node, now, process, processes, request, requests,
     specs, start, tasks, variables,
 };
-use crate::http::{
-    error::{ApiError, InputError},
-    query,
-    request::decode_segment,
+use crate::{
+    context::auth::scoped::check_object,
+    http::{
+        error::{ApiError, InputError},
+        query,
+        request::decode_segment,
+    },
 };
 
 /// The time between two looks at data that are not in the state: the output of jobs and instances, and their
@@ -123,6 +129,32 @@ impl Screen {
         }
     }
 
+    /// Checks the roles of the reader. The pages that accept scoped roles filter their lists.
+    pub(super) fn admit(&self, reading: &Reading) -> Result<(), Denied> {
+        let (policy, caller) = (reading.policy(), &reading.caller);
+        match self {
+            Self::Cluster | Self::Node(_) | Self::Specs => authorise(policy, caller, self.needs(), None),
+            // The first page after a sign-in, also with a role such as `deploy@shop`.
+            Self::Now if policy.has_scoped_role(caller) => {
+                authorise_somewhere(policy, caller, Operation::ReadRequests)
+            }
+            Self::Now
+            | Self::Requests
+            | Self::Request(_)
+            | Self::Start(_)
+            | Self::Processes
+            | Self::Process(_)
+            | Self::Tasks
+            | Self::Task(_)
+            | Self::Events
+            | Self::Triggers
+            | Self::Variables
+            | Self::Secrets
+            | Self::Volumes
+            | Self::Access => authorise_somewhere(policy, caller, self.needs()),
+        }
+    }
+
     /// Whether the page may look different after the entries between two states. Comparing is cheap, and most
     /// entries change the data of few pages.
     pub(super) fn may_differ(&self, before: &State, now: &State) -> bool {
@@ -138,7 +170,13 @@ impl Screen {
             now.nodes != before.nodes || now.members != before.members || !has_same_workers
         };
         match self {
-            Self::Now => requests() || lrps() || nodes() || now.triggers != before.triggers,
+            Self::Now => {
+                requests()
+                    || lrps()
+                    || nodes()
+                    || now.triggers != before.triggers
+                    || now.specs != before.specs
+            }
             Self::Requests => {
                 // With `?start`, the page lists the requests that the specs define. Its field also finds names.
                 let names = |state: &State| (state.lrps.desired_len(), state.tasks.len());
@@ -198,8 +236,16 @@ fn live_request<'a>(state: &'a State, id: &str) -> Option<&'a LiveRequest> {
 /// # Errors
 /// [`InputError::Denied`] if its reader lacks the role, and those of the page.
 pub(super) async fn read(reading: &Reading, screen: &Screen) -> Result<Page, ApiError> {
-    let policy = reading.view.state().auth.policy();
-    authorise(policy, &reading.caller, screen.needs(), None).map_err(InputError::from)?;
+    screen.admit(reading).map_err(InputError::from)?;
+    let object = match screen {
+        Screen::Request(id) => Some((ObjectKind::Request, id)),
+        Screen::Process(guid) => Some((ObjectKind::Lrp, guid)),
+        Screen::Task(guid) => Some((ObjectKind::Task, guid)),
+        _ => None,
+    };
+    if let Some((kind, name)) = object {
+        check_object(&reading.api, &reading.view, &reading.caller, screen.needs(), kind, name).await?;
+    }
     match screen {
         Screen::Now => now::page(reading).await,
         Screen::Requests => requests::page(reading).await,

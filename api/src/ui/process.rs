@@ -6,7 +6,7 @@ mod past;
 use std::{collections::BTreeSet, ops::Range};
 
 use capstan_model::{
-    auth::Operation,
+    auth::{Operation, projects::ObjectKind},
     ids::NodeId,
     machine::{state::State, versions::UPDATES},
     placement::auction::work::AGAIN_AFTER,
@@ -88,7 +88,7 @@ pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError
         again_after: AGAIN_AFTER,
         versions,
         can_restart: state.allows(UPDATES),
-        refused: reading.refusal(Operation::WriteLrps, None),
+        refused: reading.refusal(Operation::WriteLrps, None, reading.owner(ObjectKind::Lrp, guid.as_str())),
         now: reading.now,
     }))
 }

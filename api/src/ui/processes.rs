@@ -36,20 +36,24 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     } else {
         (Vec::new(), None)
     };
-    let counts = state.lrps.counts();
+    let (running, wanted) = instances(reading);
     let updates = updates::of(state, problems.iter().chain(&list));
     let details = problems.iter().chain(&list).filter_map(|lrp| details(state, &lrp.process_guid)).collect();
     Ok(ui::page(&Processes {
         filter,
-        running: counts.running + counts.evacuating,
-        wanted: counts.desired_instances,
+        running,
+        wanted,
         problems,
         has_more_problems: more_problems.is_some(),
         list,
         updates,
         details,
         next,
-        tasks: state.tasks.len(),
+        tasks: state
+            .tasks
+            .iter()
+            .filter(|task| reading.objects.has(ObjectKind::Task, task.guid.as_str()))
+            .count(),
     }))
 }
 
@@ -64,6 +68,17 @@ fn details(state: &State, guid: &str) -> Option<(String, Details)> {
     Some((guid.to_owned(), details))
 }
 
+/// The running and the wanted instances of all processes that the reader sees.
+fn instances(reading: &Reading) -> (u64, u64) {
+    let state = reading.view.state();
+    if reading.objects.is_all() {
+        let counts = state.lrps.counts();
+        return (counts.running + counts.evacuating, counts.desired_instances);
+    }
+    let own = summaries(state, &reading.objects, timestamp(reading.now), false, None, usize::MAX);
+    (own.iter().map(|lrp| u64::from(lrp.running)).sum(), own.iter().map(|lrp| u64::from(lrp.wanted)).sum())
+}
+
 pub(super) fn filter(query: &str) -> Result<Filter, ApiError> {
     let given = |name| query::first(query, name).map(Cow::into_owned).filter(|value| !value.is_empty());
     let only_problems = query::flag(query, "problem")?;
@@ -75,7 +90,7 @@ fn find(reading: &Reading, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, O
     let (state, now) = (reading.view.state(), timestamp(reading.now));
     let (mut found, mut after) = (Vec::new(), filter.after.clone());
     for _ in 0..STEPS_MAX {
-        let step = summaries(state, now, filter.only_problems, after.as_deref(), STEP);
+        let step = summaries(state, &reading.objects, now, filter.only_problems, after.as_deref(), STEP);
         let is_last = step.len() < STEP;
         for summary in step {
             if found.len() == limit {

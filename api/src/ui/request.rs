@@ -1,12 +1,11 @@
 //! The page of one request.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
     auth::{
         Acl, Operation,
         audit::{self, AuditFilter},
-        sufficient_roles,
     },
     history::EventPlace,
     ids::{JobId, RequestId, TryNo},
@@ -84,8 +83,8 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
         events: rows.events,
         retry_refused: rows.retry_refused,
         stopped_by: rows.stopped_by,
-        may_start: missing_role(reading, Operation::Start, acl.as_ref()),
-        may_stop: missing_role(reading, Operation::Stop, acl.as_ref()),
+        may_start: reading.missing_role(Operation::Start, acl.as_ref(), rows.project.as_deref()),
+        may_stop: reading.missing_role(Operation::Stop, acl.as_ref(), rows.project.as_deref()),
         now: reading.now,
     };
     Ok(ui::page(&shown, &address))
@@ -110,18 +109,11 @@ pub(super) fn acl(
     if format == SpecFormat::AdHoc { Acl::of_ad_hoc(policy) } else { acl_of(specs?, request_type, policy) }
 }
 
-/// The roles that the reader lacks for an operation; `None` if the reader may do it. `acl` is that of the
-/// request to start or stop.
-pub(super) fn missing_role(reading: &Reading, operation: Operation, acl: Option<&Acl>) -> Option<String> {
-    reading.refusal(operation, acl)?;
-    let roles = sufficient_roles(reading.view.state().auth.policy(), operation, acl);
-    Some(format!("needs the role {}", roles.join(" or ")))
-}
-
 /// The data of a request in the state and in the archive.
 struct Rows {
     detail: RequestDetail,
     format: SpecFormat,
+    project: Option<Arc<str>>,
     outline: RequestOutline,
     tries: Vec<JobTry>,
     artifacts: Vec<ArtifactEntry>,
@@ -166,11 +158,12 @@ impl Rows {
         };
         let retry_refused = if address.view == Screen::Retry { refused_retry(view, request)? } else { None };
         let stopped_by = if detail.state == "STOPPED" { stopped_by(view, request)? } else { None };
-        let format = format_of(&*model::terms(view.state(), view, request)?);
+        let terms = model::terms(view.state(), view, request)?;
         let artifacts = artifacts(view, request)?.unwrap_or_default();
         Ok(Some(Self {
             detail,
-            format,
+            format: format_of(&terms),
+            project: terms.project.clone(),
             outline,
             tries,
             artifacts,

@@ -7,7 +7,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use capstan_model::{
-    auth::Operation,
+    auth::{Operation, projects::ObjectKind},
     ids::RequestId,
     machine::rows::LoadError,
     requests::{
@@ -30,7 +30,10 @@ use super::{
     listed::{self, Remembered},
 };
 use crate::{
-    context::{archive, auth::requests::acl_of},
+    context::{
+        Visible, archive,
+        auth::{requests::acl_of, visible::project_of_type},
+    },
     http::{
         error::{ApiError, InputError},
         query,
@@ -67,21 +70,22 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let part = Part { first: place(&reading.query, "first")?, after: place(&reading.query, "after")? };
     let list = match RequestSearch::read(&find, reading.now) {
         Ok(wanted) => {
-            let ui = Arc::clone(&reading.ui);
-            let read = move |view: &View| list(&ui.listed, view, wanted, part);
+            let (ui, visible) = (Arc::clone(&reading.ui), reading.requests.clone());
+            let read = move |view: &View| list(&ui.listed, view, &visible, wanted, part);
             Ok(archive::read(reading.view.clone(), read).await?)
         }
         Err(message) => Err(message),
     };
     let kept_days = reading.view.state().settings.archive_age_max().as_secs() / DAY_SECS;
     let names = names(reading, &find);
-    Ok(ui::page(&Requests { find, list, names, kept_days, now: reading.now }))
+    let specs = reading.api.specs_in_use(reading.view.state()).await.ok().map(|in_use| in_use.specs);
+    let may_start = reading.may_start_any(specs.as_deref());
+    Ok(ui::page(&Requests { find, list, names, may_start, kept_days, now: reading.now }))
 }
 
 /// The processes, machines and tasks whose names contain a word, in any case. The shortest names come first.
 fn names(reading: &Reading, word: &str) -> FoundNames {
-    // The permission to read requests does not include these.
-    if word.is_empty() || word.contains(':') || reading.refusal(Operation::Read, None).is_some() {
+    if word.is_empty() || word.contains(':') {
         return FoundNames::default();
     }
     let state = reading.view.state();
@@ -93,6 +97,12 @@ fn names(reading: &Reading, word: &str) -> FoundNames {
     };
     let mut found: Vec<_> =
         processes.chain(machines).chain(tasks).filter(|(_, name)| has_word(name)).collect();
+    // The permission to read requests does not include these.
+    found.retain(|(kind, name)| match kind {
+        NameKind::Process => reading.objects.has(ObjectKind::Lrp, name),
+        NameKind::Task => reading.objects.has(ObjectKind::Task, name),
+        NameKind::Machine => reading.objects.is_all(),
+    });
     found.sort_by_key(|(_, name)| name.len());
     FoundNames {
         first: found.iter().take(NAMES_MAX).map(|(kind, name)| (*kind, (*name).to_owned())).collect(),
@@ -102,9 +112,10 @@ fn names(reading: &Reading, word: &str) -> FoundNames {
 
 async fn startable(reading: &Reading) -> Result<Page, ApiError> {
     let specs = reading.api.specs_in_use(reading.view.state()).await?.specs;
-    let startable = ops::requests::types::entries(&specs).into_iter().map(|entry| {
+    let startable = ops::requests::types::entries(&specs, &reading.requests).into_iter().map(|entry| {
         let acl = acl_of(&specs, &entry.name, reading.view.state().auth.policy());
-        Startable { entry, refused: reading.refusal(Operation::Start, acl.as_ref()) }
+        let project = project_of_type(&specs, &entry.name);
+        Startable { entry, refused: reading.refusal(Operation::Start, acl.as_ref(), project) }
     });
     Ok(ui::start_page(&startable.collect::<Vec<_>>()))
 }
@@ -144,11 +155,20 @@ impl RequestSearch {
     }
 }
 
-fn list(remembered: &Remembered, view: &View, wanted: RequestSearch, part: Part) -> Result<List, LoadError> {
+fn list(
+    remembered: &Remembered,
+    view: &View,
+    visible: &Visible,
+    wanted: RequestSearch,
+    part: Part,
+) -> Result<List, LoadError> {
     let (filter, is_of_one_type) = match wanted {
-        RequestSearch::Matching { filter: Some(filter), is_of_one_type } => (filter, is_of_one_type),
+        RequestSearch::Matching { filter: Some(filter), is_of_one_type } => {
+            (visible.narrow(filter), is_of_one_type)
+        }
         RequestSearch::WithIds(Some(ids)) => {
-            let found = model::requests_by_id(view.state(), view, ids, ROWS_MAX)?;
+            let mut found = model::requests_by_id(view.state(), view, ids, ROWS_MAX)?;
+            found.retain(|request| visible.has_request(view, request.id));
             return Ok(List { requests: remembered.list(view, &found)?, ..List::default() });
         }
         RequestSearch::Matching { filter: None, .. } | RequestSearch::WithIds(None) => {

@@ -17,7 +17,7 @@ use capstan_ui::{
     pages::specs::{self as ui, ChangedFile, Difference, RequestType, SpecFile, Specs, Version, VersionFile},
 };
 
-use super::{Reading, request::missing_role};
+use super::Reading;
 use crate::{
     context::busy,
     http::{
@@ -42,7 +42,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let record = find(store, &version)?;
     let Some(path) = given("file") else {
         let find = given("find").map(Cow::into_owned).unwrap_or_default();
-        return Ok(ui::version_page(&one(store, record, find)));
+        return Ok(ui::version_page(&one(reading, record, find)));
     };
     let text = store.files(record).find(|(known, _)| ***known == *path).map(|(_, text)| text.to_string());
     let text = text.ok_or_else(|| query::refused("file", &path, "is not a file of this version"))?;
@@ -61,7 +61,8 @@ async fn all(reading: &Reading) -> Specs {
     let requests = in_use.map_err(|error| error.to_string()).map(|in_use| {
         let requests = in_use.specs.sequences().filter(|sequence| sequence.is_request);
         let request = requests.map(|request| {
-            let refused = missing_role(reading, Operation::Start, Some(&Acl::of(&request.acl)));
+            let acl = Acl::of_request(request, reading.policy());
+            let refused = reading.missing_role(Operation::Start, Some(&acl), request.project.as_deref());
             RequestType { name: request.name.to_string(), refused }
         });
         request.collect()
@@ -69,14 +70,15 @@ async fn all(reading: &Reading) -> Specs {
     Specs { list: versions(&state.specs), requests, findings }
 }
 
-fn one(store: &SpecStore, record: &VersionRecord, find: String) -> Version {
-    let wanted = find.to_lowercase();
+fn one(reading: &Reading, record: &VersionRecord, find: String) -> Version {
+    let (store, wanted) = (&reading.view.state().specs, find.to_lowercase());
     let files = record.files.iter().filter(|file| file.path.to_lowercase().contains(&wanted));
     Version {
         version: kept(store, record),
         current: current(store),
         files: files.map(|file| VersionFile { path: file.path.to_string(), bytes: file.bytes }).collect(),
         find,
+        may_revert: reading.may(Operation::WriteSpecs, None, None),
     }
 }
 
@@ -87,7 +89,7 @@ fn difference(reading: &Reading, from: &VersionRecord, to: &VersionRecord) -> Di
         to: kept(store, to),
         current: current(store),
         files: changed(store, from, to),
-        refused: missing_role(reading, Operation::WriteSpecs, None),
+        refused: reading.missing_role(Operation::WriteSpecs, None, None),
     }
 }
 

@@ -24,9 +24,13 @@ use capstan_ui::{
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
-use super::{Reading, request::missing_role};
+use super::Reading;
 use crate::{
-    context::{archive, auth::requests::acl_of, specs_in_use::Versioned},
+    context::{
+        archive,
+        auth::{requests::acl_of, visible::project_of_type},
+        specs_in_use::Versioned,
+    },
     http::{
         error::{ApiError, InputError},
         query,
@@ -41,16 +45,16 @@ use crate::{
 /// Unusable specs, and failed reads.
 pub(super) async fn page(reading: &Reading, request_type: &str) -> Result<Page, ApiError> {
     let in_use = reading.api.specs_in_use(reading.view.state()).await?;
-    let mut offered = ops::requests::types::entries(&in_use.specs);
+    let mut offered = ops::requests::types::entries(&in_use.specs, &reading.requests);
     let Some(at) = offered.iter().position(|entry| entry.name == request_type) else {
         let near = nearest(request_type, offered.iter().map(|entry| entry.name.as_str()));
         return Ok(start::unknown(request_type, near));
     };
     let declared = offered.swap_remove(at).args;
-    let may_start = missing_role(
-        reading,
+    let may_start = reading.missing_role(
         Operation::Start,
         acl_of(&in_use.specs, request_type, reading.view.state().auth.policy()).as_ref(),
+        project_of_type(&in_use.specs, request_type),
     );
     let from = query::first(&reading.query, "from").and_then(|id| id.parse::<RequestId>().ok());
     let (given, mut wrong) = match from {
@@ -86,7 +90,10 @@ pub(super) async fn page(reading: &Reading, request_type: &str) -> Result<Page, 
 
 /// The args that the caller of a request gave. The map is empty for an unknown request.
 async fn args_of(reading: &Reading, request: RequestId) -> Result<Map<String, Value>, ApiError> {
-    let read = move |view: &View| model::request(view.state(), view, request);
+    let visible = reading.requests.clone();
+    let read = move |view: &View| {
+        Ok(model::request(view.state(), view, request)?.filter(|_| visible.has_request(view, request)))
+    };
     let found = archive::read(reading.view.clone(), read).await?;
     let args = found.iter().flat_map(|found| &found.created.args).filter(|arg| arg.given);
     Ok(args.map(|arg| (arg.name.to_string(), arg.value.to_value())).collect())

@@ -1,6 +1,7 @@
 //! `/ui/tasks`: the list of tasks, with the parameters of `/ui/processes`. `/ui/tasks/{guid}`: one task.
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     ids::NodeId,
     machine::state::State,
     processes::{
@@ -41,6 +42,7 @@ pub(super) fn list(reading: &Reading) -> Result<Page, ApiError> {
         filter.after.as_deref().is_none_or(|after| task.guid.as_str() > after)
             && filter.domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain)
             && (has_problem || !filter.only_problems)
+            && reading.objects.has(ObjectKind::Task, task.guid.as_str())
     };
     let wanted = state.tasks.iter().filter(|task| is_wanted(task));
     let mut list: Vec<ListedTask> = wanted.take(ROWS_MAX + 1).map(|task| listed(state, task)).collect();

@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 
 use capstan_model::{
-    auth::Operation,
+    auth::{
+        Operation,
+        projects::{ObjectKind, authorise_somewhere},
+    },
     history::{EventPlace, PublicEvent, VariableNews},
     ids::VariableName,
     machine::rows::LoadError,
@@ -15,9 +18,9 @@ use capstan_ui::{
     pages::variables::{self as ui, ROWS_MAX, Variable, Variables},
 };
 
-use super::{Reading, request::missing_role};
+use super::Reading;
 use crate::{
-    context::archive,
+    context::{archive, auth::scoped::check_object},
     http::{error::ApiError, query},
     ops::{
         events::{filter::EventFilter, past::select},
@@ -31,9 +34,12 @@ const CHANGES_MAX: usize = 10;
 pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let variables = &reading.view.state().variables;
     let text = |name: &str| query::first(&reading.query, name).map(Cow::into_owned).unwrap_or_default();
-    let refused = missing_role(reading, Operation::WriteVariables, None);
     let name = text("name").trim().to_owned();
+    let refused =
+        reading.missing_role(Operation::WriteVariables, None, reading.owner(ObjectKind::Variable, &name));
     if !name.is_empty() {
+        let Reading { api, view, caller, .. } = reading;
+        check_object(api, view, caller, Operation::Read, ObjectKind::Variable, &name).await?;
         let (entry, changes) = match name.parse::<VariableName>() {
             Ok(name) => {
                 let entry = variables.get(&name).map(|variable| entry(&name, variable));
@@ -44,7 +50,16 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         return Ok(ui::variable_page(&Variable { name, entry, changes, refused }));
     }
     let (prefix, after) = (text("prefix"), text("after"));
-    let list = variables::page(variables, &prefix, (!after.is_empty()).then_some(&*after), ROWS_MAX);
+    let refused = refused.filter(|_| {
+        authorise_somewhere(reading.policy(), &reading.caller, Operation::WriteVariables).is_err()
+    });
+    let list = variables::page(
+        variables,
+        &reading.objects,
+        &prefix,
+        (!after.is_empty()).then_some(&*after),
+        ROWS_MAX,
+    );
     Ok(ui::page(&Variables { prefix, after, list, refused }))
 }
 

@@ -70,14 +70,22 @@ impl Variables {
 
     /// The first `limit` variables whose name starts with `prefix` and comes after `after`. Neither needs to
     /// be a valid name.
-    pub fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Page<'_> {
+    pub fn list(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Page<'_> {
         let from = match after {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),
         };
         let range = self.by_name.range::<_, str>((from, Bound::Unbounded));
         let range = range.map(|(name, variable)| (name, &**variable));
-        let mut matching = range.take_while(|(name, _)| name.as_str().starts_with(prefix));
+        let mut matching = range
+            .take_while(|(name, _)| name.as_str().starts_with(prefix))
+            .filter(|(name, _)| is_wanted(name.as_str()));
         let variables: Vec<_> = matching.by_ref().take(limit).collect();
         let next = matching.next().and_then(|_| variables.last().map(|(name, _)| *name));
         Page { variables, next }

@@ -51,6 +51,7 @@ fn any_filter() -> impl Strategy<Value = Filter> {
             args,
             since,
             until,
+            projects: None,
         })
 }
 

@@ -228,7 +228,7 @@ impl Runner {
     }
 
     fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> String {
-        let page = self.replica.state.variables.list(prefix, after, limit);
+        let page = self.replica.state.variables.list(prefix, after, limit, |_| true);
         let lines = page.variables.iter().map(|(name, variable)| {
             let value = String::from_utf8_lossy(&variable.value[..variable.value.len().min(20)]).into_owned();
             format!("{name} = {value} (revision {})\n", variable.revision)

@@ -89,6 +89,7 @@ fn page(text: &str) -> String {
         state_at: moment,
         behind: 1_000,
         findings: 1,
+        denied: Vec::new(),
         now: moment,
     };
     document(&page, &around)

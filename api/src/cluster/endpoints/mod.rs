@@ -9,7 +9,7 @@ mod wanted;
 use std::sync::Arc;
 
 use capstan_model::{
-    auth::Operation,
+    auth::{Operation, projects::ObjectKind},
     processes::lrp::endpoints::{Endpoint, List, Table},
 };
 use capstan_types::cluster::{self, EndpointList, EndpointLists};
@@ -20,7 +20,7 @@ pub use self::formats::TRAEFIK_NAME_BYTES_MAX;
 pub(crate) use self::formats::any_format;
 use self::wanted::{EndpointsQuery, Format};
 use crate::{
-    context::{Context, busy, endpoints::Tables},
+    context::{Context, Visible, busy, endpoints::Tables},
     http::{
         error::{ApiError, ArchiveError, InputError},
         quote::excerpt,
@@ -41,13 +41,14 @@ struct Version<'a> {
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let wanted = EndpointsQuery::of(head.query)?;
     let (table, stale_for) = newest(api, head, None, &wanted).await?;
+    let visible = Visible::new(api.parts.cluster.view().state(), &head.caller(), Operation::Endpoints);
     // A large cluster has hundreds of thousands of names.
-    let response = busy::elsewhere(move || all(&table, stale_for, wanted.format)).await;
+    let response = busy::elsewhere(move || all(&table, &visible, stale_for, wanted.format)).await;
     Ok(response.map_err(ArchiveError::Task)?)
 }
 
-fn all(table: &Table, stale_for: Option<u64>, format: Format) -> Response {
-    let lists: Vec<_> = table.lists().collect();
+fn all(table: &Table, visible: &Visible, stale_for: Option<u64>, format: Format) -> Response {
+    let lists: Vec<_> = table.lists().filter(|(name, _)| visible.has(ObjectKind::Endpoint, name)).collect();
     let response = match format {
         Format::Own => {
             let names = lists.iter().map(|(name, list)| ((*name).to_owned(), endpoints(table, list)));

@@ -3,6 +3,7 @@
 mod traefik;
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     ingress::{PROXY, routes},
     processes::lrp::actual::ActualKey,
 };
@@ -10,7 +11,7 @@ use capstan_raft_store::handle::Consistency;
 use http::{HeaderValue, StatusCode, header::CACHE_CONTROL};
 
 use crate::{
-    context::{Context, busy, read},
+    context::{Context, Visible, busy, read},
     http::{
         error::{ApiError, ArchiveError},
         query,
@@ -49,9 +50,12 @@ pub(crate) async fn configuration(api: &Context, head: &Head<'_>) -> Result<Resp
 
 pub(crate) async fn list_routes(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
+    let visible = Visible::objects(&view, head);
     let response = busy::elsewhere(move || {
         let state = view.state();
-        let all = routes::all(&state.lrps).map(|(desired, route)| ingress::to_wire(state, desired, route));
+        let all = routes::all(&state.lrps)
+            .filter(|(desired, _)| visible.has(ObjectKind::Lrp, desired.guid.as_str()))
+            .map(|(desired, route)| ingress::to_wire(state, desired, route));
         at_index(response::json(StatusCode::OK, &all.collect::<Vec<_>>()), view.index())
     });
     Ok(response.await.map_err(ArchiveError::Task)?)

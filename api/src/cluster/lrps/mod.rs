@@ -18,7 +18,7 @@ pub(crate) mod versions;
 use http::{HeaderValue, StatusCode};
 
 use crate::{
-    context::{Context, read},
+    context::{Context, Visible, read},
     http::{
         error::ApiError,
         headers, query,
@@ -35,8 +35,9 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     let (only_problems, after) = (query::flag(head.query, "problem")?, query::first(head.query, "after"));
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
+    let visible = Visible::objects(&view, head);
     let mut page =
-        summaries(view.state(), api.parts.clock.wall(), only_problems, after.as_deref(), limit + 1);
+        summaries(view.state(), &visible, api.parts.clock.wall(), only_problems, after.as_deref(), limit + 1);
     let has_more = page.len() > limit;
     page.truncate(limit);
     let mut response = at_index(response::json(StatusCode::OK, &page), view.index());

@@ -4,7 +4,7 @@ use capstan_types::{attention::FAILED_WITHIN, cluster::OpenUpdateList};
 use http::StatusCode;
 
 use crate::{
-    context::{Context, read},
+    context::{Context, Visible, read},
     http::{
         error::ApiError,
         request::Head,
@@ -18,7 +18,8 @@ const UPDATES_MAX: usize = 1_000;
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let mut open = waiting_or_failed(view.state(), api.parts.clock.wall().before(FAILED_WITHIN));
+    let visible = Visible::objects(&view, head);
+    let mut open = waiting_or_failed(view.state(), &visible, api.parts.clock.wall().before(FAILED_WITHIN));
     let updates = open.by_ref().take(UPDATES_MAX).collect();
     let list = OpenUpdateList { updates, has_more: open.next().is_some() };
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))

@@ -6,7 +6,9 @@
 mod credentials;
 pub(crate) mod permission;
 pub(crate) mod requests;
+pub(crate) mod scoped;
 pub(crate) mod secret;
+pub(crate) mod visible;
 
 use capstan_model::{
     auth::{Acl, Author, Credential, NotAuthenticated},

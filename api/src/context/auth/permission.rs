@@ -3,10 +3,11 @@
 use std::fmt;
 
 use capstan_model::{
-    auth::{Author, Caller, Denied, DeniedBecause, Operation, authorise},
+    auth::{Author, Caller, Denied, DeniedBecause, Operation, authorise, projects::authorise_somewhere},
     machine::state::State,
 };
 
+use super::scoped::Scoped;
 use crate::http::error::InputError;
 
 /// The permission that an HTTP request needs.
@@ -40,10 +41,22 @@ impl fmt::Display for Permission {
 ///
 /// # Errors
 /// [`InputError::Denied`].
-pub(crate) fn check(state: &State, caller: &Caller, permission: Permission) -> Result<(), InputError> {
+pub(crate) fn check(
+    state: &State,
+    caller: &Caller,
+    permission: Permission,
+    scoped: Scoped,
+) -> Result<(), InputError> {
+    let (policy, accepts_scoped) = (state.auth.policy(), scoped != Scoped::Denied);
     match permission {
+        Permission::Granted(operation) if accepts_scoped => {
+            Ok(authorise_somewhere(policy, caller, operation)?)
+        }
+        Permission::Known | Permission::BySpec(_) if !accepts_scoped && policy.is_scoped(caller) => {
+            Ok(authorise(policy, caller, Operation::Read, None)?)
+        }
         Permission::Open | Permission::Known | Permission::BySpec(_) => Ok(()),
-        Permission::Granted(operation) => Ok(authorise(state.auth.policy(), caller, operation, None)?),
+        Permission::Granted(operation) => Ok(authorise(policy, caller, operation, None)?),
     }
 }
 
@@ -51,11 +64,21 @@ pub(crate) fn check(state: &State, caller: &Caller, permission: Permission) -> R
 ///
 /// # Errors
 /// The caller has lost the role.
-pub(crate) fn may_continue(state: &State, author: &Author, operation: Operation) -> Result<(), Denied> {
+pub(crate) fn may_continue(
+    state: &State,
+    author: &Author,
+    operation: Operation,
+    accepts_scoped: bool,
+) -> Result<(), Denied> {
     let caller = state.auth.caller(author, state.log_time()).map_err(|_| Denied {
         caller: author.name.clone().into(),
         operation,
         because: DeniedBecause::Anonymous,
     })?;
-    authorise(state.auth.policy(), &caller, operation, None)
+    let policy = state.auth.policy();
+    if accepts_scoped {
+        authorise_somewhere(policy, &caller, operation)
+    } else {
+        authorise(policy, &caller, operation, None)
+    }
 }

@@ -12,9 +12,12 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::frame::{Frame, HEARTBEAT};
+use super::{
+    filter::is_visible,
+    frame::{Frame, HEARTBEAT},
+};
 use crate::{
-    context::{archive, streams::Open},
+    context::{Visible, archive, streams::Open},
     http::response::{Pieces, StreamError},
 };
 
@@ -30,6 +33,7 @@ pub(super) struct Cursor<S> {
     open: Open,
     applied: watch::Receiver<u64>,
     show: S,
+    visible: Visible,
     /// The number of the next event.
     next: u64,
     /// The time of the next heartbeat.
@@ -41,10 +45,10 @@ where
     S: Fn(&Recorded) -> Option<Frame> + Send + Sync + Clone + 'static,
 {
     /// Starts at the event with this number. `show` selects events and gives them their form.
-    pub(super) fn new(open: Open, next: u64, show: S) -> Self {
+    pub(super) fn new(open: Open, next: u64, show: S, visible: Visible) -> Self {
         let applied = open.cluster().watch();
         let beat_at = open.next_heartbeat();
-        Self { open, applied, show, next, beat_at }
+        Self { open, applied, show, visible, next, beat_at }
     }
 
     /// The body of the response. It has no end.
@@ -96,7 +100,7 @@ where
 
     /// Reads the next events. At least one exists. The piece is empty if `show` selects none of them.
     async fn read(&mut self, view: View) -> Result<Vec<u8>, StreamError> {
-        let (from, show) = (self.next, self.show.clone());
+        let (from, show, visible) = (self.next, self.show.clone(), self.visible.clone());
         let limit = if buggify!("buggify: few events are read at a time") { FEW_ROWS } else { ROWS_MAX };
         let (piece, next) = archive::read(view, move |view| {
             let (mut piece, mut next) = (Vec::new(), from);
@@ -106,7 +110,7 @@ where
                 if recorded.number != next || piece.len() >= PIECE_BYTES {
                     break;
                 }
-                if let Some(frame) = show(&recorded) {
+                if let Some(frame) = show(&recorded).filter(|_| is_visible(view, &visible, &recorded.event)) {
                     frame.write(recorded.id, &mut piece);
                 }
                 next += 1;

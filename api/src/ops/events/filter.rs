@@ -1,15 +1,18 @@
 //! The filters of `/cluster/v1/events`, for streams and for past events.
 
 use capstan_model::{
-    history::{JobNews, PublicEvent, RequestNews, TaskNews, TriggerNews},
+    auth::projects::ObjectKind,
+    history::{JobNews, PublicEvent, RequestNews, TaskNews, TriggerNews, VariableNews},
     ids::{NodeId, RequestId},
     machine::state::State,
     processes::lrp::{actual::Actual, event::LrpEvent},
     time::Timestamp,
 };
+use capstan_raft_store::handle::View;
 use capstan_types::cluster::ALL_EVENT_KINDS;
 
 use crate::{
+    context::Visible,
     http::{error::InputError, query},
     ops::nodes,
 };
@@ -96,6 +99,28 @@ impl Kinds {
             PublicEvent::Lrp(_) => "lrp",
         };
         ALL_EVENT_KINDS.iter().zip(self.0).any(|(known, wanted)| wanted && *known == kind)
+    }
+}
+
+/// Whether the reader may see the object of an event. Nodes belong to no project.
+pub(crate) fn is_visible(view: &View, visible: &Visible, event: &PublicEvent) -> bool {
+    match event {
+        _ if visible.is_all() => true,
+        PublicEvent::Request(_) | PublicEvent::Job(_) | PublicEvent::Trigger(TriggerNews::Fired { .. }) => {
+            request_of(event).is_some_and(|request| visible.has_request(view, request))
+        }
+        PublicEvent::Trigger(TriggerNews::Missed { trigger, .. }) => {
+            visible.has(ObjectKind::Trigger, trigger)
+        }
+        PublicEvent::Lrp(_) => process_of(event).is_some_and(|guid| visible.has(ObjectKind::Lrp, guid)),
+        PublicEvent::Task(
+            TaskNews::Created(task) | TaskNews::Changed { task, .. } | TaskNews::Removed(task),
+        ) => visible.has(ObjectKind::Task, task.guid.as_str()),
+        PublicEvent::Variable(VariableNews::Set { name, .. } | VariableNews::Deleted { name }) => {
+            visible.has(ObjectKind::Variable, name.as_str())
+        }
+        PublicEvent::Secret(news) => visible.has(ObjectKind::Secret, news.name.as_str()),
+        PublicEvent::Node(_) => false,
     }
 }
 

@@ -20,7 +20,7 @@ use http::{
 pub(crate) use self::frame::Frame;
 use self::{cursor::Cursor, position::Position};
 use crate::{
-    context::Context,
+    context::{Context, Visible},
     http::{
         error::ApiError,
         request::Head,
@@ -40,8 +40,9 @@ pub(crate) async fn stream(
 ) -> Result<Response, ApiError> {
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     open.may_begin()?;
+    let visible = Visible::objects(&api.parts.cluster.view(), head);
     let Position { next, index } = position::find(&api.parts.cluster, head).await?;
-    let mut response = response::in_pieces(EVENT_STREAM, Cursor::new(open, next, show).pieces());
+    let mut response = response::in_pieces(EVENT_STREAM, Cursor::new(open, next, show, visible).pieces());
     let headers = response.headers_mut();
     headers.insert(CACHE_CONTROL, NOT_CACHED);
     headers.insert(CONNECTION, KEPT_ALIVE);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     machine::state::State,
     processes::lrp::{
         Summary,
@@ -13,10 +14,13 @@ use capstan_model::{
 };
 use capstan_types::cluster::LrpSummary;
 
+use crate::context::Visible;
+
 /// The LRPs after a guid, or only those with problems. See [`Summary::problem`]. `wall` is the clock of this
 /// node: log time does not advance while nobody writes.
 pub(crate) fn summaries(
     state: &State,
+    visible: &Visible,
     wall: Timestamp,
     only_problems: bool,
     after: Option<&str>,
@@ -24,12 +28,13 @@ pub(crate) fn summaries(
 ) -> Vec<LrpSummary> {
     let (lrps, now) = (&state.lrps, state.log_time().max(wall));
     let summary = |desired: &Arc<Desired>| to_wire(state, desired, &lrps.summary(desired, now));
+    let is_visible = |desired: &&Arc<Desired>| visible.has(ObjectKind::Lrp, desired.guid.as_str());
     if only_problems {
         // An LRP whose instances all run has no problem, and costs nothing here.
-        let down = lrps.down_after(after).map(summary);
+        let down = lrps.down_after(after).filter(is_visible).map(summary);
         down.filter(|summary| !summary.problem.is_empty()).take(limit).collect()
     } else {
-        lrps.desired_after(after).take(limit).map(summary).collect()
+        lrps.desired_after(after).filter(is_visible).take(limit).map(summary).collect()
     }
 }
 
@@ -114,8 +119,16 @@ mod tests {
             let commands = vec![Sealed::new(CommandId { incarnation, seq }, None, command).unwrap()];
             apply(&mut state, seq, &Entry::V1 { time: Timestamp(seq), settled: vec![], commands });
         }
-        let problems =
-            |secs| summaries(&state, state.log_time().after(Duration::from_secs(secs)), true, None, 9);
+        let problems = |secs| {
+            summaries(
+                &state,
+                &Visible::default(),
+                state.log_time().after(Duration::from_secs(secs)),
+                true,
+                None,
+                9,
+            )
+        };
         assert_eq!([60, 61].map(|secs| problems(secs).len()), [0, 1]);
     }
 }

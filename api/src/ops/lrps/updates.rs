@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
+    auth::projects::ObjectKind,
     machine::state::State,
     processes::lrp::rollout::{Rollout, Stage},
     time::Timestamp,
@@ -10,6 +11,7 @@ use capstan_model::{
 use capstan_types::cluster::{LrpSummary, LrpUpdate, OpenUpdate};
 
 use super::versions;
+use crate::context::Visible;
 
 /// The updates of these processes, by guid.
 pub(crate) fn of<'a>(
@@ -26,8 +28,14 @@ pub(crate) fn of<'a>(
 
 /// The updates that need a person, by guid: those that wait for a promotion or have stopped. A process that
 /// has returned to its good version counts only if the failure is newer than `failed_since`.
-pub(crate) fn waiting_or_failed(state: &State, failed_since: Timestamp) -> impl Iterator<Item = OpenUpdate> {
-    let rollouts = state.lrps.rollouts().filter(move |(_, rollout)| needs_a_person(rollout, failed_since));
+pub(crate) fn waiting_or_failed(
+    state: &State,
+    visible: &Visible,
+    failed_since: Timestamp,
+) -> impl Iterator<Item = OpenUpdate> {
+    let rollouts = state.lrps.rollouts().filter(move |(guid, rollout)| {
+        needs_a_person(rollout, failed_since) && visible.has(ObjectKind::Lrp, guid.as_str())
+    });
     rollouts.filter_map(move |(guid, rollout)| {
         Some(OpenUpdate { process_guid: guid.to_string(), update: to_wire(state, guid.as_str(), rollout)? })
     })

@@ -6,13 +6,17 @@ use capstan_model::{
 };
 use capstan_types::cluster::{ApprovalList, PendingApproval};
 
-use crate::http::times::utc;
+use crate::{context::Visible, http::times::utc};
 
 /// The approvals after the cursor `after`, the oldest first. Without a valid cursor, the page begins with the
 /// oldest.
-pub(crate) fn pending(state: &State, after: Option<&str>, limit: usize) -> ApprovalList {
+pub(crate) fn pending(state: &State, visible: &Visible, after: Option<&str>, limit: usize) -> ApprovalList {
     let after = after.and_then(|after| after.parse().ok());
-    let mut rest = state.requests.awaiting_after(after).peekable();
+    let mut rest = state
+        .requests
+        .awaiting_after(after)
+        .filter(|(_, live, _)| visible.has_project(live.terms.project.as_deref()))
+        .peekable();
     let page: Vec<_> = rest.by_ref().take(limit).collect();
     let next = rest.peek().and(page.last()).map(|(place, ..)| place.to_string());
     let approvals = page

@@ -65,6 +65,7 @@ pub(crate) fn of_model(wanted: RequestFilter) -> Option<Filter> {
         args: wanted.args,
         since: wanted.since.map(timestamp),
         until: wanted.until.map(timestamp),
+        projects: None,
     })
 }
 

@@ -4,15 +4,20 @@ use capstan_model::requests::spec::{ListedArg, ListedRequest, Specs};
 use capstan_types::spin_cycle::{RequestArg, RequestListEntry};
 use serde_json::Value;
 
-use crate::ops::requests::shapes;
+use crate::{context::Visible, ops::requests::shapes};
 
 /// The requests that callers may start, by name.
-pub(crate) fn entries(specs: &Specs) -> Vec<RequestListEntry> {
+pub(crate) fn entries(specs: &Specs, visible: &Visible) -> Vec<RequestListEntry> {
     let entry = |request: ListedRequest| RequestListEntry {
         name: request.name.to_string(),
         args: request.args.iter().map(arg).collect(),
     };
-    specs.request_list().into_iter().map(entry).collect()
+    specs
+        .request_list()
+        .into_iter()
+        .filter(|request| visible.has_type(specs, &request.name))
+        .map(entry)
+        .collect()
 }
 
 fn arg(arg: &ListedArg) -> RequestArg {

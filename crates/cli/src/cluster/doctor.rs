@@ -66,6 +66,14 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     if nodes == 0 {
         return Err(answers::nobody(responses));
     }
+    if statuses_of(&responses)
+        .iter()
+        .filter_map(|status| status.diagnosis.as_ref())
+        .any(|facts| facts.redacted)
+    {
+        let message = "the doctor examines the whole cluster, so it takes the unscoped role read";
+        return Err(Failure::new(Exit::Refused, message, "capstan status"));
+    }
     match options.output {
         Output::Json => console.json(&json!({ "findings": findings }))?,
         Output::Table => render(&findings, nodes, console)?,

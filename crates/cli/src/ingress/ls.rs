@@ -17,7 +17,12 @@ use crate::{
 
 pub(super) async fn run(client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
     let (config, routes) = (client.ingress_config().await?, client.ingress_routes().await?);
-    let (certificates, instances) = (client.ingress_certificates().await?, client.instances_of(PROXY).await?);
+    let certificates = client.ingress_certificates().await?;
+    // Scoped roles read neither the proxies nor the nodes.
+    let (instances, is_scoped) = match client.instances_of(PROXY).await {
+        Err(error) if error.status() == Some(401) => (Vec::new(), true),
+        instances => (instances?, false),
+    };
     let healthy = instances.iter().filter(|instance| instance.state == ActualLrpState::Running);
     let proxies: Vec<&str> = healthy.map(|instance| instance.address.as_str()).collect();
     if output == Output::Json {
@@ -25,12 +30,13 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             json!({ "config": config, "proxies": proxies, "routes": routes, "certificates": certificates });
         return Ok(console.json(&all)?);
     }
-    let nodes = client.nodes().await?;
+    let nodes = if is_scoped { Vec::new() } else { client.nodes().await? };
     let mut servers = nodes.iter().filter_map(|node| node.status.as_ref()?.diagnosis.as_ref());
     let problem = doctor::proxy_problem(servers.clone())
         .or_else(|| doctor::dead_proxies(servers.find(|facts| facts.led)?));
     console.note(&escape::line(&match (config, problem) {
         (None, _) => "the ingress is disabled".to_owned(),
+        _ if is_scoped => "only the routes of your projects are listed".to_owned(),
         (_, Some(problem)) => format!("warning: {problem}; see capstan cluster doctor"),
         (Some(config), None) => {
             let (http, https, ready, all) =

@@ -221,6 +221,7 @@ impl goldenscript::Runner for Runner {
                         .collect(),
                     since: since.as_ref().map(secs),
                     until: until.as_ref().map(secs),
+                    projects: None,
                 };
                 self.find(&filter, Page { after: None, offset: offset.unwrap_or(0), limit: *limit })
             }

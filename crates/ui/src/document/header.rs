@@ -25,6 +25,15 @@ const MORE: [(&str, &str); 8] = [
     ("/ui/access", "Access"),
 ];
 
+/// The addresses of the pages in the header.
+pub fn navigation() -> impl Iterator<Item = &'static str> {
+    SECTIONS.into_iter().map(|(_, address, ..)| address).chain(MORE.map(|(address, _)| address))
+}
+
+fn is_offered(around: Option<&Around>, address: &'static str) -> bool {
+    around.is_none_or(|around| !around.denied.contains(&address))
+}
+
 pub(super) fn header(section: Option<Section>, around: Option<&Around>) -> Markup {
     let current = |of: Section| (section == Some(of)).then_some("page");
     html! {
@@ -32,9 +41,14 @@ pub(super) fn header(section: Option<Section>, around: Option<&Around>) -> Marku
             a.brand href="/ui/" { "Capstan" }
             nav aria-label="Sections" {
                 @for (of, address, name, keys) in SECTIONS {
-                    a href=(address) data-key=(keys) aria-current=[current(of)] {
-                        (name)
-                        @if of == Section::Cluster { (notices::findings(around)) }
+                    @if is_offered(around, address) {
+                        a href=(address) data-key=(keys) aria-current=[current(of)] {
+                            (name)
+                            @if of == Section::Cluster { (notices::findings(around)) }
+                        }
+                    } @else if of == Section::Cluster {
+                        // The script updates this element.
+                        span hidden { (notices::findings(around)) }
                     }
                 }
                 details.menu {
@@ -57,7 +71,7 @@ pub(super) fn header(section: Option<Section>, around: Option<&Around>) -> Marku
 fn more(around: Option<&Around>) -> Markup {
     html! {
         div {
-            @for (address, name) in MORE { a href=(address) { (name) } }
+            @for (address, name) in MORE { @if is_offered(around, address) { a href=(address) { (name) } } }
             hr;
             button.plain type="button" data-choice="theme" { "Theme: system" }
             button.plain type="button" data-key="y" data-copy-link { "Copy link" }

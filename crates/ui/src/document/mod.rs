@@ -17,6 +17,7 @@ mod notices;
 use capstan_types::spin_cycle::UtcTime;
 use maud::{DOCTYPE, Markup, html};
 
+pub use self::header::navigation;
 use crate::{assets, page::Page};
 
 /// The facts around a page: its version, the user, the node and the cluster.
@@ -39,6 +40,8 @@ pub struct Around {
     pub behind: u64,
     /// The number of problems that the doctor finds in the cluster.
     pub findings: usize,
+    /// The addresses of the [`navigation`] that the user may not open.
+    pub denied: Vec<&'static str>,
     /// The wall clock of this node.
     pub now: UtcTime,
 }
@@ -105,6 +108,7 @@ mod tests {
 
     fn around() -> Around {
         Around {
+            denied: Vec::new(),
             version: "v1".to_owned(),
             user: Some("ann".to_owned()),
             node: "1".to_owned(),

@@ -52,6 +52,9 @@ pub struct Diagnosis {
     pub alarms: Vec<AlarmStatus>,
     /// Whether jobs, tasks or instances of this node can read its keys and tokens.
     pub work_is_admin: bool,
+    /// Whether most facts are left out, because the caller may read only some projects.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub redacted: bool,
     /// The platform of the node's machine, such as `linux/amd64`; absent from nodes of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub platform: Option<String>,

@@ -59,7 +59,8 @@ pub fn authorise_somewhere(policy: &AuthPolicy, caller: &Caller, operation: Oper
     })
 }
 
-fn is_granted(
+/// Whether the roles that are scoped to this project grant an operation.
+pub fn is_granted(
     policy: &AuthPolicy,
     caller: &Caller,
     operation: Operation,

@@ -15,7 +15,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    access::{OutOfScope, authorise_in, authorise_on, authorise_somewhere},
+    access::{OutOfScope, authorise_in, authorise_on, authorise_somewhere, is_granted},
     footprint::{Footprint, authorise_command},
     object::{Object, ObjectKind},
 };

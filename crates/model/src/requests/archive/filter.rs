@@ -1,6 +1,6 @@
 //! The filter of a list of requests, and the indexes that answer it.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{index_list::IndexList, place::ArchiveCursor, sorted::Sorted};
 use crate::{
@@ -9,6 +9,7 @@ use crate::{
         ArgTerm, Index, LENGTH_CLASSES, WantedFingerprint,
         command::RequestArg,
         request::{LiveRequest, RequestState},
+        terms::RequestPolicy,
     },
     time::Timestamp,
 };
@@ -27,6 +28,8 @@ pub struct Filter {
     pub since: Option<Timestamp>,
     /// Created before this.
     pub until: Option<Timestamp>,
+    /// Of one of these projects. There is no index, so this reads a row of each candidate.
+    pub projects: Option<BTreeSet<Arc<str>>>,
 }
 
 impl Filter {
@@ -43,6 +46,13 @@ impl Filter {
             && self.user.as_deref().is_none_or(|wanted| wanted.to_lowercase() == created.user.to_lowercase())
             && (self.states.is_empty() || self.states.contains(&live.state()))
             && self.matches_args(&created.args)
+            && self.matches_project(&live.terms)
+    }
+
+    pub(super) fn matches_project(&self, terms: &RequestPolicy) -> bool {
+        self.projects
+            .as_ref()
+            .is_none_or(|wanted| terms.project.as_ref().is_some_and(|own| wanted.contains(own)))
     }
 
     /// Whether it matches a request with these args.

@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use super::{
     created_head,
     filter::{Filter, Indexes},
-    finished_row,
+    finished_row, get,
     metered::Metered,
     place::ArchiveCursor,
     sorted::{SeekResult, Sorted},
@@ -13,10 +13,10 @@ use super::{
 };
 use crate::{
     machine::{
-        rows::{LoadError, RowReader},
+        rows::{LoadError, RowReader, Table},
         state::State,
     },
-    requests::{request::LiveRequest, view::RequestSummary},
+    requests::{FinishedTermsRow, request::LiveRequest, view::RequestSummary},
 };
 
 /// The approximate limit of rows for one step of a find. Reading them takes some ten milliseconds.
@@ -141,6 +141,14 @@ impl<'a> Finished<'a> {
                     let is_match = candidate.is_sure
                         || created_head(self.rows, candidate.place.id())?
                             .is_some_and(|created| self.filter.matches_args(&created.args));
+                    let is_match = is_match
+                        && (self.filter.projects.is_none()
+                            || get::<FinishedTermsRow>(
+                                self.rows,
+                                Table::FinishedTerms,
+                                candidate.place.id(),
+                            )?
+                            .is_some_and(|row| self.filter.matches_project(&row.terms)));
                     is_match.then_some(candidate.place)
                 }
             };

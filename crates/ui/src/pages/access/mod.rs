@@ -48,6 +48,8 @@ pub enum View {
 pub struct Right {
     /// Its name in the API, such as `variables:write`.
     pub operation: String,
+    /// The projects in which the reader can do it.
+    pub projects: Vec<String>,
     /// Why the reader cannot do it; `None` if the reader can.
     pub refused: Option<String>,
 }
@@ -95,6 +97,10 @@ fn rights(shown: &Access) -> Markup {
                     li {
                         @match &right.refused {
                             None => { (icon(Look::Good, "yes")) span { (words(&right.operation)) } }
+                            Some(_) if !right.projects.is_empty() => {
+                                (icon(Look::Good, "yes"))
+                                span { (words(&right.operation)) " " small { "only in " (right.projects.join(", ")) } }
+                            }
                             Some(refused) => {
                                 (icon(Look::Idle, "no"))
                                 span.dim { (words(&right.operation)) " " small { (refused) } }

@@ -13,6 +13,7 @@ fn lacks_role() -> String {
 fn access(name: &str, roles: &[&str], required: bool, view: View) -> Access {
     let is_admin = !required || roles.contains(&"admin");
     let right = |operation: &str, is_granted: bool| Right {
+        projects: Vec::new(),
         operation: operation.to_owned(),
         refused: (!is_granted).then(lacks_role),
     };

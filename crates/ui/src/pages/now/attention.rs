@@ -80,7 +80,7 @@ pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcT
     card(Some(&id_of("u", guid)), &keys, problem(look, word, headline, evidence.as_deref(), actions))
 }
 
-pub(super) fn failure(listed: &ListedRequest, now: UtcTime) -> Markup {
+pub(super) fn failure(listed: &ListedRequest, may_retry: bool, now: UtcTime) -> Markup {
     let (request, address) = (&listed.request, listed.address());
     let failure = listed.failure.as_ref();
     let headline = html! {
@@ -97,7 +97,7 @@ pub(super) fn failure(listed: &ListedRequest, now: UtcTime) -> Markup {
             a.go href={ (address) "?job=" (job.id) "&try=" (job.try_no) "#job" } data-key="l" { "Output" }
         }
         @if let Some(deploy) = deploy(listed) { (deploy.link()) }
-        a.go href={ (address) "?view=retry" } { "Retry…" }
+        @if may_retry { a.go href={ (address) "?view=retry" } { "Retry…" } }
         (dismiss::button())
     };
     let output = failure.and_then(|failure| match &failure.deploy {

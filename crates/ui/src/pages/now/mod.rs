@@ -38,6 +38,10 @@ pub struct Now {
     pub updates: Counted<ListedUpdate>,
     /// Failed requests without a retry or a later success, the newest first.
     pub failed: Counted<ListedRequest>,
+    /// The ids of those that the reader may not retry.
+    pub denied_retries: Vec<String>,
+    /// Whether the reader may start any type of request.
+    pub may_start: bool,
     /// How far back the page shows failures, such as `24h`.
     pub since: String,
     /// LRPs with problems.
@@ -158,7 +162,9 @@ pub fn page(shown: &Now) -> Page {
         Block::new(
             "failed",
             html! {
-                @for listed in &cards.failed { (attention::failure(listed, *now)) }
+                @for listed in &cards.failed {
+                    (attention::failure(listed, !shown.denied_retries.contains(&listed.request.id), *now))
+                }
                 (failed.rest(&all_failed, "failed requests"))
             },
         ),
@@ -202,7 +208,7 @@ fn running(shown: &Now) -> Block {
         let nothing = html! {
             h2 { "Running" }
             (empty("No request runs now.", None))
-            a.go href="/ui/requests?start" { "Start…" }
+            @if shown.may_start { a.go href="/ui/requests?start" { "Start…" } }
         };
         return Block::new("running", nothing);
     }

@@ -15,6 +15,8 @@ use crate::pages::{
 /// A cluster where nothing runs, and nothing needs a person.
 fn quiet() -> Now {
     Now {
+        denied_retries: Vec::new(),
+        may_start: true,
         approvals: Counted::of(vec![], false),
         approvals_next: None,
         updates: Counted::of(vec![], false),

@@ -75,6 +75,9 @@ fn actions(shown: &Shown, address: &Address) -> Markup {
         let stop = if is_ending(shown) { force_stop(shown) } else { stop(shown) };
         return html! { (pause(shown).button()) (stop.button()) };
     }
+    if shown.may_start.is_some() {
+        return html! {};
+    }
     let retry = Address { view: View::Retry, ..Address::default() };
     html! {
         @if request.state != "COMPLETE" && address.view != View::Retry { a.go href=(retry) { "Retry…" } }

@@ -208,7 +208,8 @@ fn fields(form: &Form) -> Markup {
             @for (at, arg) in form.args.iter().enumerate() { (field(at, arg)) }
             input type="hidden" name="plan" value="1";
             div.actions {
-                button type="submit" class=[form.plan.is_none().then_some("main")] { "Show the plan" }
+                button type="submit" class=[form.plan.is_none().then_some("main")]
+                    disabled[form.may_start.is_some()] { "Show the plan" }
                 @if let Some(refused) = &form.may_start { small.refused { (refused) } }
             }
         }

@@ -54,6 +54,8 @@ pub struct Requests {
     pub list: Result<List, String>,
     /// Other objects with the text in their names.
     pub names: FoundNames,
+    /// Whether the reader may start any type of request.
+    pub may_start: bool,
     /// The days for which the cluster keeps finished requests.
     pub kept_days: u64,
     pub now: UtcTime,
@@ -134,7 +136,12 @@ pub fn page(shown: &Requests) -> Page {
 
 fn top(shown: &Requests, facts: &[Markup]) -> Markup {
     let field = find("/ui/requests", "find", &shown.find, "Find: type:stop-host since:2h, an id, or a name");
-    head("Requests", field, html! { a.go href="/ui/requests?start" { "Start…" } }, facts)
+    head(
+        "Requests",
+        field,
+        html! { @if shown.may_start { a.go href="/ui/requests?start" { "Start…" } } },
+        facts,
+    )
 }
 
 fn facts(find: &str, list: &List) -> Vec<Markup> {

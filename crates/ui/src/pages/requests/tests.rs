@@ -8,7 +8,14 @@ use super::{
 use crate::changes::Sent;
 
 fn shown(find: &str, list: Result<List, String>) -> Requests {
-    Requests { find: find.to_owned(), list, names: FoundNames::default(), kept_days: 30, now: at(1_020) }
+    Requests {
+        find: find.to_owned(),
+        list,
+        names: FoundNames::default(),
+        may_start: true,
+        kept_days: 30,
+        now: at(1_020),
+    }
 }
 
 fn newest(requests: Vec<ListedRequest>) -> List {

@@ -65,7 +65,7 @@ fn a_cluster_without_specs_says_so() {
 fn a_version_lists_its_files() {
     let file = |path: &str| VersionFile { path: path.to_owned(), bytes: 750 };
     let shown = |version: SpecsVersion, files: Vec<VersionFile>, find: &str| {
-        version_page(&Version { version, current: id('b'), files, find: find.to_owned() })
+        version_page(&Version { version, current: id('b'), files, find: find.to_owned(), may_revert: true })
     };
     let current = version(7, 'b', Some('a'), "ann");
     compare(&shown(current, vec![file("hosts/stop.yaml"), file(ODD)], ""), "specs-version.html");

@@ -38,6 +38,7 @@ pub struct Version {
     pub files: Vec<VersionFile>,
     /// The text in the field.
     pub find: String,
+    pub may_revert: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +70,7 @@ fn from_address(version: &str, file: &str, line: u64) -> String {
 }
 
 pub fn version_page(shown: &Version) -> Page {
-    let Version { version, current, files, find } = shown;
+    let Version { version, current, files, find, may_revert } = shown;
     let id = &*version.version;
     let is_current = id == current;
     let state = if is_current {
@@ -79,7 +80,7 @@ pub fn version_page(shown: &Version) -> Page {
     };
     let links = html! {
         @if let Some(parent) = &version.parent { a.go href=(difference_address(parent, id)) { "Changes" } }
-        @if !is_current { a.go href=(difference_address(current, id)) { "Revert…" } }
+        @if !is_current && *may_revert { a.go href=(difference_address(current, id)) { "Revert…" } }
     };
     let mut facts = vec![all()];
     facts.extend(pushed(version));
