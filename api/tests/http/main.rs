@@ -23,6 +23,7 @@ mod openapi;
 mod outline;
 mod output;
 mod overview;
+mod scoped_routes;
 mod several_nodes;
 mod stopping;
 mod streams;
