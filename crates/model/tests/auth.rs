@@ -6,7 +6,8 @@ use capstan_model::{
     auth::{
         Acl, AclEntry, AuthCommand, Author, CreateToken, Credential, DeniedBecause, NotAuthenticated,
         Operation, PolicyChange,
-        audit::{self, AuditFilter},
+        audit::{self, AuditFilter, RecordDenial},
+        projects::{ProjectAction, ProjectChange},
         sign_in::{CreateCode, OpenSession},
         token::{SecretHash, TokenId},
     },
@@ -528,4 +529,34 @@ fn stored_bytes_of_auth_are_as_shipped() {
         lines.push(format!("row {} = {}", hex(key), hex(value)));
     }
     compare("auth.txt", &(lines.join("\n") + "\n"));
+}
+
+#[test]
+fn stored_bytes_of_projects_are_as_shipped() {
+    let hosts = || vec!["a.test".to_owned()];
+    let changes = [
+        ("shop", ProjectAction::Create { allow_host: false, hosts: hosts() }),
+        ("shop", ProjectAction::Update { allow_host: Some(true), add_hosts: hosts(), remove_hosts: hosts() }),
+        ("blog", ProjectAction::Create { allow_host: false, hosts: vec![] }),
+        ("blog", ProjectAction::Remove),
+    ];
+    let changes = changes.map(|(name, action)| {
+        AuthCommand::ChangeProject(Box::new(ProjectChange { name: name.into(), action }))
+    });
+    let denial = RecordDenial {
+        caller: "ann".into(),
+        token: Some(token(2)),
+        operation: Operation::WriteLrps,
+        what: "a".into(),
+    };
+    let (mut world, mut lines) = (World::guarded(), vec![]);
+    world.make_token(2, "ann", &["read@blog"], None).unwrap();
+    for command in changes.into_iter().chain([AuthCommand::RecordDenial(Box::new(denial))]).map(Command::Auth)
+    {
+        lines.push(format!("command {command:?} = {}", hex(&postcard::to_stdvec(&command).unwrap())));
+        world.apply(None, None, command).unwrap();
+    }
+    let policy = world.replica.rows.iter().filter(|(key, _)| key[0] == 0x30);
+    lines.extend(policy.map(|(key, value)| format!("row {} = {}", hex(key), hex(value))));
+    compare("projects.txt", &(lines.join("\n") + "\n"));
 }

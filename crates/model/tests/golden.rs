@@ -352,7 +352,9 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         },
         Rejection::VolumeTransfer { .. } => Rejection::InvalidRoute { guid: guid(), reason: "taken".into() },
         Rejection::InvalidRoute { .. } => Rejection::Blobs(BlobError::NoSuchImage(text())),
-        Rejection::Blobs(_) => return None,
+        Rejection::Blobs(_) => Rejection::NoSuchProject { name: "shop".into() },
+        Rejection::NoSuchProject { .. } => Rejection::ProjectExists { name: "shop".into() },
+        Rejection::ProjectExists { .. } => return None,
     })
 }
 

@@ -66,6 +66,24 @@ struct RecordRow {
     with_names: Option<Arc<str>>,
 }
 
+/// See [`super::AuthCommand::RecordDenial`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordDenial {
+    pub caller: Arc<str>,
+    pub token: Option<TokenId>,
+    pub operation: Operation,
+    /// The call and the reason.
+    pub what: String,
+}
+
+impl RecordDenial {
+    /// Bounds the strings, which may come from anybody.
+    #[must_use]
+    pub fn shortened(self) -> Self {
+        Self { caller: cut(self.caller.to_string()).into(), what: cut(self.what), ..self }
+    }
+}
+
 /// Selects records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuditFilter {
@@ -121,8 +139,17 @@ impl Auth {
         let with_names = (shown != what).then_some(shown);
         let row =
             RecordRow { at: now, caller: author.name.clone().into(), token, operation, what, with_names };
+        self.append(&row, sink);
+    }
+
+    pub(crate) fn record_denial(&mut self, at: Timestamp, denial: &RecordDenial, sink: &mut RowSink) {
+        let RecordDenial { caller, token, operation, what } = denial.clone();
+        self.append(&RecordRow { at, caller, token, operation, what: what.into(), with_names: None }, sink);
+    }
+
+    fn append(&mut self, row: &RecordRow, sink: &mut RowSink) {
         let before = self.trail;
-        sink.archive(&record_key(before.next), &row);
+        sink.archive(&record_key(before.next), row);
         self.trail.next += 1;
         if self.trail.next - before.first > RECORDS_MAX {
             sink.remove_archived(&record_key(before.first));

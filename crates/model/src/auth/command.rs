@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     PolicyChange,
+    audit::RecordDenial,
+    projects::ProjectChange,
     sign_in::{CreateCode, OpenSession},
     token::{SecretHash, TokenId},
 };
@@ -30,6 +32,9 @@ pub enum AuthCommand {
     OpenSession(Box<OpenSession>),
     /// Adds a command that a caller runs in an instance to the audit log. It changes nothing else.
     RecordExec(Box<RecordExec>),
+    ChangeProject(Box<ProjectChange>),
+    /// Adds a denied call to the audit log. It has no author, because the caller lacks the permission.
+    RecordDenial(Box<RecordDenial>),
 }
 
 impl AuthCommand {
@@ -39,6 +44,8 @@ impl AuthCommand {
             Self::CreateToken(_)
             | Self::RevokeToken { .. }
             | Self::ChangePolicy(_)
+            | Self::ChangeProject(_)
+            | Self::RecordDenial(_)
             | Self::CreateCode(_)
             | Self::OpenSession(_)
             | Self::RecordExec(_) => false,
@@ -52,6 +59,7 @@ impl AuthCommand {
             Self::CreateToken(_) | Self::RevokeToken { .. } | Self::ChangePolicy(_) | Self::DropExpired => {
                 versions::FIRST
             }
+            Self::ChangeProject(_) | Self::RecordDenial(_) => versions::V5,
             Self::CreateCode(_) | Self::OpenSession(_) => versions::MEMBERS,
             Self::RecordExec(_) => versions::V4,
         }

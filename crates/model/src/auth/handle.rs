@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    Auth, AuthCommand, AuthEvent, Author, Caller, CreateToken, Denied, DeniedBecause, Operation,
+    Auth, AuthCommand, AuthEvent, AuthPolicy, Author, Caller, CreateToken, Denied, DeniedBecause, Operation,
     PolicyChange,
     policy::{check_role, checked_roles, invalid},
     projects, sign_in,
@@ -43,11 +43,16 @@ fn stays_admin(auth: &Auth, change: &PolicyChange, caller: &Caller) -> Result<()
 }
 
 pub(crate) fn handle(
-    auth: &Auth,
+    state: &State,
     now: Timestamp,
     command: &AuthCommand,
 ) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+    let auth = &state.auth;
     match command {
+        AuthCommand::ChangeProject(change) => {
+            let changed = AuthPolicy { projects: change.of(state)?, ..auth.policy().clone() };
+            Ok((CommandOutput::Done, vec![AuthEvent::PolicyChanged(changed)]))
+        }
         AuthCommand::CreateToken(create) => create_token(auth, now, create),
         AuthCommand::RevokeToken { id } => revoke_token(auth, *id),
         AuthCommand::ChangePolicy(change) => change_policy(auth, change),
@@ -57,7 +62,7 @@ pub(crate) fn handle(
         }
         AuthCommand::CreateCode(create) => sign_in::create_code(auth, now, create),
         AuthCommand::OpenSession(open) => sign_in::open_session(auth, now, open),
-        AuthCommand::RecordExec(_) => Ok((CommandOutput::Done, Vec::new())),
+        AuthCommand::RecordExec(_) | AuthCommand::RecordDenial(_) => Ok((CommandOutput::Done, Vec::new())),
     }
 }
 

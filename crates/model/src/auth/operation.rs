@@ -247,11 +247,15 @@ fn of_tasks(command: &TaskCommand) -> Option<Operation> {
 
 fn of_auth(command: &AuthCommand) -> Option<Operation> {
     match command {
-        AuthCommand::CreateToken(_) | AuthCommand::RevokeToken { .. } | AuthCommand::ChangePolicy(_) => {
-            Some(Operation::Administer)
-        }
+        AuthCommand::CreateToken(_)
+        | AuthCommand::RevokeToken { .. }
+        | AuthCommand::ChangePolicy(_)
+        | AuthCommand::ChangeProject(_) => Some(Operation::Administer),
         AuthCommand::RecordExec(_) => Some(Operation::ExecInLrps),
-        AuthCommand::DropExpired | AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_) => None,
+        AuthCommand::DropExpired
+        | AuthCommand::RecordDenial(_)
+        | AuthCommand::CreateCode(_)
+        | AuthCommand::OpenSession(_) => None,
     }
 }
 

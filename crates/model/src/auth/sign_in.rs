@@ -132,7 +132,7 @@ mod tests {
     use super::*;
     use crate::{
         auth::{AuthCommand, Author, CreateToken, Credential, handle},
-        machine::rows::RowSink,
+        machine::{rows::RowSink, state::State},
     };
 
     /// Tokens at a moment.
@@ -158,7 +158,8 @@ mod tests {
         }
 
         fn apply(&mut self, command: &AuthCommand) -> Result<CommandOutput, Rejection> {
-            let (answer, events) = handle(&self.auth, self.now, command)?;
+            let state = State { auth: self.auth.clone(), ..State::default() };
+            let (answer, events) = handle(&state, self.now, command)?;
             let mut sink = RowSink::new(1);
             events.iter().for_each(|event| self.auth.evolve(event, &mut sink));
             crate::auth::check(&self.auth).unwrap();

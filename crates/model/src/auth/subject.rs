@@ -162,12 +162,16 @@ fn of_auth(command: &AuthCommand) -> String {
         AuthCommand::CreateToken(create) => {
             format!("made token {} for {} with {}", create.id, create.caller, create.roles.join(", "))
         }
+        AuthCommand::ChangeProject(change) => change.describe(),
         AuthCommand::RevokeToken { id } => format!("revoked token {id}"),
         AuthCommand::RecordExec(exec) => {
             let user = exec.user.as_ref().map(|user| format!(" as {user}")).unwrap_or_default();
             format!("ran in index {} of LRP {}{user}: {}", exec.key.index, exec.key.guid, exec.command)
         }
-        AuthCommand::DropExpired | AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_) => String::new(),
+        AuthCommand::DropExpired
+        | AuthCommand::RecordDenial(_)
+        | AuthCommand::CreateCode(_)
+        | AuthCommand::OpenSession(_) => String::new(),
         AuthCommand::ChangePolicy(PolicyChange { required, strict, admin_roles, confine_monitoring }) => {
             let switch = |name: &str, on: &Option<bool>| on.map(|on| format!("{name} to {on}"));
             let roles = admin_roles.as_ref().map(|roles| format!("admin_roles to {}", roles.join(", ")));

@@ -348,6 +348,10 @@ pub enum Rejection {
     InvalidRoute { guid: ProcessGuid, reason: String },
     #[error(transparent)]
     Blobs(#[from] BlobError),
+    #[error("there is no project {name}")]
+    NoSuchProject { name: Arc<str> },
+    #[error("project {name} exists already: change it with capstan project set")]
+    ProjectExists { name: Arc<str> },
 }
 
 impl Rejection {

@@ -40,6 +40,9 @@ pub fn authorise_in(
     if !policy.has_scoped_role(caller) || !operation.can_be_scoped() {
         return Err(denied);
     }
+    if mutant!("role-counts-in-any-project") {
+        return authorise_somewhere(policy, caller, operation);
+    }
     let project = project.filter(|project| policy.projects.get(project).is_some());
     if project.is_some_and(|project| is_granted(policy, caller, operation, acl, project)) {
         return Ok(());
@@ -140,7 +143,7 @@ impl fmt::Display for OutOfScope {
                             ": that takes an unscoped role, or capstan project set {project} --add-host HOST"
                         )
                     }
-                    (None, ObjectKind::Secret | ObjectKind::Variable | ObjectKind::SpecFile) => {
+                    (None, ObjectKind::Secret | ObjectKind::SpecFile) => {
                         write!(f, ": that takes an unscoped role, or a name that begins with {project}/")
                     }
                     (None, _) => {

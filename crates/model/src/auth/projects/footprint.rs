@@ -1,9 +1,13 @@
 //! The objects that a command changes or references.
 
-use super::{Object, ObjectKind, authorise_in};
+use super::{Object, ObjectKind, authorise_in, work};
 use crate::{
-    auth::{Acl, Caller, Denied, Operation, authorise},
+    auth::{Acl, AuthCommand, Caller, Denied, Operation, authorise},
+    blobs::BlobCommand,
+    certificates::CertificateCommand,
     machine::{command::Command, state::State},
+    processes::volumes::VolumeCommand,
+    secrets::SecretsCommand,
 };
 
 /// A scoped role permits a command only if all of this lies within its one project.
@@ -57,13 +61,30 @@ impl<'a> Footprint<'a> {
             Command::PutVariable { name, .. } | Command::DeleteVariable { name, .. } => {
                 only(ObjectKind::Variable.named(name.as_str()))
             }
-            Command::Lrp(_)
-            | Command::Task(_)
-            | Command::Volume(_)
+            Command::Lrp(command) => work::of_lrps(state, command),
+            Command::Task(command) => work::of_tasks(state, command),
+            Command::Auth(AuthCommand::RecordExec(exec)) => work::of_exec(state, &exec.key),
+            Command::Volume(VolumeCommand::Create { name, node: _ }) => {
+                only(ObjectKind::Volume.named(name.as_str()))
+            }
+            Command::Volume(VolumeCommand::BeginTransfer { name, is_for_host, kind: _, ticket: _ }) => {
+                let access =
+                    is_for_host.then(|| ObjectKind::HostAccess.named("an import for a host process"));
+                Some(Self::new(state, ObjectKind::Volume.named(name.as_str()), Vec::from_iter(access)))
+            }
+            Command::Blobs(BlobCommand::DeclareImage(new)) => only(ObjectKind::Image.named(&*new.id.name)),
+            Command::Blobs(BlobCommand::RemoveImage(id)) => only(ObjectKind::Image.named(&*id.name)),
+            Command::Secrets(SecretsCommand::Put { name, .. } | SecretsCommand::Delete { name }) => {
+                only(ObjectKind::Secret.named(name.as_str()))
+            }
+            Command::Certificates(command) => match &**command {
+                CertificateCommand::Retry { host } => only(ObjectKind::HostName.named(host)),
+                _ => None,
+            },
+            Command::Volume(_)
             | Command::Auth(_)
             | Command::Blobs(_)
             | Command::Secrets(_)
-            | Command::Certificates(_)
             | Command::SetSetting(_)
             | Command::DrainNode { .. }
             | Command::UndrainNode { .. }

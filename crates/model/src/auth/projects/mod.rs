@@ -4,8 +4,13 @@
 //! act on it. [`Footprint`] has the objects of a command.
 
 mod access;
+mod change;
 mod footprint;
 mod object;
+#[cfg(test)]
+mod tests;
+mod warnings;
+mod work;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,8 +21,10 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     access::{OutOfScope, authorise_in, authorise_on, authorise_somewhere, is_granted},
+    change::{ProjectAction, ProjectChange, existing_objects},
     footprint::{Footprint, authorise_command},
     object::{Object, ObjectKind},
+    warnings::role_warnings,
 };
 use crate::ingress::PROXY;
 
@@ -25,7 +32,8 @@ use crate::ingress::PROXY;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Projects {
     live: BTreeMap<Arc<str>, Project>,
-    /// Their roles stay scoped, and grant nothing. As ordinary roles they could read all requests.
+    /// Those that tokens still name. Their roles stay scoped, and grant nothing.
+    /// As ordinary roles they could read all requests.
     removed: BTreeSet<Arc<str>>,
 }
 
@@ -75,15 +83,16 @@ impl Projects {
             ObjectKind::Lrp
             | ObjectKind::Task
             | ObjectKind::Domain
-            | ObjectKind::LogStream
+            | ObjectKind::Variable
             | ObjectKind::Volume
             | ObjectKind::Network
-            | ObjectKind::Endpoint
-            | ObjectKind::RequestType => self.by_prefix(name),
-            ObjectKind::Image | ObjectKind::Trigger | ObjectKind::Lock | ObjectKind::Cache => {
-                self.by_prefix(name.split('/').next()?)
-            }
-            ObjectKind::Secret | ObjectKind::Variable => match name.split_once('/')? {
+            | ObjectKind::RequestType
+            | ObjectKind::Image
+            | ObjectKind::Trigger
+            | ObjectKind::Lock
+            | ObjectKind::Cache => self.by_prefix(name),
+            ObjectKind::Endpoint => self.by_prefix(&name.to_ascii_lowercase()),
+            ObjectKind::Secret => match name.split_once('/')? {
                 ("compose", rest) => self.by_prefix(rest.split_once('/')?.0),
                 (directory, _) => self.named(directory),
             },
@@ -114,12 +123,13 @@ impl Projects {
         self.live.get_key_value(name).map(|(name, _)| &**name)
     }
 
-    /// The project with the longest name that is the whole name, or the part before a hyphen.
+    /// The project with the longest name that is the whole name, or the part before a separator. Compose names
+    /// networks `shop_back`, and the volume of an instance is `shop.0.1`.
     fn by_prefix(&self, name: &str) -> Option<&str> {
         if name.starts_with(PROXY) {
             return None;
         }
-        let prefixes = name.rmatch_indices('-').map(|(at, _)| &name[..at]);
+        let prefixes = name.rmatch_indices(['-', '_', '.', '/']).map(|(at, _)| &name[..at]);
         [name].into_iter().chain(prefixes).find_map(|prefix| self.named(prefix))
     }
 

@@ -17,8 +17,6 @@ pub enum ObjectKind {
     Lrp,
     Task,
     Domain,
-    /// A `log_guid` or a `metrics_guid`.
-    LogStream,
     Volume,
     Network,
     Endpoint,
@@ -48,7 +46,6 @@ impl ObjectKind {
             Self::Lrp => "LRP",
             Self::Task => "task",
             Self::Domain => "domain",
-            Self::LogStream => "log stream",
             Self::Volume => "volume",
             Self::Network => "network",
             Self::Endpoint => "endpoint",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Applied, Decision, consequences, of_lrps, panics::Containment};
 use crate::{
-    auth::{Author, Credential},
+    auth::{AuthCommand, Author, Credential},
     cluster::{self, new_cluster},
     history,
     ids::RequestId,
@@ -110,6 +110,8 @@ where
         self.take(events);
         if let Some(author) = author {
             self.state.auth.record(at, author, command, &names, &mut self.sink);
+        } else if let Command::Auth(AuthCommand::RecordDenial(denial)) = command {
+            self.state.auth.record_denial(at, denial, &mut self.sink);
         } else if let Command::Trigger(TriggerCommand::Fire(fire)) = command
             && answer != CommandOutput::Done
         {

@@ -109,7 +109,7 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
             let tasks = lrp::restart::adopted_tasks(state, command).into_iter().map(Event::Task);
             (answer, of_lrps(events).into_iter().chain(tasks).collect())
         }),
-        Command::Auth(command) => auth::handle(&state.auth, at, command)
+        Command::Auth(command) => auth::handle(state, at, command)
             .map(|(answer, events)| (answer, events.into_iter().map(Event::Auth).collect())),
         Command::Members(command) => members::handle(state, at, command),
         Command::Workers(command) => workers::handle(state, at, command),

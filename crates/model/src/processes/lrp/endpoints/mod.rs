@@ -21,7 +21,7 @@ use super::{
 use crate::{ids::NodeId, machine::state::State};
 
 /// The member of `routes` that has the names of an LRP.
-pub(super) const NAMES: &str = "names";
+pub(crate) const NAMES: &str = "names";
 /// The longest label in DNS.
 const LABEL_BYTES_MAX: usize = 63;
 
@@ -98,7 +98,7 @@ pub fn names_of(desired: &Desired) -> BTreeSet<Arc<str>> {
 }
 
 /// The names in a value of `routes.names`. `None` if it is no list of texts.
-pub(super) fn names_in(value: &str) -> Option<Vec<String>> {
+pub(crate) fn names_in(value: &str) -> Option<Vec<String>> {
     serde_json::from_str(value).ok()
 }
 

@@ -143,7 +143,7 @@ pub(in crate::processes::lrp) fn revert(
 /// The good version during an update and after a failure, even if it is the wanted one already. So an owner
 /// need not know whether the LRP has returned by itself. Otherwise the last complete version before the
 /// present one that differs from it.
-fn earlier(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Option<u32> {
+pub(crate) fn earlier(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Option<u32> {
     let is_open = rollout.is_active() || rollout.failed.is_some();
     if let Some(good) = rollout.good.filter(|good| *good != rollout.wanted || is_open) {
         return Some(good);

@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use super::{guid::ProcessGuid, version};
 use crate::{machine::encoding::added, time::Timestamp};
 
-pub(crate) use self::handle::answer;
+pub(crate) use self::handle::{answer, earlier};
 pub(super) use self::{
     check::{check, may_both_run},
     handle::{apply, promote, restart_all, revert},

@@ -1,0 +1,151 @@
+//! Creates, changes and removes projects. The log stores the command, so a released version must never change.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Object, ObjectKind, Project, Projects, work::References};
+use crate::{
+    auth::policy::invalid,
+    ingress::{PROXY, declared::is_host_name},
+    machine::{rejection::Rejection, state::State},
+};
+
+const PROJECTS_MAX: usize = 256;
+const PROJECT_NAME_BYTES_MAX: usize = 63;
+const PROJECT_HOSTS_MAX: usize = 32;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProjectChange {
+    pub name: Arc<str>,
+    pub action: ProjectAction,
+}
+
+/// New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProjectAction {
+    Create {
+        allow_host: bool,
+        hosts: Vec<String>,
+    },
+    /// The rest stays, so that concurrent changes all take effect.
+    Update {
+        allow_host: Option<bool>,
+        add_hosts: Vec<String>,
+        remove_hosts: Vec<String>,
+    },
+    Remove,
+}
+
+impl ProjectChange {
+    /// The projects after the change.
+    pub fn of(&self, state: &State) -> Result<Projects, Rejection> {
+        let (name, mut projects) = (Arc::clone(&self.name), state.auth.policy().projects.clone());
+        check_name(&name)?;
+        match (&self.action, projects.live.remove(&name)) {
+            (ProjectAction::Create { .. }, Some(_)) => return Err(Rejection::ProjectExists { name }),
+            (ProjectAction::Create { allow_host, hosts }, None) => {
+                projects.removed.remove(&name);
+                projects.insert(name, Project { allow_host: *allow_host, hosts: BTreeSet::new() }, hosts)?;
+            }
+            (_, None) => return Err(Rejection::NoSuchProject { name }),
+            (ProjectAction::Update { allow_host, add_hosts, remove_hosts }, Some(mut project)) => {
+                project.allow_host = allow_host.unwrap_or(project.allow_host);
+                for host in remove_hosts {
+                    if !project.hosts.remove(&*host.to_ascii_lowercase()) {
+                        return Err(invalid_host(host, &format!("project {name} does not have it")));
+                    }
+                }
+                projects.insert(name, project, add_hosts)?;
+            }
+            (ProjectAction::Remove, Some(_)) => {
+                let roles = state.auth.tokens().flat_map(|token| token.roles.iter());
+                let in_use: BTreeSet<&str> =
+                    roles.filter_map(|role| Some(role.rsplit_once('@')?.1)).collect();
+                projects.removed.insert(name);
+                projects.removed.retain(|name| in_use.contains(&**name));
+            }
+        }
+        Ok(projects)
+    }
+
+    /// For the audit log.
+    pub(in crate::auth) fn describe(&self) -> String {
+        let (verb, allow_host, added, removed): (_, _, &[String], &[String]) = match &self.action {
+            ProjectAction::Create { allow_host, hosts } => ("created", Some(*allow_host), hosts, &[]),
+            ProjectAction::Update { allow_host, add_hosts, remove_hosts } => {
+                ("changed", *allow_host, add_hosts, remove_hosts)
+            }
+            ProjectAction::Remove => ("removed", None, &[], &[]),
+        };
+        let mut words = vec![format!("{verb} project {}", self.name)];
+        words.extend(allow_host.map(|is_allowed| format!("allow_host={is_allowed}")));
+        words.extend(added.iter().map(|host| format!("+{host}")));
+        words.extend(removed.iter().map(|host| format!("-{host}")));
+        words.join(" ")
+    }
+}
+
+impl Projects {
+    fn insert(&mut self, name: Arc<str>, mut project: Project, hosts: &[String]) -> Result<(), Rejection> {
+        for host in hosts.iter().map(|host| host.to_ascii_lowercase()) {
+            if !is_host_name(host.strip_prefix("*.").unwrap_or(&host)) {
+                return Err(invalid_host(&host, "write it as shop.example.com or *.example.com"));
+            }
+            if let Some(other) = self.with_pattern(&host) {
+                return Err(invalid_host(&host, &format!("remove it from project {other} first")));
+            }
+            project.hosts.insert(host.into());
+        }
+        let counts = [
+            ("host names of a project", project.hosts.len(), PROJECT_HOSTS_MAX),
+            ("projects", self.live.len() + 1, PROJECTS_MAX),
+        ];
+        if let Some((what, _, max)) = counts.into_iter().find(|(_, count, max)| count > max) {
+            return Err(Rejection::TooMany { what: what.to_owned(), count_max: max as u64 });
+        }
+        self.live.insert(name, project);
+        Ok(())
+    }
+}
+
+fn check_name(name: &str) -> Result<(), Rejection> {
+    let is_word =
+        |word: &str| !word.is_empty() && word.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
+    let reason = if name.len() > PROJECT_NAME_BYTES_MAX || !name.split('-').all(is_word) {
+        format!(
+            "use 1 to {PROJECT_NAME_BYTES_MAX} characters of a-z and 0-9, with single hyphens between them"
+        )
+    } else if matches!(name, "compose" | "ingress") || name.starts_with(PROXY) {
+        format!("{name} is reserved, so choose another")
+    } else {
+        return Ok(());
+    };
+    Err(invalid("the name of a project", &reason))
+}
+
+fn invalid_host(host: &str, reason: &str) -> Rejection {
+    invalid(&format!("host name {:.253}", host.escape_debug().to_string()), reason)
+}
+
+/// The objects of a cluster that belong to a project by their names.
+pub fn existing_objects(state: &State) -> BTreeSet<Object<'_>> {
+    let (mut all, mut references) = (BTreeSet::new(), References::new(state));
+    for lrp in state.lrps.all_desired() {
+        all.insert(ObjectKind::Lrp.named(lrp.guid.as_str()));
+        references.add_lrp(&lrp.guid, &lrp.definition);
+        references.add_routes(Some(&lrp.changeable.routes));
+    }
+    for object in references.objects {
+        // The endpoint with the name of an LRP would only repeat it.
+        if object.kind != ObjectKind::Endpoint || state.lrps.desired(&object.name).is_none() {
+            all.insert(object);
+        }
+    }
+    all.extend(state.tasks.iter().map(|task| ObjectKind::Task.named(task.guid.as_str())));
+    all.extend(state.volumes.iter().map(|(name, _)| ObjectKind::Volume.named(name.as_str())));
+    all.extend(state.blobs.images().map(|(id, _)| ObjectKind::Image.named(&*id.name)));
+    all.extend(state.secrets.iter().map(|(name, _)| ObjectKind::Secret.named(name.as_str())));
+    all.extend(state.variables.iter().map(|(name, _)| ObjectKind::Variable.named(name.as_str())));
+    all
+}

@@ -1,0 +1,236 @@
+//! The objects that LRPs and tasks reference. The patterns name every field, so that a new one needs a decision.
+
+use std::{collections::BTreeMap, path::Path, sync::Arc};
+
+use capstan_types::{Image, TIME_ZONE_PATHS, short::DEFAULT_DOMAIN};
+
+use super::{Footprint, Object, ObjectKind};
+use crate::{
+    blobs::parse_digest,
+    ingress::declared,
+    machine::state::State,
+    processes::{
+        lrp::{
+            action::{Action, EmitProgress, Kind, Timeout, Try},
+            actual::ActualKey,
+            command::LrpCommand,
+            definition::Definition,
+            endpoints,
+            guid::ProcessGuid,
+            rollout,
+            sandbox::{Sandbox, Source},
+        },
+        task::{command::TaskCommand, definition::TaskDefinition},
+    },
+    secrets::SecretName,
+};
+
+pub(super) fn of_lrps<'a>(state: &'a State, command: &'a LrpCommand) -> Option<Footprint<'a>> {
+    let mut found = References::new(state);
+    let guid = match command {
+        LrpCommand::Desire(desire) => {
+            found.add_lrp(&desire.guid, &desire.definition);
+            found.add_routes(Some(&desire.changeable.routes));
+            &desire.guid
+        }
+        LrpCommand::Apply(apply) => {
+            let kept = state.lrps.desired(apply.guid.as_str()).map(|lrp| &lrp.changeable.routes);
+            found.add_lrp(&apply.guid, &apply.definition);
+            found.add_routes(apply.changeable.routes.as_ref().or(kept));
+            &apply.guid
+        }
+        LrpCommand::Update(change) => {
+            found.add_routes(change.update.routes.as_ref());
+            &change.guid
+        }
+        LrpCommand::Revert { of, to } => {
+            if let Some(last) = state.lrps.rollout(of.guid.as_str())
+                && let Some(to) = to.or_else(|| rollout::earlier(&state.lrps, &of.guid, last))
+                && let Some(program) = state.lrps.program(&of.guid, to)
+            {
+                found.add_lrp(&of.guid, &program.definition);
+                if let Some(hosts) = last.good_hosts.as_ref().filter(|_| last.good == Some(to)) {
+                    found.add_route(declared::HOSTS, hosts);
+                }
+            }
+            &of.guid
+        }
+        LrpCommand::RestartAll(of) | LrpCommand::Promote(of) => &of.guid,
+        LrpCommand::Remove { guid, .. } => guid,
+        LrpCommand::Kill { key, .. } => &key.guid,
+        LrpCommand::UpsertDomain { domain, .. } => return Some(found.of(ObjectKind::Domain, domain)),
+        LrpCommand::Rebalance { .. }
+        | LrpCommand::AnnounceCell(_)
+        | LrpCommand::CellSilent { .. }
+        | LrpCommand::CellHeard { .. }
+        | LrpCommand::Place(_)
+        | LrpCommand::Attach { .. }
+        | LrpCommand::Running { .. }
+        | LrpCommand::Crashed { .. }
+        | LrpCommand::Stopped { .. }
+        | LrpCommand::Converge { .. }
+        | LrpCommand::CellAway { .. }
+        | LrpCommand::AnnounceKept { .. } => return None,
+    };
+    Some(found.of(ObjectKind::Lrp, guid.as_str()))
+}
+
+pub(super) fn of_tasks<'a>(state: &'a State, command: &'a TaskCommand) -> Option<Footprint<'a>> {
+    let mut found = References::new(state);
+    let guid = match command {
+        TaskCommand::Desire(desire) => {
+            found.add_task(&desire.definition);
+            &desire.guid
+        }
+        TaskCommand::Cancel { guid } | TaskCommand::Delete { guid } => guid,
+        TaskCommand::Place(_)
+        | TaskCommand::Ended { .. }
+        | TaskCommand::Resolving { .. }
+        | TaskCommand::Resolved { .. }
+        | TaskCommand::Converge => return None,
+    };
+    Some(found.of(ObjectKind::Task, guid.as_str()))
+}
+
+/// A command in an instance reaches all that an unscoped caller may have given to the instance.
+pub(super) fn of_exec<'a>(state: &'a State, key: &'a ActualKey) -> Option<Footprint<'a>> {
+    let mut found = References::new(state);
+    for (_, actual) in state.lrps.group(key)?.records() {
+        let definition = state.lrps.program(&key.guid, actual.version)?.definition;
+        found.add_contents(&definition.rootfs, &definition.sandbox, definition.secret_refs().names());
+    }
+    Some(found.of(ObjectKind::Lrp, key.guid.as_str()))
+}
+
+pub(super) struct References<'a> {
+    state: &'a State,
+    pub(super) objects: Vec<Object<'static>>,
+}
+
+impl<'a> References<'a> {
+    pub(super) fn new(state: &'a State) -> Self {
+        Self { state, objects: Vec::new() }
+    }
+
+    fn of(self, kind: ObjectKind, name: &'a str) -> Footprint<'a> {
+        Footprint::new(self.state, kind.named(name), self.objects)
+    }
+
+    fn add(&mut self, kind: ObjectKind, name: &str) {
+        self.objects.push(kind.named(name.to_owned()));
+    }
+
+    fn add_host_access(&mut self, is_used: bool, what: &str) {
+        if is_used {
+            self.add(ObjectKind::HostAccess, what);
+        }
+    }
+
+    pub(super) fn add_lrp(&mut self, guid: &ProcessGuid, definition: &Definition) {
+        #[rustfmt::skip]
+        let Definition {
+            domain, rootfs, setup, action, monitor, privileged, secrets, secret_files, sandbox, publish,
+            env: _, start_timeout_secs: _, disk_mb: _, memory_mb: _, cpu_weight: _, ports: _, log_guid: _,
+            log_source: _, metrics_guid: _, egress_rules: _, restart: _, per_cell: _, everywhere: _,
+        } = definition;
+        self.add(ObjectKind::Endpoint, guid.as_str());
+        self.add_contents(rootfs, sandbox, secrets.values().chain(secret_files.values()));
+        self.add_work(domain, *privileged, setup.iter().chain([action]).chain(monitor));
+        for port in publish {
+            self.add(ObjectKind::HostAccess, &format!("the fixed port {}", port.host_side()));
+        }
+    }
+
+    fn add_task(&mut self, definition: &TaskDefinition) {
+        #[rustfmt::skip]
+        let TaskDefinition {
+            domain, rootfs, action, privileged, completion_callback_url, secrets, secret_files, sandbox,
+            env: _, disk_mb: _, memory_mb: _, cpu_weight: _, result_file: _, log_guid: _, log_source: _,
+            metrics_guid: _, annotation: _, egress_rules: _,
+        } = definition;
+        self.add_contents(rootfs, sandbox, secrets.values().chain(secret_files.values()));
+        self.add_work(domain, *privileged, [action]);
+        self.add_host_access(!completion_callback_url.is_empty(), "a callback from a server");
+    }
+
+    fn add_work<'b>(
+        &mut self,
+        domain: &str,
+        privileged: bool,
+        actions: impl IntoIterator<Item = &'b Action>,
+    ) {
+        if domain != DEFAULT_DOMAIN {
+            self.add(ObjectKind::Domain, domain);
+        }
+        self.add_host_access(privileged, "the field privileged");
+        self.add_host_access(actions.into_iter().any(transfers), "a download or an upload by the cell");
+    }
+
+    /// All that a process can reach from inside. Aliases are local to their network, so they need no check.
+    fn add_contents<'b>(
+        &mut self,
+        rootfs: &str,
+        sandbox: &Sandbox,
+        secrets: impl Iterator<Item = &'b SecretName>,
+    ) {
+        let Sandbox { volumes, extras, network: _, container: _, files: _, cell: _, selector: _ } = sandbox;
+        secrets.for_each(|name| self.add(ObjectKind::Secret, name.as_str()));
+        sandbox.networks().for_each(|(name, _)| self.add(ObjectKind::Network, name));
+        for mount in volumes {
+            match &mount.source {
+                Source::Volume(name) => self.add(ObjectKind::Volume, name.as_str()),
+                Source::Host(path) => {
+                    let is_time_zone =
+                        TIME_ZONE_PATHS.iter().any(|zone| Path::new(&**path).starts_with(zone));
+                    self.add_host_access(!is_time_zone, &format!("the host path {path}"));
+                }
+            }
+        }
+        match Image::from_rootfs(rootfs) {
+            Some(Ok(image)) => self.add_image(&image),
+            Some(Err(_)) | None => self.add(ObjectKind::HostAccess, "a host process"),
+        }
+        let Some(extras) = extras else { return };
+        extras.images().flat_map(str::parse::<Image>).for_each(|image| self.add_image(&image));
+        self.add_host_access(!extras.devices.is_empty(), "a device");
+        let calls_host = extras.extra_hosts.values().flatten().any(|address| address == "host-gateway");
+        self.add_host_access(calls_host, "the address host-gateway");
+    }
+
+    fn add_image(&mut self, image: &Image) {
+        if image.is_stored() {
+            self.add(ObjectKind::Image, &image.repository);
+        } else if let Some(sha256) = image.digest.as_deref().and_then(parse_digest) {
+            // A cell finds an image in its cache by the digest, whatever the name.
+            let stored = self.state.blobs.images().filter(|(id, _)| id.sha256 == sha256);
+            self.objects.extend(stored.map(|(id, _)| ObjectKind::Image.named(id.name.to_string())));
+        }
+    }
+
+    pub(super) fn add_routes(&mut self, routes: Option<&BTreeMap<Arc<str>, Arc<str>>>) {
+        routes.into_iter().flatten().for_each(|(key, json)| self.add_route(key, json));
+    }
+
+    fn add_route(&mut self, key: &str, json: &str) {
+        for route in declared::read(key, json).into_iter().flatten() {
+            self.add(ObjectKind::HostName, &route.site.host);
+        }
+        for name in endpoints::names_in(json).filter(|_| key == endpoints::NAMES).unwrap_or_default() {
+            self.add(ObjectKind::Endpoint, &name);
+        }
+    }
+}
+
+/// Whether an action uses the network of the cell, and the download cache that all its work shares.
+fn transfers(action: &Action) -> bool {
+    action.kinds.iter().any(|kind| match kind {
+        Kind::Download(_) | Kind::Upload(_) => true,
+        Kind::Run(_) => false,
+        Kind::Timeout(Timeout { action, .. })
+        | Kind::EmitProgress(EmitProgress { action, .. })
+        | Kind::Try(Try { action, .. }) => action.as_deref().is_some_and(transfers),
+        Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list) => {
+            list.actions.iter().flatten().any(transfers)
+        }
+    })
+}
