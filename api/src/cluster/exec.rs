@@ -48,8 +48,9 @@ pub(crate) async fn start(
     let (node, index) = (instance.cell.node, key.index);
     let command = start.command.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
     let record = RecordExec { key, user: start.user.as_deref().map(quoted), command };
-    let number = api.parts.exec.create(node, caller(head), instance.instance_guid, start).await?;
     let record = Command::Auth(AuthCommand::RecordExec(Box::new(record)));
+    auth::commands::check(api, head, &record, None).await?;
+    let number = api.parts.exec.create(node, caller(head), instance.instance_guid, start).await?;
     let committed = api.parts.cluster.propose(record, auth::options_for(head, None, None)).await?;
     committed.reply?;
     let started = ExecStarted { session: session_id(node, number), index };

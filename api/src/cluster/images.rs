@@ -49,6 +49,7 @@ pub(crate) async fn declare(api: &Context, head: &Head<'_>, body: &[u8]) -> Resu
     let new = Arc::new(NewImage::of(&push).map_err(Rejection::from)?);
     let (cluster, command) =
         (&api.parts.cluster, Command::Blobs(BlobCommand::DeclareImage(Arc::clone(&new))));
+    auth::commands::check(api, head, &command, None).await?;
     let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     if let Err(rejection) = reply {
         return Ok(refused(api, rejection, index));

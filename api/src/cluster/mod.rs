@@ -22,6 +22,7 @@ pub(crate) mod machines;
 pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod past_events;
+pub(crate) mod projects;
 pub(crate) mod release;
 pub(crate) mod requests;
 pub(crate) mod secrets;

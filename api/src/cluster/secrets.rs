@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use capstan_model::{
+    auth::{Operation, authorise},
     machine::{
         command::{Command, Idempotency},
         rejection::Rejection,
@@ -168,8 +169,14 @@ async fn use_new_key(api: &Context, head: &Head<'_>, state: &State) -> Result<Ke
         return Err(InputError::from(Refusal::NeedsVersion { what: "a secret".to_owned() }).into());
     }
     let key = api.parts.secret_keys.create().await.map_err(SecretError::from)?;
-    commit(api, head, SecretsCommand::UseKey { key: key.id(), replaces: state.secrets.current_key() }, None)
-        .await?;
+    let mut options = auth::options_for(head, None, None);
+    // The first secret may come from a scoped caller. Then the cluster itself adds the key.
+    let (policy, caller) = (state.auth.policy(), head.caller());
+    if policy.has_scoped_role(&caller) && authorise(policy, &caller, Operation::WriteSecrets, None).is_err() {
+        options.author = None;
+    }
+    let command = SecretsCommand::UseKey { key: key.id(), replaces: state.secrets.current_key() };
+    api.parts.cluster.propose(Command::Secrets(command), options).await?.reply?;
     Ok(key)
 }
 

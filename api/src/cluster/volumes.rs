@@ -94,8 +94,9 @@ pub(crate) async fn transfer(
         }
     };
     let command = VolumeCommand::BeginTransfer { name: name.clone(), kind, ticket, is_for_host: for_host };
-    let Committed { reply, index } =
-        cluster.propose(Command::Volume(command), auth::options(head, body)?).await?;
+    let command = Command::Volume(command);
+    auth::commands::check(api, head, &command, None).await?;
+    let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     if let Err(rejection) = reply {
         return Ok(refused(api, rejection, index));
     }

@@ -26,6 +26,7 @@ use serde_json::Value;
 pub(crate) use self::auth::visible::Visible;
 use crate::{
     context::{
+        auth::denials::DenialRate,
         plain_callers::PlainCallers,
         ports::{
             Authorities, InstanceOutput, InstanceUsage, JobOutput, JobTypes, LiveStatus, LogLines,
@@ -81,6 +82,9 @@ pub(crate) struct Context {
     pub(crate) streams: Streams,
     pub(crate) endpoints: endpoints::Kept,
     pub(crate) plain_callers: PlainCallers,
+    denied_writes: DenialRate,
+    /// Apart, so that callers without a token cannot suppress the records of others.
+    denied_sign_ins: DenialRate,
     pub(crate) proxy_polls: ProxyPolls,
     /// Held while the node records a webhook call without a proof.
     pub(crate) unproved_hook: tokio::sync::Mutex<()>,
@@ -93,6 +97,8 @@ impl Context {
             streams: Streams::new(parts.heartbeat_after),
             endpoints: endpoints::Kept::default(),
             plain_callers: PlainCallers::new(),
+            denied_writes: DenialRate::default(),
+            denied_sign_ins: DenialRate::default(),
             proxy_polls: ProxyPolls::new(),
             unproved_hook: tokio::sync::Mutex::new(()),
             specs: SpecsInUse::default(),

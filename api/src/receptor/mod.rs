@@ -40,6 +40,7 @@ async fn propose(
     command: Command,
     done: Response,
 ) -> Result<Response, ApiError> {
+    auth::commands::check(api, head, &command, None).await?;
     let committed = api.parts.cluster.propose(command, auth::options(head, body)?).await?;
     Ok(at_index(
         match committed.reply {

@@ -33,6 +33,7 @@ mod images;
 mod ingress;
 pub(crate) mod parameters;
 mod pipelines;
+mod projects;
 mod receptor;
 #[cfg(test)]
 mod reference;
@@ -149,6 +150,7 @@ const APIS: &[&[Route]] = &[
     updates::ROUTES,
     images::ROUTES,
     volumes::ROUTES,
+    projects::ROUTES,
     exec::ROUTES,
     endpoints::ROUTES,
     ingress::ROUTES,

@@ -88,6 +88,7 @@ pub(crate) const SEGMENTS: &[Segment] = &[
         "The name of an LRP, in any case: one of `names` in its routes, or else its guid",
         "web",
     ),
+    segment("project", "The project", "blog"),
     segment("session", "The session, from the response that created it", "1-0"),
     segment("setting", "The setting, as GET /cluster/v1/settings names it", "archive_days"),
     segment("task_guid", "The task", "t"),
@@ -173,7 +174,7 @@ pub(super) const PROXY_INDEX: Parameter = query(
 pub(super) const PLAN: Parameter = query(
     "plan",
     Form::OneOf(&["", "true", "false"]),
-    "Show the effect that the manifest would have now, and change nothing",
+    "Show the effect that the call would have now, and change nothing",
 );
 
 pub(super) const IF_CHANGED: Parameter =

@@ -491,3 +491,27 @@ async fn a_stream_is_broken_off_when_its_token_is_revoked() {
     guarded.as_root("DELETE", &path, "").await;
     assert_eq!(stream.any().await, Next::Broken);
 }
+
+#[tokio::test]
+async fn a_new_project_shows_its_effect_and_its_denied_writes_are_audited() {
+    let guarded = Guarded::start(Access::default()).await;
+    guarded.node.raise_to(capstan_model::machine::versions::V5).await;
+    let ann = guarded.token("ann", "operator@shop").await;
+    guarded.as_root("PUT", "/cluster/v1/variables/shop.a", "1").await;
+    for (path, status) in [("/cluster/v1/projects?plan", 200), ("/cluster/v1/projects", 201)] {
+        let response = guarded.as_root("POST", path, r#"{"name":"shop"}"#).await;
+        assert_eq!(response.status(), status);
+        let effect = json_of(&response);
+        assert_eq!(
+            effect["objects"],
+            json!([{ "kind": "variable", "name": "shop.a", "from": null, "to": "shop" }])
+        );
+        assert_eq!(effect["tokens"][0]["id"], ann.id);
+    }
+    // The cluster has no key for secrets yet.
+    for (path, status) in [("/cluster/v1/secrets/shop/db", 200), ("/cluster/v1/secrets/blog/db", 403)] {
+        assert_eq!(guarded.call("PUT", path, Some(&ann.bearer()), "1").await.status(), status);
+    }
+    let audit = json_of(&guarded.as_root("GET", "/cluster/v1/audit?limit=1", "").await).to_string();
+    assert!(audit.contains("was denied PUT /cluster/v1/secrets/blog/db: secret blog/db belongs"), "{audit}");
+}

@@ -52,6 +52,8 @@ pub(crate) async fn apply(
     let mut manifest = manifest::read(&decode_segment(guid)?, body)?;
     nodes::resolve_cell(api, &mut manifest.lrp.cell).await?;
     let mut apply = apply::command(api, head, &manifest, if_version)?;
+    // A plan proposes nothing, and the next step reads the image.
+    auth::commands::check(api, head, &Command::Lrp(LrpCommand::Apply(Arc::new(apply.clone()))), None).await?;
     let resolved = async {
         images::add_digest(api, &mut apply).await?;
         manifest.lrp.rootfs = apply.definition.rootfs.to_string();
@@ -131,8 +133,9 @@ async fn propose(
     key: Option<Idempotency>,
     command: LrpCommand,
 ) -> Result<Response, ApiError> {
-    let options = auth::options_for(head, key, None);
-    let Committed { reply, index } = api.parts.cluster.propose(Command::Lrp(command), options).await?;
+    let (command, options) = (Command::Lrp(command), auth::options_for(head, key, None));
+    auth::commands::check(api, head, &command, None).await?;
+    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     Ok(respond(api, guid, reply, index))
 }
 

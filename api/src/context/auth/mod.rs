@@ -3,7 +3,9 @@
 //! A node identifies the caller ([`identify`]) and checks the route's [`permission`] before it reads the
 //! body. Commands carry the identity ([`options`]), so that apply can check it again.
 
+pub(crate) mod commands;
 mod credentials;
+pub(crate) mod denials;
 pub(crate) mod permission;
 pub(crate) mod requests;
 pub(crate) mod scoped;

@@ -220,6 +220,8 @@ impl ApiError {
                 Rejection::NotAuthenticated(_) => UNAUTHENTICATED,
                 Rejection::Denied(_) => DENIED,
                 Rejection::NoSuchToken { .. } => (S::NOT_FOUND, "no_such_token"),
+                Rejection::NoSuchProject { .. } => (S::NOT_FOUND, "no_such_project"),
+                Rejection::ProjectExists { .. } => (S::CONFLICT, "project_exists"),
                 Rejection::TokenExists { .. } => (S::CONFLICT, "token_exists"),
                 Rejection::InvalidAuth { .. } => (S::BAD_REQUEST, "invalid_auth"),
                 Rejection::NoAdminLeft => (S::CONFLICT, "no_admin_left"),

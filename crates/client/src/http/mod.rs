@@ -22,6 +22,7 @@ mod members;
 mod opened;
 mod overview;
 mod pipelines;
+mod projects;
 mod receptor;
 mod requests;
 mod settings;

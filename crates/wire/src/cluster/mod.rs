@@ -19,6 +19,7 @@ mod machines;
 mod members;
 mod outline;
 mod overview;
+mod projects;
 mod requests;
 mod secrets;
 mod settings;
@@ -70,6 +71,7 @@ pub use overview::{
     ApprovalList, EventPage, InstanceUse, LrpSummary, NodeView, OpenUpdate, OpenUpdateList, PastEvent,
     PendingApproval, SessionCode, SessionCreate, SessionCreated,
 };
+pub use projects::{ProjectCreate, ProjectEffect, ProjectEntry, ProjectHandover, ProjectList, ProjectUpdate};
 pub use requests::{
     ApprovalDecision, AwaitedApproval, Decide, JobState, PlannedJob, RequestDetail, RequestPause,
     RequestPlan, RetryRequest, RunFile, ScheduleRequest,

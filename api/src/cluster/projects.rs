@@ -1,0 +1,104 @@
+//! `/cluster/v1/projects`. Each change responds with the objects and the tokens that it affects.
+
+use capstan_model::{
+    auth::{
+        AuthCommand, Operation,
+        projects::{ObjectKind, ProjectAction, ProjectChange, authorise_on, existing_objects},
+    },
+    machine::{command::Command, rejection::Rejection, state::State, versions::V5},
+};
+use capstan_raft_store::handle::{Committed, Consistency, ProposeError};
+use capstan_types::cluster::{
+    ProjectCreate, ProjectEffect, ProjectEntry, ProjectHandover, ProjectList, ProjectUpdate,
+};
+use http::StatusCode;
+
+use crate::{
+    context::{Context, auth, busy, read},
+    http::{
+        error::{ApiError, ArchiveError},
+        json_body, query,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
+    },
+    ops,
+};
+
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    let (policy, caller, mut list) = (view.state().auth.policy(), head.caller(), ProjectList::default());
+    for (name, project) in policy.projects.iter() {
+        if authorise_on(policy, &caller, Operation::Read, None, &ObjectKind::Domain.named(&**name)).is_ok() {
+            let mut entry = ProjectEntry::default();
+            (entry.name, entry.allow_host) = (name.to_string(), project.allow_host);
+            entry.hosts = project.hosts.iter().map(ToString::to_string).collect();
+            list.projects.push(entry);
+        }
+    }
+    Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
+}
+
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+    let ProjectCreate { name, allow_host, hosts, .. } = json_body::read(body)?;
+    change(api, head, body, &name, ProjectAction::Create { allow_host, hosts }).await
+}
+
+pub(crate) async fn update(
+    api: &Context,
+    head: &Head<'_>,
+    name: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    let ProjectUpdate { allow_host, add_hosts, remove_hosts, .. } = json_body::read(body)?;
+    let action = ProjectAction::Update { allow_host, add_hosts, remove_hosts };
+    change(api, head, body, &decode_segment(name)?, action).await
+}
+
+pub(crate) async fn remove(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+    change(api, head, b"", &decode_segment(name)?, ProjectAction::Remove).await
+}
+
+async fn change(
+    api: &Context,
+    head: &Head<'_>,
+    body: &[u8],
+    name: &str,
+    action: ProjectAction,
+) -> Result<Response, ApiError> {
+    let is_plan = query::bare_flag(head.query, "plan")?;
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    let (version, index) = (view.state().version(), view.index());
+    if version < V5 {
+        return Err(ProposeError::NotYet { since: V5, version }.into());
+    }
+    let status =
+        if matches!(action, ProjectAction::Create { .. }) { StatusCode::CREATED } else { StatusCode::OK };
+    let change = ProjectChange { name: name.into(), action };
+    let command = Command::Auth(AuthCommand::ChangeProject(Box::new(change.clone())));
+    let effect = busy::elsewhere(move || effect(view.state(), &change)).await.map_err(ArchiveError::from)?;
+    if is_plan {
+        return Ok(at_index(response::json(StatusCode::OK, &effect?), index));
+    }
+    let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, body)?).await?;
+    reply?;
+    // A repeat with the same idempotency key has no further effect.
+    Ok(at_index(response::json(status, &effect.unwrap_or_default()), index))
+}
+
+fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Rejection> {
+    let (before, after, mut effect) =
+        (&state.auth.policy().projects, change.of(state)?, ProjectEffect::default());
+    for object in existing_objects(state) {
+        let (from, to) = (before.owner(&object), after.owner(&object));
+        if from != to {
+            let mut handover = ProjectHandover::default();
+            (handover.kind, handover.name) = (object.kind.noun().to_owned(), object.name.into_owned());
+            (handover.from, handover.to) = (from.map(str::to_owned), to.map(str::to_owned));
+            effect.objects.push(handover);
+        }
+    }
+    let suffix = format!("@{}", change.name);
+    effect.tokens = ops::auth::page(&state.auth, None, usize::MAX).tokens;
+    effect.tokens.retain(|it| it.session_of.is_none() && it.roles.iter().any(|role| role.ends_with(&suffix)));
+    Ok(effect)
+}

@@ -1,0 +1,37 @@
+//! Checks the objects of a command before it is proposed, so that a denial does not reach the log.
+
+use capstan_model::{
+    auth::{Acl, Operation, projects::authorise_command},
+    machine::command::Command,
+};
+use capstan_raft_store::handle::{Consistency, View};
+
+use crate::{
+    context::Context,
+    http::{
+        error::{ApiError, InputError},
+        request::Head,
+    },
+};
+
+/// For a caller without scoped roles, the check of the route was enough.
+///
+/// # Errors
+/// [`InputError::Denied`], or a failed read.
+pub(crate) async fn check(
+    api: &Context,
+    head: &Head<'_>,
+    command: &Command,
+    acl: Option<&Acl>,
+) -> Result<(), ApiError> {
+    let cluster = &api.parts.cluster;
+    let scoped = head.by.filter(|by| cluster.view().state().auth.policy().has_scoped_role(&by.caller));
+    let Some((by, operation)) = scoped.zip(Operation::of(command)) else { return Ok(()) };
+    let decide = |view: View| authorise_command(view.state(), &by.caller, operation, acl, command);
+    if decide(cluster.view()).is_err() {
+        // This node may not have applied a change of the project yet.
+        let newest = cluster.read(Consistency::Linearizable).await?;
+        decide(newest).map_err(InputError::from)?;
+    }
+    Ok(())
+}

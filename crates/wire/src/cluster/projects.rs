@@ -1,0 +1,81 @@
+//! Projects: name prefixes to which roles can be scoped.
+
+use serde::{Deserialize, Serialize};
+
+use super::TokenEntry;
+
+/// The body of `GET /cluster/v1/projects`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ProjectList {
+    /// The projects that the caller may read, by name.
+    pub projects: Vec<ProjectEntry>,
+}
+
+/// A project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ProjectEntry {
+    /// The prefix of the names of its objects.
+    pub name: String,
+    /// Whether its roles may use host processes, host paths, devices and fixed ports.
+    pub allow_host: bool,
+    /// The host names that it may route. `*.example.com` matches subdomains at any depth.
+    pub hosts: Vec<String>,
+}
+
+/// The body of `POST /cluster/v1/projects`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+#[serde(default, deny_unknown_fields)]
+pub struct ProjectCreate {
+    /// 1 to 63 characters of a-z and 0-9, with single hyphens between them.
+    pub name: String,
+    /// Whether its roles may use host processes, host paths, devices and fixed ports.
+    pub allow_host: bool,
+    /// The host names that it may route.
+    pub hosts: Vec<String>,
+}
+
+/// The body of `PATCH /cluster/v1/projects/{project}`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+#[serde(default, deny_unknown_fields)]
+pub struct ProjectUpdate {
+    /// Null keeps the value.
+    pub allow_host: Option<bool>,
+    /// Further host names.
+    pub add_hosts: Vec<String>,
+    /// Host names that the project has.
+    pub remove_hosts: Vec<String>,
+}
+
+/// The effect of a change of a project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ProjectEffect {
+    /// The objects that get another owner.
+    pub objects: Vec<ProjectHandover>,
+    /// The tokens with a role of the project.
+    pub tokens: Vec<TokenEntry>,
+}
+
+/// An object that gets another owner.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ProjectHandover {
+    /// Such as `LRP` or `secret`.
+    pub kind: String,
+    /// The name of the object.
+    pub name: String,
+    /// Its project before the change, if any.
+    pub from: Option<String>,
+    /// Its project after the change, if any.
+    pub to: Option<String>,
+}
