@@ -175,6 +175,7 @@ fn after_refusal(code: Option<&str>) -> Option<&'static str> {
         "too_many" => Some("delete those that you no longer need; docs/reference/limits.md lists the limits"),
         "invalid_route" => Some("correct the hosts or the port; capstan ingress ls lists the hosts in use"),
         "image_in_use" | "blob_quota" => Some("capstan image ls shows the images and their users"),
+        "no_such_project" | "project_exists" => Some("capstan project ls"),
         "state_full" => Some("capstan cluster doctor"),
         "no_such_route" => {
             Some("install this version of capstan on all nodes: the called one does not know the call")

@@ -45,6 +45,7 @@ mod manifest;
 mod node;
 mod options;
 pub mod ports;
+mod project;
 mod proxy;
 mod reference;
 mod request;
@@ -151,6 +152,9 @@ pub enum Command {
     /// Show and change the settings of the cluster
     #[command(after_help = EXIT_CODES)]
     Settings(Called<settings::SettingsCommand>),
+    /// Create and list projects, to which roles can be scoped
+    #[command(after_help = EXIT_CODES)]
+    Project(Called<project::ProjectCommand>),
     /// Create and revoke tokens, which identify callers
     #[command(after_help = EXIT_CODES)]
     Token(Called<token::TokenCommand>),
@@ -196,6 +200,7 @@ impl Command {
             Self::Cell(called) => &mut called.options,
             Self::Domain(called) => &mut called.options,
             Self::Settings(called) => &mut called.options,
+            Self::Project(called) => &mut called.options,
             Self::Token(called) => &mut called.options,
             Self::Auth(called) => &mut called.options,
             Self::Audit(called) => &mut called.options,
@@ -323,6 +328,7 @@ async fn dispatch(
         Command::Cell(called) => cell::run(called.command, &called.options, console).await,
         Command::Domain(called) => domain::run(called.command, &called.options, console).await,
         Command::Settings(called) => settings::run(called.command, &called.options, console).await,
+        Command::Project(called) => project::run(called.command, &called.options, console).await,
         Command::Token(called) => token::run(called.command, &called.options, console).await,
         Command::Auth(called) => auth::run(called.command, &called.options, console).await,
         Command::Audit(called) => auth::audit::run(called.command, &called.options, console).await,

@@ -17,6 +17,7 @@ mod images;
 mod load;
 mod logs;
 mod one_off;
+mod ownership;
 mod pack;
 mod place;
 mod plan;

@@ -243,6 +243,10 @@ pub(super) async fn make(
     let selection = informed.as_ref().unwrap_or(selection);
     let mut project = super::read_project(selection, matches!(is_old, Ok(true)), console)?;
     let (selected, is_old) = (wishes.select(&mut project)?, is_old?);
+    if !is_old {
+        let services = project.services.iter().filter(|service| selected.contains(&service.name)).collect();
+        super::ownership::check(&project, services, client, console).await?;
+    }
     let survey = survey(client, &project.name).await?;
     let mut placement = place(&mut project, &survey, &findings);
     let is_wanted = |name: &String| {

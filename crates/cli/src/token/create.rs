@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use capstan_client::cluster::TokenCreate;
+use capstan_model::auth::{AuthPolicy, projects::role_warnings};
 
 use crate::{
     console::Console,
     failure::{Exit, Failure},
     login,
     options::{CallOptions, Output},
-    text::facts,
+    project,
+    text::{escape, facts},
 };
 
 #[derive(Debug, clap::Args)]
@@ -19,7 +21,7 @@ pub struct Create {
     name: String,
     /// Roles of the caller, separated by commas: admin, operator, reader, read, endpoints, metrics,
     /// variables:write, lrps:write, lrps:exec, secrets:write, cluster:write, specs:write, ingress, or roles
-    /// of your specs
+    /// of your specs. ROLE@PROJECT applies only in that project
     #[arg(long = "role", value_name = "ROLE", value_delimiter = ',', required = true)]
     roles: Vec<String>,
     /// Time until the token expires, in whole seconds [default: never]
@@ -35,6 +37,14 @@ pub(super) async fn run(create: Create, options: &CallOptions, console: &mut Con
     }
     let expires_in_seconds = expires.map(|time| time.as_secs());
     let client = options.client()?;
+    let mut policy = AuthPolicy::default();
+    if roles.iter().any(|role| role.contains('@')) {
+        policy.projects = project::names(&client).await?;
+    }
+    for warning in role_warnings(&policy, &roles.iter().map(|role| role.as_str().into()).collect::<Vec<_>>())
+    {
+        console.note(&escape::line(&format!("warning: {warning}")))?;
+    }
     let created = client.create_token(&TokenCreate { name, roles, expires_in_seconds }).await?;
     match options.output {
         Output::Json => console.json(&created)?,

@@ -6,6 +6,7 @@ mod due;
 mod hosts;
 mod loading;
 mod networks;
+mod ownership;
 mod placing;
 mod step;
 mod waiting;

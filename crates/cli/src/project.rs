@@ -1,0 +1,175 @@
+//! `capstan project`: name prefixes to which roles can be scoped.
+
+use capstan_client::{
+    Client,
+    cluster::{ProjectCreate, ProjectEffect, ProjectEntry, ProjectUpdate},
+};
+use capstan_model::auth::projects::{Project, Projects};
+
+use crate::{
+    confirm::{self, Consent},
+    console::Console,
+    failure::{Exit, Failure},
+    options::{CallOptions, Output},
+    text::{
+        escape,
+        facts::facts,
+        table::{Cell, Table},
+    },
+};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum ProjectCommand {
+    /// Create a project; asks first if it takes over objects, or gives rights to tokens
+    Create(Create),
+    /// Change the host names or the host access of a project
+    Set(Set),
+    /// List projects
+    Ls,
+    /// Show a project
+    Show {
+        /// Name of the project
+        name: String,
+    },
+    /// Remove a project, but none of its objects; asks first if it has objects or tokens
+    Rm(Target),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Target {
+    /// Name of the project, and prefix of the names of its objects
+    name: String,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Create {
+    #[command(flatten)]
+    target: Target,
+    /// Let its roles use host processes, host paths, devices and fixed ports
+    #[arg(long)]
+    allow_host: bool,
+    /// Host names that it may route, such as shop.example.com or '*.example.com'
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
+    hosts: Vec<String>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+pub struct Set {
+    /// Name of the project
+    name: String,
+    /// Let its roles use host processes, host paths, devices and fixed ports
+    #[arg(long, group = "change", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    allow_host: Option<bool>,
+    /// Further host names that it may route
+    #[arg(long, group = "change", value_name = "HOST", value_delimiter = ',')]
+    add_host: Vec<String>,
+    /// Host names that it may no longer deploy; existing routes stay
+    #[arg(long, group = "change", value_name = "HOST", value_delimiter = ',')]
+    remove_host: Vec<String>,
+}
+
+pub(crate) async fn run(
+    command: ProjectCommand,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let client = options.client()?;
+    let (verb, name, effect) = match command {
+        ProjectCommand::Ls => return list(&client.projects().await?, options, console),
+        ProjectCommand::Show { name } => return show(&client.projects().await?, &name, options, console),
+        ProjectCommand::Create(Create { target: Target { name, consent }, allow_host, hosts }) => {
+            let mut create = ProjectCreate::default();
+            (create.name, create.allow_host, create.hosts) = (name.clone(), allow_host, hosts);
+            if preview(&client.create_project(&create, true).await?, "gains", console)? {
+                confirm::ask(&format!("Create project {name}?"), consent, console)?;
+            }
+            ("created", name, client.create_project(&create, false).await?)
+        }
+        ProjectCommand::Set(Set { name, allow_host, add_host, remove_host }) => {
+            let mut update = ProjectUpdate::default();
+            (update.allow_host, update.add_hosts, update.remove_hosts) = (allow_host, add_host, remove_host);
+            let effect = client.update_project(&name, &update).await?;
+            note_handovers(&effect, console)?;
+            ("changed", name, effect)
+        }
+        ProjectCommand::Rm(Target { name, consent }) => {
+            if preview(&client.remove_project(&name, true).await?, "loses", console)? {
+                confirm::ask(&format!("Remove project {name}?"), consent, console)?;
+            }
+            let effect = client.remove_project(&name, false).await?;
+            ("removed", name, effect)
+        }
+    };
+    match options.output {
+        Output::Json => console.json(&effect)?,
+        Output::Table => console.line(format!("{verb} project {name}"))?,
+    }
+    Ok(())
+}
+
+/// The projects that the caller may read, without their settings. Nodes of 0.3.0 have none.
+pub(crate) async fn names(client: &Client) -> Result<Projects, Failure> {
+    match client.projects().await {
+        Err(error) if error.is_not_found() => Ok(Projects::default()),
+        listed => Ok(listed?.into_iter().map(|entry| (entry.name.into(), Project::default())).collect()),
+    }
+}
+
+/// Returns whether the change affects anything.
+fn preview(effect: &ProjectEffect, verb: &str, console: &mut Console) -> Result<bool, Failure> {
+    note_handovers(effect, console)?;
+    for token in &effect.tokens {
+        let (id, name, roles) = (&token.id, &token.name, token.roles.join(","));
+        console
+            .note(&escape::line(&format!("token {id} of {name} ({roles}) {verb} rights in this project")))?;
+    }
+    Ok(*effect != ProjectEffect::default())
+}
+
+fn note_handovers(effect: &ProjectEffect, console: &mut Console) -> Result<(), Failure> {
+    for object in &effect.objects {
+        let [from, to] = [&object.from, &object.to].map(|owner| owner.as_deref().unwrap_or("no project"));
+        console.note(&escape::line(&format!("{} {} moves from {from} to {to}", object.kind, object.name)))?;
+    }
+    Ok(())
+}
+
+const COLUMNS: [&str; 3] = ["NAME", "HOST ACCESS", "HOST NAMES"];
+
+fn values(project: &ProjectEntry) -> [String; 3] {
+    let hosts = if project.hosts.is_empty() { "-".to_owned() } else { project.hosts.join(",") };
+    [project.name.as_str(), if project.allow_host { "yes" } else { "no" }, hosts.as_str()].map(escape::line)
+}
+
+fn list(projects: &[ProjectEntry], options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let mut table = Table::new(&COLUMNS);
+    for project in projects {
+        table.row(values(project).map(Cell::text));
+    }
+    match options.output {
+        Output::Json => console.json(&projects)?,
+        Output::Table if projects.is_empty() => console.note("no projects")?,
+        Output::Table => console.line(table.render(console))?,
+    }
+    Ok(())
+}
+
+fn show(
+    projects: &[ProjectEntry],
+    name: &str,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let project = projects.iter().find(|project| project.name == name).ok_or_else(|| {
+        let text = format!("there is no project {name}, or you have no role that reads it");
+        Failure::new(Exit::NotFound, text, "capstan project ls")
+    })?;
+    match options.output {
+        Output::Json => console.json(project)?,
+        Output::Table => console.line(facts(COLUMNS.into_iter().zip(values(project))))?,
+    }
+    Ok(())
+}
