@@ -456,6 +456,8 @@ const EXPECTED: &[&str] = &[
     "an approval waits while its request changes its owner",
     "an approval times out",
     "a known caller lacks a permission",
+    "a scoped role writes in its project",
+    "a denied write is recorded",
     "a denied caller is checked against the newest state",
     "a caller is unknown when the command is applied",
     "a caller is unknown to the cluster",

@@ -392,6 +392,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("policy-change-takes-all", "A change of the policy that does not name `strict` ends it."),
         ("secret-not-compared", "A token is valid with any secret."),
         ("acl-not-carried", "A command does not carry the ACL of its request."),
+        ("role-counts-in-any-project", "A scoped role also applies to the objects of other projects."),
         ("code-works-again", "A code opens a session each time that it is used."),
     ]),
     (Area::Retention, &[

@@ -35,8 +35,9 @@ const TOKENS: &str = "/cluster/v1/auth/tokens";
 const POLICY: &str = "/cluster/v1/auth";
 const CODES: &str = "/cluster/v1/auth/sessions/codes";
 const SESSIONS: &str = "/cluster/v1/auth/sessions";
+const PROJECTS: &str = "/cluster/v1/projects";
 /// Each token gets one of these sets of roles.
-const ROLES: [&[&str]; 7] = [
+const ROLES: [&[&str]; 11] = [
     &["variables:write"],
     &["operator"],
     &["deploy"],
@@ -44,6 +45,10 @@ const ROLES: [&[&str]; 7] = [
     &["deploy", "variables:write"],
     &["reader"],
     &["admin"],
+    &["operator@auth"],
+    &["admin@auth-1"],
+    &["variables:write@auth-1", "reader@auth"],
+    &["deploy", "operator@auth"],
 ];
 /// Reads that need a valid token. A node responds to the first one without any other node.
 const READS: [&str; 3] = ["/version", POLICY, "/cluster/v1/variables"];
@@ -135,7 +140,7 @@ impl AuthClient {
     pub(crate) async fn run(mut self, think_max: Duration) {
         while !self.shared.is_closed.get() {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=think_max)).await;
-            match (self.rng.random_range(0..30), self.choose()) {
+            match (self.rng.random_range(0..34), self.choose()) {
                 (0..4, _) | (_, None) => self.create().await,
                 (4..6, Some(token)) => self.revoke(&token).await,
                 (6, Some(token)) => self.race(token).await,
@@ -145,6 +150,7 @@ impl AuthClient {
                 (10..17, Some(token)) => self.write(&token.bearer()).await,
                 (17..24, Some(token)) => self.start(&token.bearer()).await,
                 (24, Some(token)) => self.sign_in(&token).await,
+                (30.., _) => self.change_project().await,
                 (_, Some(token)) => self.read(&token).await,
             }
         }
@@ -224,6 +230,16 @@ impl AuthClient {
         }
     }
 
+    /// Creates or removes a project, so that the variables change hands.
+    async fn change_project(&mut self) {
+        let name = if self.rng.random() { "auth" } else { "auth-1" };
+        let call = match self.rng.random_range(0..4) {
+            0 => Call::new(Method::DELETE, format!("{PROJECTS}/{name}")),
+            _ => Call::new(Method::POST, PROJECTS).with_body(json!({ "name": name }).to_string()),
+        };
+        self.post(&call, &Bearer::Everybody).await;
+    }
+
     /// Writes with the id of a token and a wrong secret.
     async fn pretend(&mut self, token: &Known) {
         let bearer = Bearer::Token { id: token.id, text: format!("{}.{}", token.id, "0".repeat(64)) };
@@ -279,9 +295,9 @@ impl AuthClient {
         let Answer::Response(response) = self.shared.calls.read_through(node, call, bearer).await else {
             return None;
         };
-        // The code is used or has expired.
+        // The code is used or has expired, or the project is gone.
         if response.status() != StatusCode::NOT_FOUND {
-            self.heed("a sign-in", &response);
+            self.heed("a sign-in or a change of a project", &response);
         }
         Some(response)
     }

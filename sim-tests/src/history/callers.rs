@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use capstan_model::{
     auth::{
         Acl, AclEntry, AuthCommand, Author, Credential, PolicyChange,
+        projects::{ProjectAction, ProjectChange},
         sign_in::{CHILDREN_MAX, CODE_MAX, CreateCode, OpenSession, SESSION_MAX},
         token::TokenId,
     },
@@ -24,6 +25,7 @@ use capstan_model::{
     requests::{
         command::CreateRequest, event::WorkflowEvent, spec_store::SpecStore, triggers::TriggerCommand,
     },
+    sometimes,
     time::Timestamp,
 };
 
@@ -39,6 +41,8 @@ pub(crate) struct Callers {
     is_required: bool,
     is_strict: bool,
     admin_roles: Vec<Arc<str>>,
+    /// Whether each project exists, or was removed while a token named it.
+    projects: BTreeMap<Arc<str>, bool>,
     /// The commands of named callers that succeeded, in the order of the log.
     done: Vec<Done>,
     /// Whether the current entry changes tokens or the policy.
@@ -76,6 +80,7 @@ impl Default for Callers {
             is_required: false,
             is_strict: false,
             admin_roles: vec!["admin".into()],
+            projects: BTreeMap::new(),
             done: Vec::new(),
             is_touched: false,
         }
@@ -104,6 +109,11 @@ impl Callers {
         let (Some(right), Some(roles)) = (right(command), self.roles(author.credential, at)) else {
             return false;
         };
+        let counted = self.roles_for(command, roles);
+        if counted.is_empty() && !roles.is_empty() {
+            return false;
+        }
+        let roles = counted.as_slice();
         if roles.iter().any(|role| self.admin_roles.contains(role)) {
             return true;
         }
@@ -114,6 +124,45 @@ impl Callers {
             "specs:write" => has(roles, right),
             _ => has(roles, right) || has(roles, "operator"),
         }
+    }
+
+    /// The roles that count for a command. Clients with scoped roles own only variables.
+    fn roles_for(&self, command: &Command, roles: &[Arc<str>]) -> Vec<Arc<str>> {
+        let name =
+            if let Command::PutVariable { name, .. } = command { format!("{name}-") } else { String::new() };
+        // A longer prefix sorts later.
+        let owner = self
+            .projects
+            .iter()
+            .rfind(|(project, exists)| **exists && name.starts_with(&format!("{project}-")));
+        let counted = |role: &Arc<str>| match role.split_once('@') {
+            Some((local, project)) if self.projects.contains_key(project) => {
+                let is_own = owner.is_some_and(|(owner, _)| **owner == *project);
+                sometimes!("a scoped role writes in its project", is_own);
+                is_own.then(|| local.into())
+            }
+            _ => Some(Arc::clone(role)),
+        };
+        roles.iter().filter_map(counted).collect()
+    }
+
+    fn change_project(&mut self, change: &ProjectChange) -> Reply {
+        let name = Arc::clone(&change.name);
+        match (&change.action, self.projects.get(&name) == Some(&true)) {
+            (ProjectAction::Create { .. }, true) => return Err(Rejection::ProjectExists { name }),
+            (ProjectAction::Create { .. }, false) | (ProjectAction::Update { .. }, true) => {
+                self.projects.insert(name, true);
+            }
+            (_, false) => return Err(Rejection::NoSuchProject { name }),
+            (ProjectAction::Remove, true) => {
+                let roles: Vec<_> = self.tokens.values().flat_map(|bearer| &bearer.roles).collect();
+                self.projects.insert(name, false);
+                self.projects.retain(|name, exists| {
+                    *exists || roles.iter().any(|it| it.ends_with(&format!("@{name}")))
+                });
+            }
+        }
+        Ok(CommandOutput::Done)
     }
 
     /// The roles of a caller; `None` if the cluster does not know it.
@@ -147,6 +196,16 @@ impl Callers {
             && let (Some(bearer), Some(right)) = (self.tokens.get(token), right(command))
         {
             self.done.push(Done { index, caller: Arc::clone(&bearer.name), token: *token, right });
+        } else if let Command::Auth(AuthCommand::RecordDenial(denial)) = command
+            && let Some(token) = denial.token
+        {
+            sometimes!("a denied write is recorded");
+            self.done.push(Done {
+                index,
+                caller: Arc::clone(&denial.caller),
+                token,
+                right: denial.operation.name(),
+            });
         }
     }
 
@@ -177,7 +236,8 @@ impl Callers {
                 Ok(CommandOutput::Done)
             }
             AuthCommand::ChangePolicy(change) => self.change(change),
-            AuthCommand::RecordExec(_) => Ok(CommandOutput::Done),
+            AuthCommand::ChangeProject(change) => self.change_project(change),
+            AuthCommand::RecordExec(_) | AuthCommand::RecordDenial(_) => Ok(CommandOutput::Done),
             AuthCommand::DropExpired => {
                 self.tokens.retain(|_, bearer| !bearer.is_over(at));
                 Ok(CommandOutput::Done)
@@ -322,7 +382,7 @@ fn right(command: &Command) -> Option<&'static str> {
         Command::Certificates(command) if matches!(**command, CertificateCommand::Retry { .. }) => {
             "lrps:write"
         }
-        Command::Certificates(_) => "auth:admin",
+        Command::Certificates(_) | Command::Auth(AuthCommand::ChangeProject(_)) => "auth:admin",
         Command::Trigger(command) if !matches!(command, TriggerCommand::Declare { .. }) => "requests:start",
         Command::Lrp(
             LrpCommand::Desire(_)

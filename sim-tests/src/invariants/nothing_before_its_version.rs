@@ -156,6 +156,7 @@ fn since(command: &Command) -> u32 {
             V4
         }
         Command::Certificates(_) => V5,
+        Command::Auth(AuthCommand::ChangeProject(_) | AuthCommand::RecordDenial(_)) => V5,
         Command::Volume(VolumeCommand::BeginTransfer { .. } | VolumeCommand::AdvanceTransfer { .. }) => V5,
         Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => V4,
         Command::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => V5,
