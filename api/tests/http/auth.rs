@@ -51,7 +51,7 @@ const ROLES: [(&str, &[Operation]); 14] = [
     ("cluster:write", &[WriteCluster]),
     ("specs:write", &[WriteSpecs]),
     ("secrets:write", &[WriteSecrets]),
-    ("ingress", &[Ingress]),
+    ("ingress:keys", &[Ingress]),
     ("dba", &[]),
 ];
 

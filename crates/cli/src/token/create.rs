@@ -20,7 +20,7 @@ pub struct Create {
     #[arg(long)]
     name: String,
     /// Roles of the caller, separated by commas: admin, operator, reader, read, endpoints, metrics,
-    /// variables:write, lrps:write, lrps:exec, secrets:write, cluster:write, specs:write, ingress, or roles
+    /// variables:write, lrps:write, lrps:exec, secrets:write, cluster:write, specs:write, ingress:keys, or roles
     /// of your specs. ROLE@PROJECT applies only in that project
     #[arg(long = "role", value_name = "ROLE", value_delimiter = ',', required = true)]
     roles: Vec<String>,

@@ -92,7 +92,7 @@ impl Operation {
             Self::Endpoints => "endpoints",
             Self::WriteSecrets => "secrets:write",
             Self::ExecInLrps => "lrps:exec",
-            Self::Ingress => "ingress",
+            Self::Ingress => "ingress:keys",
         }
     }
 
@@ -303,7 +303,7 @@ pub fn roles_that_grant(operation: Operation) -> &'static [&'static str] {
         Operation::WriteCluster => &[OPERATOR, "cluster:write"],
         Operation::WriteSecrets => &[OPERATOR, "secrets:write"],
         Operation::WriteSpecs => &["specs:write"],
-        Operation::Ingress => &["ingress"],
+        Operation::Ingress => &["ingress:keys"],
     }
 }
 

@@ -97,7 +97,7 @@ fn roles_grant_the_operations_in_the_table() {
         ("secrets:write", "x x x . . . . . . x . . . ."),
         ("cluster:write", "x x x . . . . . . . x . . ."),
         ("specs:write", "x x x . . . . . . . . x . ."),
-        ("ingress", "x x x . . . . . . . . . x ."),
+        ("ingress:keys", "x x x . . . . . . . . . x ."),
         // Roles without a meaning outside specs. Two of them have the name of an operation that no role
         // grants.
         ("requests:start", "x x x . . . . . . . . . . ."),

@@ -134,7 +134,7 @@ fn words(operation: &str) -> &str {
         "variables:write" => "set and delete variables",
         "lrps:write" => "create, change and delete processes and tasks",
         "cluster:write" => "drain nodes, choose the leader and change settings",
-        "ingress" => "read the routes and private keys of all sites",
+        "ingress:keys" => "read the routes and private keys of all sites",
         "specs:write" => "push and revert specs",
         "auth:admin" => "manage tokens, rules, nodes and backups, and read the audit log",
         other => other,
