@@ -144,7 +144,14 @@ pub(crate) fn idempotency(head: &Head<'_>, body: &[u8]) -> Result<Option<Idempot
         path: if capstan_model::mutant!("key-scope-without-path") { "" } else { head.path }.into(),
         key: key.into(),
     };
-    Ok(Some(Idempotency { scope, body_hash: xxh3_128(body) }))
+    let of_project = head.project().map_or(0, |project| xxh3_128(project.as_bytes()));
+    Ok(Some(Idempotency { scope, body_hash: xxh3_128(body) ^ of_project }))
+}
+
+/// The project to which the caller narrows its roles.
+pub(crate) fn project(headers: &HeaderMap) -> Result<Option<&str>, InputError> {
+    static PROJECT: HeaderName = HeaderName::from_static("x-capstan-project");
+    single(headers, &PROJECT, capstan_types::PROJECT_HEADER)
 }
 
 /// The entity tag of a revision.

@@ -34,6 +34,11 @@ impl<'a> Head<'a> {
     pub(crate) fn caller(&self) -> Caller {
         self.by.map(|by| by.caller.clone()).unwrap_or_default()
     }
+
+    /// The project to which the call is narrowed.
+    pub(crate) fn project(&self) -> Option<&'a str> {
+        self.by?.project.as_deref()
+    }
 }
 
 /// An HTTP request as its handler gets it.
@@ -122,12 +127,19 @@ pub(crate) struct Identity {
     /// The caller, with the roles from the time when the call arrived.
     pub(crate) caller: Caller,
     pub(crate) credential: Credential,
+    /// The project to which the call is narrowed.
+    pub(crate) project: Option<std::sync::Arc<str>>,
 }
 
 impl Identity {
     /// The author of a command; `acl` is that of the request it changes.
     pub(crate) fn author(&self, acl: Option<Acl>) -> Author {
-        Author { name: self.caller.name.clone().into(), credential: self.credential, acl }
+        Author {
+            name: self.caller.name.clone().into(),
+            credential: self.credential,
+            acl,
+            project: self.project.clone(),
+        }
     }
 }
 

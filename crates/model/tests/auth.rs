@@ -117,7 +117,7 @@ fn token(id: u8) -> TokenId {
 
 fn of_token(id: u8) -> Author {
     // The token decides, and not the name that comes with it. So all authors here have a wrong name.
-    Author { name: "liar".into(), credential: Credential::Token(token(id)), acl: None }
+    Author { name: "liar".into(), credential: Credential::Token(token(id)), acl: None, project: None }
 }
 
 fn root() -> Author {
@@ -205,7 +205,8 @@ fn apply_checks_the_roles_of_the_token_again() {
         "the name of the author grants nothing"
     );
     assert_eq!(world.put(&Author::anonymous()), Err(NotAuthenticated::Nothing.into()));
-    let receptor = Author { name: "diego".into(), credential: Credential::Receptor, acl: None };
+    let receptor =
+        Author { name: "diego".into(), credential: Credential::Receptor, acl: None, project: None };
     assert_eq!(because(&world.put(&receptor)), Some(DeniedBecause::NoRole(Operation::WriteVariables)));
     let drain = Command::DrainNode { node: NodeId(1) };
     assert!(because(&world.apply(Some(&of_token(2)), None, drain)).is_some());
@@ -500,7 +501,7 @@ fn stored_bytes_of_auth_are_as_shipped() {
     let sent = [
         (Author::anonymous(), put()),
         (Author { acl: Some(acl), ..of_token(2) }, put()),
-        (Author { name: "diego".into(), credential: Credential::Receptor, acl: None }, put()),
+        (Author { name: "diego".into(), credential: Credential::Receptor, acl: None, project: None }, put()),
         (root(), Command::Auth(create(2, "ann", &["dba", "reader"], Some(300)))),
         (root(), Command::Auth(AuthCommand::RevokeToken { id: token(2) })),
         (

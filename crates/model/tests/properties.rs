@@ -36,8 +36,9 @@ fn any_command() -> impl Strategy<Value = Sealed> {
 
 /// Mostly the cluster itself, else a caller with one of few tokens or without one.
 fn any_author() -> impl Strategy<Value = Option<Author>> {
-    let of_token = any_token()
-        .prop_map(|id| Some(Author { name: "ann".into(), credential: Credential::Token(id), acl: None }));
+    let of_token = any_token().prop_map(|id| {
+        Some(Author { name: "ann".into(), credential: Credential::Token(id), acl: None, project: None })
+    });
     prop_oneof![4 => Just(None), 1 => Just(Some(Author::anonymous())), 3 => of_token]
 }
 

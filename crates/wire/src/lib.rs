@@ -65,6 +65,9 @@ pub const NEXT_HEADER: &str = "X-Capstan-Next";
 /// The header of a response whose lines the parameter `grep` has filtered. Older nodes ignore that parameter.
 pub const FILTERED_HEADER: &str = "X-Capstan-Filtered";
 
+/// The header that narrows the roles of a call to one project. Nodes before 0.4.0 ignore it.
+pub const PROJECT_HEADER: &str = "X-Capstan-Project";
+
 /// The header that makes a write safe to repeat: a retry with the same key and body gets the first response
 /// again.
 pub const IDEMPOTENCY_HEADER: &str = "Idempotency-Key";

@@ -13,7 +13,10 @@ pub(crate) mod secret;
 pub(crate) mod visible;
 
 use capstan_model::{
-    auth::{Acl, Author, Credential, NotAuthenticated},
+    auth::{
+        Acl, Author, Credential, NotAuthenticated, Operation,
+        projects::{ObjectKind, authorise_on},
+    },
     machine::{command::Idempotency, state::State},
 };
 use capstan_raft_store::handle::ProposeOptions;
@@ -40,27 +43,36 @@ pub(crate) fn identify(
 ) -> Result<Identity, InputError> {
     let is_receptor = surface == Surface::Receptor;
     if is_receptor && let Some(name) = access.configured_caller(head) {
-        return known(state, name, Credential::Receptor);
+        return known(state, head, name, Credential::Receptor);
     }
     match credentials::read(head.headers, is_receptor) {
-        Ok(Credentials::Nothing) => known(state, "", Credential::None),
+        Ok(Credentials::Nothing) => known(state, head, "", Credential::None),
         Ok(Credentials::Token { id, hash }) => match state.auth.token(id) {
-            Some(token) if token.hash.is(&hash) => known(state, "", Credential::Token(id)),
+            Some(token) if token.hash.is(&hash) => known(state, head, "", Credential::Token(id)),
             _ => Err(NotAuthenticated::NoSuchToken.into()),
         },
         // Without auth Diego ignores credentials that are not its own.
         Ok(Credentials::Unknown) | Err(_) if is_receptor && !state.auth.policy().required => {
-            known(state, "", Credential::None)
+            known(state, head, "", Credential::None)
         }
         Ok(Credentials::Unknown) => Err(NotAuthenticated::NoSuchToken.into()),
         Err(error) => Err(error),
     }
 }
 
-fn known(state: &State, name: &str, credential: Credential) -> Result<Identity, InputError> {
-    let author = Author { name: name.into(), credential, acl: None };
+fn known(state: &State, head: &Head<'_>, name: &str, credential: Credential) -> Result<Identity, InputError> {
+    let project = headers::project(head.headers)?;
+    let author = Author { name: name.into(), credential, acl: None, project: project.map(Into::into) };
     let caller = state.auth.caller(&author, state.log_time())?;
-    Ok(Identity { caller, credential })
+    if let Some(project) = project {
+        let policy = state.auth.policy();
+        if policy.projects.get(project).is_none() {
+            return Err(InputError::UnknownProject { name: project.to_owned() });
+        }
+        let specs = ObjectKind::SpecFile.named(format!("{project}/"));
+        authorise_on(policy, &caller, Operation::ReadRequests, None, &specs)?;
+    }
+    Ok(Identity { caller, credential, project: author.project })
 }
 
 /// The options of a client's command: its author and its idempotency key.

@@ -38,6 +38,8 @@ pub(crate) enum InputError {
     /// Under `/api` the text is that of Spin Cycle.
     #[error("{reason}")]
     Query { reason: String },
+    #[error("there is no project {name:.100}; capstan project ls lists them")]
+    UnknownProject { name: String },
     #[error("header {name}: {reason}")]
     Header { name: &'static str, reason: &'static str },
     #[error("the body is larger than {bytes_max} bytes")]

@@ -246,7 +246,10 @@ impl Client {
         if let Some(credentials) = credentials.or(self.token.as_ref()) {
             headers.insert(header::AUTHORIZATION, credentials.clone());
         }
-        let request = self.http.request(call.method.clone(), url);
+        let mut request = self.http.request(call.method.clone(), url);
+        if let Some(project) = &self.project {
+            request = request.header(capstan_types::PROJECT_HEADER, project.as_str());
+        }
         request.query(&call.query).headers(headers).body(call.body.clone())
     }
 

@@ -74,6 +74,7 @@ pub struct Client {
     credentials: Option<HeaderValue>,
     /// The header `Authorization` of all other calls.
     token: Option<HeaderValue>,
+    project: Option<String>,
 }
 
 /// The time limits of a [`Client`], its trust, and whether its writes are safe to repeat.
@@ -153,7 +154,7 @@ impl Client {
             .build()
             .expect("a client without proxies builds from constants");
         let (nodes, tls) = (Arc::new(nodes), Arc::new(tls));
-        Ok(Self { nodes, http, tls, options, credentials: None, token: None })
+        Ok(Self { nodes, http, tls, options, credentials: None, token: None, project: None })
     }
 
     /// Adds the user name and password from the nodes' configuration to calls under `/v1`. Other calls do not
@@ -173,6 +174,13 @@ impl Client {
         let header = sensitive(format!("Bearer {token}")).filter(|_| has_both);
         self.token = Some(header.ok_or(InvalidToken)?);
         Ok(self)
+    }
+
+    /// Narrows the roles of all calls to a project. Calls about specs, and runs of files, then concern that project.
+    /// Nodes before 0.4.0 ignore this, so check first that the project exists.
+    pub fn for_project(mut self, project: &str) -> Self {
+        self.project = Some(project.to_owned());
+        self
     }
 
     /// The nodes' addresses as URLs, in the order given.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use super::{Acl, token::TokenId};
-use crate::time::Timestamp;
+use super::{Acl, AuthPolicy, Operation, token::TokenId};
+use crate::{machine::encoding::added, time::Timestamp};
 
 /// The caller of an API. A call without credentials has no name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,6 +23,18 @@ impl Caller {
 
     pub fn has(&self, role: &str) -> bool {
         self.roles.iter().any(|own| **own == *role)
+    }
+
+    /// The same caller with its rights in one project, and no others.
+    pub(super) fn narrowed(self, policy: &AuthPolicy, project: &str) -> Self {
+        let own = self.roles.iter().filter_map(|role| match policy.projects.split(role) {
+            Some((role, scope)) => (scope == project).then_some(role),
+            None => Some(&**role),
+        });
+        // Only a role makes a caller scoped. It has none only while tokens are optional.
+        let own = own.chain(self.roles.is_empty().then_some(Operation::Read.name()));
+        let roles: Arc<[Arc<str>]> = own.map(|role| format!("{role}@{project}").into()).collect();
+        if roles.is_empty() { self } else { Self { roles, ..self } }
     }
 }
 
@@ -47,12 +59,15 @@ pub struct Author {
     /// The ACL of the request's spec at the called node; `None` if there is no such spec, or the command
     /// concerns no request.
     pub acl: Option<Acl>,
+    /// The project to which the caller has narrowed its roles.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub project: Option<Arc<str>>,
 }
 
 impl Author {
     /// A call without credentials.
     pub fn anonymous() -> Self {
-        Self { name: "".into(), credential: Credential::None, acl: None }
+        Self { name: "".into(), credential: Credential::None, acl: None, project: None }
     }
 }
 

@@ -99,6 +99,14 @@ impl Auth {
     /// The caller with these credentials. The node that read the call has checked the secret. Fails if the
     /// token is missing or expired, or if there are no credentials and the cluster requires some.
     pub fn caller(&self, author: &Author, now: Timestamp) -> Result<Caller, NotAuthenticated> {
+        let caller = self.authenticate(author, now)?;
+        Ok(match &author.project {
+            Some(project) => caller.narrowed(&self.policy, project),
+            None => caller,
+        })
+    }
+
+    fn authenticate(&self, author: &Author, now: Timestamp) -> Result<Caller, NotAuthenticated> {
         match author.credential {
             Credential::None if self.policy.required => Err(NotAuthenticated::Nothing),
             Credential::None => Ok(Caller::default()),

@@ -182,7 +182,12 @@ mod tests {
 
         /// Whether a call with this token has the name and roles of ann.
         fn is_ann(&self, token: u16) -> bool {
-            let author = Author { name: "".into(), credential: Credential::Token(id(token)), acl: None };
+            let author = Author {
+                name: "".into(),
+                credential: Credential::Token(id(token)),
+                acl: None,
+                project: None,
+            };
             let caller = self.auth.caller(&author, self.now);
             caller
                 .is_ok_and(|caller| &*caller.name == "ann" && caller.has("deploy") && caller.roles.len() == 1)

@@ -76,8 +76,12 @@ fn only_administrators_change_members_and_the_audit_names_them() {
     let require = PolicyChange { required: Some(true), ..PolicyChange::default() };
     world.propose(1, None, Command::Auth(AuthCommand::ChangePolicy(require)));
 
-    let author =
-        |id, name: &str| Author { name: name.into(), credential: Credential::Token(token(id)), acl: None };
+    let author = |id, name: &str| Author {
+        name: name.into(),
+        credential: Credential::Token(token(id)),
+        acl: None,
+        project: None,
+    };
     let (admin, operator) = (author(1, "admin"), author(2, "operator"));
     let changes = [
         MembersCommand::Invite(Invite { replaces: Some(NodeId(3)), ..invite(1, 1) }),

@@ -215,7 +215,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let sessions =
             Sessions::new(Some(Arc::new(Empty)), directory.path().to_owned(), SessionTable::default());
-        let ann = Author { name: "ann".into(), credential: Credential::Receptor, acl: None };
+        let ann = Author { name: "ann".into(), credential: Credential::Receptor, acl: None, project: None };
         let create = || sessions.create(ann.clone(), 1, ExecStart::default());
         let key = |number| SessionKey { number, caller: ann.clone() };
         let numbers: Vec<u128> = (0..SESSIONS_MAX).map(|_| create().unwrap()).collect();

@@ -297,7 +297,12 @@ fn token() -> CreateToken {
 /// The caller with this token, and the ACL of a spec for one of its roles.
 pub(crate) fn author() -> Author {
     let entry = AclEntry { role: "dba".into(), admin: false, start: true, stop: false };
-    Author { name: "ann".into(), credential: Credential::Token(token().id), acl: Some(Acl(vec![entry])) }
+    Author {
+        name: "ann".into(),
+        credential: Credential::Token(token().id),
+        acl: Some(Acl(vec![entry])),
+        project: None,
+    }
 }
 
 pub(crate) fn call() -> Idempotency {

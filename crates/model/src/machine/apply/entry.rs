@@ -119,6 +119,7 @@ where
                 name: format!("trigger {}", fire.trigger).into(),
                 credential: Credential::None,
                 acl: None,
+                project: None,
             };
             self.state.auth.record(at, &author, command, &names, &mut self.sink);
         }
