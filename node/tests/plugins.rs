@@ -47,7 +47,9 @@ fn executor_of(world: &World) -> Arc<dyn Executor> {
 
 async fn run(world: &mut World, types: &JobTypes, name: &str, bytes: bytes::Bytes) -> Arc<Outcome> {
     let job_data = Arc::new(args(r#"{"before":[1, 2.50]}"#));
-    let Run::Process(spec) = types.get(name).unwrap().run(RunInput { key: key(1), bytes, job_data }) else {
+    let Run::Process(spec) =
+        types.get(name).unwrap().run(RunInput { key: key(1), bytes, job_data, project: None })
+    else {
         panic!("{name} is not a process")
     };
     world.run(spec).await

@@ -1,11 +1,16 @@
-//! `/cluster/v1/specs`: the versions of the cluster's request specs.
+//! `/cluster/v1/specs`: the versions of the cluster's request specs. A call sees and replaces only the files of the
+//! project to which it is narrowed, or else those outside of projects.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_formats::spec::{JobTypes, lint};
 use capstan_model::{
-    machine::{command::Command, rejection::Rejection, reply::CommandOutput, versions::V4},
+    auth::{
+        Operation,
+        projects::{ObjectKind, authorise_in},
+    },
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput, state::State, versions::V4},
     requests::{
         spec::{Finding, Specs},
         spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
@@ -24,14 +29,14 @@ use super::refused;
 use crate::{
     context::{Context, auth, read, specs_in_use::SpecsInUse},
     http::{
-        error::{ApiError, ArchiveError, InputError, requests::Refusal},
+        error::{ApiError, ArchiveError, InputError, SpecsError, requests::Refusal},
         headers, json_body,
         request::Head,
         response::{self, Response, at_index},
     },
     ops::{
         secrets,
-        specs::{find, finding, to_wire, versions},
+        specs::{find, finding, part_to_wire, versions, versions_of},
     },
 };
 
@@ -39,10 +44,14 @@ use crate::{
 const FINDINGS_MAX: usize = 1_000;
 /// The longest time for which the response to a push waits for its triggers.
 const TRIGGERS_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The most times that a push is checked again, because that of another project came first.
+const RECHECKS: u32 = 20;
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = view_of_list(api, head).await?;
-    let list = versions(&view.state().specs);
+    authorise(view.state(), head, Operation::Read)?;
+    let store = &view.state().specs;
+    let list = head.project().map_or_else(|| versions(store), |project| versions_of(store, project));
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
@@ -55,14 +64,15 @@ async fn view_of_list(api: &Context, head: &Head<'_>) -> Result<View, ApiError> 
 
 pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
+    authorise(view.state(), head, Operation::Read)?;
     let store = &view.state().specs;
     let record = match find(store, version) {
         Ok(record) => record,
         Err(error) => return Ok(refused(api, error, view.index())),
     };
-    let text =
-        |(path, text): (&Arc<str>, &Arc<str>)| SpecText { path: path.to_string(), text: text.to_string() };
-    let content = SpecsContent { version: to_wire(record), files: store.files(record).map(text).collect() };
+    let text = |(path, text): (&str, &Arc<str>)| SpecText { path: path.to_owned(), text: text.to_string() };
+    let files = store.files_of(record, head.project()).map(text).collect();
+    let content = SpecsContent { version: part_to_wire(record, head.project()), files };
     let mut response = response::json(StatusCode::OK, &content);
     response.headers_mut().insert(ETAG, etag(record.id));
     Ok(at_index(response, view.index()))
@@ -70,6 +80,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result
 
 /// Checks the files, and replaces the current ones.
 pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<Response, ApiError> {
+    authorise(api.parts.cluster.view().state(), head, Operation::WriteSpecs)?;
     let expected = headers::expected_specs(head.headers)?;
     let options = auth::options(head, &body)?;
     let push: SpecsPush = json_body::read(&body).map_err(|error| InputError::Body {
@@ -81,42 +92,81 @@ pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<
         .map(|file| SpecFile { path: file.path.into(), text: file.text.into() })
         .collect();
     files.sort_by(|a, b| a.path.cmp(&b.path));
-    let (files, specs) = match check(files).await? {
+    let (files, specs) = match check(files, head.project().map(Arc::from)).await? {
         Ok(checked) => checked,
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
-    check_needs(api, &specs).await?;
-    let command = Command::PushSpecs(Arc::new(PushSpecs {
-        files,
-        expected,
-        by: head.caller().name,
-        ..Default::default()
-    }));
-    propose(api, command, trigger_count(&specs) > 0, options).await
+    replace(api, head, PushSpecs { files, expected, ..PushSpecs::default() }, None, &specs, options).await
 }
 
 pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Result<Response, ApiError> {
+    authorise(api.parts.cluster.view().state(), head, Operation::WriteSpecs)?;
     let expected = headers::expected_specs(head.headers)?;
     let options = auth::options(head, b"")?;
     let view = read::view(&api.parts.cluster, head).await?;
     let to = match find(&view.state().specs, version) {
-        Ok(record) => record.id,
+        Ok(record) => record,
         Err(error) => return Ok(refused(api, error, view.index())),
     };
     // The secrets of an older version may have been deleted. Specs that cannot be loaded need none.
-    let specs = SpecsInUse::default().version(view.state(), Some(to)).await.unwrap_or_default();
-    check_needs(api, &specs).await?;
-    let command = Command::RevertSpecs(RevertSpecs { to, expected, by: head.caller().name });
-    propose(api, command, trigger_count(&specs) > 0, options).await
+    let all = match SpecsInUse::default().version(view.state(), Some(to.id)).await {
+        Err(error) if head.project().is_some() => return Err(InputError::SpecsUnusable(error).into()),
+        loaded => loaded.unwrap_or_default(),
+    };
+    let specs = all.of_project(head.project());
+    let files = view
+        .state()
+        .specs
+        .files_of(to, head.project())
+        .map(|(path, text)| SpecFile { path: path.into(), text: text.clone() })
+        .collect();
+    let whole = (!to.has_projects()).then_some(to.id);
+    replace(api, head, PushSpecs { files, expected, ..PushSpecs::default() }, whole, &specs, options).await
 }
 
-async fn propose(
+fn authorise(state: &State, head: &Head<'_>, operation: Operation) -> Result<(), InputError> {
+    let files = head.project().map_or("* (without --project)".to_owned(), |project| format!("{project}/*"));
+    let files = ObjectKind::SpecFile.named(files);
+    Ok(authorise_in(state.auth.policy(), &head.caller(), operation, None, &files, head.project())?)
+}
+
+/// Stores the files of `specs`. In a revert, `whole` is a version that has exactly these files.
+async fn replace(
     api: &Context,
-    command: Command,
-    has_triggers: bool,
+    head: &Head<'_>,
+    mut push: PushSpecs,
+    whole: Option<SpecsId>,
+    specs: &Specs,
     options: ProposeOptions,
 ) -> Result<Response, ApiError> {
-    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
+    check_needs(api, specs).await?;
+    (push.by, push.project) = (head.caller().name, head.project().map(Arc::from));
+    let mut rechecks = 0..RECHECKS;
+    loop {
+        let view = api.parts.cluster.view();
+        if push.project.is_some() || push.checked.is_some() || view.state().specs.has_projects() {
+            check_beside(api, view.state(), specs, head.project()).await?;
+            push.checked = Some(view.state().specs.newest());
+        }
+        let command = match whole.filter(|_| push.checked.is_none()) {
+            Some(to) => {
+                Command::RevertSpecs(RevertSpecs { to, expected: push.expected, by: push.by.clone() })
+            }
+            None => Command::PushSpecs(Arc::new(push.clone())),
+        };
+        let committed = api.parts.cluster.propose(command, options.clone()).await?;
+        if !matches!(committed.reply, Err(Rejection::BuiltFromOtherSpecs { .. })) || rechecks.next().is_none()
+        {
+            return respond(api, committed, trigger_count(specs) > 0).await;
+        }
+    }
+}
+
+async fn respond(
+    api: &Context,
+    Committed { reply, index }: Committed,
+    has_triggers: bool,
+) -> Result<Response, ApiError> {
     let reply = match reply {
         Ok(reply) => reply,
         Err(rejection) => return Ok(refused(api, rejection, index)),
@@ -138,12 +188,15 @@ async fn propose(
 }
 
 /// Returns the files if requests can be built from them, else the findings. Files without any sequence have
-/// no findings.
-async fn check(files: Vec<SpecFile>) -> Result<Result<(Vec<SpecFile>, Specs), Vec<Finding>>, ApiError> {
+/// no findings. A project may remove all its files.
+async fn check(
+    files: Vec<SpecFile>,
+    project: Option<Arc<str>>,
+) -> Result<Result<(Vec<SpecFile>, Specs), Vec<Finding>>, ApiError> {
     let checking = move || {
         let texts = files.iter().map(|file| (&file.path, Ok(&file.text)));
-        let linted = lint(texts, &JobTypes::default());
-        if linted.sequences.is_empty() {
+        let linted = lint(texts, &JobTypes::default()).in_project(project.as_deref());
+        if linted.sequences.is_empty() && !(project.is_some() && files.is_empty()) {
             Err(linted.findings)
         } else {
             linted.into_specs().map(|specs| (files, specs))
@@ -154,6 +207,11 @@ async fn check(files: Vec<SpecFile>) -> Result<Result<(Vec<SpecFile>, Specs), Ve
 
 /// Refuses specs that this cluster cannot run.
 async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
+    for sequence in specs.sequences() {
+        sequence
+            .check_rights(&api.parts.cluster.view().state().auth.policy().projects)
+            .map_err(InputError::from)?;
+    }
     let Some(new) = specs.sequences().find(|sequence| sequence.is_beyond_spin_cycle()) else { return Ok(()) };
     if !api.parts.cluster.view().state().allows(V4) {
         return Err(
@@ -163,10 +221,41 @@ async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
     for sequence in specs.sequences() {
         sequence.check_version(api.parts.cluster.view().state()).map_err(InputError::from)?;
     }
-    if trigger_count(specs) > TRIGGERS_MAX {
-        return Err(Rejection::TooMany { what: "triggers".to_owned(), count_max: TRIGGERS_MAX as u64 }.into());
-    }
+    check_triggers(trigger_count(specs))?;
     secrets::require(api, specs.sequences()).await
+}
+
+/// Refuses specs that do not fit beside those that the push keeps.
+async fn check_beside(
+    api: &Context,
+    state: &State,
+    specs: &Specs,
+    project: Option<&str>,
+) -> Result<(), ApiError> {
+    let current = match api.specs_in_use(state).await {
+        Ok(in_use) => in_use.specs,
+        // Only a push can repair them.
+        Err(ApiError::Input(InputError::SpecsUnusable(SpecsError::Unusable { .. }))) => Arc::default(),
+        Err(error) => return Err(error),
+    };
+    let mut triggers = trigger_count(specs);
+    for kept in current.sequences().filter(|kept| kept.project.as_deref() != project) {
+        if specs.sequence(&kept.name).is_some() {
+            let owner =
+                kept.project.as_ref().map_or("the cluster".to_owned(), |name| format!("project {name}"));
+            let reason = format!("the specs of {owner} already define {}; rename or remove one", kept.name);
+            return Err(InputError::Body { reason }.into());
+        }
+        triggers += kept.options.triggers.len();
+    }
+    Ok(check_triggers(triggers)?)
+}
+
+fn check_triggers(count: usize) -> Result<(), Rejection> {
+    if count > TRIGGERS_MAX {
+        return Err(Rejection::TooMany { what: "triggers".to_owned(), count_max: TRIGGERS_MAX as u64 });
+    }
+    Ok(())
 }
 
 fn trigger_count(specs: &Specs) -> usize {

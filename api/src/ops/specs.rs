@@ -25,6 +25,23 @@ pub(crate) fn versions(store: &SpecStore) -> SpecsList {
     }
 }
 
+/// The kept versions that changed the files of a project, the newest first.
+pub(crate) fn versions_of(store: &SpecStore, project: &str) -> SpecsList {
+    let (mut versions, mut before) = (Vec::new(), None);
+    for version in store.versions() {
+        if !version.agrees_with(before.replace(&**version), Some(project)) {
+            versions.insert(0, part_to_wire(version, Some(project)));
+        }
+    }
+    SpecsList { current: store.current_id().map(|id| id.to_string()), versions }
+}
+
+/// Counts only the files of one project, or of none.
+pub(crate) fn part_to_wire(version: &VersionRecord, project: Option<&str>) -> SpecsVersion {
+    let sizes = || version.files_of(project).map(|file| file.bytes);
+    SpecsVersion { file_count: sizes().count() as u64, bytes: sizes().sum(), ..to_wire(version) }
+}
+
 /// The newest version with the id in a path: the whole id, its first digits, or `current`.
 pub(crate) fn find<'a>(store: &'a SpecStore, named: &str) -> Result<&'a VersionRecord, InputError> {
     let named = decode_segment(named)?;

@@ -135,6 +135,11 @@ pub(super) const IF_SPECS: Parameter = header(
     Form::Matching("^\"[0-9a-f]{64}\"$"),
     "The current version, in quotes. Without one send If-None-Match: *",
 );
+pub(super) const IN_PROJECT: Parameter = header(
+    "X-Capstan-Project",
+    Form::Text,
+    "The project of the files. Any call may narrow its roles this way",
+);
 pub(super) const IF_MEMBERS: Parameter = header(
     "If-Match",
     Form::Matching("^\"[0-9]+\"$"),

@@ -40,6 +40,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::VolumeName(_)
             | InputError::Query { .. }
             | InputError::Header { .. }
+            | InputError::UnknownProject { .. }
             | InputError::Build(_)
             | InputError::CreateTimeout { .. }
             | InputError::NoSuchVariable { .. }

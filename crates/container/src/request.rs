@@ -145,6 +145,8 @@ pub struct Build {
     pub dockerfile: Option<String>,
     pub target: Option<String>,
     pub args: BTreeMap<String, String>,
+    /// The names of the stored images that the Dockerfile may use; `None` allows all.
+    pub base_images: Option<std::collections::BTreeSet<String>>,
     /// A directory for the layers and the base images. Containers own some of its files.
     pub cache: PathBuf,
     /// The directory that gets each [`Self::file`].

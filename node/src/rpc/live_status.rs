@@ -76,7 +76,8 @@ impl Tries {
                 if job_type == "sleep" { Source::Fixed("sleeping") } else { Source::Process(key.into()) },
             ));
         }
-        let input = RunInput { key, bytes: running.spec.bytes.clone(), job_data: Arc::default() };
+        let input =
+            RunInput { key, bytes: running.spec.bytes.clone(), job_data: Arc::default(), project: None };
         let source = match self.jobs.get(&running.spec.job_type)?.run(input) {
             Run::Process(_) => Source::Process(key.into()),
             Run::Timer { status, .. } => Source::Fixed(status),

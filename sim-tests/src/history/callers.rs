@@ -439,7 +439,7 @@ mod tests {
     }
 
     fn author(number: u8, acl: Option<Acl>) -> Author {
-        Author { name: "ann".into(), credential: Credential::Token(TokenId([number; 8])), acl }
+        Author { name: "ann".into(), credential: Credential::Token(TokenId([number; 8])), acl, project: None }
     }
 
     const AT: Timestamp = Timestamp(1_000_000_000);

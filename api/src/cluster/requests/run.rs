@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_formats::spec::{JobTypes, lint_ad_hoc};
 use capstan_model::{
-    auth::Acl,
+    auth::{Acl, AuthPolicy, Caller, Operation},
     requests::{
         build::graph::{BuildError, Built},
         spec::{Finding, Specs},
@@ -45,11 +45,15 @@ pub(crate) async fn run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<R
     if files.iter().all(|file| *file.path != spec) {
         return Err(InputError::Body { reason: "spec is not the path of one of the files".to_owned() }.into());
     }
-    let own = match lint(spec, files).await? {
+    let policy = api.parts.cluster.view().state().auth.policy().clone();
+    let project = head.project().map(Arc::from).or_else(|| only_project(&policy, &head.caller()));
+    let own = match lint(spec, files, project.clone()).await? {
         Ok(own) => Arc::new(own),
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
     let sequence = own.sequences().next().expect("a file without errors defines a request");
+    auth::requests::decide(api, head, Operation::WriteLrps, None, (&sequence.name, project.as_deref()))?;
+    sequence.check_rights(&policy.projects).map_err(InputError::from)?;
     secrets::require(api, [sequence].into_iter()).await?;
     let (started, args) = (Instant::now(), create::args_of(&args));
     let built = create::build_in_time(
@@ -76,9 +80,22 @@ pub(crate) async fn run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<R
     }
 }
 
-async fn lint(spec: String, files: Vec<SpecFile>) -> Result<Result<Specs, Vec<Finding>>, ApiError> {
+/// The project to which all roles of a caller are scoped.
+fn only_project(policy: &AuthPolicy, caller: &Caller) -> Option<Arc<str>> {
+    let mut projects =
+        caller.roles.iter().map(|role| policy.projects.split(role).map(|(_, project)| project));
+    let first = projects.next()??;
+    projects.all(|project| project == Some(first)).then(|| first.into())
+}
+
+async fn lint(
+    spec: String,
+    files: Vec<SpecFile>,
+    project: Option<Arc<str>>,
+) -> Result<Result<Specs, Vec<Finding>>, ApiError> {
     let lint = move || {
         lint_ad_hoc(&spec, files.iter().map(|file| (&file.path, Ok(&file.text))), &JobTypes::default())
+            .in_project(project.as_deref())
             .into_specs()
     };
     Ok(runtime::spawn_blocking(lint).await.map_err(ArchiveError::Task)?)
@@ -91,7 +108,10 @@ async fn allow_children(api: &Context, head: &Head<'_>, built: &mut Built) -> Re
         return Ok(());
     };
     let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
-    if let Some((step, request_type)) = auth::requests::may_start_children(api, head, &in_use.specs, frame)? {
+    let own = (&*built.request_type, built.terms.project.as_deref());
+    if let Some((step, request_type)) =
+        auth::requests::may_start_children(api, head, &in_use.specs, frame, own)?
+    {
         let reason =
             format!("step {step}: the cluster has no request type {request_type}; push its spec first");
         return Err(InputError::from(BuildError::Invalid(reason)).into());

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    auth::{Acl, AuthPolicy, Caller, DeniedBecause, Operation, authorise, sufficient_roles},
+    auth::{
+        Acl, AuthPolicy, Caller, DeniedBecause, Operation, authorise,
+        projects::{ObjectKind, authorise_in},
+        sufficient_roles,
+    },
     ids::RequestId,
     requests::{
         spec::Specs,
@@ -21,6 +25,9 @@ use crate::{
     },
 };
 
+/// A request type, and the project for which it was pushed or run.
+pub(crate) type TypeInProject<'a> = (&'a str, Option<&'a str>);
+
 /// Checks that the caller may start a request. Returns the ACL, so that apply can check it again. A type
 /// without a spec passes here, and is refused when the request is built.
 ///
@@ -32,8 +39,9 @@ pub(crate) fn may_start(
     specs: &Specs,
     request_type: &str,
 ) -> Result<Option<Acl>, InputError> {
+    let project = specs.sequence(request_type).and_then(|spec| spec.project.as_deref());
     match acl_of(specs, request_type, api.parts.cluster.view().state().auth.policy()) {
-        Some(acl) => decide(api, head, Operation::Start, Some(acl)),
+        Some(acl) => decide(api, head, Operation::Start, Some(acl), (request_type, project)),
         None => Ok(None),
     }
 }
@@ -48,12 +56,13 @@ pub(crate) fn may_start_children<'a>(
     head: &Head<'_>,
     specs: &Specs,
     frame: &'a Frame,
+    own: TypeInProject<'_>,
 ) -> Result<Option<(&'a str, &'a str)>, InputError> {
     let mut unknown = None;
     for step in frame.all_steps() {
         if step.is_compose() {
             // It sets the secrets of its project with the token of a server.
-            decide(api, head, Operation::WriteSecrets, None)?;
+            decide(api, head, Operation::WriteSecrets, None, own)?;
         }
         if let Action::Request { request_type, .. } = &step.action
             && may_start(api, head, specs, request_type)?.is_none()
@@ -80,7 +89,8 @@ pub(crate) async fn may_change(
         return Ok(None);
     }
     let specs = api.specs_in_use(view.state()).await?.specs;
-    if !policy.required && !policy.strict && specs.sequences().all(|spec| spec.acl.is_empty()) {
+    let is_open = !policy.required && !policy.strict && !policy.is_scoped(&head.caller());
+    if is_open && specs.sequences().all(|spec| spec.acl.is_empty()) {
         return Ok(None);
     }
     let request_type = match type_in(view.clone(), request).await? {
@@ -88,24 +98,32 @@ pub(crate) async fn may_change(
         // This node may not have applied the request yet.
         None => type_in(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?,
     };
-    let (request_type, ad_hoc) =
+    let (request_type, terms) =
         request_type.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
+    let (own, ad_hoc) =
+        ((&*request_type, terms.project.as_deref()), terms.frame.as_ref().filter(|frame| frame.is_ad_hoc));
     let acl = if ad_hoc.is_some() { Acl::of_ad_hoc(policy) } else { acl_of(&specs, &request_type, policy) };
-    let acl = decide(api, head, operation, acl)?;
+    let acl = decide(api, head, operation, acl, own)?;
     if let Some(frame) = ad_hoc.filter(|_| operation == Operation::Start) {
-        may_start_children(api, head, &specs, &frame)?;
+        may_start_children(api, head, &specs, frame, own)?;
     }
     Ok(acl)
 }
 
-fn decide(
+pub(crate) fn decide(
     api: &Context,
     head: &Head<'_>,
     operation: Operation,
     acl: Option<Acl>,
+    (request_type, project): TypeInProject<'_>,
 ) -> Result<Option<Acl>, InputError> {
     let (view, caller) = (api.parts.cluster.view(), head.caller());
-    check(view.state().auth.policy(), &caller, operation, acl.as_ref())?;
+    let (policy, object) = (view.state().auth.policy(), ObjectKind::RequestType.named(request_type));
+    if policy.has_scoped_role(&caller) {
+        authorise_in(policy, &caller, operation, acl.as_ref(), &object, project)?;
+    } else {
+        check(policy, &caller, operation, acl.as_ref())?;
+    }
     Ok(acl)
 }
 
@@ -130,19 +148,16 @@ pub(crate) fn acl_of(specs: &Specs, request_type: &str, policy: &AuthPolicy) -> 
     spec.map(|spec| Acl::of_request(spec, policy))
 }
 
-/// The type of a request, and its steps if it came with its file. A child has the rights of its root.
-async fn type_in(view: View, request: RequestId) -> Result<Option<(Arc<str>, Option<Arc<Frame>>)>, ApiError> {
-    let of = |request_type: &Arc<str>, terms: &RequestPolicy| {
-        (request_type.clone(), terms.frame.clone().filter(|frame| frame.is_ad_hoc))
-    };
+/// The type and the terms of a request. A child has the rights of its root.
+async fn type_in(view: View, request: RequestId) -> Result<Option<(Arc<str>, Arc<RequestPolicy>)>, ApiError> {
     let requests = &view.state().requests;
     if let Some(root) = requests.get(&request).and_then(|live| requests.get(&live.root())) {
-        return Ok(Some(of(&root.created.request_type, &root.terms)));
+        return Ok(Some((root.created.request_type.clone(), root.terms.clone())));
     }
     let find = move |view: &View| {
         let terms = capstan_model::requests::archive::terms(view.state(), view, request)?;
         Ok(capstan_model::requests::archive::finished_request(view, request)?
-            .map(|detail| of(&detail.summary.request_type, &terms)))
+            .map(|detail| (detail.summary.request_type, terms)))
     };
     Ok(archive::read(view, find).await?)
 }

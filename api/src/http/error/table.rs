@@ -76,7 +76,9 @@ impl ApiError {
                 InputError::Path { .. } => (S::BAD_REQUEST, "invalid_path"),
                 InputError::Name(_) | InputError::VolumeName(_) => (S::BAD_REQUEST, "invalid_name"),
                 InputError::Query { .. } => INVALID_QUERY,
-                InputError::Header { .. } => (S::BAD_REQUEST, "invalid_header"),
+                InputError::Header { .. } | InputError::UnknownProject { .. } => {
+                    (S::BAD_REQUEST, "invalid_header")
+                }
                 InputError::BodyTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, "body_too_large"),
                 InputError::BodyTimeout => (S::REQUEST_TIMEOUT, "body_timeout"),
                 InputError::BodyBroken => (S::BAD_REQUEST, "body_broken"),

@@ -23,7 +23,7 @@ pub struct Linted {
     /// Every sequence whose name could be read, by name.
     pub sequences: Vec<LintedSequence>,
     /// The sequences that passed every check.
-    built: BTreeMap<Arc<str>, Sequence>,
+    pub(super) built: BTreeMap<Arc<str>, Sequence>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -26,6 +26,7 @@ mod node_checks;
 mod node_order;
 mod options;
 mod parse;
+mod projects;
 mod retry_checks;
 mod sequence_options;
 mod setters;
@@ -43,15 +44,5 @@ use capstan_model::requests::spec::{
 pub use self::{
     job_checks::{JobSignature, JobTypes, OtherTypes},
     lint::{ALIAS_BYTES_MAX, Linted, LintedSequence, lint, lint_accepted, lint_ad_hoc, lint_alone},
+    projects::load,
 };
-
-/// Reads spec files that were accepted before, given as path and text. The error lists all findings by
-/// file and place, including warnings.
-pub fn load<P, T>(files: impl IntoIterator<Item = (P, T)>) -> Result<Specs, Vec<Finding>>
-where
-    P: AsRef<str>,
-    T: AsRef<str>,
-{
-    let files = files.into_iter().map(|(path, text)| (path, Ok(text)));
-    lint_accepted(files).into_specs()
-}

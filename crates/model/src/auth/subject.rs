@@ -43,7 +43,11 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::UndrainNode { node } => format!("undrained node {}", names.node(*node)),
         Command::PushSpecs(push) => {
             let files = push.files.iter().map(|file| (&*file.path, &*file.text));
-            format!("pushed specs {}", SpecsId::of(files).short())
+            match (&push.project, push.checked) {
+                (Some(project), _) => format!("pushed the specs of project {project}"),
+                (None, Some(_)) => "pushed the specs outside of projects".to_owned(),
+                (None, None) => format!("pushed specs {}", SpecsId::of(files).short()),
+            }
         }
         Command::RevertSpecs(revert) => format!("went back to specs {}", revert.to.short()),
         Command::Lrp(command) => of_lrps(command),

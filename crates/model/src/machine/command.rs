@@ -409,6 +409,7 @@ impl Command {
 
     fn variant_since(&self) -> u32 {
         match self {
+            Self::PushSpecs(push) if push.project.is_some() || push.checked.is_some() => versions::V5,
             Self::FinishTry(finish) if finish.report.artifact.is_some() => versions::V5,
             Self::FoundCluster { .. }
             | Self::NodeJoined(_)

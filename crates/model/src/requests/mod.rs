@@ -25,6 +25,7 @@ pub mod json;
 pub mod outline;
 pub mod output;
 pub mod placement;
+pub mod project;
 pub mod request;
 pub mod run;
 pub mod spec;

@@ -5,10 +5,13 @@
 use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
 
 use capstan_container::request::Build;
-use capstan_model::requests::{
-    command::TryEnd,
-    json::JsonMap,
-    steps::{ImageBuild, JobImage, Process, StepError},
+use capstan_model::{
+    placement::assignment::AssignedJob,
+    requests::{
+        command::TryEnd,
+        json::JsonMap,
+        steps::{ImageBuild, JobImage, Process, StepError},
+    },
 };
 use capstan_types::Image;
 
@@ -27,6 +30,7 @@ use crate::{
 /// No variable of the step reaches buildah, because it could change how that isolates a `RUN`.
 pub(super) fn prepare(
     args: &JsonMap,
+    job: &AssignedJob,
     launch: &mut JobLaunch,
     process: Process,
 ) -> Result<Process, StepError> {
@@ -40,7 +44,8 @@ pub(super) fn prepare(
     }
     let ImageBuild { name, context, dockerfile, target, args } = build;
     let image = format!("{}/{name}", Image::STORE);
-    launch.build = Some(Build { image, context, dockerfile, target, args, ..Build::default() });
+    let base_images = job.base_images.clone();
+    launch.build = Some(Build { image, context, dockerfile, target, args, base_images, ..Build::default() });
     Ok(Process { image: Some(JobImage::new("scratch", None)?), env: BTreeMap::new(), ..process })
 }
 

@@ -214,7 +214,8 @@ impl Sequence {
             JobInput::Job { bytes, data, secrets: None, .. }
                 if *job.job_type != *container::NAME && !job.is_offer =>
             {
-                let run = job_type.run(RunInput { key, bytes: bytes.clone(), job_data: Arc::clone(data) });
+                let (job_data, project) = (Arc::clone(data), job.project.clone());
+                let run = job_type.run(RunInput { key, bytes: bytes.clone(), job_data, project });
                 self.run(key, run, ctx);
             }
             _ => {

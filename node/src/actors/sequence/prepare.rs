@@ -141,7 +141,7 @@ impl Preparation<'_> {
         let (run, process) = match work.map_err(|error| launch.masks().text(&error.to_string()))? {
             Work::Run(words, process) => (self.program(words), process),
             Work::Job(args, process) if *self.job.job_type == *BUILD => {
-                (self.program(Vec::new()), image_build::prepare(&args, &mut launch, process)?)
+                (self.program(Vec::new()), image_build::prepare(&args, self.job, &mut launch, process)?)
             }
             Work::Job(args, process) if self.job_type().needs_images() => {
                 let (words, Process { image, .. }) =
@@ -251,7 +251,7 @@ impl Preparation<'_> {
     }
 
     fn run(&self, bytes: Bytes, job_data: Arc<JsonMap>) -> Run {
-        self.job_type().run(RunInput { key: self.key, bytes, job_data })
+        self.job_type().run(RunInput { key: self.key, bytes, job_data, project: self.job.project.clone() })
     }
 
     async fn surround(&self, run: Run, launch: JobLaunch, process: Process) -> Result<Prepared, Obstacle> {

@@ -62,7 +62,10 @@ impl JobType for ComposeJob {
     }
 
     fn run(&self, input: RunInput) -> Run {
-        let surface = if let Self::Up(surface) = self { Some(surface.borrow().clone()) } else { None };
+        let surface = match self {
+            Self::Up(surface) => Some(Surface { project: input.project, ..surface.borrow().clone() }),
+            Self::Files => None,
+        };
         Run::Process(StartSpec {
             args: Subcommand::Compose.args(),
             // The scratch directory is deleted even after a stop.

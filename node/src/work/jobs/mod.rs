@@ -84,6 +84,8 @@ pub struct RunInput {
     pub bytes: Bytes,
     /// From earlier jobs, and earlier tries of this one.
     pub job_data: Arc<JsonMap>,
+    /// The project to which the job narrows its API calls.
+    pub project: Option<Arc<str>>,
 }
 
 /// The run of a try.
@@ -230,7 +232,7 @@ mod tests {
     pub(crate) fn input(bytes: &[u8]) -> RunInput {
         let key =
             TryKey { request: RequestId([1; 12]), job: JobId(*b"job1"), try_no: TryNo(1), epoch: Epoch(1) };
-        RunInput { key, bytes: Bytes::copy_from_slice(bytes), job_data: Arc::default() }
+        RunInput { key, bytes: Bytes::copy_from_slice(bytes), job_data: Arc::default(), project: None }
     }
 
     #[test]

@@ -15,6 +15,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_types::Image;
 use nix::sys::{
     signal::{SigSet, Signal},
     stat::{Mode, umask},
@@ -131,6 +132,15 @@ fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> i
     for (number, (image, spellings)) in
         dockerfile.images(&build.args, build.target.as_deref()).iter().enumerate()
     {
+        if let (Some(allowed), Ok(base)) = (&build.base_images, image.parse::<Image>())
+            && base.is_stored()
+            && !allowed.contains(&base.repository)
+        {
+            return Err(with_remedy(
+                format_args!("the project of this pipeline has no stored image {}", base.repository),
+                "build on one of its own images, or on one from a registry",
+            ));
+        }
         let (dir, path) = (all.join(image::sha256(image.as_bytes())), format!("/from/{number}"));
         let (digest, files) = image::export(&launch.store, image, &dir)
             .map_err(|error| io::Error::other(format!("cannot pull {image}: {error}")))?;

@@ -9,7 +9,7 @@ use capstan_model::requests::steps::{ArgType, Expression, ImageBuild, Reference,
 
 use crate::spec::{Arg, did_you_mean};
 
-const REQUEST_FIELDS: [&str; 5] = ["id", "type", "user", "url", "scheduled_at"];
+const REQUEST_FIELDS: [&str; 6] = ["id", "type", "user", "url", "scheduled_at", "project"];
 const STATES: [&str; 5] = ["COMPLETE", "FAIL", "SKIPPED", "STOPPED", "PENDING"];
 
 /// Steps that have ended, by name.

@@ -7,6 +7,7 @@ use crate::{
     certificates::CertificateCommand,
     machine::{command::Command, state::State},
     processes::volumes::VolumeCommand,
+    requests,
     secrets::SecretsCommand,
 };
 
@@ -30,6 +31,9 @@ pub fn authorise_command(
 ) -> Result<(), Denied> {
     let policy = state.auth.policy();
     let Err(denied) = authorise(policy, caller, operation, acl) else { return Ok(()) };
+    if policy.has_scoped_role(caller) && requests::project::is_too_late(state, command) {
+        return Ok(());
+    }
     let footprint = policy.has_scoped_role(caller).then(|| Footprint::of(state, command)).flatten();
     let Footprint { subject, project, references } = footprint.ok_or(denied)?;
     authorise_in(policy, caller, operation, acl, &subject, project)?;
@@ -57,7 +61,7 @@ impl<'a> Footprint<'a> {
             | Command::ResumeRequest(_)
             | Command::PushSpecs(_)
             | Command::RevertSpecs(_)
-            | Command::Trigger(_) => None,
+            | Command::Trigger(_) => requests::project::footprint(state, command),
             Command::PutVariable { name, .. } | Command::DeleteVariable { name, .. } => {
                 only(ObjectKind::Variable.named(name.as_str()))
             }

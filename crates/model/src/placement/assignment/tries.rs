@@ -1,18 +1,20 @@
 //! The tries in an assignment. Each has only the values that it reads, and nothing of other jobs.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    auth::projects::ObjectKind,
     blobs::BlobId,
     machine::{encoding::added, state::State},
     requests::{
         command::TryId,
         job::CONTAINER_JOB,
         json::{JsonMap, JsonText},
-        steps::{StepRun, StepTry, check_network},
+        project::check_try,
+        steps::{BUILD, StepRun, StepTry, check_network},
         trace::TraceParent,
         view::RunningTry,
     },
@@ -43,6 +45,12 @@ pub struct AssignedJob {
     /// How long it may run without the cluster.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub grace: Duration,
+    /// The project to which an `lrp/…` job narrows the token of its server.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub project: Option<Arc<str>>,
+    /// The names of the stored images that the Dockerfile of a project may use.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub base_images: Option<BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,11 +84,21 @@ impl AssignedTry {
 impl AssignedJob {
     pub fn of(state: &State, running: &RunningTry<'_>) -> Self {
         let spec = running.spec;
-        let input = match StepTry::of(state, running.live, running.place) {
+        let mut input = match StepTry::of(state, running.live, running.place) {
             Some(step) if step.is_child() => JobInput::Child,
             Some(step) => JobInput::Step(Box::new(step.into_run())),
             None => JobInput::of_job(running),
         };
+        let (projects, project) = (&state.auth.policy().projects, running.live.terms.project.as_ref());
+        if let Some(Err(reason)) = project.map(|project| check_try(projects, project, spec, &input)) {
+            input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &reason)));
+        }
+        let base_images = project.filter(|_| *spec.job_type == *BUILD).map(|project| {
+            let names = state.blobs.images().map(|(id, _)| id.name.to_string());
+            names
+                .filter(|name| projects.check_use(project, &ObjectKind::Image.named(&**name)).is_ok())
+                .collect()
+        });
         let network = match &input {
             JobInput::Job { args, .. } if *spec.job_type == *CONTAINER_JOB => {
                 args.get("network").map(JsonText::to_plain)
@@ -96,6 +114,8 @@ impl AssignedJob {
             input,
             is_offer: running.live.host(running.place).is_some_and(|host| host.offer.is_some()),
             grace: running.live.grace(running.place),
+            project: project.filter(|_| spec.job_type.starts_with("lrp/")).cloned(),
+            base_images,
         }
     }
 

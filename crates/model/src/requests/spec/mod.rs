@@ -65,6 +65,13 @@ impl Specs {
         self.sequence(name).or_else(|| (name == NOOP).then_some(&self.noop))
     }
 
+    /// Only the sequences of one project, or of none.
+    #[must_use]
+    pub fn of_project(&self, project: Option<&str>) -> Self {
+        let own = self.sequences().filter(|sequence| sequence.project.as_deref() == project);
+        Self::new(own.map(|sequence| (sequence.name.clone(), sequence.clone())).collect(), Vec::new())
+    }
+
     /// By name.
     pub fn sequences(&self) -> impl Iterator<Item = &Sequence> {
         self.sequences.values()

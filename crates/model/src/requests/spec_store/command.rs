@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::SpecsId;
+use super::{SpecsId, VersionNumber};
 use crate::machine::encoding::added;
 
 /// Replaces the files of one project, or all files that belong to none.
@@ -18,9 +18,9 @@ pub struct PushSpecs {
     pub by: Arc<str>,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub project: Option<Arc<str>>,
-    /// The version whose other files the node has checked these against. It must still be the current one.
+    /// [`super::SpecStore::newest`] when the node checked these files against the others. Only with projects.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
-    pub checked: Option<Option<SpecsId>>,
+    pub checked: Option<VersionNumber>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

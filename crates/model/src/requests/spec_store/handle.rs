@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{
     FILE_BYTES_MAX, FILES_MAX, FileRecord, PATH_BYTES_MAX, PushSpecs, RevertSpecs, SpecFile, SpecStore,
     SpecsId, TEXT_BYTES_KEPT, TEXT_BYTES_MAX, TextHash, VERSION_BYTES_MAX, VERSIONS_KEPT, VERSIONS_MAX,
-    VersionNumber, VersionRecord,
+    VersionNumber, VersionRecord, split_path,
 };
 use crate::{
     machine::{
@@ -23,20 +23,50 @@ type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 /// Stores a version, unless the current one has the same content.
 pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
     check_files(&push.files)?;
-    require(&state.specs, push.expected)?;
-    let id = SpecsId::of(push.files.iter().map(|file| (&*file.path, &*file.text)));
-    let files = push.files.iter().map(|SpecFile { path, text }| {
+    let (store, project) = (&state.specs, push.project.as_deref());
+    if push.checked.is_none() || !has_only_foreign_changes(store, push.expected, project) {
+        require(store, push.expected)?;
+    }
+    if push.checked.map_or(store.has_projects(), |checked| checked != store.newest()) {
+        return Err(Rejection::BuiltFromOtherSpecs { current: store.current_id() });
+    }
+    let files = with_other_files(store, &push.files, project);
+    check_count(&files).and_then(|()| check_bytes(&files))?;
+    let id = SpecsId::of(files.iter().map(|file| (&*file.path, &*file.text)));
+    let files = files.iter().map(|SpecFile { path, text }| {
         let record = FileRecord { path: path.clone(), text: TextHash::of(text), bytes: text.len() as u64 };
         (record, text.clone())
     });
     append(state, at, id, files.collect(), push.by.clone())
 }
 
-/// Stores the content of an older version as the newest.
+/// Whether the files that a push replaces are still those that its sender saw.
+fn has_only_foreign_changes(store: &SpecStore, expected: Option<SpecsId>, project: Option<&str>) -> bool {
+    let seen = expected.and_then(|id| store.version(id)).map(|seen| &**seen);
+    seen.is_some() == expected.is_some() && store.current().is_some_and(|now| now.agrees_with(seen, project))
+}
+
+/// All files after a push, sorted by path.
+fn with_other_files(store: &SpecStore, pushed: &[SpecFile], project: Option<&str>) -> Vec<SpecFile> {
+    let directory = project.map(|project| format!("//{project}/")).unwrap_or_default();
+    let pushed = pushed.iter().map(|file| (Arc::from(format!("{directory}{}", file.path)), &file.text));
+    let current = store.current().into_iter().flat_map(|version| store.files(version));
+    let kept =
+        current.filter(|(path, _)| split_path(path).0 != project).map(|(path, text)| (path.clone(), text));
+    let mut files: Vec<_> =
+        kept.chain(pushed).map(|(path, text)| SpecFile { path, text: text.clone() }).collect();
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    files
+}
+
+/// Stores the content of an older version as the newest. With projects, a node pushes a part of it instead.
 pub(crate) fn revert(state: &State, at: Timestamp, revert: &RevertSpecs) -> Decision {
     let store = &state.specs;
     let version = store.version(revert.to).ok_or(Rejection::NoSuchSpecs { version: revert.to })?;
     require(store, revert.expected)?;
+    if store.has_projects() || version.has_projects() {
+        return Err(Rejection::BuiltFromOtherSpecs { current: store.current_id() });
+    }
     let mut files_of = version;
     if mutant!("revert-keeps-files") {
         files_of = store.current().unwrap_or(version);
@@ -77,7 +107,7 @@ fn append(
         return Ok((answer(false), vec![]));
     }
     sometimes!("a version of the specs has the content of an older one", store.version(id).is_some());
-    let number = VersionNumber(store.current().map_or(0, |current| current.number.0) + 1);
+    let number = VersionNumber(store.newest().0 + 1);
     let texts = store.new_texts(&files);
     let files = files.into_iter().map(|(file, _)| file).collect();
     let version = Arc::new(VersionRecord { number, id, parent, pushed_at: at, pushed_by: by, files });
@@ -126,11 +156,16 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
     Ok(dropped)
 }
 
-/// Refuses files that no version may have. They must be sorted by path.
-pub fn check_files(files: &[SpecFile]) -> Result<(), Rejection> {
+fn check_count(files: &[SpecFile]) -> Result<(), Rejection> {
     if files.len() > FILES_MAX {
         return Err(Rejection::TooMany { what: "spec files".to_owned(), count_max: FILES_MAX as u64 });
     }
+    Ok(())
+}
+
+/// Refuses files that no push may have. They must be sorted by path.
+pub fn check_files(files: &[SpecFile]) -> Result<(), Rejection> {
+    check_count(files)?;
     let mut before: Option<&str> = None;
     for SpecFile { path, text } in files {
         check_size("the path of a spec file", path, PATH_BYTES_MAX)?;
@@ -150,6 +185,10 @@ pub fn check_files(files: &[SpecFile]) -> Result<(), Rejection> {
         }
         check_size(&format!("spec file {path}"), text, FILE_BYTES_MAX)?;
     }
+    check_bytes(files)
+}
+
+fn check_bytes(files: &[SpecFile]) -> Result<(), Rejection> {
     let bytes: usize = files.iter().map(|file| file.path.len() + file.text.len()).sum();
     if bytes > VERSION_BYTES_MAX {
         let (bytes, bytes_max) = (bytes as u64, VERSION_BYTES_MAX as u64);

@@ -3,6 +3,8 @@
 //! A push appends a version, and a revert appends the content of an older one again. The newest is current,
 //! and every node builds requests from it. State stores each text once, and removes it with the last version
 //! that has it. Nothing here reads YAML: the node that receives a push checks the files.
+//!
+//! The files of a project have paths such as `//shop/deploy.yaml`, which no caller can push (ADR 66).
 
 mod check;
 mod command;
@@ -20,7 +22,7 @@ pub(crate) use self::{
 pub use self::{
     command::{PushSpecs, RevertSpecs, SpecFile},
     handle::check_files,
-    version::{FileRecord, SpecsId, TextHash, VersionNumber, VersionRecord},
+    version::{FileRecord, SpecsId, TextHash, VersionNumber, VersionRecord, split_path},
 };
 use crate::machine::rows::{self, Key, KeyReader, LoadError, RowSink, Table};
 
@@ -85,6 +87,30 @@ impl SpecStore {
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Arc<str>)> {
         let text = |hash| &self.texts.get(hash).expect("the texts of a kept version are kept").text;
         version.files.iter().map(move |file| (&file.path, text(&file.text)))
+    }
+
+    /// Those of one project, or of none, with the paths that were pushed.
+    pub fn files_of<'a>(
+        &'a self,
+        version: &'a VersionRecord,
+        project: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a str, &'a Arc<str>)> {
+        let files = self.files(version).map(|(path, text)| (split_path(path), text));
+        files.filter_map(move |((of, path), text)| (of == project).then_some((path, text)))
+    }
+
+    pub fn has_files_of(&self, project: &str) -> bool {
+        self.current().is_some_and(|version| version.files_of(Some(project)).next().is_some())
+    }
+
+    /// Whether the current version has files of any project.
+    pub fn has_projects(&self) -> bool {
+        self.current().is_some_and(|version| version.has_projects())
+    }
+
+    /// The number of the current version; zero before the first push.
+    pub fn newest(&self) -> VersionNumber {
+        self.current().map_or(VersionNumber(0), |version| version.number)
     }
 
     /// The size of the files of the current version.

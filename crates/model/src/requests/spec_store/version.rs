@@ -47,6 +47,28 @@ pub struct FileRecord {
     pub bytes: u64,
 }
 
+/// The project of a stored file, and the path that was pushed.
+pub fn split_path(path: &str) -> (Option<&str>, &str) {
+    let parts = path.strip_prefix("//").and_then(|path| path.split_once('/'));
+    parts.map_or((None, path), |(project, path)| (Some(project), path))
+}
+
+impl VersionRecord {
+    /// The files of one project, or of none.
+    pub fn files_of(&self, project: Option<&str>) -> impl Iterator<Item = &FileRecord> {
+        self.files.iter().filter(move |file| split_path(&file.path).0 == project)
+    }
+
+    pub fn has_projects(&self) -> bool {
+        self.files_of(None).count() < self.files.len()
+    }
+
+    /// Whether a project has the same files in both. `None` stands for no files.
+    pub fn agrees_with(&self, other: Option<&Self>, project: Option<&str>) -> bool {
+        self.files_of(project).eq(other.into_iter().flat_map(|other| other.files_of(project)))
+    }
+}
+
 impl SpecsId {
     /// Digits that people see.
     const SHORT: usize = 12;

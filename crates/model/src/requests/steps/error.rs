@@ -9,6 +9,7 @@ use super::{
     expression::{VALUE_BYTES_MAX, instead_of},
 };
 use crate::{
+    auth::projects::OutOfScope,
     cluster::labels::LabelError,
     requests::{
         build::graph::BuildError,
@@ -99,13 +100,19 @@ pub enum StepError {
     TooManyItems(usize),
     #[error("the message has {0} bytes; the most is {MESSAGE_BYTES_MAX}")]
     MessageTooLong(usize),
+    #[error("{0}")]
+    OutOfScope(Arc<OutOfScope>),
+    #[error("in a project, the name of an image, a network or an LRP cannot contain a secret")]
+    SecretInName,
+    #[error("after: a project does not see the events of nodes; push this trigger without --project")]
+    EventOfCluster,
     /// The message that a server has sent with the assignment of the step.
     #[error("{0}")]
     Assigned(String),
 }
 
 impl StepError {
-    pub(super) fn in_step(step: &Step) -> impl FnOnce(Self) -> Self {
+    pub(crate) fn in_step(step: &Step) -> impl FnOnce(Self) -> Self {
         move |error| Self::InStep(step.name.clone(), error.into())
     }
 

@@ -401,7 +401,7 @@ impl Step {
 
 impl Environment {
     /// These defaults, with the values of a step or a group in their place.
-    fn overridden_by(&self, own: &Self) -> Self {
+    pub(super) fn overridden_by(&self, own: &Self) -> Self {
         let mut merged = self.clone();
         merged.env.retain(|name, _| !own.secrets.env.contains_key(name));
         merged.secrets.env.retain(|name, _| !own.env.contains_key(name));

@@ -30,8 +30,8 @@ pub struct StepRun {
     /// With the defaults in its environment, and without the options that apply follows.
     pub step: Step,
     /// Whether its `if` is false, or why that has no boolean value. An `if` that is left to the machine stays in `step`.
-    pub(super) skipped: Result<bool, String>,
-    pub(super) scope: Scope,
+    pub(crate) skipped: Result<bool, String>,
+    pub(crate) scope: Scope,
     pub(super) files: BTreeMap<Arc<str>, Arc<str>>,
     pub(super) workspace: Option<RequestId>,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
@@ -76,6 +76,13 @@ pub fn check_network(name: &str) -> Result<(), StepError> {
 }
 
 impl StepRun {
+    /// Takes the place of a try that must not run. Its machine gets nothing but the reason, and reports that.
+    pub(crate) fn refused(name: Arc<str>, reason: &StepError) -> Self {
+        let (scope, files, workspace, owns_workspace) = Default::default();
+        let step = Step::new(name, Action::Program(Vec::new()));
+        Self { step, skipped: Err(reason.to_string()), scope, files, workspace, owns_workspace }
+    }
+
     /// # Errors
     /// Its `if` has no boolean value.
     pub fn is_skipped(&self) -> Result<bool, StepError> {

@@ -66,13 +66,16 @@ impl<'a> StepTry<'a> {
         let mut scope = Scope { args, outputs, ..Scope::default() };
         scope.others.extend(frame.item(job).map(|item| ("item".into(), item.clone())));
         let root = state.requests.get(&live.root())?;
-        let request = json!({
+        let mut request = json!({
             "id": live.root().to_string(),
             "type": base.created.request_type,
             "user": base.created.user,
             "url": url_of_request(state, live.root()),
             "scheduled_at": crate::requests::triggers::rfc3339(root.terms.scheduled_at(root.progress.created_at)),
         });
+        if let Some(project) = &live.terms.project {
+            request["project"] = json!(project);
+        }
         scope.others.insert("request".into(), (&request).into());
         let environment = frame.environment.overridden_by(&step.environment);
         Some(Self { state, live, base, frame, job, step, environment, scope })
@@ -195,12 +198,13 @@ impl<'a> StepTry<'a> {
             && overlap::may_own(self.state, self.live, self.job)
     }
 
-    /// Its caches, under names that no other request type has. A file that was not pushed may have any type, so it
+    /// Its caches, under names that no other request type or project has. A file that was not pushed may have any type, so it
     /// shares them only with the files of the same user.
     fn caches(&self) -> BTreeMap<Arc<str>, Arc<str>> {
         let created = &self.base.created;
         let user = self.frame.is_ad_hoc.then_some(&created.user);
-        let full_name = |name| json!([user, created.request_type, name]).to_string().into();
+        let project = self.live.terms.project.as_deref().unwrap_or_default();
+        let full_name = |name| format!("{project}{}", json!([user, created.request_type, name])).into();
         if self.step.action.is_build() {
             return BTreeMap::from([(full_name(&self.step.name), ImageBuild::CACHE.into())]);
         }

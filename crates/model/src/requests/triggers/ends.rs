@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Missed, PENDING_MAX, Pending, Trigger, TriggerEvent, When, cascade, overlap};
 use crate::{
+    auth::projects::ObjectKind,
     ids::NodeId,
     machine::{event::Event, state::State, versions},
     processes::lrp::{
@@ -16,6 +17,7 @@ use crate::{
     requests::{
         event::WorkflowEvent,
         json::{JsonMap, JsonText},
+        project::subject_suffix,
         request::LiveRequest,
         steps::ARG_EXPORTED_BYTES_MAX,
     },
@@ -41,7 +43,7 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
     }
     let mut events = Vec::from_iter(overlap::follow(state, event));
     let Some(end) = End::of(state, event).filter(|_| !mutant!("pending-trigger-lost")) else { return events };
-    let subjects = end.subjects();
+    let subjects = end.subjects(state);
     let waiting = subjects.iter().flat_map(|subject| {
         let from = (subject.clone(), Arc::default());
         state.triggers.by_subject.range(from..).take_while(move |(of, _)| of == subject).map(|(_, name)| name)
@@ -146,11 +148,20 @@ impl<'a> End<'a> {
     }
 
     /// The values of `after` that match, each once.
-    fn subjects(&self) -> Vec<Arc<str>> {
+    fn subjects(&self, state: &State) -> Vec<Arc<str>> {
         let mut names = vec![self.name.clone(), "*".to_owned()];
         if let Some((node, name)) = &self.machine {
             names.push(cell_id(*node));
             names.extend(parse_cell_id(name).is_none().then(|| name.to_string()));
+        }
+        let owner = |kind: ObjectKind| state.auth.policy().projects.owner(&kind.named(&*self.name));
+        let project = match self.kind {
+            "lrp" => owner(ObjectKind::Lrp),
+            "trigger" => owner(ObjectKind::Trigger),
+            _ => self.request.and_then(|live| live.terms.project.as_deref()),
+        };
+        if let Some(suffix) = project.map(subject_suffix) {
+            names.extend([format!("{}{suffix}", self.name), format!("*{suffix}")]);
         }
         names.iter().map(|name| format!("{}/{name}", self.kind).into()).collect()
     }

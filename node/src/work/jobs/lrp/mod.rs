@@ -120,7 +120,7 @@ impl JobType for LrpJob {
             Ok(order) => order,
             Err(error) => return Run::Done(Box::new(Outcome::unmade(&error.to_string()))),
         };
-        let surface = self.surface.borrow().clone();
+        let surface = Surface { project: input.project, ..self.surface.borrow().clone() };
         if surface.addresses.is_empty() {
             return Run::Done(Box::new(Outcome::unmade("there is no node whose API could be called")));
         }

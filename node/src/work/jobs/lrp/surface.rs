@@ -33,6 +33,9 @@ pub struct Surface {
     pub username: Option<String>,
     /// Never replicated.
     pub password: Option<String>,
+    /// The project to which a job narrows its calls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Arc<str>>,
     /// Whether this node makes the token when the cluster requires one, so that jobs should wait for it.
     #[serde(skip)]
     pub makes_token: bool,
@@ -71,6 +74,7 @@ impl Surface {
         Self {
             addresses: addresses.collect(),
             ca: None,
+            project: None,
             token: config.settings.jobs.token.clone().map(Secret::reveal),
             username: credentials.map(|credentials| credentials.username.clone()),
             password: credentials.map(|credentials| credentials.password.clone()),
@@ -110,7 +114,10 @@ impl Surface {
     pub(crate) fn client(&self) -> Result<Client, SurfaceError> {
         let ca = self.ca.map(|ca| Ca::Hash(ca.to_string()));
         let options = ClientOptions { ca, ..ClientOptions::default() };
-        let client = Client::with_options(self.addresses.clone(), options)?;
+        let mut client = Client::with_options(self.addresses.clone(), options)?;
+        if let Some(project) = &self.project {
+            client = client.for_project(project);
+        }
         Ok(match (&self.token, &self.username, &self.password) {
             (Some(token), ..) => client.with_token(token)?,
             (None, Some(username), Some(password)) => client.with_credentials(username, password),

@@ -52,6 +52,7 @@ pub struct Builder<D> {
     steps: Option<StepsBuilder>,
     limit: Option<Lock>,
     priority: Option<u8>,
+    project: Option<Arc<str>>,
     /// The cluster whose machines `everywhere` finds.
     machines: Option<State>,
     equal_jobs: EqualJobs,
@@ -90,6 +91,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
             steps: None,
             limit: None,
             priority: None,
+            project: None,
             machines: None,
             equal_jobs: EqualJobs::default(),
         };
@@ -123,6 +125,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         match progress {
             Ok(BuildProgress::Done(mut built)) => {
                 (built.terms.limit, built.terms.priority) = (self.limit.take(), self.priority);
+                built.terms.project = self.project.take();
                 built.limit_time(self.timeout.take());
                 BuildProgress::Done(built)
             }
@@ -155,6 +158,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.limit =
             limit.as_ref().map(|limit| limit.resolve(value_of)).transpose().map_err(StepError::from)?;
         (self.timeout, self.priority) = (sequence.timeout.clone(), *priority);
+        self.project.clone_from(&sequence.project);
         if self.steps.is_some() {
             return Ok(());
         }

@@ -1,0 +1,57 @@
+//! The pipelines of projects (ADR 66). A request belongs to the project for which its file was pushed or run.
+//!
+//! `names` gives a spec the names of its project. `rights` checks what its jobs use.
+
+mod names;
+mod rights;
+
+pub use self::names::qualified;
+pub(crate) use self::{names::subject_suffix, rights::check_try};
+use super::{command::CreateWithTerms, triggers::TriggerCommand};
+use crate::{
+    auth::projects::{Footprint, Object, ObjectKind},
+    ids::RequestId,
+    machine::{command::Command, state::State},
+};
+
+/// The footprint of a command about requests, specs or triggers. Each try is checked when it starts.
+pub(crate) fn footprint<'a>(state: &'a State, command: &'a Command) -> Option<Footprint<'a>> {
+    let within = |subject: Object<'a>, project: Option<&'a str>| Footprint {
+        subject,
+        project,
+        references: Vec::new(),
+    };
+    let new = |CreateWithTerms { create, terms, .. }: &'a CreateWithTerms| {
+        within(ObjectKind::RequestType.named(&*create.request_type), terms.project.as_deref())
+    };
+    match command {
+        Command::CreateWithTerms(create) => Some(new(create)),
+        Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.as_ref().ok().map(new),
+        Command::Trigger(TriggerCommand::Pause { trigger, .. } | TriggerCommand::Resume { trigger, .. }) => {
+            Some(Footprint::new(state, ObjectKind::Trigger.named(&**trigger), Vec::new()))
+        }
+        Command::PushSpecs(push) => {
+            let project = push.project.as_deref()?;
+            Some(within(ObjectKind::SpecFile.named(format!("{project}/")), Some(project)))
+        }
+        _ => {
+            let root = state.requests.get(&state.requests.get(&changed_request(command)?)?.root())?;
+            Some(within(ObjectKind::Request.named(root.id().to_string()), root.terms.project.as_deref()))
+        }
+    }
+}
+
+/// Whether a command is for a request that has ended, so that it changes nothing. Only the archive has its project.
+pub(crate) fn is_too_late(state: &State, command: &Command) -> bool {
+    changed_request(command).is_some_and(|request| state.requests.get(&request).is_none())
+}
+
+fn changed_request(command: &Command) -> Option<RequestId> {
+    match command {
+        Command::DecideApproval(decide) => Some(decide.request),
+        Command::StopRequest(stop) => Some(stop.request),
+        Command::PauseRequest(pause) => Some(pause.request),
+        Command::ResumeRequest(resume) => Some(resume.request),
+        _ => None,
+    }
+}

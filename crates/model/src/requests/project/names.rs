@@ -1,0 +1,105 @@
+//! Adds the prefix of a project to the names in its specs, so that one directory serves several projects.
+
+use std::sync::Arc;
+
+use crate::{
+    requests::{
+        spec::{Node, Sequence, Specs, Work},
+        steps::{Action, COMPOSE_UP, Step},
+        triggers::{TriggerSpec, When},
+    },
+    secrets::{SecretName, SecretRefs},
+};
+
+/// `shop-deploy` for `deploy`. A name that has the prefix stays as it is.
+pub fn qualified(project: &str, name: &str) -> Arc<str> {
+    let has_prefix = name.strip_prefix(project).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
+    if has_prefix { name.into() } else { format!("{project}-{name}").into() }
+}
+
+/// Ends the subject of an `after` trigger, which then matches only the events of that project.
+pub(crate) fn subject_suffix(project: &str) -> String {
+    format!(" in project {project}")
+}
+
+impl Sequence {
+    /// The same sequence as one of a project. `specs` has those that it may call.
+    #[must_use]
+    pub fn in_project(mut self, project: &str, specs: &Specs) -> Self {
+        let prefix = Prefix(project);
+        prefix.name(&mut self.name);
+        self.options.limit.iter_mut().for_each(|limit| prefix.name(&mut limit.name));
+        self.options.triggers.iter_mut().for_each(|trigger| prefix.trigger(trigger));
+        self.nodes.iter_mut().for_each(|node| prefix.node(node, specs));
+        if let Some(frame) = self.frame.as_mut().map(Arc::make_mut) {
+            prefix.secrets(&mut frame.environment.secrets);
+            frame.steps.iter_mut().for_each(|step| step.change_all(&mut |step| prefix.step(step)));
+        }
+        Self { project: Some(project.into()), ..self }
+    }
+}
+
+struct Prefix<'a>(&'a str);
+
+impl Prefix<'_> {
+    fn name(&self, name: &mut Arc<str>) {
+        *name = qualified(self.0, name);
+    }
+
+    /// A name that would get too long stays outside the project, and is refused later.
+    fn secret(&self, name: &mut SecretName) {
+        if !name.as_str().contains('/')
+            && let Ok(full) = format!("{}/{name}", self.0).parse()
+        {
+            *name = full;
+        }
+    }
+
+    fn secrets(&self, SecretRefs { env, files }: &mut SecretRefs) {
+        env.values_mut().chain(files.values_mut()).for_each(|name| self.secret(name));
+    }
+
+    fn trigger(&self, trigger: &mut TriggerSpec) {
+        let full = |name: &str| match name.rsplit_once('/') {
+            Some((request_type, own)) => format!("{}/{own}", qualified(self.0, request_type)),
+            None => name.to_owned(),
+        };
+        trigger.name = full(&trigger.name).into();
+        match &mut trigger.when {
+            When::Cron { .. } => {}
+            When::Webhook { secret } => self.secret(secret),
+            When::After { subject, .. } => {
+                let named = match subject.split_once('/') {
+                    Some(("request", name)) if name != "*" => format!("request/{}", qualified(self.0, name)),
+                    Some(("trigger", name)) => format!("trigger/{}", full(name)),
+                    _ => subject.to_string(),
+                };
+                *subject = format!("{named}{}", subject_suffix(self.0)).into();
+            }
+        }
+    }
+
+    fn node(&self, node: &mut Node, specs: &Specs) {
+        node.lock.iter_mut().for_each(|lock| self.name(&mut lock.name));
+        node.secrets.iter_mut().for_each(|secrets| self.secrets(&mut Arc::make_mut(secrets).refs));
+        match &mut node.work {
+            Work::Job(_) => {}
+            Work::Sequence(name) => self.name(name),
+            Work::Conditional(condition) => {
+                let defined = condition.branches.values_mut().filter(|name| specs.sequence(name).is_some());
+                defined.for_each(|name| self.name(name));
+            }
+        }
+    }
+
+    fn step(&self, step: &mut Step) {
+        self.secrets(&mut step.environment.secrets);
+        // All pipelines that deploy a compose project share its lock.
+        if !step.has_job_type(COMPOSE_UP) {
+            step.lock.iter_mut().for_each(|lock| self.name(&mut lock.name));
+        }
+        if let Action::Request { request_type, .. } = &mut step.action {
+            self.name(request_type);
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Checks that the jobs of a project use only its objects: literal names at the push and at the start of a request,
+//! and all names before each try. Jobs that deploy also call the API with a token that is narrowed to the project.
+
+use std::sync::Arc;
+
+use super::subject_suffix;
+use crate::{
+    auth::projects::{ObjectKind, Projects},
+    placement::assignment::JobInput,
+    processes::lrp::sandbox::Source,
+    requests::{
+        build::{chain::JobSpec, graph::BuildError},
+        job::CONTAINER_JOB,
+        spec::{Node, Sequence, Work},
+        steps::{
+            Action, BUILD, COMPOSE_FILES, COMPOSE_UP, Data, Environment, Expression, JobImage, Scope, Step,
+            StepError,
+        },
+        triggers::When,
+    },
+    secrets::SecretName,
+};
+
+type Checked = Result<(), StepError>;
+
+struct Rights<'a> {
+    projects: &'a Projects,
+    project: &'a str,
+    /// `None` before the try, when expressions have no values yet.
+    scope: Option<Scope>,
+}
+
+impl Sequence {
+    /// # Errors
+    /// It belongs to a project, and names something that the project may not use.
+    pub fn check_rights(&self, projects: &Projects) -> Result<(), BuildError> {
+        let Some(project) = &self.project else { return Ok(()) };
+        let checked = Rights { projects, project, scope: None }.sequence(self);
+        checked.map_err(|error| BuildError::Invalid(format!("{}: {error}", self.name)))
+    }
+}
+
+pub(crate) fn check_try(projects: &Projects, project: &str, job: &JobSpec, input: &JobInput) -> Checked {
+    let mut rights = Rights { projects, project, scope: None };
+    match input {
+        JobInput::Job { secrets, .. } => {
+            rights.secrets(secrets.iter().flat_map(|secrets| secrets.refs.names()))?;
+            let args = job.args.iter().map(|(name, value)| (name.clone(), Data::Literal(value.clone())));
+            rights.job(&job.job_type, &Data::Mapping(args.collect()))
+        }
+        JobInput::Step(run) if run.skipped == Ok(false) => {
+            rights.scope = Some(run.scope.clone());
+            rights.step(&run.step, &Environment::default())
+        }
+        JobInput::Step(_) | JobInput::Child => Ok(()),
+    }
+}
+
+impl Rights<'_> {
+    fn sequence(&self, sequence: &Sequence) -> Checked {
+        self.object(ObjectKind::RequestType, &sequence.name)?;
+        self.secrets(sequence.secrets().into_iter())?;
+        for trigger in &sequence.options.triggers {
+            let When::After { subject, .. } = &trigger.when else { continue };
+            match subject.trim_end_matches(&subject_suffix(self.project)).split_once('/') {
+                Some(("request" | "lrp" | "trigger", "*")) => {}
+                Some(("request", name)) => self.object(ObjectKind::RequestType, name)?,
+                Some(("lrp", name)) => self.object(ObjectKind::Lrp, name)?,
+                Some(("trigger", name)) => self.object(ObjectKind::Trigger, name)?,
+                _ => return Err(StepError::EventOfCluster),
+            }
+        }
+        for Node { lock, work, .. } in &sequence.nodes {
+            lock.iter().try_for_each(|lock| self.object(ObjectKind::Lock, &lock.name))?;
+            if let Work::Job(job_type) = work {
+                self.job(job_type, &Data::Mapping(Vec::new()))?;
+            }
+        }
+        sequence.frame.iter().try_for_each(|frame| self.steps(&frame.steps, &frame.environment))
+    }
+
+    fn steps(&self, steps: &[Step], defaults: &Environment) -> Checked {
+        steps.iter().try_for_each(|step| self.step(step, defaults).map_err(StepError::in_step(step)))
+    }
+
+    fn step(&self, step: &Step, defaults: &Environment) -> Checked {
+        // Artifacts and caches have no names outside of their request type.
+        let Step {
+            action,
+            lock,
+            resources,
+            environment,
+            services,
+            name: _,
+            needs: _,
+            condition: _,
+            each: _,
+            retry: _,
+            timeout: _,
+            continue_on_error: _,
+            idempotent: _,
+            outputs: _,
+            transfers: _,
+            grace: _,
+            caches: _,
+        } = step;
+        let environment = defaults.overridden_by(environment);
+        let Environment { secrets, image, network, env: _, shell: _, dir: _, selector: _ } = &environment;
+        self.secrets(secrets.names())?;
+        if let Some(lock) = lock.as_ref().filter(|lock| &*lock.name != "compose") {
+            self.object(ObjectKind::Lock, &lock.name)?;
+        }
+        for mount in resources.iter().flat_map(|resources| &resources.volumes) {
+            match &mount.source {
+                Source::Volume(name) => self.object(ObjectKind::Volume, name.as_str())?,
+                Source::Host(path) => {
+                    self.object(ObjectKind::HostAccess, &format!("the host path {path}"))?
+                }
+            }
+        }
+        services.iter().try_for_each(|service| self.image(Some(&Data::Text(service.image.clone()))))?;
+        match action {
+            Action::Script(_) | Action::Program(_) if image.is_none() => {
+                self.object(ObjectKind::HostAccess, "a host process (a step without an image)")
+            }
+            Action::Script(_) | Action::Program(_) => {
+                self.image(image.clone().map(Data::Text).as_ref())?;
+                self.named(ObjectKind::Network, network.clone().map(Data::Text).as_ref())
+            }
+            Action::Job { job_type, args } => match &**job_type {
+                BUILD => self.named(ObjectKind::Image, field(args, "name")),
+                COMPOSE_FILES | COMPOSE_UP => {
+                    let mut images = field(args, "images").into_iter().flat_map(Data::fields);
+                    images.try_for_each(|(_, image)| self.image(Some(image)))?;
+                    self.named(ObjectKind::Domain, field(args, "project"))
+                }
+                _ => self.job(job_type, args),
+            },
+            Action::Request { request_type, args: _ } => self.object(ObjectKind::RequestType, request_type),
+            Action::Group { steps, has_workspace: _ } => self.steps(steps, &environment),
+            Action::Approve(_) | Action::Sleep(_) => Ok(()),
+        }
+    }
+
+    /// A job type that both formats have. Any that is not listed runs a program on the host.
+    fn job(&self, job_type: &str, args: &Data) -> Checked {
+        match job_type {
+            "noop" | "sleep" | "approval" | "http-request" => Ok(()),
+            CONTAINER_JOB => {
+                self.image(field(args, "image"))?;
+                self.named(ObjectKind::Network, field(args, "network"))
+            }
+            "lrp/apply" | "lrp/desire" | "lrp/update" | "lrp/scale" | "lrp/wait-running" | "lrp/delete" => {
+                let of_manifest = |key| field(field(args, "lrp")?, key);
+                let guid = field(args, "processGuid").or(of_manifest("process_guid")).or(of_manifest("name"));
+                self.named(ObjectKind::Lrp, guid)
+            }
+            _ => self.object(ObjectKind::HostAccess, &format!("a host process (job type {job_type})")),
+        }
+    }
+
+    fn secrets<'n>(&self, mut names: impl Iterator<Item = &'n SecretName>) -> Checked {
+        names.try_for_each(|name| self.object(ObjectKind::Secret, name.as_str()))
+    }
+
+    fn image(&self, reference: Option<&Data>) -> Checked {
+        let Some(reference) = self.text(reference)? else { return Ok(()) };
+        let JobImage { image, .. } = JobImage::new(&reference, None)?;
+        if image.is_stored() { self.object(ObjectKind::Image, &image.repository) } else { Ok(()) }
+    }
+
+    fn named(&self, kind: ObjectKind, name: Option<&Data>) -> Checked {
+        self.text(name)?.map_or(Ok(()), |name| self.object(kind, &name))
+    }
+
+    /// `None` if the value is missing, or not known yet.
+    fn text(&self, value: Option<&Data>) -> Result<Option<String>, StepError> {
+        let Some(value) = value else { return Ok(None) };
+        let expressions = value.expressions();
+        // Only the machine of the try has their values.
+        if expressions.iter().copied().flat_map(Expression::references).any(|path| path[0] == "secrets") {
+            return Err(StepError::SecretInName);
+        }
+        let value = match &self.scope {
+            Some(scope) => value.render(scope)?,
+            None if expressions.is_empty() => value.render(&Scope::default())?,
+            None => return Ok(None),
+        };
+        Ok((value.as_str() != "null").then(|| value.to_plain()).filter(|text| !text.is_empty()))
+    }
+
+    fn object(&self, kind: ObjectKind, name: &str) -> Checked {
+        self.projects
+            .check_use(self.project, &kind.named(name))
+            .map_err(|why| StepError::OutOfScope(Arc::new(why)))
+    }
+}
+
+fn field<'a>(mapping: &'a Data, name: &str) -> Option<&'a Data> {
+    mapping.fields().iter().find(|(key, _)| **key == *name).map(|(_, value)| value)
+}
