@@ -1,11 +1,16 @@
 //! `capstan token revoke ID`.
 
+use capstan_client::{
+    CallError, Client, ReadOptions,
+    spin_cycle::{Request, RequestFilter, State},
+};
 use serde_json::json;
 
 use crate::{
     console::Console,
     failure::Failure,
     options::{CallOptions, Output},
+    text::escape,
 };
 
 #[derive(Debug, clap::Args)]
@@ -19,7 +24,10 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    options.client()?.revoke_token(&revoke.id).await.map_err(|error| {
+    let client = options.client()?;
+    // Afterwards the token has no owner, and it may have been that of this call.
+    let pending = pending_of_owner(&client, &revoke.id).await;
+    client.revoke_token(&revoke.id).await.map_err(|error| {
         let next = match error.status() {
             Some(400 | 404) => Some("capstan token ls lists the tokens"),
             Some(409) => {
@@ -30,9 +38,35 @@ pub(super) async fn run(
         let failure = Failure::from(error);
         if let Some(next) = next { failure.suggesting(next) } else { failure }
     })?;
+    let ids = pending.as_ref().ok().map(|all| all.iter().map(|request| &request.id).collect::<Vec<_>>());
     match options.output {
-        Output::Json => console.json(&json!({ "id": revoke.id, "revoked": true }))?,
+        Output::Json => {
+            console.json(&json!({ "id": revoke.id, "revoked": true, "pending_requests": ids }))?;
+        }
         Output::Table => console.line(format!("revoked {}", revoke.id))?,
     }
+    match pending {
+        Ok(pending) if pending.is_empty() => {}
+        Ok(pending) => {
+            for Request { id, kind, user, .. } in pending {
+                console.note(&escape::line(&format!(
+                    "{kind} request {id} of {user} is pending, and will still start"
+                )))?;
+            }
+            console.note("next: capstan request stop ID cancels one")?;
+        }
+        Err(error) => console
+            .note(&escape::line(&format!("cannot list the scheduled requests of its owner: {error}")))?,
+    }
     Ok(())
+}
+
+/// The requests of a token's owner that wait for their time, or for their turn.
+async fn pending_of_owner(client: &Client, id: &str) -> Result<Vec<Request>, CallError> {
+    let Some(token) = client.tokens().await?.into_iter().find(|token| token.id == id) else {
+        return Ok(Vec::new());
+    };
+    let filter =
+        RequestFilter { user: Some(token.name), states: vec![State::Pending], ..RequestFilter::default() };
+    client.requests(&filter, ReadOptions::default()).await
 }
