@@ -34,7 +34,7 @@ use crate::{
     options::Output,
     ports::{LocalNode, SpecFile, SpecTools, ToolError},
     request,
-    spec::lint,
+    spec::{lint, project::InProject},
     text::arg,
 };
 
@@ -52,8 +52,10 @@ pub struct Run {
     #[arg(value_name = "ARG", value_parser = input::arg::parse)]
     args: Vec<(String, Value)>,
     /// Run on a temporary node on this machine; `secrets: {KEY: name}` reads the environment variable KEY
-    #[arg(long)]
+    #[arg(long, conflicts_with = "project")]
     local: bool,
+    #[command(flatten)]
+    scope: InProject,
     /// With --local, the directory with the job plugins
     #[arg(long, value_name = "DIR", requires = "local")]
     jobs: Option<PathBuf>,
@@ -112,7 +114,7 @@ pub(crate) async fn run(
     let mut node = run.local.then(|| tools.local_node(run.jobs.as_deref(), images)).transpose()?;
     let client = match &mut node {
         Some(node) => local_client(&mut **node, sequence).await?,
-        None => options.client()?,
+        None => run.scope.client(options).await?,
     };
     // From here on, ctrl-C must not leave a request behind.
     let mut interrupts = signal(SignalKind::interrupt())?;

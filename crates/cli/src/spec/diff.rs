@@ -2,7 +2,10 @@
 
 use std::path::PathBuf;
 
-use super::cluster::{self, Files};
+use super::{
+    cluster::{self, Files},
+    project::InProject,
+};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -22,6 +25,8 @@ pub struct Diff {
     /// Newer version, instead of a directory
     #[arg(long, value_name = "VERSION", conflicts_with = "directory")]
     to: Option<String>,
+    #[command(flatten)]
+    scope: InProject,
 }
 
 pub(super) async fn run(
@@ -30,7 +35,7 @@ pub(super) async fn run(
     tools: &dyn SpecTools,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let client = options.client()?;
+    let client = diff.scope.client(options).await?;
     let from = if diff.from == cluster::CURRENT {
         cluster::current(&client).await?.map(|content| content.files).unwrap_or_default()
     } else {

@@ -2,6 +2,7 @@
 
 use capstan_client::{ReadOptions, cluster::SpecsList};
 
+use super::project::InProject;
 use crate::{
     console::{Console, Shade},
     failure::Failure,
@@ -14,10 +15,13 @@ use crate::{
 };
 
 #[derive(Debug, clap::Args)]
-pub struct Ls {}
+pub struct Ls {
+    #[command(flatten)]
+    scope: InProject,
+}
 
-pub(super) async fn run(_: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let list = options.client()?.specs(ReadOptions::default()).await?;
+pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let list = ls.scope.client(options).await?.specs(ReadOptions::default()).await?;
     match options.output {
         Output::Json => console.json(&list)?,
         Output::Table if list.versions.is_empty() => {

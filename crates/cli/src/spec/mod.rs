@@ -5,6 +5,7 @@ mod diff;
 mod graph;
 pub(crate) mod lint;
 mod ls;
+pub(crate) mod project;
 mod push;
 mod revert;
 mod schema;

@@ -12,6 +12,7 @@ use super::{
     cluster::{self, Files},
     lint::{job_types, show},
     note_passed_over,
+    project::InProject,
 };
 use crate::{
     confirm::{self, Consent},
@@ -19,17 +20,19 @@ use crate::{
     failure::{Exit, Failure},
     options::{CallOptions, Output},
     ports::{SpecFiles, SpecTools},
-    text::quoted_path,
+    text::{escape, quoted_path},
 };
 
 #[derive(Debug, clap::Args)]
 pub struct Push {
-    /// Directory with all specs; the push removes all others
+    /// Directory with all specs; the push removes all others, except those of other projects
     #[arg(value_name = "DIR")]
     directory: PathBuf,
     /// Directory with the job plugins, to check the args of their jobs; the command calls their `describe`
     #[arg(long, value_name = "DIR", env = "CAPSTAN_JOBS_DIRECTORY")]
     jobs: Option<PathBuf>,
+    #[command(flatten)]
+    scope: InProject,
     #[command(flatten)]
     consent: Consent,
 }
@@ -45,8 +48,10 @@ pub(super) async fn run(
     let linted = lint(
         read.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone))),
         &job_types(push.jobs.as_deref(), tools).await?,
-    );
-    if linted.sequences.is_empty() && linted.is_ok() {
+    )
+    .in_project(push.scope.project.as_deref());
+    let removes_all = push.scope.project.is_some() && read.is_empty() && passed_over.is_empty();
+    if linted.sequences.is_empty() && linted.is_ok() && !removes_all {
         let message = format!("{} has no request specs", push.directory.display());
         return Err(Failure::new(Exit::Refused, message, "name a directory with request specs"));
     }
@@ -61,7 +66,7 @@ pub(super) async fn run(
         ));
     }
     let files: Files = read.into_iter().filter_map(|(path, text)| Some((path, text.ok()?))).collect();
-    let client = options.client()?;
+    let client = push.scope.client(options).await?;
     let current = cluster::current(&client).await?;
     let expected = current.as_ref().map(|current| current.version.version.clone());
     let before = current.map(|current| cluster::files(current.files)).unwrap_or_default();
@@ -75,5 +80,11 @@ pub(super) async fn run(
     confirm::ask(&format!("Push this? {files_changed} changed."), push.consent, console)?;
     let files = files.into_iter().map(|(path, text)| SpecText { path, text }).collect();
     let pushed = client.push_specs(&SpecsPush { files }, expected.as_deref()).await;
-    cluster::show_pushed(&pushed.map_err(cluster::about_change)?, options.output, console)
+    cluster::show_pushed(&pushed.map_err(cluster::about_change)?, options.output, console)?;
+    let renamed = linted.built().filter(|sequence| sequence.is_request && sequence.project.is_some());
+    let names: Vec<&str> = renamed.map(|sequence| &*sequence.name).collect();
+    if !names.is_empty() {
+        console.note(&escape::line(&format!("request types: {}", names.join(", "))))?;
+    }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! `capstan spec revert VERSION`.
 
-use super::cluster;
+use super::{cluster, project::InProject};
 use crate::{
     confirm::{self, Consent},
     console::Console,
@@ -15,6 +15,8 @@ pub struct Revert {
     #[arg(value_name = "VERSION")]
     version: String,
     #[command(flatten)]
+    scope: InProject,
+    #[command(flatten)]
     consent: Consent,
 }
 
@@ -23,7 +25,7 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let client = options.client()?;
+    let client = revert.scope.client(options).await?;
     let to = cluster::version(&client, &revert.version).await?;
     let Some(current) = cluster::current(&client).await? else {
         return Err(Failure::new(Exit::NotFound, "the cluster has no specs yet", "capstan spec push DIR"));

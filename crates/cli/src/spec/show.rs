@@ -2,9 +2,9 @@
 
 use capstan_client::cluster::{SpecText, SpecsContent};
 use capstan_formats::spec::lint_accepted;
-use capstan_model::requests::spec::did_you_mean;
+use capstan_model::requests::{project::qualified, spec::did_you_mean};
 
-use super::cluster;
+use super::{cluster, project::InProject};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -26,12 +26,14 @@ pub struct Show {
     /// Version, by its first four digits or more
     #[arg(long, value_name = "VERSION", default_value = cluster::CURRENT)]
     version: String,
+    #[command(flatten)]
+    scope: InProject,
 }
 
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let content = cluster::version(&options.client()?, &show.version).await?;
+    let content = cluster::version(&show.scope.client(options).await?, &show.version).await?;
     let Some(name) = &show.name else { return show_version(&content, options.output, console) };
-    let file = find(&content, name)?;
+    let file = find(&content, name, show.scope.project.as_deref())?;
     match options.output {
         Output::Json => console.json(file)?,
         Output::Table => {
@@ -43,14 +45,15 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     Ok(())
 }
 
-fn find<'a>(content: &'a SpecsContent, name: &str) -> Result<&'a SpecText, Failure> {
+fn find<'a>(content: &'a SpecsContent, name: &str, project: Option<&str>) -> Result<&'a SpecText, Failure> {
     let file = |path: &str| content.files.iter().find(|file| file.path == path);
     if let Some(file) = file(name) {
         return Ok(file);
     }
     let texts = content.files.iter().map(|file| (&file.path, Ok(&file.text)));
     let sequences = lint_accepted(texts).sequences;
-    let found = sequences.iter().find(|sequence| &*sequence.name == name);
+    let full = |name: &str| project.map_or_else(|| name.into(), |project| qualified(project, name));
+    let found = sequences.iter().find(|sequence| full(&sequence.name) == full(name));
     found.and_then(|sequence| file(&sequence.file)).ok_or_else(|| {
         let paths = content.files.iter().map(|file| file.path.as_str());
         let near = did_you_mean(name, sequences.iter().map(|sequence| &*sequence.name).chain(paths));
