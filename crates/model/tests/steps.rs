@@ -8,6 +8,7 @@ mod large_outputs;
 mod locks;
 mod parts;
 mod previews;
+mod projects;
 mod resources;
 mod runner;
 mod schedules;

@@ -3,7 +3,7 @@
 //! * `table` reads the rows of `steps.yaml`, `manifests.yaml` and `examples.yaml`.
 //! * `keys` checks that no key and no example lacks a row.
 //! * `files` is a web server for the rows.
-//! * `builds.sh` is the row `builds`.
+//! * `builds.sh` and `projects.sh` are the rows of these names.
 //! * `outage.sh` comes last, as the row `outage`, because it restarts all nodes.
 //! * `online/run` tests ingress, deployments and backups of data, on a cluster of its own.
 //!
@@ -88,9 +88,10 @@ fn run_tables() {
     fs::create_dir_all(SPECS).unwrap();
     let mut lanes: Vec<Vec<Trial>> = PLACES.iter().map(|place| trials_at(*place).collect()).collect();
     lanes.push(rows(Table::Examples).map(|row| Trial::new(&row, PLACES[0])).collect());
-    let script = "source node/tests/installed/builds.sh".into();
-    let builds = Trial { id: "builds".into(), variables: Vec::new(), script };
-    lanes.extend(builds.id.contains(&wanted).then_some(vec![builds]));
+    for id in ["builds", "projects"].into_iter().filter(|id| id.contains(&wanted)) {
+        let script = format!("source node/tests/installed/{id}.sh");
+        lanes.push(vec![Trial { id: id.into(), variables: Vec::new(), script }]);
+    }
     let has_outage = "outage".contains(&wanted);
     assert!(has_outage || lanes.iter().any(|lane| !lane.is_empty()), "no row has {wanted} in its name");
 

@@ -177,6 +177,11 @@ impl World {
             ..Default::default()
         };
         self.apply(Command::PushSpecs(Arc::new(push))).unwrap();
+        self.declare_triggers();
+        Ok(())
+    }
+
+    pub(crate) fn declare_triggers(&mut self) {
         let declare = |TriggerSpec { name, when, .. }: &TriggerSpec| Declared {
             name: name.clone(),
             when: when.clone(),
@@ -185,7 +190,6 @@ impl World {
         let triggers = self.specs.sequences().flat_map(|spec| &spec.options.triggers).map(declare).collect();
         let specs = self.state().specs.current_id().unwrap();
         self.apply(Command::Trigger(TriggerCommand::Declare { specs, triggers })).unwrap();
-        Ok(())
     }
 
     pub(crate) fn next_due(&self, trigger: &str) -> Option<Timestamp> {

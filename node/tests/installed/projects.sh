@@ -1,0 +1,55 @@
+# shellcheck shell=bash disable=SC2016
+# The row `projects`: a developer of mall-staging builds, tests and deploys without host access, beside mall.
+mkdir -p /run/shared/mall/{specs,empty}
+cd /run/shared/mall || exit
+cat >specs/deploy.yaml <<'END'
+schedule: "0 0 29 2 *"
+workspace: true
+steps:
+  fetch:
+    image: busybox
+    run: |
+      printf '%s\n' 'FROM busybox' 'COPY Dockerfile /' >Dockerfile
+      echo '{services: {web: {build: ., command: sleep 600, stop_signal: KILL, secrets: [db], volumes: ["data:/data"]}},
+        volumes: {data: {}}, secrets: {db: {environment: DB}}}' >compose.yaml
+  web: {build: {context: ., name: "${{ request.project }}-web"}}
+  test: {image: "${{ steps.web.image }}", run: test -f /Dockerfile}
+  ship:
+    compose: {project: "${{ request.project }}", images: {web: "${{ steps.web.image }}"}}
+    secrets: {DB: db}
+END
+for project in mall mall-staging; do
+  capstan project create "$project" --yes
+  printf 'of-%s' "$project" | capstan secret put "$project/db"
+done
+token=$(capstan token create --name mall-developer --role operator@mall-staging,specs:write@mall-staging -o json | jq -r .token)
+
+developer() {
+  CAPSTAN_TOKEN=$token "$@"
+}
+
+capstan spec push --yes --project mall specs &
+developer capstan spec push --yes --project mall-staging specs
+wait $!
+await prints 'mall-deploy +schedule' capstan trigger ls
+await prints 'mall-staging-deploy +schedule' developer capstan trigger ls
+fails specs:write@mall developer capstan spec push --yes --project mall specs
+fails operator@mall developer capstan trigger run mall-deploy/schedule
+developer request mall-staging-deploy
+prints '^of-mall-staging$' developer capstan exec mall-staging-web -- cat /run/secrets/db
+
+# Only the narrowed token of the server, and only the builder, can refuse these.
+echo 'steps: {a: {apply: {name: mall-staging-x, image: busybox, secrets: {DB: mall/db}}}}' >apply.yaml
+fails 'may not use secret mall/db' developer capstan run apply.yaml
+image=$(capstan image ls -o json | jq -r '.[].image | select(test("/mall-staging-web"))')
+echo "FROM $image" >Dockerfile
+echo '{files: [Dockerfile], steps: {a: {build: {context: ., name: mall-x}}}}' >build.yaml
+fails 'no stored image mall-staging-web' capstan run --project mall build.yaml
+
+id=$(developer detach mall-staging-deploy --at "$(date --utc --date=tomorrow +%FT%TZ)")
+prints "$id" capstan token revoke "${token%.*}"
+capstan request stop "$id"
+capstan compose --project-name mall-staging down --volumes --yes
+for project in mall mall-staging; do
+  capstan spec push --yes --project "$project" empty
+done
