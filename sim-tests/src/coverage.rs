@@ -465,6 +465,7 @@ const EXPECTED: &[&str] = &[
     "a caller has lost a permission when the command is applied",
     "a client reads a list by pages while requests are deleted",
     "a push finds newer specs than its sender knew",
+    "two projects push from the same version",
     "a request is built again, because other specs are in use",
     "a client reads a deleted request",
     "a request is built from a directory when the cluster has specs",

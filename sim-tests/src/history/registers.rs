@@ -192,7 +192,7 @@ impl Registers {
         let (name, condition, value) = match command {
             Command::PutVariable { name, value, condition } => (name, condition, Some(value)),
             Command::DeleteVariable { name, condition } => (name, condition, None),
-            Command::PushSpecs(push) => return Some(self.specs.push(push)),
+            Command::PushSpecs(push) => return Some(self.specs.push(push, reply)),
             Command::RevertSpecs(revert) => return Some(self.specs.revert(revert, reply)),
             Command::Auth(command) => return Some(self.callers.execute(command, at)),
             _ => return None,

@@ -1,7 +1,10 @@
 //! A model of the versions of the cluster's specs: which ones exist, and the correct responses to pushes and
 //! reverts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use capstan_model::{
     machine::{
@@ -11,7 +14,7 @@ use capstan_model::{
         sha256,
         state::State,
     },
-    requests::spec_store::{PushSpecs, RevertSpecs, SpecsId, VERSIONS_KEPT},
+    requests::spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId, VERSIONS_KEPT},
 };
 
 use crate::ledger::Committed;
@@ -19,12 +22,16 @@ use crate::ledger::Committed;
 pub(crate) const NAME: &str =
     "versions of specs succeed one another, and a push replaces what its sender saw, or nothing";
 
+/// The files of each project, and those of none. No list is empty.
+type Parts = BTreeMap<Option<Arc<str>>, Vec<SpecFile>>;
+
 #[derive(Debug, Default)]
 pub(crate) struct SpecVersions {
     /// Their contents, by number.
     kept: BTreeMap<u64, SpecsId>,
     /// The contents of the versions that the current entry drops.
     dropped: BTreeSet<SpecsId>,
+    parts: BTreeMap<SpecsId, Parts>,
 }
 
 impl SpecVersions {
@@ -38,9 +45,41 @@ impl SpecVersions {
     }
 
     /// The correct response to a push.
-    pub(crate) fn push(&mut self, push: &PushSpecs) -> Reply {
-        let files = push.files.iter().map(|file| (&*file.path, &*file.text));
-        self.append(push.expected, content(files))
+    pub(crate) fn push(&mut self, push: &PushSpecs, reply: &Reply) -> Reply {
+        let (number, current) =
+            self.kept.last_key_value().map_or((0, None), |(number, id)| (*number, Some(*id)));
+        let own = |id: Option<SpecsId>| self.parts.get(&id?)?.get(&push.project);
+        let stale = Err(Rejection::OtherSpecs { current });
+        let is_gone = |id: SpecsId| {
+            self.kept.values().all(|kept| *kept != id) || (self.dropped.contains(&id) && *reply == stale)
+        };
+        if push.expected != current
+            && (push.checked.is_none()
+                || push.expected.is_some_and(is_gone)
+                || own(push.expected) != own(current))
+        {
+            return stale;
+        }
+        if push.checked.map_or(self.has_projects(current), |checked| checked.0 != number) {
+            return Err(Rejection::BuiltFromOtherSpecs { current });
+        }
+        let mut parts = current.map(|id| self.parts[&id].clone()).unwrap_or_default();
+        parts.insert(push.project.clone(), push.files.clone());
+        parts.retain(|_, files| !files.is_empty());
+        let mut all = BTreeMap::new();
+        for (project, files) in &parts {
+            let directory = project.as_ref().map(|name| format!("//{name}/")).unwrap_or_default();
+            all.extend(
+                files.iter().map(|file| (format!("{directory}{}", file.path), Arc::clone(&file.text))),
+            );
+        }
+        let id = content(all.iter().map(|(path, text)| (&**path, &**text)));
+        self.parts.insert(id, parts);
+        self.append(current, id)
+    }
+
+    fn has_projects(&self, id: Option<SpecsId>) -> bool {
+        id.is_some_and(|id| self.parts[&id].keys().any(Option::is_some))
     }
 
     /// The correct response to a revert.
@@ -49,8 +88,13 @@ impl SpecVersions {
         let is_kept = self.kept.values().any(|id| *id == revert.to);
         // The revert may come before or after the push that drops this version, so both answers are correct.
         let may_be_gone = self.dropped.contains(&revert.to);
+        let current = self.kept.values().next_back().copied();
         if !is_kept || (may_be_gone && *reply == gone) {
             gone
+        } else if revert.expected == current
+            && (self.has_projects(current) || self.has_projects(Some(revert.to)))
+        {
+            Err(Rejection::BuiltFromOtherSpecs { current })
         } else {
             self.append(revert.expected, revert.to)
         }
@@ -72,6 +116,7 @@ impl SpecVersions {
     /// Ends an entry. Fails if it drops a version that must stay, or if the state has other versions than
     /// this model.
     pub(crate) fn end(&mut self, committed: &Committed) -> Result<(), String> {
+        projects_keep_their_schedules(&committed.after)?;
         let is_about_specs =
             |event: &Event| matches!(event, Event::SpecsPushed { .. } | Event::SpecsDropped { .. });
         let newest = committed.after.specs.current().map(|version| version.number.0);
@@ -112,6 +157,18 @@ impl SpecVersions {
     }
 }
 
+/// Each file of a project has a schedule.
+fn projects_keep_their_schedules(state: &State) -> Result<(), String> {
+    let declared = state.specs.current().filter(|version| state.triggers.specs() == Some(version.id));
+    for path in
+        declared.iter().flat_map(|version| &version.files).filter_map(|file| file.path.strip_prefix("//"))
+    {
+        let name = path.replace('/', "-").replace(".yaml", "/schedule");
+        state.triggers.get(&name).ok_or_else(|| format!("the trigger {name} is missing"))?;
+    }
+    Ok(())
+}
+
 fn newest_has_its_content(state: &State) -> Result<(), String> {
     let Some(newest) = state.specs.current() else { return Ok(()) };
     let found = content(state.specs.files(newest).map(|(path, text)| (&**path, &**text)));
@@ -131,8 +188,6 @@ fn content<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> SpecsId {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::requests::spec_store::SpecFile;
-
     use super::*;
 
     fn push(text: &str, expected: Option<SpecsId>) -> PushSpecs {
@@ -146,10 +201,13 @@ mod tests {
         let id = |text| content([("a.yaml", text)].into_iter());
         let (one, two) = (id("one"), id("two"));
         let done = |version, changed| Ok(CommandOutput::SpecsPushed { version, changed });
-        assert_eq!(versions.push(&push("one", None)), done(one, true));
-        assert_eq!(versions.push(&push("one", Some(one))), done(one, false));
-        assert_eq!(versions.push(&push("two", None)), Err(Rejection::OtherSpecs { current: Some(one) }));
-        assert_eq!(versions.push(&push("two", Some(one))), done(two, true));
+        assert_eq!(versions.push(&push("one", None), &Ok(CommandOutput::Done)), done(one, true));
+        assert_eq!(versions.push(&push("one", Some(one)), &Ok(CommandOutput::Done)), done(one, false));
+        assert_eq!(
+            versions.push(&push("two", None), &Ok(CommandOutput::Done)),
+            Err(Rejection::OtherSpecs { current: Some(one) })
+        );
+        assert_eq!(versions.push(&push("two", Some(one)), &Ok(CommandOutput::Done)), done(two, true));
         let revert = RevertSpecs { to: one, expected: Some(two), by: "".into() };
         assert_eq!(versions.revert(&revert, &done(one, true)), done(one, true));
         assert_eq!(versions.kept, BTreeMap::from([(1, one), (2, two), (3, one)]));

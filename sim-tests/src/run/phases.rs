@@ -131,6 +131,9 @@ impl Participants<'_> {
             .extend((1..=plan.specs.clients).map(|id| {
                 tokio::task::spawn_local(specs.client(id, own.random()).run(plan.specs.think_max))
             }));
+        if plan.specs.has_projects {
+            clients.push(tokio::task::spawn_local(specs.clone().push_for_projects(plan.specs.think_max)));
+        }
         clients.extend(
             (1..=plan.requests.clients)
                 .map(|id| tokio::task::spawn_local(requests.client(id, rng.random(), &plan.requests).run())),

@@ -6,6 +6,7 @@
 
 mod directories;
 pub(crate) mod marked;
+mod projects;
 
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
@@ -53,6 +54,9 @@ pub struct SpecLoad {
     /// The longest pause between two calls of a client.
     #[serde(with = "humantime_serde")]
     pub think_max: Duration,
+    /// Whether two projects push too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_projects: bool,
 }
 
 impl SpecLoad {
@@ -65,6 +69,7 @@ impl SpecLoad {
             clients: if has_clients { rng.random_range(1..=3) } else { 0 },
             // Every node parses every version, which takes more processor time than most other things.
             think_max: Duration::from_millis(2_000 << rng.random_range(0..4)),
+            has_projects: has_clients && rng.random_bool(0.3),
         }
     }
 }

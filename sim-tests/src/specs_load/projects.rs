@@ -1,0 +1,47 @@
+//! Two projects that push at the same time, beside the clients that push and revert the other files.
+
+use std::time::Duration;
+
+use capstan_model::sometimes;
+use http::{HeaderName, Method, StatusCode, header};
+use rand::{SeedableRng, rngs::SmallRng};
+use serde_json::json;
+
+use super::{PATH, SpecClients};
+use crate::calls::{Answer, Bearer, Call};
+
+const ROUNDS: u64 = 3;
+
+impl SpecClients {
+    pub(crate) async fn push_for_projects(self, pause: Duration) {
+        for round in (0..ROUNDS).take_while(|_| !self.is_closed.get()) {
+            tokio::time::sleep(pause).await;
+            // The first push must bring the specs of the other workloads.
+            let seen = self.calls.oracle().committed_state().specs.current_id();
+            let Some(seen) = seen.filter(|_| !self.is_closed.get()).map(|id| format!("\"{id}\"")) else {
+                continue;
+            };
+            let both =
+                [self.push_for("wiki", &seen, 2 * round), self.push_for("wiki-test", &seen, 2 * round + 1)];
+            let stored = futures::future::join_all(both).await;
+            sometimes!("two projects push from the same version", stored == [true, true]);
+        }
+    }
+
+    /// Returns whether the push is known to be stored.
+    async fn push_for(&self, project: &str, seen: &str, mark: u64) -> bool {
+        let rng = &mut SmallRng::seed_from_u64(self.specs_seed ^ mark);
+        if self.calls.oracle().committed_state().auth.policy().projects.get(project).is_none() {
+            let create = Call::new(Method::POST, "/cluster/v1/projects")
+                .with_body(json!({ "name": project }).to_string());
+            self.calls.write(rng, &create, &Bearer::Everybody).await;
+        }
+        let text = "{schedule: '0 0 29 2 *', steps: {a: {sleep: 1s}}}";
+        let push = Call::new(Method::PUT, PATH)
+            .with_body(json!({ "files": [{ "path": format!("leap{mark}.yaml"), "text": text }] }).to_string())
+            .with(header::IF_MATCH, seen)
+            .with(HeaderName::from_static("x-capstan-project"), project);
+        let answer = self.calls.write(rng, &push, &Bearer::Everybody).await;
+        matches!(answer, Answer::Response(response) if response.status() == StatusCode::OK)
+    }
+}
