@@ -1,5 +1,6 @@
 # Builds, tests and deploys each push to main. Copy it to your specs, and run `capstan secret put guestbook/hook`.
 # Give your git server that secret, and the URL of /cluster/v1/hooks/deploy/push. The machines need git and buildah.
+# With `spec push --project guestbook`, it is named guestbook-deploy, and `fetch` needs an `image` that has git.
 title: ${{ args.commit[:8] }}
 args: {url: {pattern: 'https?://\S+'}, commit: {pattern: '[0-9a-f]{40}'}}
 triggers:
