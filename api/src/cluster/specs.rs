@@ -208,9 +208,7 @@ async fn check(
 /// Refuses specs that this cluster cannot run.
 async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
     for sequence in specs.sequences() {
-        sequence
-            .check_rights(&api.parts.cluster.view().state().auth.policy().projects)
-            .map_err(InputError::from)?;
+        sequence.check_rights(api.parts.cluster.view().state()).map_err(InputError::from)?;
     }
     let Some(new) = specs.sequences().find(|sequence| sequence.is_beyond_spin_cycle()) else { return Ok(()) };
     if !api.parts.cluster.view().state().allows(V4) {

@@ -30,9 +30,9 @@ use super::{
     Route, Scoped, delete, get, json,
     parameters::{
         AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, FILTERED, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS,
-        LIMIT, LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS, OF_EVENTS, OF_EXPLANATIONS, OF_EXPORTS,
-        OF_JOB_OUTPUT, OF_LRP_OUTPUT, OF_MACHINES, OF_SUMMARIES, OF_USAGE, OPERATION, PREFIX, STALE,
-        WITHOUT_KEYS,
+        IN_PROJECT, LIMIT, LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS, OF_EVENTS, OF_EXPLANATIONS,
+        OF_EXPORTS, OF_JOB_OUTPUT, OF_LRP_OUTPUT, OF_MACHINES, OF_SUMMARIES, OF_USAGE, OPERATION, PREFIX,
+        STALE, WITHOUT_KEYS,
     },
     patch, post, put, receptor,
 };
@@ -255,7 +255,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("write_specs")
         .writes()
         .takes(json::<SpecsPush>(), SPECS_BYTES_MAX)
-        .with(&[IF_SPECS, IF_ABSENT])
+        .with(&[IF_SPECS, IF_ABSENT, IN_PROJECT])
         .with_headers(&[ETAG])
         .responses(&[(200, json::<SpecsPushed>()), (400, Json(refused_specs))])
         .refuses(&[412])
@@ -264,12 +264,14 @@ pub(super) const ROUTES: &[Route] = &[
     get("list_specs", "/cluster/v1/specs", Granted(Read), "List the versions of the request specs")
         .counted_as("read_specs")
         .reads()
+        .with(&[IN_PROJECT])
         .responses(&[(200, json::<SpecsList>())])
         .scoped(Scoped::Checked)
         .by(serve!(|api, call| specs::list(api, call.head).await)),
     get("get_specs", "/cluster/v1/specs/{version}", Granted(Read), "Read a version of the request specs")
         .counted_as("read_specs")
         .reads()
+        .with(&[IN_PROJECT])
         .with_headers(&[ETAG])
         .responses(&[(200, json::<SpecsContent>())])
         .scoped(Scoped::Checked)
@@ -282,7 +284,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("write_specs")
     .writes()
-    .with(&[IF_SPECS, IF_ABSENT])
+    .with(&[IF_SPECS, IF_ABSENT, IN_PROJECT])
     .with_headers(&[ETAG])
     .responses(&[(200, json::<SpecsPushed>())])
     .refuses(&[412])

@@ -17,7 +17,7 @@ use super::{
     Route, Scoped,
     cluster::{SPECS_BYTES_MAX, refused_specs, steer},
     delete, get, json,
-    parameters::{IF_CHANGED, LOCATION},
+    parameters::{IF_CHANGED, IN_PROJECT, LOCATION},
     post, put,
 };
 use crate::{
@@ -39,6 +39,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Run a file in the steps format without a push",
     ))
     .takes(json::<RunFile>(), SPECS_BYTES_MAX)
+    .with(&[IN_PROJECT])
     .responses(&[(201, json::<RequestDetail>()), (400, Json(refused_specs))])
     .scoped(Scoped::Checked)
     .by(serve!(|api, call| run::run(api, call.head, &call.body).await)),

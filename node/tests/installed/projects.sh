@@ -46,10 +46,10 @@ echo "FROM $image" >Dockerfile
 echo '{files: [Dockerfile], steps: {a: {build: {context: ., name: mall-x}}}}' >build.yaml
 fails 'no stored image mall-staging-web' capstan run --project mall build.yaml
 
-id=$(developer detach mall-staging-deploy --at "$(date --utc --date=tomorrow +%FT%TZ)")
+id=$(developer detach mall-staging-deploy --at +2h)
 prints "$id" capstan token revoke "${token%.*}"
 capstan request stop "$id"
-capstan compose --project-name mall-staging down --volumes --yes
+capstan compose --project-name mall-staging down --yes
 for project in mall mall-staging; do
   capstan spec push --yes --project "$project" empty
 done

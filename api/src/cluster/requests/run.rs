@@ -45,15 +45,17 @@ pub(crate) async fn run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<R
     if files.iter().all(|file| *file.path != spec) {
         return Err(InputError::Body { reason: "spec is not the path of one of the files".to_owned() }.into());
     }
-    let policy = api.parts.cluster.view().state().auth.policy().clone();
-    let project = head.project().map(Arc::from).or_else(|| only_project(&policy, &head.caller()));
+    let project = head
+        .project()
+        .map(Arc::from)
+        .or_else(|| only_project(api.parts.cluster.view().state().auth.policy(), &head.caller()));
     let own = match lint(spec, files, project.clone()).await? {
         Ok(own) => Arc::new(own),
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
     let sequence = own.sequences().next().expect("a file without errors defines a request");
     auth::requests::decide(api, head, Operation::WriteLrps, None, (&sequence.name, project.as_deref()))?;
-    sequence.check_rights(&policy.projects).map_err(InputError::from)?;
+    sequence.check_rights(api.parts.cluster.view().state()).map_err(InputError::from)?;
     secrets::require(api, [sequence].into_iter()).await?;
     let (started, args) = (Instant::now(), create::args_of(&args));
     let built = create::build_in_time(

@@ -104,6 +104,7 @@ impl ApiError {
                 InputError::NotAuthenticated(NotAuthenticated::NoSuchToken)
                     | InputError::Denied(_)
                     | InputError::DeniedByAcl { .. }
+                    | InputError::UnknownProject { .. }
             )
         )
     }

@@ -167,7 +167,7 @@ pub async fn build(
     state: &State,
 ) -> Result<Built, BuildError> {
     specs.sequence(kind).map_or(Ok(()), |spec| spec.check_version(state))?;
-    specs.sequence(kind).map_or(Ok(()), |spec| spec.check_rights(&state.auth.policy().projects))?;
+    specs.sequence(kind).map_or(Ok(()), |spec| spec.check_rights(state))?;
     // Each step of their builder evaluates expressions. The other builder takes many small steps.
     let has_steps = specs.sequence(kind).is_some_and(|spec| spec.frame.is_some());
     let (entropy, kind, args) = (Arc::clone(entropy), kind.to_owned(), args.clone());

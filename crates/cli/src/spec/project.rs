@@ -22,7 +22,7 @@ impl InProject {
         let known = client.projects().await?;
         if known.iter().all(|known| known.name != *project) {
             let message = format!(
-                "there is no project {project}, or you have no role such as specs:write@{project} in it"
+                "there is no project {project}, or you lack read@{project}; a push also needs specs:write@{project}"
             );
             return Err(Failure::new(Exit::Refused, message, "capstan project ls"));
         }

@@ -80,8 +80,7 @@ fn push(world: &mut World, project: &str, files: &[(&str, &str)]) -> Option<Stri
     let store = &world.state().specs;
     world.specs = Arc::new(capstan_formats::spec::load(store.files(store.current().unwrap())).unwrap());
     world.declare_triggers();
-    let projects = &world.state().auth.policy().projects;
-    world.specs.sequences().find_map(|sequence| Some(sequence.check_rights(projects).err()?.to_string()))
+    world.specs.sequences().find_map(|sequence| Some(sequence.check_rights(world.state()).err()?.to_string()))
 }
 
 fn start(world: &mut World, request_type: &str, number: u8) {

@@ -58,6 +58,11 @@ impl ProjectChange {
                 }
                 projects.insert(name, project, add_hosts)?;
             }
+            (ProjectAction::Remove, Some(_)) if state.specs.has_files_of(&name) => {
+                let reason =
+                    format!("it has specs; remove them with capstan spec push --project {name} EMPTY_DIR");
+                return Err(invalid(&format!("the removal of project {name}"), &reason));
+            }
             (ProjectAction::Remove, Some(_)) => {
                 let roles = state.auth.tokens().flat_map(|token| token.roles.iter());
                 let in_use: BTreeSet<&str> =

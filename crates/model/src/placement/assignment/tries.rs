@@ -90,7 +90,7 @@ impl AssignedJob {
             None => JobInput::of_job(running),
         };
         let (projects, project) = (&state.auth.policy().projects, running.live.terms.project.as_ref());
-        if let Some(Err(reason)) = project.map(|project| check_try(projects, project, spec, &input)) {
+        if let Some(Err(reason)) = project.map(|project| check_try(state, project, spec, &input)) {
             input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &reason)));
         }
         let base_images = project.filter(|_| *spec.job_type == *BUILD).map(|project| {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::subject_suffix;
 use crate::{
-    auth::projects::{ObjectKind, Projects},
+    auth::projects::ObjectKind,
+    blobs::parse_digest,
+    machine::state::State,
     placement::assignment::JobInput,
     processes::lrp::sandbox::Source,
     requests::{
@@ -24,7 +26,7 @@ use crate::{
 type Checked = Result<(), StepError>;
 
 struct Rights<'a> {
-    projects: &'a Projects,
+    state: &'a State,
     project: &'a str,
     /// `None` before the try, when expressions have no values yet.
     scope: Option<Scope>,
@@ -33,15 +35,15 @@ struct Rights<'a> {
 impl Sequence {
     /// # Errors
     /// It belongs to a project, and names something that the project may not use.
-    pub fn check_rights(&self, projects: &Projects) -> Result<(), BuildError> {
+    pub fn check_rights(&self, state: &State) -> Result<(), BuildError> {
         let Some(project) = &self.project else { return Ok(()) };
-        let checked = Rights { projects, project, scope: None }.sequence(self);
+        let checked = Rights { state, project, scope: None }.sequence(self);
         checked.map_err(|error| BuildError::Invalid(format!("{}: {error}", self.name)))
     }
 }
 
-pub(crate) fn check_try(projects: &Projects, project: &str, job: &JobSpec, input: &JobInput) -> Checked {
-    let mut rights = Rights { projects, project, scope: None };
+pub(crate) fn check_try(state: &State, project: &str, job: &JobSpec, input: &JobInput) -> Checked {
+    let mut rights = Rights { state, project, scope: None };
     match input {
         JobInput::Job { secrets, .. } => {
             rights.secrets(secrets.iter().flat_map(|secrets| secrets.refs.names()))?;
@@ -166,7 +168,13 @@ impl Rights<'_> {
     fn image(&self, reference: Option<&Data>) -> Checked {
         let Some(reference) = self.text(reference)? else { return Ok(()) };
         let JobImage { image, .. } = JobImage::new(&reference, None)?;
-        if image.is_stored() { self.object(ObjectKind::Image, &image.repository) } else { Ok(()) }
+        if image.is_stored() {
+            self.object(ObjectKind::Image, &image.repository)?;
+        }
+        // A machine finds an image in its cache by the digest, whatever the name. Projects may have equal images.
+        let sha256 = image.digest.as_deref().and_then(parse_digest);
+        let stored = self.state.blobs.images().filter(|(id, _)| Some(id.sha256) == sha256);
+        stored.map(|(id, _)| self.object(ObjectKind::Image, &id.name)).reduce(Result::or).unwrap_or(Ok(()))
     }
 
     fn named(&self, kind: ObjectKind, name: Option<&Data>) -> Checked {
@@ -190,7 +198,8 @@ impl Rights<'_> {
     }
 
     fn object(&self, kind: ObjectKind, name: &str) -> Checked {
-        self.projects
+        let projects = &self.state.auth.policy().projects;
+        projects
             .check_use(self.project, &kind.named(name))
             .map_err(|why| StepError::OutOfScope(Arc::new(why)))
     }
