@@ -9,7 +9,7 @@ use std::{
 
 use capstan_model::{
     auth::{Acl, Operation},
-    requests::spec_store::{SpecStore, VersionRecord},
+    requests::spec_store::{SpecStore, VersionRecord, split_path},
 };
 use capstan_types::cluster::SpecsVersion;
 use capstan_ui::{
@@ -84,12 +84,17 @@ fn one(reading: &Reading, record: &VersionRecord, find: String) -> Version {
 
 fn difference(reading: &Reading, from: &VersionRecord, to: &VersionRecord) -> Difference {
     let store = &reading.view.state().specs;
+    let files = changed(store, from, to);
+    // The button would leave out these changes.
+    let of_project = files.iter().find_map(|file| split_path(&file.path).0);
+    let of_project = of_project
+        .map(|name| format!("changes project {name}: use capstan spec revert, with or without --project"));
     Difference {
         from: kept(store, from),
         to: kept(store, to),
         current: current(store),
-        files: changed(store, from, to),
-        refused: reading.missing_role(Operation::WriteSpecs, None, None),
+        files,
+        refused: reading.missing_role(Operation::WriteSpecs, None, None).or(of_project),
     }
 }
 

@@ -289,3 +289,14 @@ fn stored_bytes_of_services_are_as_shipped() {
     lines.add(&mut world, &[Table::Terms]);
     compare("services_v5.txt", &(lines.lines.join("\n") + "\n"));
 }
+
+#[test]
+fn stored_bytes_of_the_pipelines_of_projects_are_as_shipped() {
+    let (mut world, mut lines) = (super::projects::world(), Lines::default());
+    world.commands.clear();
+    super::projects::push(&mut world, "shop", &[("r.yaml", "steps: {a: {sleep: 1s}}")]);
+    super::projects::start(&mut world, "shop-r", 1);
+    world.commands.retain(|command| command.since() == versions::V5);
+    lines.add(&mut world, &[Table::SpecVersion]);
+    compare("project_pipelines_v5.txt", &(lines.lines.join("\n") + "\n"));
+}

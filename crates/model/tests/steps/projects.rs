@@ -46,7 +46,7 @@ const LITERAL: [&str; 6] = [
     "{compose: {project: shop-staging}, secrets: {K: NAME/db}}",
 ];
 
-fn world() -> World {
+pub(super) fn world() -> World {
     let mut world = World::new();
     world.raise(versions::V5);
     world.join_with(2, 9, &[BUILD, CONTAINER, "container", "lrp/delete", "plugin"]);
@@ -75,7 +75,7 @@ fn push_of(world: &World, project: Option<&str>, files: &[(&str, &str)]) -> Push
 }
 
 /// Returns why a node would refuse the files, but stores them anyway.
-fn push(world: &mut World, project: &str, files: &[(&str, &str)]) -> Option<String> {
+pub(super) fn push(world: &mut World, project: &str, files: &[(&str, &str)]) -> Option<String> {
     world.apply(Command::PushSpecs(Arc::new(push_of(world, Some(project), files)))).unwrap();
     let store = &world.state().specs;
     world.specs = Arc::new(capstan_formats::spec::load(store.files(store.current().unwrap())).unwrap());
@@ -83,7 +83,7 @@ fn push(world: &mut World, project: &str, files: &[(&str, &str)]) -> Option<Stri
     world.specs.sequences().find_map(|sequence| Some(sequence.check_rights(world.state()).err()?.to_string()))
 }
 
-fn start(world: &mut World, request_type: &str, number: u8) {
+pub(super) fn start(world: &mut World, request_type: &str, number: u8) {
     let built = world.build(request_type, &JsonMap::new()).unwrap();
     world.apply(built.into_command(request(number), "".into())).unwrap();
 }
@@ -154,8 +154,6 @@ fn no_step_uses_the_objects_of_another_project() {
         assert_eq!(refusals(&file, "shop").map(names_shop), [false, true], "{step}");
         assert_eq!(refusals(&with_step(step, "${{ request.project }}"), ""), [None, None], "{step}");
     }
-    let hidden = with_step("{uses: container, with: {image: 'NAME'}, secrets: {K: k}}", "${{ secrets.K }}");
-    assert!(refusals(&hidden, "").into_iter().all(|reason| reason.unwrap().contains("contain a secret")));
 }
 
 #[test]

@@ -15,8 +15,7 @@ use crate::{
         job::CONTAINER_JOB,
         spec::{Node, Sequence, Work},
         steps::{
-            Action, BUILD, COMPOSE_FILES, COMPOSE_UP, Data, Environment, Expression, JobImage, Scope, Step,
-            StepError,
+            Action, BUILD, COMPOSE_FILES, COMPOSE_UP, Data, Environment, JobImage, Scope, Step, StepError,
         },
         triggers::When,
     },
@@ -184,14 +183,9 @@ impl Rights<'_> {
     /// `None` if the value is missing, or not known yet.
     fn text(&self, value: Option<&Data>) -> Result<Option<String>, StepError> {
         let Some(value) = value else { return Ok(None) };
-        let expressions = value.expressions();
-        // Only the machine of the try has their values.
-        if expressions.iter().copied().flat_map(Expression::references).any(|path| path[0] == "secrets") {
-            return Err(StepError::SecretInName);
-        }
         let value = match &self.scope {
             Some(scope) => value.render(scope)?,
-            None if expressions.is_empty() => value.render(&Scope::default())?,
+            None if value.expressions().is_empty() => value.render(&Scope::default())?,
             None => return Ok(None),
         };
         Ok((value.as_str() != "null").then(|| value.to_plain()).filter(|text| !text.is_empty()))

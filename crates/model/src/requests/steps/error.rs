@@ -102,8 +102,6 @@ pub enum StepError {
     MessageTooLong(usize),
     #[error("{0}")]
     OutOfScope(Arc<OutOfScope>),
-    #[error("in a project, the name of an image, a network or an LRP cannot contain a secret")]
-    SecretInName,
     #[error("after: a project does not see the events of nodes; push this trigger without --project")]
     EventOfCluster,
     /// The message that a server has sent with the assignment of the step.
