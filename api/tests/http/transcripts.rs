@@ -55,6 +55,11 @@ fn specs() {
 }
 
 #[test]
+fn project_specs() {
+    run("project_specs");
+}
+
+#[test]
 fn conditions() {
     run("conditions");
 }
