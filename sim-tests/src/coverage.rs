@@ -461,6 +461,8 @@ const EXPECTED: &[&str] = &[
     "a denied caller is checked against the newest state",
     "a caller is unknown when the command is applied",
     "a caller is unknown to the cluster",
+    "an ID token is exchanged",
+    "a changed issuer revokes its tokens",
     "a client reads with a token after its end",
     "a caller has lost a permission when the command is applied",
     "a client reads a list by pages while requests are deleted",

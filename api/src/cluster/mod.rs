@@ -29,6 +29,7 @@ pub(crate) mod secrets;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod specs;
+pub(crate) mod sso;
 pub(crate) mod status;
 pub(crate) mod tokens;
 pub(crate) mod triggers;

@@ -72,13 +72,16 @@ pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Response, ApiErro
     Ok(at_index(response::json(StatusCode::CREATED, &session), index))
 }
 
-/// Ends the session that makes this call.
+/// Ends the session that makes this call. A token from an issuer counts as one.
 ///
 /// # Errors
 /// [`InputError::NoSession`] for an HTTP request without one.
 pub(crate) async fn end(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = api.parts.cluster.view();
-    let session = token_of(head).filter(|id| view.state().auth.origin(*id).is_some());
+    let session = token_of(head).filter(|id| {
+        let auth = &view.state().auth;
+        auth.origin(*id).is_some() || auth.token(*id).is_some_and(|token| token.issuer.is_some())
+    });
     let id = session.ok_or(InputError::NoSession)?;
     drop(view);
     let Committed { reply, index } = propose(api, AuthCommand::RevokeToken { id }).await?;
@@ -102,7 +105,11 @@ fn known(state: &State, code: &str) -> Option<TokenId> {
 }
 
 /// Creates a token that expires. Returns its end, and the log index.
-async fn create_token(api: &Context, command: AuthCommand, id: TokenId) -> Result<(UtcTime, u64), ApiError> {
+pub(super) async fn create_token(
+    api: &Context,
+    command: AuthCommand,
+    id: TokenId,
+) -> Result<(UtcTime, u64), ApiError> {
     let Committed { reply, index } = propose(api, command).await?;
     reply?;
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;

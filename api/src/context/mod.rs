@@ -9,6 +9,7 @@ pub(crate) mod metric;
 pub(crate) mod output_query;
 pub(crate) mod plain_callers;
 pub mod ports;
+pub(crate) mod providers;
 mod proxy_polls;
 pub(crate) mod read;
 pub(crate) mod specs_in_use;
@@ -56,6 +57,7 @@ pub struct Parts {
     /// Runs commands in instances on any node.
     pub exec: Arc<dyn ports::ExecSessions>,
     pub image_tags: Arc<dyn ports::ImageTags>,
+    pub providers: Arc<dyn ports::ProviderCalls>,
     /// Reads the status of other nodes.
     pub other_nodes: Arc<dyn OtherNodes>,
     pub health: Arc<dyn NodeHealth>,
@@ -80,6 +82,7 @@ pub struct Parts {
 pub(crate) struct Context {
     pub(crate) parts: Parts,
     pub(crate) streams: Streams,
+    providers: providers::Providers,
     pub(crate) endpoints: endpoints::Kept,
     pub(crate) plain_callers: PlainCallers,
     denied_writes: DenialRate,
@@ -95,6 +98,7 @@ impl Context {
     pub(crate) fn new(parts: Parts) -> Self {
         Self {
             streams: Streams::new(parts.heartbeat_after),
+            providers: providers::Providers::default(),
             endpoints: endpoints::Kept::default(),
             plain_callers: PlainCallers::new(),
             denied_writes: DenialRate::default(),

@@ -216,3 +216,12 @@ pub trait Authorities: Send + Sync + 'static {
         Ok(())
     }
 }
+
+/// The status and the body of a response, or the reason why there is none.
+pub type ProviderResponse = Result<(u16, Vec<u8>), String>;
+
+/// Calls OpenID providers.
+pub trait ProviderCalls: Send + Sync + 'static {
+    /// Sends a GET, or a POST with a form, and follows no redirect. `ca` is PEM, or empty for the machine's CAs.
+    fn call(&self, url: &str, ca: &str, form: Option<String>) -> BoxFuture<'static, ProviderResponse>;
+}

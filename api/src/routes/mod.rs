@@ -38,6 +38,7 @@ mod receptor;
 #[cfg(test)]
 mod reference;
 mod spin_cycle;
+mod sso;
 mod ui;
 mod updates;
 mod volumes;
@@ -147,6 +148,7 @@ const APIS: &[&[Route]] = &[
     cluster::ROUTES,
     pipelines::ROUTES,
     certificates::ROUTES,
+    sso::ROUTES,
     updates::ROUTES,
     images::ROUTES,
     volumes::ROUTES,

@@ -77,6 +77,9 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::HookRefused
             | InputError::SecretInUse { .. }
             | InputError::SecretMissing { .. }
+            | InputError::SignInRejected { .. }
+            | InputError::NoSuchIssuer { .. }
+            | InputError::IssuerUnreachable { .. }
             | InputError::Closed(_) => false,
         },
         ApiError::Refused(Rejection::NotAuthenticated(_) | Rejection::Denied(_)) => true,

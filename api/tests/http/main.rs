@@ -25,6 +25,7 @@ mod output;
 mod overview;
 mod scoped_routes;
 mod several_nodes;
+mod sso;
 mod stopping;
 mod streams;
 mod tls;

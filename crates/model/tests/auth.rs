@@ -7,6 +7,8 @@ use capstan_model::{
         Acl, AclEntry, AuthCommand, Author, CreateToken, Credential, DeniedBecause, NotAuthenticated,
         Operation, PolicyChange,
         audit::{self, AuditFilter, RecordDenial},
+        exchange::Exchange,
+        issuers::{Claims, Grant, Issuer},
         projects::{ProjectAction, ProjectChange},
         sign_in::{CreateCode, OpenSession},
         token::{SecretHash, TokenId},
@@ -560,4 +562,50 @@ fn stored_bytes_of_projects_are_as_shipped() {
     let policy = world.replica.rows.iter().filter(|(key, _)| key[0] == 0x30);
     lines.extend(policy.map(|(key, value)| format!("row {} = {}", hex(key), hex(value))));
     compare("projects.txt", &(lines.join("\n") + "\n"));
+}
+
+#[test]
+fn apply_matches_claims_against_the_current_issuer() {
+    let issuer = |audience: &str, group: &str| Issuer {
+        name: "id".into(),
+        url: "https://id.test".to_owned(),
+        audience: audience.to_owned(),
+        lifetime_secs: 300,
+        scopes: vec!["openid".to_owned()],
+        grants: vec![Grant {
+            claims: [("groups".to_owned(), group.to_owned())].into(),
+            roles: vec!["dba".into(), "read@shop".into()],
+        }],
+        ..Issuer::default()
+    };
+    let set = |issuer| Command::Auth(AuthCommand::SetIssuers(vec![issuer]));
+    let shop = |action| {
+        Command::Auth(AuthCommand::ChangeProject(Box::new(ProjectChange { name: "shop".into(), action })))
+    };
+    let create_shop = shop(ProjectAction::Create { allow_host: false, hosts: vec![] });
+    let claims = Claims::from([("groups".to_owned(), ["dev".to_owned()].into())]);
+    let exchange =
+        Exchange::new(token(2), SecretHash([2; 32]), &issuer("a", "dev"), "id:ann".into(), &claims);
+    let exchange = Command::Auth(AuthCommand::Exchange(Box::new(exchange)));
+    let (mut world, mut lines) = (World::guarded(), vec![]);
+    for command in
+        [create_shop.clone(), set(issuer("a", "dev")), shop(ProjectAction::Remove), exchange.clone()]
+    {
+        lines.push(format!("command {}", hex(&postcard::to_stdvec(&command).unwrap())));
+        world.apply(None, None, command).unwrap();
+    }
+    assert_eq!(world.replica.state.auth.token(token(2)).unwrap().roles.join(","), "dba");
+    let rows = world.replica.rows.iter().filter(|(key, _)| (0x30..0x40).contains(&key[0]));
+    lines.extend(rows.map(|(key, value)| format!("row {} = {}", hex(key), hex(value))));
+    compare("issuers.txt", &(lines.join("\n") + "\n"));
+
+    for command in [create_shop, create_code(3, 2), open_session(3, 4)] {
+        world.apply(None, None, command).unwrap();
+    }
+    for (changed, reason) in [(issuer("a", "ops"), "no grant"), (issuer("b", "dev"), "has changed")] {
+        world.apply(None, None, set(changed)).unwrap();
+        let rejection = world.apply(None, None, exchange.clone()).unwrap_err().to_string();
+        assert!(rejection.contains(reason), "{rejection}");
+        assert_eq!(world.replica.state.auth.tokens_len(), 1, "the session has ended with its token");
+    }
 }

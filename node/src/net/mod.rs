@@ -4,7 +4,7 @@
 //! * [`worker`], [`gateway`]: the two ends of a worker's connection.
 //! * [`link`]: the assignment and the reports of a machine, over either.
 //! * [`calls`]: the numbers and types of RPCs. [`frame`], `exchange`: the bytes of all connections.
-//! * [`blobs`]: large files, which servers keep outside the log.
+//! * [`blobs`]: large files, which servers keep outside the log. `providers`: calls of OpenID providers.
 //! * [`tls`]: keys and certificates. [`keyring`]: the keys of secrets. [`dns`]: healthy instances by name.
 
 pub mod blobs;
@@ -16,5 +16,6 @@ pub mod gateway;
 pub mod keyring;
 pub mod link;
 pub mod peer;
+pub(crate) mod providers;
 pub mod tls;
 pub mod worker;

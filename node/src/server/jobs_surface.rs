@@ -151,6 +151,7 @@ mod tests {
             created_at: Timestamp::ZERO,
             created_by: "node 1".into(),
             expires_at: Some(now.after(left)),
+            issuer: None,
         };
         let day = Duration::from_secs(24 * 3_600);
         let cases = [(LIFETIME, true), (8 * day, true), (6 * day, false), (Duration::ZERO, false)];

@@ -6,6 +6,7 @@
 //! the log, and [`verdict`] compares the audit.
 
 mod setup;
+mod sso;
 pub(crate) mod verdict;
 
 use std::{
@@ -150,6 +151,7 @@ impl AuthClient {
                 (10..17, Some(token)) => self.write(&token.bearer()).await,
                 (17..24, Some(token)) => self.start(&token.bearer()).await,
                 (24, Some(token)) => self.sign_in(&token).await,
+                (29, _) => self.use_issuer().await,
                 (30.., _) => self.change_project().await,
                 (_, Some(token)) => self.read(&token).await,
             }

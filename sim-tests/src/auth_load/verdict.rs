@@ -46,9 +46,12 @@ fn agrees(recorded: &[Record], done: &[Done]) -> Result<(), String> {
     if !numbers.eq(0..recorded.len() as u64) {
         return Err(format!("the numbers of {} records are not those from 0 on", recorded.len()));
     }
-    // Triggers are callers without a token.
-    let is_of_trigger = |record: &Record| record.token.is_none() && record.caller.starts_with("trigger ");
-    let recorded: Vec<&Record> = recorded.iter().filter(|record| !is_of_trigger(record)).collect();
+    // Triggers and rejected sign-ins are callers without a token.
+    let needs_no_token = |record: &Record| {
+        record.token.is_none()
+            && (record.caller.starts_with("trigger ") || record.operation.name() == "auth:sign-in")
+    };
+    let recorded: Vec<&Record> = recorded.iter().filter(|record| !needs_no_token(record)).collect();
     for (record, done) in recorded.iter().zip(done) {
         if as_done(record).as_ref() != Some(done) {
             return Err(format!("{record:?} stands where {done:?} should"));

@@ -6,6 +6,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use capstan_model::{
     auth::{
         Acl, AclEntry, AuthCommand, Author, Credential, PolicyChange,
+        exchange::Exchange,
+        issuers::Issuer,
         projects::{ProjectAction, ProjectChange},
         sign_in::{CHILDREN_MAX, CODE_MAX, CreateCode, OpenSession, SESSION_MAX},
         token::TokenId,
@@ -38,6 +40,7 @@ pub(crate) const NAME: &str =
 #[derive(Debug)]
 pub(crate) struct Callers {
     tokens: BTreeMap<TokenId, Bearer>,
+    issuers: Vec<Issuer>,
     is_required: bool,
     is_strict: bool,
     admin_roles: Vec<Arc<str>>,
@@ -77,6 +80,7 @@ impl Default for Callers {
     fn default() -> Self {
         Self {
             tokens: BTreeMap::new(),
+            issuers: Vec::new(),
             is_required: false,
             is_strict: false,
             admin_roles: vec!["admin".into()],
@@ -192,6 +196,10 @@ impl Callers {
 
     /// Notes a successful command.
     pub(crate) fn note(&mut self, index: u64, author: Option<&Author>, command: &Command) {
+        if let Command::Auth(AuthCommand::Exchange(exchange)) = command {
+            let caller = Arc::clone(&exchange.caller);
+            self.done.push(Done { index, caller, token: exchange.id, right: "auth:sign-in" });
+        }
         if let Some(Author { credential: Credential::Token(token), .. }) = author
             && let (Some(bearer), Some(right)) = (self.tokens.get(token), right(command))
         {
@@ -223,6 +231,14 @@ impl Callers {
                 self.tokens.insert(create.id, bearer);
                 Ok(CommandOutput::TokenCreated { id: create.id })
             }
+            AuthCommand::SetIssuers(issuers) => {
+                for changed in self.issuers.iter().filter(|old| !issuers.contains(old)) {
+                    self.tokens.retain(|_, bearer| !bearer.name.starts_with(&format!("{}:", changed.name)));
+                }
+                self.issuers.clone_from(issuers);
+                Ok(CommandOutput::Done)
+            }
+            AuthCommand::Exchange(exchange) => self.exchange(exchange, at),
             AuthCommand::CreateCode(create) => self.create_code(create, at),
             AuthCommand::OpenSession(open) => self.open_session(open),
             AuthCommand::RevokeToken { id } if !self.tokens.contains_key(id) => {
@@ -243,6 +259,23 @@ impl Callers {
                 Ok(CommandOutput::Done)
             }
         }
+    }
+
+    /// The issuers of the workload have one grant, of one group.
+    fn exchange(&mut self, exchange: &Exchange, at: Timestamp) -> Reply {
+        let Exchange { id, issuer: name, trust, caller, claims, .. } = exchange;
+        let rejected = |reason| Err(Rejection::InvalidAuth { what: "the sign-in".to_owned(), reason });
+        let Some(issuer) = self.issuers.iter().find(|issuer| issuer.trust() == *trust) else {
+            return rejected(format!("the issuer {name} has changed meanwhile: sign in again"));
+        };
+        let grant = &issuer.grants[0];
+        if !claims["groups"].contains(&grant.claims["groups"]) {
+            return rejected(format!("no grant of {name} matches the claims"));
+        }
+        let ends = Some(at.after(Duration::from_secs(issuer.lifetime_secs)));
+        let (name, roles) = (Arc::clone(caller), grant.roles.clone());
+        self.tokens.insert(*id, Bearer { name, roles, ends, parent: None, opens_until: None });
+        Ok(CommandOutput::TokenCreated { id: *id })
     }
 
     /// Creates a code. [`Self::may`] has checked the caller.
@@ -402,6 +435,7 @@ fn right(command: &Command) -> Option<&'static str> {
         Command::Auth(
             AuthCommand::CreateToken(_) | AuthCommand::RevokeToken { .. } | AuthCommand::ChangePolicy(_),
         ) => "auth:admin",
+        Command::Auth(AuthCommand::SetIssuers(_)) => "auth:admin",
         Command::Members(command) if !matches!(command, MembersCommand::Admit(_)) => "auth:admin",
         Command::Workers(
             WorkersCommand::Invite(_) | WorkersCommand::Remove { .. } | WorkersCommand::SetLabels(_),

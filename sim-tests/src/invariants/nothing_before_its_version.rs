@@ -152,6 +152,7 @@ fn since(command: &Command) -> u32 {
             | LrpCommand::CellAway { .. }
             | LrpCommand::AnnounceKept { .. },
         ) => UPDATES,
+        Command::Auth(AuthCommand::SetIssuers(_) | AuthCommand::Exchange(_)) => V5,
         Command::ReportBudget { .. } | Command::StartChild(_) | Command::Secrets(_) | Command::Trigger(_) => {
             V4
         }

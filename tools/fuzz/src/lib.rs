@@ -55,6 +55,7 @@ pub const TARGETS: &[Target] = &[
     targets::from_worker::TARGET,
     targets::guardian_frame::TARGET,
     targets::http_api::TARGET,
+    targets::id_token::TARGET,
     targets::image_archive::TARGET,
     targets::layer::TARGET,
     targets::log_entry::TARGET,

@@ -55,6 +55,7 @@ pub fn parts(cluster: &ClusterHandle, clock: Arc<dyn Clock>, entropy: Arc<dyn En
         instance_usage: Arc::clone(&idle) as _,
         exec: Arc::clone(&idle) as _,
         image_tags: Arc::clone(&idle) as _,
+        providers: Arc::new(crate::provider::FakeProvider::default()),
         other_nodes: Arc::clone(&idle) as _,
         health: Arc::clone(&idle) as _,
         metrics: Arc::clone(&idle) as _,

@@ -6,12 +6,14 @@
 //! * [`api`]: the parts of the HTTP API over such a cluster.
 //! * [`three_nodes`]: a cluster of three nodes, whose links can be cut, and which more nodes can join.
 //! * [`raise()`]: raises either to the newest cluster version.
+//! * [`provider`]: an issuer of ID tokens.
 //! * [`imports`]: checks the layers of a crate.
 //! * All of [`capstan_fixtures`]: what tests need from their machine.
 
 pub mod alone;
 pub mod api;
 pub mod imports;
+pub mod provider;
 pub mod three_nodes;
 
 mod raise;

@@ -178,6 +178,15 @@ pub(crate) enum InputError {
     NoSuchCode,
     #[error("the call has no session token: capstan token revoke ends other tokens")]
     NoSession,
+    #[error(
+        "the sign-in was rejected: {reason}{}",
+        claims.as_ref().map(|claims| format!("; the ID token has {claims}")).unwrap_or_default()
+    )]
+    SignInRejected { reason: String, claims: Option<String> },
+    #[error("no issuer {} offers a sign-in with a browser: ask an admin for its name", quoted(.name))]
+    NoSuchIssuer { name: String },
+    #[error("cannot use the issuer {name}: {reason}")]
+    IssuerUnreachable { name: String, reason: String },
     #[error(transparent)]
     Workflow(#[from] requests::Refusal),
     #[error(transparent)]

@@ -125,6 +125,9 @@ impl ApiError {
                 // Not 401, which a browser may respond with a prompt for a password.
                 InputError::NoSuchCode => (S::NOT_FOUND, "no_such_code"),
                 InputError::NoSession => (S::CONFLICT, "no_session"),
+                InputError::SignInRejected { .. } => (S::FORBIDDEN, "sign_in_rejected"),
+                InputError::NoSuchIssuer { .. } => (S::NOT_FOUND, "no_such_issuer"),
+                InputError::IssuerUnreachable { .. } => (S::SERVICE_UNAVAILABLE, "issuer_unreachable"),
                 InputError::HookRefused => UNAUTHENTICATED,
                 InputError::NoSuchHost { .. } => (S::NOT_FOUND, "no_such_host"),
                 InputError::NoInternalCa => (S::NOT_FOUND, "no_internal_ca"),

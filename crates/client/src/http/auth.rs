@@ -1,6 +1,7 @@
 //! Calls about authentication, tokens and the audit.
 
 use http::Method;
+use serde_json::{Value, json};
 
 use super::{
     Client, ReadOptions,
@@ -9,7 +10,8 @@ use super::{
     segment,
 };
 use crate::cluster::{
-    AuditPage, AuthChange, AuthStatus, SessionCode, TokenCreate, TokenCreated, TokenEntry, TokenList,
+    AuditPage, AuthChange, AuthStatus, Issuers, SessionCode, SsoFlow, TokenCreate, TokenCreated, TokenEntry,
+    TokenList,
 };
 
 /// Selects records of the audit.
@@ -78,6 +80,38 @@ impl Client {
         self.call(&call).await?.json()
     }
 
+    /// Reads the issuers and their grants.
+    pub async fn issuers(&self) -> Result<Issuers, CallError> {
+        self.read_json(ISSUERS.to_owned(), Vec::new(), ReadOptions::default()).await
+    }
+
+    /// Replaces all issuers, and revokes the tokens of those that change. Returns warnings about roles.
+    pub async fn set_issuers(&self, issuers: &Issuers) -> Result<Vec<String>, CallError> {
+        self.call(&self.keyed(Method::PUT, ISSUERS.to_owned()).with_json(issuers)).await?.json()
+    }
+
+    /// Exchanges the ID token of an issuer for a token. The status is 403 if a check fails.
+    pub async fn exchange_id_token(&self, id_token: &str) -> Result<TokenCreated, CallError> {
+        self.exchange_token(json!({ "id_token": id_token })).await
+    }
+
+    /// Starts the sign-in of a browser at an issuer.
+    pub async fn start_sso(&self, issuer: &str, redirect_uri: &str) -> Result<SsoFlow, CallError> {
+        let call = HttpRequest::new(Method::POST, "/cluster/v1/auth/sso".to_owned(), Repeat::Harmless);
+        self.call(&call.with_json(&json!({ "issuer": issuer, "redirect_uri": redirect_uri }))).await?.json()
+    }
+
+    /// Exchanges the query with which the browser has returned for a token.
+    pub async fn finish_sso(&self, flow: &SsoFlow, callback: &str) -> Result<TokenCreated, CallError> {
+        self.exchange_token(json!({ "flow": flow, "callback": callback })).await
+    }
+
+    async fn exchange_token(&self, body: Value) -> Result<TokenCreated, CallError> {
+        // If the response is lost, the token expires unused.
+        let call = HttpRequest::new(Method::POST, "/cluster/v1/auth/exchange".to_owned(), Repeat::Harmless);
+        self.call(&call.with_json(&body)).await?.json()
+    }
+
     /// Lists one page of the audit, newest record first.
     pub async fn audit(&self, query: &AuditQuery) -> Result<AuditPage, CallError> {
         let AuditQuery { caller, operation, after, limit } = query;
@@ -89,3 +123,4 @@ impl Client {
 }
 
 const TOKENS: &str = "/cluster/v1/auth/tokens";
+const ISSUERS: &str = "/cluster/v1/auth/issuers";

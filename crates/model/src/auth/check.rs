@@ -8,6 +8,10 @@ pub(crate) fn check(auth: &Auth) -> Result<(), String> {
         return Err(format!("{} tokens", auth.tokens_len()));
     }
     for token in auth.tokens() {
+        if token.issuer.as_ref().is_some_and(|name| auth.policy().issuers.iter().all(|own| own.name != *name))
+        {
+            return Err(format!("token {} has outlived its issuer", token.id));
+        }
         let sorted = token.roles.is_sorted_by(|a, b| a < b);
         if !sorted || !(1..=ROLES_MAX).contains(&token.roles.len()) || token.caller.is_empty() {
             return Err(format!("token {}: of {:?}, with roles {:?}", token.id, token.caller, token.roles));

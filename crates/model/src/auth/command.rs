@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::{
     PolicyChange,
     audit::RecordDenial,
+    exchange::Exchange,
+    issuers::Issuer,
     projects::ProjectChange,
     sign_in::{CreateCode, OpenSession},
     token::{SecretHash, TokenId},
@@ -35,6 +37,10 @@ pub enum AuthCommand {
     ChangeProject(Box<ProjectChange>),
     /// Adds a denied call to the audit log. It has no author, because the caller lacks the permission.
     RecordDenial(Box<RecordDenial>),
+    /// Replaces all issuers.
+    SetIssuers(Vec<Issuer>),
+    /// Creates a token for the caller of an issuer, who has none yet. So this has no author.
+    Exchange(Box<Exchange>),
 }
 
 impl AuthCommand {
@@ -46,6 +52,8 @@ impl AuthCommand {
             | Self::ChangePolicy(_)
             | Self::ChangeProject(_)
             | Self::RecordDenial(_)
+            | Self::SetIssuers(_)
+            | Self::Exchange(_)
             | Self::CreateCode(_)
             | Self::OpenSession(_)
             | Self::RecordExec(_) => false,
@@ -59,7 +67,9 @@ impl AuthCommand {
             Self::CreateToken(_) | Self::RevokeToken { .. } | Self::ChangePolicy(_) | Self::DropExpired => {
                 versions::FIRST
             }
-            Self::ChangeProject(_) | Self::RecordDenial(_) => versions::V5,
+            Self::ChangeProject(_) | Self::RecordDenial(_) | Self::SetIssuers(_) | Self::Exchange(_) => {
+                versions::V5
+            }
             Self::CreateCode(_) | Self::OpenSession(_) => versions::MEMBERS,
             Self::RecordExec(_) => versions::V4,
         }

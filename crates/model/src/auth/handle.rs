@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Auth, AuthCommand, AuthEvent, AuthPolicy, Author, Caller, CreateToken, Denied, DeniedBecause, Operation,
-    PolicyChange,
+    PolicyChange, issuers,
     policy::{check_role, checked_roles, invalid},
     projects, sign_in,
     token::{DROPPED_MAX, LIFETIME_SECS_MAX, TOKENS_MAX, Token, TokenId},
@@ -60,6 +60,8 @@ pub(crate) fn handle(
             let dropped = auth.expired(now).take(DROPPED_MAX).map(|id| AuthEvent::TokenRemoved { id });
             Ok((CommandOutput::Done, dropped.collect()))
         }
+        AuthCommand::SetIssuers(all) => issuers::set(auth, all),
+        AuthCommand::Exchange(exchange) => exchange.decide(auth, now),
         AuthCommand::CreateCode(create) => sign_in::create_code(auth, now, create),
         AuthCommand::OpenSession(open) => sign_in::open_session(auth, now, open),
         AuthCommand::RecordExec(_) | AuthCommand::RecordDenial(_) => Ok((CommandOutput::Done, Vec::new())),
@@ -93,6 +95,7 @@ fn create_token(
         created_at: now,
         created_by: Arc::clone(&create.created_by),
         expires_at: create.lifetime_secs.map(|secs| now.after(Duration::from_secs(secs))),
+        issuer: None,
     };
     Ok((CommandOutput::TokenCreated { id: create.id }, vec![AuthEvent::TokenCreated(Arc::new(token))]))
 }
@@ -106,8 +109,7 @@ fn revoke_token(auth: &Auth, id: TokenId) -> Result<(CommandOutput, Vec<AuthEven
     if auth.policy().required && !auth.has_lasting_admin(auth.policy(), Some(id)) {
         return Err(Rejection::NoAdminLeft);
     }
-    let removed = auth.children(id).map(|child| child.id).chain([id]);
-    Ok((CommandOutput::Done, removed.map(|id| AuthEvent::TokenRemoved { id }).collect()))
+    Ok((CommandOutput::Done, auth.removal_of(&[id].into())))
 }
 
 fn change_policy(auth: &Auth, change: &PolicyChange) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {

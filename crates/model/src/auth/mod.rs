@@ -10,6 +10,7 @@
 //! * [`policy`]: the rules that the cluster sets for callers. [`token`]: tokens, of which only a hash is
 //!   kept. `handle` decides on commands about both. [`sign_in`]: tokens of browsers.
 //! * [`projects`]: roles that apply only to the names of one project.
+//! * [`issuers`]: OpenID providers. [`id_token`] verifies their tokens, and [`exchange`] turns them into ours.
 //! * [`audit`]: records of the changes that callers make, as rows.
 
 mod acl;
@@ -18,7 +19,10 @@ mod authorise;
 mod caller;
 mod check;
 mod command;
+pub mod exchange;
 mod handle;
+pub mod id_token;
+pub mod issuers;
 mod live;
 mod operation;
 pub mod policy;

@@ -50,6 +50,8 @@ pub enum Operation {
     ExecInLrps,
     /// Reading the configuration of the proxy, with the private keys of all sites.
     Ingress,
+    /// Signing in at an issuer. No role grants it, so [`Self::ALL`] lacks it.
+    SignIn,
 }
 
 /// The role that may read everything.
@@ -88,6 +90,7 @@ impl Operation {
             Self::WriteLrps => "lrps:write",
             Self::WriteCluster => "cluster:write",
             Self::Administer => "auth:admin",
+            Self::SignIn => "auth:sign-in",
             Self::WriteSpecs => "specs:write",
             Self::Endpoints => "endpoints",
             Self::WriteSecrets => "secrets:write",
@@ -97,7 +100,7 @@ impl Operation {
     }
 
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|operation| operation.name() == name)
+        Self::ALL.into_iter().chain([Self::SignIn]).find(|operation| operation.name() == name)
     }
 
     /// The same operation in the ACL of a spec; `None` if ACLs do not have it.
@@ -116,6 +119,7 @@ impl Operation {
             | Self::WriteSecrets
             | Self::ExecInLrps
             | Self::Ingress
+            | Self::SignIn
             | Self::Endpoints => None,
         }
     }
@@ -133,7 +137,7 @@ impl Operation {
             | Self::ExecInLrps
             | Self::WriteSecrets
             | Self::WriteSpecs => true,
-            Self::Metrics | Self::WriteCluster | Self::Administer | Self::Ingress => false,
+            Self::Metrics | Self::WriteCluster | Self::Administer | Self::Ingress | Self::SignIn => false,
         }
     }
 
@@ -250,7 +254,9 @@ fn of_auth(command: &AuthCommand) -> Option<Operation> {
         AuthCommand::CreateToken(_)
         | AuthCommand::RevokeToken { .. }
         | AuthCommand::ChangePolicy(_)
-        | AuthCommand::ChangeProject(_) => Some(Operation::Administer),
+        | AuthCommand::ChangeProject(_)
+        | AuthCommand::SetIssuers(_) => Some(Operation::Administer),
+        AuthCommand::Exchange(_) => Some(Operation::SignIn),
         AuthCommand::RecordExec(_) => Some(Operation::ExecInLrps),
         AuthCommand::DropExpired
         | AuthCommand::RecordDenial(_)
@@ -293,7 +299,11 @@ pub(super) fn only_monitor(roles: &[Arc<str>]) -> bool {
 /// operation's own name. Empty if roles do not decide, or only the admin roles do.
 pub fn roles_that_grant(operation: Operation) -> &'static [&'static str] {
     match operation {
-        Operation::ReadRequests | Operation::Start | Operation::Stop | Operation::Administer => &[],
+        Operation::ReadRequests
+        | Operation::Start
+        | Operation::Stop
+        | Operation::Administer
+        | Operation::SignIn => &[],
         Operation::Read => &[READER, OPERATOR, "read"],
         Operation::Metrics => &[READER, OPERATOR, "metrics"],
         Operation::Endpoints => &[READER, OPERATOR, "read", "endpoints"],

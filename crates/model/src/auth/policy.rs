@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Caller, operation::only_monitor, projects::Projects};
+use super::{Caller, issuers::Issuer, operation::only_monitor, projects::Projects};
 use crate::machine::{
     encoding::added,
     rejection::{Rejection, check_size},
@@ -30,6 +30,8 @@ pub struct AuthPolicy {
     pub confine_monitoring: bool,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub projects: Projects,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub issuers: Vec<Issuer>,
 }
 
 impl Default for AuthPolicy {
@@ -40,6 +42,7 @@ impl Default for AuthPolicy {
             admin_roles: vec!["admin".into()],
             confine_monitoring: false,
             projects: Projects::default(),
+            issuers: Vec::new(),
         }
     }
 }

@@ -123,6 +123,7 @@ fn child(
         created_at,
         created_by: Arc::clone(&like.caller),
         expires_at: Some(ends_at),
+        issuer: None,
     };
     Ok(AuthEvent::ChildCreated(Arc::new(token), origin))
 }

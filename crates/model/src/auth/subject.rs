@@ -167,6 +167,11 @@ fn of_auth(command: &AuthCommand) -> String {
             format!("made token {} for {} with {}", create.id, create.caller, create.roles.join(", "))
         }
         AuthCommand::ChangeProject(change) => change.describe(),
+        AuthCommand::SetIssuers(issuers) => {
+            let names: Vec<_> = issuers.iter().map(|issuer| &*issuer.name).collect();
+            format!("set the issuers to [{}]", names.join(", "))
+        }
+        AuthCommand::Exchange(exchange) => format!("signed in at {}", exchange.issuer),
         AuthCommand::RevokeToken { id } => format!("revoked token {id}"),
         AuthCommand::RecordExec(exec) => {
             let user = exec.user.as_ref().map(|user| format!(" as {user}")).unwrap_or_default();

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Caller;
 use crate::{
     ids::{InvalidId, NodeId, from_lower_hex, invalid},
+    machine::encoding::added,
     time::Timestamp,
 };
 
@@ -46,6 +47,9 @@ pub struct Token {
     pub created_by: Arc<str>,
     /// In log time; `None` if it never expires.
     pub expires_at: Option<Timestamp>,
+    /// The name of the issuer at which its owner has signed in.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub issuer: Option<Arc<str>>,
 }
 
 impl Token {

@@ -24,6 +24,7 @@ mod requests;
 mod secrets;
 mod settings;
 mod specs;
+mod sso;
 mod status;
 mod support;
 mod triggers;
@@ -82,6 +83,7 @@ pub use settings::{SettingEntry, SettingList};
 pub use specs::{
     SpecFinding, SpecText, SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, SpecsVersion,
 };
+pub use sso::{IssuerConfig, IssuerGrant, Issuers, SsoFlow, SsoStart, TokenExchange};
 pub use status::{ClusterStatus, NodeDrain, NodeStatus, Role, StateChecksum, is_loopback};
 pub use support::{ClusterRelease, NodeBundle};
 pub use triggers::{

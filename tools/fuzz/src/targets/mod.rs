@@ -17,6 +17,7 @@ pub(crate) mod expression;
 pub(crate) mod from_worker;
 pub(crate) mod guardian_frame;
 pub(crate) mod http_api;
+pub(crate) mod id_token;
 pub(crate) mod image_archive;
 pub(crate) mod image_manifest;
 pub(crate) mod layer;

@@ -110,6 +110,10 @@ where
         self.take(events);
         if let Some(author) = author {
             self.state.auth.record(at, author, command, &names, &mut self.sink);
+        } else if let Command::Auth(AuthCommand::Exchange(exchange)) = command {
+            let (name, credential) = (exchange.caller.clone().into(), Credential::Token(exchange.id));
+            let author = Author { name, credential, ..Author::anonymous() };
+            self.state.auth.record(at, &author, command, &names, &mut self.sink);
         } else if let Command::Auth(AuthCommand::RecordDenial(denial)) = command {
             self.state.auth.record_denial(at, denial, &mut self.sink);
         } else if let Command::Trigger(TriggerCommand::Fire(fire)) = command

@@ -96,19 +96,23 @@ pub(super) fn thumbprint(key: &KeyPair) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(sha256::of(format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#)))
 }
 
+/// Trusts the CAs in `pem`, or those of this machine if it is empty.
+pub(crate) fn trusting(pem: &str) -> TlsConfig {
+    let roots = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten();
+    let roots: Vec<_> = roots.map(|root| Certificate::from_der(&root).to_owned()).collect();
+    let roots = if pem.is_empty() { RootCerts::PlatformVerifier } else { RootCerts::new_with_certs(&roots) };
+    TlsConfig::builder().root_certs(roots).build()
+}
+
 struct Https(Agent);
 
 impl Https {
     fn trusting(pem: &str) -> Self {
-        let roots = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten();
-        let roots: Vec<_> = roots.map(|root| Certificate::from_der(&root).to_owned()).collect();
-        let roots =
-            if pem.is_empty() { RootCerts::PlatformVerifier } else { RootCerts::new_with_certs(&roots) };
         let config = Agent::config_builder()
             .timeout_global(Some(CALL_TIMEOUT))
             .https_only(true)
             .http_status_as_error(false)
-            .tls_config(TlsConfig::builder().root_certs(roots).build());
+            .tls_config(trusting(pem));
         Self(Agent::new_with_config(config.build()))
     }
 }

@@ -19,6 +19,7 @@ use rustls::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::acme::trusting;
 use super::{
     authority::{self, RealAuthorities},
     http::{expiry, files::PemPair},

@@ -206,6 +206,7 @@ mod tests {
             created_at: Timestamp::ZERO,
             created_by: created_by.into(),
             expires_at: None,
+            issuer: None,
         };
         let name = caller_of(NodeId(12));
         assert_eq!(node_of(&token(&name, &name)), Some(NodeId(12)));

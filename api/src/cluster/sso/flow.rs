@@ -1,0 +1,122 @@
+//! `/cluster/v1/auth/sso`: the authorization code flow with PKCE (RFC 7636), for the CLI and the web UI.
+//!
+//! No server stores anything about a flow. Its `state` and `nonce` are hashes of the verifier, which the client keeps.
+
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use capstan_model::{auth::issuers::Issuer, machine::sha256};
+use capstan_types::cluster::{SsoFlow, SsoStart};
+use futures::future::join_all;
+use http::StatusCode;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use super::{current_issuers, rejected};
+use crate::{
+    context::{Context, auth::secret::GeneratedToken, providers::unreachable},
+    http::{
+        error::{ApiError, InputError},
+        json_body, query,
+        quote::{excerpt, quoted},
+        response::{self, Response},
+    },
+};
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// The names of the issuers for browsers. One that is down stays in the list, so that its users get the reason.
+pub(crate) async fn list(api: &Context) -> Result<Response, ApiError> {
+    let mut issuers = api.parts.cluster.view().state().auth.policy().issuers.clone();
+    issuers.retain(|issuer| issuer.browser);
+    let fetches: Vec<_> = issuers.iter().map(|issuer| api.provider(issuer, false)).collect();
+    let providers = join_all(fetches).await;
+    let offered = issuers.iter().zip(providers).filter(|(_, provider)| {
+        provider.as_ref().ok().is_none_or(|provider| provider.authorization_endpoint.is_some())
+    });
+    let names: Vec<&str> = offered.map(|(issuer, _)| &*issuer.name).collect();
+    Ok(response::json(StatusCode::OK, &names))
+}
+
+pub(crate) async fn start(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
+    let start: SsoStart = json_body::read(body)?;
+    let issuer = issuer_of(api, &start).await?;
+    let endpoint = api.provider(&issuer, false).await?.authorization_endpoint.clone();
+    let endpoint = endpoint.ok_or_else(|| no_such_issuer(&start))?;
+    let mut flow = SsoFlow::default();
+    flow.verifier = GeneratedToken::generate(&*api.parts.entropy).secret;
+    flow.state = derive("state", &flow);
+    let parameters = form(&[
+        ("response_type", "code"),
+        ("client_id", issuer.audience.as_str()),
+        ("redirect_uri", start.redirect_uri.as_str()),
+        ("scope", issuer.scopes.join(" ").as_str()),
+        ("state", flow.state.as_str()),
+        ("nonce", derive("nonce", &flow).as_str()),
+        ("code_challenge", derive("", &flow).as_str()),
+        ("code_challenge_method", "S256"),
+    ]);
+    flow.url = format!("{endpoint}{}{parameters}", if endpoint.contains('?') { '&' } else { '?' });
+    flow.start = start;
+    Ok(response::json(StatusCode::OK, &flow))
+}
+
+/// Redeems the code of a callback at the provider, and returns the ID token.
+pub(super) async fn redeem(
+    api: &Context,
+    issuer: &Issuer,
+    flow: &SsoFlow,
+    callback: &str,
+) -> Result<String, ApiError> {
+    let parameter = |name: &'static str| query::first(callback, name).map(String::from);
+    // `iss` shows if one provider has sent the browser on to another (RFC 9207).
+    if parameter("state") != Some(derive("state", flow))
+        || parameter("iss").is_some_and(|url| url != issuer.url)
+    {
+        return Err(rejected("the state or issuer of the callback is that of another sign-in: start again"));
+    }
+    let code = parameter("code").ok_or_else(|| refused("code", parameter))?;
+    let endpoint = api.provider(issuer, false).await?.token_endpoint.clone();
+    let endpoint = endpoint.ok_or_else(|| no_such_issuer(&flow.start))?;
+    let form = form(&[
+        ("grant_type", "authorization_code"),
+        ("client_id", issuer.audience.as_str()),
+        ("redirect_uri", flow.start.redirect_uri.as_str()),
+        ("code", code.as_str()),
+        ("code_verifier", flow.verifier.as_str()),
+    ]);
+    let body: Value = match api.parts.providers.call(&endpoint, &issuer.ca, Some(form)).await {
+        Ok((..500, body)) => serde_json::from_slice(&body).unwrap_or_default(),
+        Ok((status, _)) => {
+            return Err(unreachable(issuer, &format!("{endpoint} responds with status {status}")).into());
+        }
+        Err(error) => return Err(unreachable(issuer, &format!("{endpoint}: {error}")).into()),
+    };
+    let field = |name: &'static str| body[name].as_str().map(str::to_owned);
+    field("id_token").ok_or_else(|| refused("ID token", field))
+}
+
+fn refused(missing: &str, field: impl Fn(&'static str) -> Option<String>) -> ApiError {
+    let reasons = ["error", "error_description"].into_iter().filter_map(field);
+    let reasons: Vec<_> = reasons.map(|reason| format!(": {}", quoted(&excerpt(&reason)))).collect();
+    rejected(format!("the provider sent no {missing}{}", reasons.concat()))
+}
+
+pub(super) async fn issuer_of(api: &Context, start: &SsoStart) -> Result<Issuer, ApiError> {
+    let mut issuers = current_issuers(api).await?.into_iter();
+    issuers
+        .find(|issuer| issuer.browser && *issuer.name == *start.issuer)
+        .ok_or_else(|| no_such_issuer(start))
+}
+
+fn no_such_issuer(start: &SsoStart) -> ApiError {
+    InputError::NoSuchIssuer { name: excerpt(&start.issuer) }.into()
+}
+
+/// Without a purpose, this is the code challenge.
+pub(super) fn derive(purpose: &str, flow: &SsoFlow) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(sha256::of(format!("{purpose}{}", flow.verifier)))
+}
+
+fn form(fields: &[(&str, &str)]) -> String {
+    let fields = fields.iter().map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ESCAPED)));
+    fields.collect::<Vec<_>>().join("&")
+}

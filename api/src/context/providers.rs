@@ -1,0 +1,114 @@
+//! The endpoints and keys of issuers (OpenID Connect Discovery 1.0), which each server fetches and caches.
+//!
+//! Callers without a token cause these fetches, so their rate is bounded.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use capstan_model::auth::issuers::{Issuer, is_secure_url};
+use serde_json::Value;
+use tokio::{sync::Mutex, time::Instant};
+
+use super::{Context, ports::ProviderCalls};
+use crate::http::error::InputError;
+
+/// So long a server still trusts a key that its issuer has withdrawn.
+const KEYS_AGE_MAX: Duration = Duration::from_secs(10 * 60);
+/// The pause between two fetches for an unknown key.
+const REFETCH_PAUSE: Duration = Duration::from_secs(60);
+/// So long a failed fetch is the result for all callers.
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+
+pub(crate) struct Provider {
+    pub(crate) keys: Vec<Value>,
+    /// CI services have neither endpoint.
+    pub(crate) authorization_endpoint: Option<String>,
+    pub(crate) token_endpoint: Option<String>,
+}
+
+/// By [`Issuer::trust`].
+#[derive(Default)]
+pub(crate) struct Providers(Mutex<BTreeMap<[u8; 32], Arc<Mutex<Cached>>>>);
+
+#[derive(Default)]
+struct Cached {
+    fetched: Option<(Instant, Arc<Provider>)>,
+    failed: Option<(Instant, String)>,
+    refetched_at: Option<Instant>,
+}
+
+impl Context {
+    /// `lacks_key` says that the cached keys did not verify a token.
+    ///
+    /// # Errors
+    /// [`InputError::IssuerUnreachable`].
+    pub(crate) async fn provider(
+        &self,
+        issuer: &Issuer,
+        lacks_key: bool,
+    ) -> Result<Arc<Provider>, InputError> {
+        let current: Vec<_> =
+            self.parts.cluster.view().state().auth.policy().issuers.iter().map(Issuer::trust).collect();
+        let entry = {
+            let mut all = self.providers.0.lock().await;
+            all.retain(|trust, _| current.contains(trust));
+            Arc::clone(all.entry(issuer.trust()).or_default())
+        };
+        let mut cached = entry.lock_owned().await;
+        let refetches = lacks_key && cached.refetched_at.is_none_or(|at| at.elapsed() >= REFETCH_PAUSE);
+        match (&cached.fetched, &cached.failed) {
+            (Some((at, provider)), _) if at.elapsed() < KEYS_AGE_MAX && !refetches => {
+                return Ok(Arc::clone(provider));
+            }
+            (_, Some((at, reason))) if at.elapsed() < FAILURE_PAUSE => {
+                return Err(unreachable(issuer, reason));
+            }
+            _ => {}
+        }
+        if refetches {
+            cached.refetched_at = Some(Instant::now());
+        }
+        let (calls, own) = (Arc::clone(&self.parts.providers), issuer.clone());
+        // The task keeps the lock and the result, even if the caller hangs up.
+        let fetching = tokio::spawn(async move {
+            let fetched = fetch(&*calls, &own).await.map(Arc::new);
+            match &fetched {
+                Ok(provider) => cached.fetched = Some((Instant::now(), Arc::clone(provider))),
+                Err(reason) => cached.failed = Some((Instant::now(), reason.clone())),
+            }
+            fetched
+        });
+        fetching
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()))
+            .map_err(|reason| unreachable(issuer, &reason))
+    }
+}
+
+pub(crate) fn unreachable(issuer: &Issuer, reason: &str) -> InputError {
+    InputError::IssuerUnreachable { name: issuer.name.to_string(), reason: reason.to_owned() }
+}
+
+async fn fetch(calls: &dyn ProviderCalls, issuer: &Issuer) -> Result<Provider, String> {
+    let url = format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'));
+    let found = get(calls, issuer, &url).await?;
+    if found["issuer"] != issuer.url {
+        return Err(format!("{url} names the issuer {}, not {}", found["issuer"], issuer.url));
+    }
+    // A provider on another machine must not direct a server to its own plain ports.
+    let is_allowed =
+        |url: &&str| is_secure_url(url) && (url.starts_with("https:") || issuer.url.starts_with("http:"));
+    let [keys_url, authorization_endpoint, token_endpoint] =
+        ["jwks_uri", "authorization_endpoint", "token_endpoint"]
+            .map(|name| found[name].as_str().filter(is_allowed).map(str::to_owned));
+    let keys_url = keys_url.ok_or_else(|| format!("{url} has no jwks_uri with HTTPS"))?;
+    let keys = get(calls, issuer, &keys_url).await?["keys"].as_array().cloned();
+    let keys = keys.ok_or_else(|| format!("{keys_url} has no keys"))?;
+    Ok(Provider { keys, authorization_endpoint, token_endpoint })
+}
+
+async fn get(calls: &dyn ProviderCalls, issuer: &Issuer, url: &str) -> Result<Value, String> {
+    match calls.call(url, &issuer.ca, None).await.map_err(|error| format!("{url}: {error}"))? {
+        (200, body) => serde_json::from_slice(&body).map_err(|_| format!("{url} does not respond with JSON")),
+        (status, _) => Err(format!("{url} responds with status {status}")),
+    }
+}

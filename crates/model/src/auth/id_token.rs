@@ -1,0 +1,208 @@
+//! Verifies ID tokens (OpenID Connect Core 3.1.3.7): signed JWTs (RFC 7519), with keys from a JWK set (RFC 7517).
+//!
+//! The header of a token chooses among three asymmetric algorithms, and never supplies a key (RFC 8725).
+
+use std::sync::Arc;
+
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use ring::signature::{
+    ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey,
+};
+use serde_json::Value;
+
+use super::{
+    issuers::{Claims, Issuer},
+    policy::NAME_BYTES_MAX,
+};
+use crate::{machine::sha256, time::Timestamp};
+
+/// How far the clock of an issuer may be ahead.
+const LEEWAY_SECS: u64 = 60;
+/// An error repeats so many characters of a value.
+const SHOWN_CHARS: usize = 300;
+/// Names have only visible ASCII, so that no letter of another script looks like one of theirs.
+const ESCAPED_IN_EMAIL: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'#');
+/// No subject looks like an email address.
+const ESCAPED_IN_SUBJECT: &AsciiSet = &ESCAPED_IN_EMAIL.add(b'@');
+
+/// The check that an ID token fails. Strings are values of the token, as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum IdTokenError {
+    #[error("the ID token is not a signed JWT: three parts in base64url, separated by dots")]
+    Malformed,
+    #[error("the algorithm {0} is none of RS256, ES256 and EdDSA")]
+    Algorithm(String),
+    #[error("the issuer {0} is not configured")]
+    Issuer(String),
+    #[error("the audience {0} is not the configured one")]
+    Audience(String),
+    #[error("the signature matches no key of the issuer; a new key may need a minute")]
+    Signature,
+    #[error("the ID token has no valid claim {0}")]
+    Claim(&'static str),
+    #[error("the ID token expired {0} s ago: get a new one")]
+    Expired(u64),
+    #[error("the ID token is not valid for another {0} s: check the clocks")]
+    Early(u64),
+}
+
+/// A JWT, of which nothing can be trusted before [`Self::verify`].
+pub struct IdToken<'a> {
+    header: Value,
+    payload: Value,
+    signed: &'a str,
+    signature: Vec<u8>,
+}
+
+impl<'a> IdToken<'a> {
+    pub fn parse(text: &'a str) -> Result<Self, IdTokenError> {
+        let object =
+            |part: &str| serde_json::from_slice::<Value>(&decode(part)?).ok().filter(Value::is_object);
+        let token = text.trim().rsplit_once('.').and_then(|(signed, signature)| {
+            let (header, payload) = signed.split_once('.')?;
+            Some(Self {
+                header: object(header)?,
+                payload: object(payload)?,
+                signed,
+                signature: decode(signature)?,
+            })
+        });
+        // `crit` lists extensions that a reader must understand.
+        let token = token.filter(|token| token.header["crit"].is_null()).ok_or(IdTokenError::Malformed)?;
+        if !matches!(token.header["alg"].as_str(), Some("RS256" | "ES256" | "EdDSA")) {
+            return Err(IdTokenError::Algorithm(shown(&token.header["alg"])));
+        }
+        Ok(token)
+    }
+
+    /// The issuer that has its `iss` and `aud`.
+    pub fn issuer<'i>(&self, issuers: &'i [Issuer]) -> Result<&'i Issuer, IdTokenError> {
+        let (url, audience) = (&self.payload["iss"], &self.payload["aud"]);
+        let audiences = audience.as_array().map_or(std::slice::from_ref(audience), Vec::as_slice);
+        let mut named = issuers.iter().filter(|issuer| *url == issuer.url).peekable();
+        named.peek().ok_or_else(|| IdTokenError::Issuer(shown(url)))?;
+        let found =
+            named.find(|issuer| audiences.iter().any(|own| own.as_str() == Some(issuer.audience.as_str())));
+        found.ok_or_else(|| IdTokenError::Audience(shown(audience)))
+    }
+
+    /// Checks the signature with the keys of [`Self::issuer`], the times, and the nonce of a browser's sign-in.
+    pub fn verify(
+        &self,
+        keys: &[Value],
+        nonce: Option<&str>,
+        now: Timestamp,
+    ) -> Result<Claims, IdTokenError> {
+        keys.iter().find_map(|key| self.check_signature(key)).ok_or(IdTokenError::Signature)?;
+        let time = |name: &'static str| {
+            self.payload[name].as_f64().map(|secs| secs as u64).ok_or(IdTokenError::Claim(name))
+        };
+        if let Some(ago) = now.as_secs().checked_sub(time("exp")?) {
+            return Err(IdTokenError::Expired(ago));
+        }
+        for name in ["nbf", "iat"].into_iter().filter(|name| !self.payload[*name].is_null()) {
+            let wait = time(name)?.saturating_sub(now.as_secs());
+            if wait > LEEWAY_SECS {
+                return Err(IdTokenError::Early(wait));
+            }
+        }
+        if nonce.is_some() && self.payload["nonce"].as_str() != nonce {
+            return Err(IdTokenError::Claim("nonce"));
+        }
+        let mut claims = Claims::new();
+        for (name, value) in self.payload.as_object().into_iter().flatten() {
+            // Many providers let their users enter any address.
+            let is_unverified = name == "email" && self.verified_email().is_none();
+            flatten(if is_unverified { "unverified_email" } else { name.as_str() }, value, &mut claims);
+        }
+        Ok(claims)
+    }
+
+    /// `ISSUER:EMAIL` or `ISSUER:SUBJECT`, neither of which a user can take from another one.
+    pub fn caller(&self, issuer: &Issuer) -> Result<Arc<str>, IdTokenError> {
+        let subject = self.payload["sub"].as_str().filter(|subject| !subject.is_empty());
+        let subject = utf8_percent_encode(subject.ok_or(IdTokenError::Claim("sub"))?, ESCAPED_IN_SUBJECT);
+        let own = self.verified_email().map_or(subject, |email| utf8_percent_encode(email, ESCAPED_IN_EMAIL));
+        let name = format!("{}:{own}", issuer.name);
+        if name.len() <= NAME_BYTES_MAX {
+            return Ok(name.into());
+        }
+        let hash = BASE64_URL_SAFE_NO_PAD.encode(&sha256::of(name.as_str())[..15]);
+        Ok(format!("{}#{hash}", &name[..NAME_BYTES_MAX - hash.len() - 1]).into())
+    }
+
+    /// The claims as they arrived, for an error.
+    pub fn describe(&self) -> String {
+        let claims = self.payload.as_object().into_iter().flatten().map(|(name, value)| {
+            let note = if name == "email" && self.verified_email().is_none() { " (unverified)" } else { "" };
+            format!("{}={}{note}", name.escape_debug(), shown(value))
+        });
+        claims.collect::<Vec<_>>().join(", ")
+    }
+
+    fn verified_email(&self) -> Option<&str> {
+        let verified = &self.payload["email_verified"];
+        let is_verified = verified.as_bool() == Some(true) || verified.as_str() == Some("true");
+        self.payload["email"].as_str().filter(|email| is_verified && email.contains('@'))
+    }
+
+    fn check_signature(&self, key: &Value) -> Option<()> {
+        let agrees =
+            |name: &str| key[name].is_null() || self.header[name].is_null() || key[name] == self.header[name];
+        if !agrees("kid") || !agrees("alg") || key["use"].as_str().is_some_and(|usage| usage != "sig") {
+            return None;
+        }
+        let bytes = |name: &str| decode(key[name].as_str()?);
+        // Some providers write numbers with a sign byte, or without their leading zeros.
+        let number =
+            |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
+        let coordinate = |name: &str| {
+            let digits = number(name)?;
+            Some([vec![0; 32_usize.checked_sub(digits.len())?], digits].concat())
+        };
+        let (message, signature) = (self.signed.as_bytes(), self.signature.as_slice());
+        let verified = match (self.header["alg"].as_str()?, key["kty"].as_str()?, key["crv"].as_str()) {
+            ("RS256", "RSA", _) => {
+                let key = RsaPublicKeyComponents { n: number("n")?, e: number("e")? };
+                key.verify(&RSA_PKCS1_2048_8192_SHA256, message, signature)
+            }
+            ("ES256", "EC", Some("P-256")) => {
+                let point = [vec![4], coordinate("x")?, coordinate("y")?].concat();
+                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message, signature)
+            }
+            ("EdDSA", "OKP", Some("Ed25519")) => {
+                UnparsedPublicKey::new(&ED25519, bytes("x")?).verify(message, signature)
+            }
+            _ => return None,
+        };
+        verified.ok()
+    }
+}
+
+/// The fields of an object get names such as `realm_access.roles`.
+fn flatten(name: &str, value: &Value, claims: &mut Claims) {
+    match value {
+        Value::Null => {}
+        // A grant must not combine the fields of different objects in a list.
+        Value::Array(items) => {
+            items.iter().filter(|item| !item.is_object()).for_each(|item| flatten(name, item, claims));
+        }
+        Value::Object(fields) => {
+            fields.iter().for_each(|(field, value)| flatten(&format!("{name}.{field}"), value, claims));
+        }
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            claims.entry(name.to_owned()).or_default().insert(text);
+        }
+    }
+}
+
+fn decode(text: &str) -> Option<Vec<u8>> {
+    BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
+}
+
+fn shown(value: &Value) -> String {
+    let text = value.to_string();
+    text.char_indices().nth(SHOWN_CHARS).map_or_else(|| text.clone(), |(end, _)| format!("{}…", &text[..end]))
+}

@@ -1,0 +1,158 @@
+//! Issuers: the OpenID providers and CI services whose ID tokens the cluster accepts, and the roles that they grant.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Auth, AuthEvent, AuthPolicy,
+    policy::{checked_roles, invalid},
+};
+use crate::machine::{rejection::Rejection, reply::CommandOutput, sha256};
+
+pub const ISSUERS_MAX: usize = 16;
+pub const ISSUER_NAME_BYTES_MAX: usize = 32;
+/// Nothing tells the cluster that a user has left the company, so tokens must end soon.
+pub const ISSUED_LIFETIME_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// The values of each claim, as strings. A list has several.
+pub type Claims = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Issuer {
+    /// The names of its callers begin with it.
+    pub name: Arc<str>,
+    /// The claim `iss`.
+    pub url: String,
+    /// The claim `aud`, and the client id.
+    pub audience: String,
+    /// In PEM; empty for the CAs of each server's machine.
+    pub ca: String,
+    pub lifetime_secs: u64,
+    /// Whether people sign in there with a browser.
+    pub browser: bool,
+    pub scopes: Vec<String>,
+    pub grants: Vec<Grant>,
+}
+
+/// An ID token with all these claims gets these roles.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    pub claims: BTreeMap<String, String>,
+    pub roles: Vec<Arc<str>>,
+}
+
+impl Grant {
+    pub(super) fn matches(&self, claims: &Claims) -> bool {
+        self.claims.iter().all(|(name, value)| claims.get(name).is_some_and(|values| values.contains(value)))
+    }
+
+    fn check(&self, auth: &Auth, what: &str) -> Result<(), Rejection> {
+        let roles = checked_roles(&format!("{what}.roles"), &self.roles)?;
+        if let Some(role) = roles.iter().find(|role| lacks_project(auth, role)) {
+            let reason = format!("the project of the role {role} does not exist: see capstan project ls");
+            return Err(invalid(what, &reason));
+        }
+        if self.claims.keys().all(|name| matches!(name.as_str(), "iss" | "aud" | "azp" | "email_verified")) {
+            let reason =
+                "it needs a claim such as groups or repository_id, or it admits all users of the issuer";
+            return Err(invalid(what, reason));
+        }
+        match self.claims.iter().find(|(_, value)| value.is_empty() || value.contains('*')) {
+            Some((name, _)) => {
+                Err(invalid(what, &format!("the claim {name} needs an exact value, without *")))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Without its project, a scoped role would be an ordinary one, which may read all requests.
+pub(super) fn lacks_project(auth: &Auth, role: &str) -> bool {
+    role.rsplit_once('@').is_some_and(|(_, project)| auth.policy().projects.get(project).is_none())
+}
+
+impl Issuer {
+    /// A hash of the fields that decide which ID tokens are valid.
+    pub fn trust(&self) -> [u8; 32] {
+        sha256::of(format!("{}\n{}\n{}", self.url, self.audience, self.ca))
+    }
+
+    fn check(&self, auth: &Auth) -> Result<(), Rejection> {
+        let Self { name, url, audience, ca, lifetime_secs, browser: _, scopes, grants } = self;
+        let require = |holds: bool, field: &str, reason: &str| {
+            if holds { Ok(()) } else { Err(invalid(&format!("{name}{field}"), reason)) }
+        };
+        let is_name = (1..=ISSUER_NAME_BYTES_MAX).contains(&name.len())
+            && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+        require(
+            is_name,
+            "",
+            &format!("the name of an issuer has 1 to {ISSUER_NAME_BYTES_MAX} of a-z 0-9 -"),
+        )?;
+        let is_base = is_secure_url(url) && !url.contains('?') && !url.contains("/.well-known/");
+        require(is_base, ".issuer", "it must be the https:// URL that ID tokens have in their claim iss")?;
+        require(is_word(audience), ".audience", "it must be the client id, without whitespace")?;
+        let is_pem = ca.contains("-----BEGIN CERTIFICATE-----") && !ca.contains("PRIVATE KEY");
+        require(ca.is_empty() || is_pem, ".ca", "it must have certificates in PEM, and no private key")?;
+        let secs_max = ISSUED_LIFETIME_MAX.as_secs();
+        let range = format!("it must be between a second and {} days", secs_max / (24 * 3_600));
+        require((1..=secs_max).contains(lifetime_secs), ".expires", &range)?;
+        let are_scopes =
+            scopes.iter().all(|scope| is_word(scope)) && scopes.iter().any(|scope| scope == "openid");
+        require(are_scopes, ".scopes", "it must be a list of words that includes openid")?;
+        require(!grants.is_empty(), ".grants", "there must be at least one")?;
+        grants
+            .iter()
+            .enumerate()
+            .try_for_each(|(at, grant)| grant.check(auth, &format!("{name}.grants[{at}]")))
+    }
+}
+
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// Whether a URL uses HTTPS, or HTTP on loopback.
+pub fn is_secure_url(url: &str) -> bool {
+    let Some((scheme, rest)) = url.split_once("://") else { return false };
+    let authority = rest.split('/').next().unwrap_or_default();
+    let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    let host = with_port.map_or(authority, |(host, _)| host).trim_matches(['[', ']']);
+    let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let is_plain = is_word(url) && !url.contains('#') && !host.is_empty() && !host.contains('@');
+    is_plain && (scheme == "https" || scheme == "http" && is_loopback)
+}
+
+/// Replaces all issuers, and revokes the tokens of those that change.
+pub(super) fn set(auth: &Auth, issuers: &[Issuer]) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+    if issuers.len() > ISSUERS_MAX {
+        return Err(Rejection::TooMany { what: "issuers".to_owned(), count_max: ISSUERS_MAX as u64 });
+    }
+    for (at, issuer) in issuers.iter().enumerate() {
+        issuer.check(auth)?;
+        let is_same = |other: &&Issuer| {
+            other.name == issuer.name || other.url == issuer.url && other.audience == issuer.audience
+        };
+        if let Some(other) = issuers[..at].iter().find(is_same) {
+            let reason = format!("{} has the same issuer and audience: merge their grants", other.name);
+            return Err(invalid(&issuer.name, &reason));
+        }
+    }
+    let changed = auth.policy().issuers.iter().filter(|old| !issuers.contains(old));
+    let revoked = changed.flat_map(|old| auth.issued_by(&old.name)).map(|token| token.id);
+    let mut events = auth.removal_of(&revoked.collect());
+    sometimes!("a changed issuer revokes its tokens", !events.is_empty());
+    if auth.policy().issuers != issuers {
+        events.push(AuthEvent::PolicyChanged(AuthPolicy {
+            issuers: issuers.to_vec(),
+            ..auth.policy().clone()
+        }));
+    }
+    Ok((CommandOutput::Done, events))
+}

@@ -1,0 +1,64 @@
+//! An issuer of ID tokens without a network. It signs with Ed25519, whose signatures need no randomness.
+
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
+
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use capstan_api::ports::{ProviderCalls, ProviderResponse};
+use futures::future::{BoxFuture, ready};
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use serde_json::{Value, json};
+
+pub const URL: &str = "https://id.test";
+/// An `exp` that no test reaches.
+pub const FAR_FUTURE: u64 = 100_000_000_000;
+
+/// Its token endpoint takes the code for the ID token.
+#[derive(Default)]
+pub struct FakeProvider {
+    /// The one key that it publishes.
+    pub key: AtomicU8,
+    pub is_down: AtomicBool,
+    pub calls: AtomicU64,
+}
+
+impl ProviderCalls for FakeProvider {
+    fn call(&self, url: &str, _: &str, form: Option<String>) -> BoxFuture<'static, ProviderResponse> {
+        self.calls.fetch_add(1, Relaxed);
+        let form = form.unwrap_or_default();
+        let body = match url.strip_prefix(URL).filter(|_| !self.is_down.load(Relaxed)) {
+            Some("/.well-known/openid-configuration") => json!({
+                "issuer": URL, "jwks_uri": format!("{URL}/keys"),
+                "authorization_endpoint": format!("{URL}/auth"), "token_endpoint": format!("{URL}/token"),
+            }),
+            Some("/keys") => json!({ "keys": [public_key(self.key.load(Relaxed))] }),
+            Some("/token") => {
+                json!({ "id_token": form.split('&').find_map(|field| field.strip_prefix("code=")) })
+            }
+            _ => return Box::pin(ready(Err("connection refused".to_owned()))),
+        };
+        Box::pin(ready(Ok((200, body.to_string().into_bytes()))))
+    }
+}
+
+fn pair(key: u8) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[key; 32]).expect("any 32 bytes are a seed")
+}
+
+/// As a JWK.
+pub fn public_key(key: u8) -> Value {
+    json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64_URL_SAFE_NO_PAD.encode(pair(key).public_key()) })
+}
+
+/// A valid ID token of `ann` for the audience `capstan`, unless `claims` has other values.
+pub fn id_token(key: u8, claims: &Value) -> String {
+    let mut all = json!({ "iss": URL, "aud": "capstan", "sub": "ann", "exp": FAR_FUTURE });
+    for (name, value) in claims.as_object().into_iter().flatten() {
+        all[name] = value.clone();
+    }
+    sign(key, br#"{"alg":"EdDSA"}"#, all.to_string().as_bytes())
+}
+
+pub fn sign(key: u8, header: &[u8], payload: &[u8]) -> String {
+    let signed = [header, payload].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
+    format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(pair(key).sign(signed.as_bytes())))
+}
