@@ -176,6 +176,8 @@ fn after_refusal(code: Option<&str>) -> Option<&'static str> {
         "invalid_route" => Some("correct the hosts or the port; capstan ingress ls lists the hosts in use"),
         "image_in_use" | "blob_quota" => Some("capstan image ls shows the images and their users"),
         "no_such_project" | "project_exists" => Some("capstan project ls"),
+        "sign_in_rejected" => Some("sign in again, or ask an admin to compare this with capstan auth show"),
+        "no_such_issuer" => Some("capstan auth show, as an admin"),
         "state_full" => Some("capstan cluster doctor"),
         "no_such_route" => {
             Some("install this version of capstan on all nodes: the called one does not know the call")

@@ -283,10 +283,11 @@ async fn execute(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let calls_context = !matches!(command, Command::Login(_) | Command::Context(_));
-    let options = calls_context.then(|| {
+    if calls_context {
         command.options_mut().select_context(store);
-        command.options_mut().clone()
-    });
+        command.options_mut().exchange_id_token().await;
+    }
+    let options = calls_context.then(|| command.options_mut().clone());
     dispatch(command, tools, store, console).await.map_err(|failure| match options {
         Some(options) => options.explain(failure),
         None => failure,

@@ -82,6 +82,16 @@ pub struct CallOptions {
         value_parser = OsStringValueParser::new().map(PathBuf::from)
     )]
     pub token_file: Option<PathBuf>,
+    /// ID token of an issuer, which the command exchanges unless it is given a token
+    #[arg(
+        long,
+        global = true,
+        hide = true,
+        env = "CAPSTAN_ID_TOKEN",
+        hide_env_values = true,
+        value_name = "JWT"
+    )]
+    id_token: Option<Password>,
     /// User name for /v1, if the nodes require one
     #[arg(long, global = true, hide = true, env = "CAPSTAN_RECEPTOR_USERNAME", value_name = "NAME")]
     pub receptor_username: Option<String>,
@@ -266,6 +276,12 @@ impl CallOptions {
         });
         let from_file = from_file.transpose()?;
         Ok(given.or(from_file.as_deref()).map(|token| bare_token(token).to_owned()))
+    }
+
+    /// The ID token from the command line or the environment, unless they also give a token.
+    pub(crate) fn given_id_token(&self) -> Option<&str> {
+        let given = self.id_token.as_ref().map(|token| token.0.trim());
+        given.filter(|token| !token.is_empty() && matches!(self.given_token(), Ok(None)))
     }
 
     /// The client with the given token, else that of the context, else the admin token of this machine.

@@ -148,6 +148,7 @@ document.addEventListener("click", (event) => {
   else if (choice) choose(choice);
   else if (dialog) byId(dialog).showModal();
   else if ("signIn" in button.dataset) askToSignIn();
+  else if ("issuer" in button.dataset) startSso(button.dataset.issuer);
   else if ("signOut" in button.dataset) signOut();
 });
 

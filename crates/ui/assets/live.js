@@ -207,6 +207,7 @@ document.addEventListener("DOMContentLoaded", async () => {
 
   showTimes(document);
   outputs().forEach(showEnd);
+  if (places.sso && location.pathname === "/ui/" && /[?&]state=/.test(location.search)) return finishSso();
   const code = /^#code=(.+)/.exec(location.hash)?.[1];
   if (code) {
     history.replaceState({ entry }, "", shown);

@@ -8,7 +8,51 @@ let wanted; // the page that opens after the sign-in
 function askToSignIn(message = "", address = shown) {
   wanted = address;
   byId("sign-in-failure").textContent = message;
-  if (!byId("sign-in").open) byId("sign-in").showModal();
+  if (byId("sign-in").open) return;
+  byId("sign-in").showModal();
+  offerIssuers().catch(() => {});
+}
+
+// Posts to a route that needs no token.
+async function postAuth(path, body) {
+  const answer = await call(`/cluster/v1/auth/${path}`, { method: "POST", body: JSON.stringify(body), token: "" });
+  if (!answer.ok) throw new Error(await messageOf(answer));
+  return answer.json();
+}
+
+async function offerIssuers() {
+  const names = await (await call("/cluster/v1/auth/sso", { token: "" })).json();
+  const buttons = names.map((name) => {
+    const button = document.createElement("button");
+    button.dataset.issuer = name;
+    return Object.assign(button, { type: "button", className: "main", textContent: `Sign in with ${name}` });
+  });
+  byId("issuers").replaceChildren(...buttons);
+}
+
+// Only this tab keeps the flow. So any server can finish it, and a link with another user's code has no effect.
+async function startSso(issuer) {
+  try {
+    const flow = await postAuth("sso", { issuer, redirect_uri: `${location.origin}/ui/` });
+    places.sso = JSON.stringify({ flow, wanted });
+    location.assign(flow.url);
+  } catch (error) {
+    askToSignIn(error.message, wanted);
+  }
+}
+
+async function finishSso() {
+  const [started, callback] = [JSON.parse(places.sso), location.search.slice(1)];
+  delete places.sso;
+  history.replaceState({ entry }, "", started.wanted);
+  shown = location.pathname + location.search;
+  try {
+    memory.token = (await postAuth("exchange", { flow: started.flow, callback })).token;
+    delete places.token;
+    visit(location.href);
+  } catch (error) {
+    askToSignIn(error.message);
+  }
 }
 
 async function signIn() {
@@ -24,10 +68,7 @@ async function signIn() {
 
 // Exchanges a code, which is valid once, for the token of a session.
 async function useCode(code) {
-  const body = JSON.stringify({ code });
-  const answer = await call("/cluster/v1/auth/sessions", { method: "POST", body, token: "" });
-  if (!answer.ok) throw new Error(await messageOf(answer));
-  memory.token = (await answer.json()).token;
+  memory.token = (await postAuth("sessions", { code })).token;
   delete places.token;
 }
 

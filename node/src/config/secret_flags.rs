@@ -12,7 +12,8 @@ use std::{
     process::Command,
 };
 
-const FLAGS: [&str; 5] = ["--join", "--jobs-token", "--peer-secret", "--receptor-password", "--token"];
+const FLAGS: [&str; 6] =
+    ["--id-token", "--join", "--jobs-token", "--peer-secret", "--receptor-password", "--token"];
 const PLACEHOLDER: &str = "<hidden>";
 
 /// Returns the arguments as they were given. Call it first, because it may start this process anew.

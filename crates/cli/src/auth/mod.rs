@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 mod change;
+mod issuers;
 mod show;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,8 @@ pub enum AuthCommand {
     Require,
     /// Change the rules for callers
     Set(change::Set),
+    /// Replace the issuers at which people and CI jobs sign in
+    Apply(issuers::Apply),
 }
 
 pub(crate) async fn run(
@@ -26,6 +29,7 @@ pub(crate) async fn run(
     match command {
         AuthCommand::Show => show::run(options, console).await,
         AuthCommand::Require => change::require(options, console).await,
+        AuthCommand::Apply(apply) => issuers::apply(&apply, options, console).await,
         AuthCommand::Set(set) => change::set(set, options, console).await,
     }
 }

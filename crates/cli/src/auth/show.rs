@@ -1,6 +1,7 @@
 //! `capstan auth show`.
 
-use capstan_client::cluster::AuthStatus;
+use capstan_client::cluster::{AuthStatus, Issuers};
+use serde_json::json;
 
 use crate::{
     console::Console,
@@ -10,8 +11,26 @@ use crate::{
 };
 
 pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let status = options.client()?.auth().await?;
-    print(&status, options, console)
+    let client = options.client()?;
+    let status = client.auth().await?;
+    let may_read =
+        !status.required || status.caller.roles.iter().any(|role| status.admin_roles.contains(role));
+    let issuers = if may_read { client.issuers().await } else { Ok(Issuers::new()) };
+    let issuers = match issuers {
+        // Older nodes lack the route, and callers with scoped roles may never use it.
+        Err(error) if matches!(error.status(), Some(403 | 404)) => Issuers::new(),
+        read => read?,
+    };
+    if issuers.is_empty() {
+        return print(&status, options, console);
+    }
+    if options.output == Output::Json {
+        let mut shown = json!(status);
+        shown["issuers"] = json!(issuers);
+        return Ok(console.json(&shown)?);
+    }
+    print(&status, options, console)?;
+    Ok(console.line(format!("\n{}", super::issuers::table(&issuers, console)))?)
 }
 
 pub(super) fn print(

@@ -87,3 +87,19 @@ async fn audit_reads_pages_up_to_the_limit() {
     let none = node(vec![ok("GET /cluster/v1/audit?limit=50 ", page(vec![], json!(null)))]).await;
     assert_eq!(run(&none, &["audit"]).await.err, "no records\n");
 }
+
+#[tokio::test]
+async fn a_command_exchanges_its_id_token_and_never_runs_without_it() {
+    const EXCHANGE: &str = r#"{"id_token":"a.b.c"}"#;
+    let line = ["auth", "show", "--id-token", "a.b.c\n"];
+    let created = json!({ "id": "1", "secret": "2", "token": "1.2", "expires_at": null }).to_string();
+    let replies = vec![ok(EXCHANGE, created), ok("Bearer 1.2", status(true, &["reader"]))];
+    assert_eq!(run(&node(replies).await, &line).await.exit, Exit::Done);
+
+    let body = json!({ "code": "sign_in_rejected", "message": "no grant" }).to_string();
+    let rejected = Reply { call: EXCHANGE, status: "403 Forbidden", body };
+    let node = node(vec![rejected, ok(GET, status(false, &[]))]).await;
+    let ran = run(&node, &line).await;
+    assert!(ran.exit == Exit::Refused && ran.err.contains("no grant"), "{ran:?}");
+    assert_eq!(run(&node, &[&line[..], &["--token", "3.4"]].concat()).await.exit, Exit::Done);
+}

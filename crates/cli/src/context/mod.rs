@@ -31,6 +31,9 @@ pub(crate) struct Context {
     pub(crate) token: Option<Password>,
     /// The name of the token.
     pub(crate) user: Option<String>,
+    /// The issuer at which the user has signed in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) sso: Option<String>,
 }
 
 impl Context {

@@ -29,6 +29,7 @@ fn add(store: &Store, name: &str, address: &str) {
         ca: None,
         token: Some(Password("a.stored".to_owned())),
         user: Some("ann".to_owned()),
+        sso: None,
     };
     let added = store.update(|stored| {
         stored.contexts.insert(name.to_owned(), context);

@@ -1,5 +1,6 @@
 //! `capstan login URL`: verifies a cluster and a token, and stores both as a context.
 
+mod sso;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -30,13 +31,21 @@ const DEFAULT_PORT: &str = "8641";
 const PROBE_PATIENCE: Duration = Duration::from_secs(2);
 
 pub(crate) const HELP: &str = "\
-If the cluster requires a token, the command takes it from --token or --token-file, else from a prompt or
-standard input. It stores the context in ~/.config/capstan/contexts.json, and makes it the current one.";
+If the cluster requires a token, the command gets it with --sso, --token, --token-file or CAPSTAN_ID_TOKEN,
+else from a prompt or standard input. It stores the context in ~/.config/capstan/contexts.json, and makes it
+the current one.";
 
 #[derive(Debug, clap::Args)]
 pub struct Login {
     /// A server, as host, host:port or https://host:port; or several, separated by commas
-    url: String,
+    #[arg(required_unless_present = "sso")]
+    url: Option<String>,
+    /// Sign in with a browser at this issuer; without a URL, to the current cluster
+    #[arg(long, value_name = "ISSUER", display_order = 0)]
+    sso: Option<String>,
+    /// Port on 127.0.0.1 to which the browser returns
+    #[arg(long, value_name = "PORT", default_value_t = 8639, requires = "sso", display_order = 0)]
+    sso_port: u16,
     /// Fingerprint of the cluster's CA, as capstan cluster ca prints it [default: ask, unless the certificate
     /// is public]
     #[arg(long, value_name = "sha256:HASH", value_parser = fingerprint, display_order = 0)]
@@ -56,10 +65,18 @@ pub(crate) async fn run(
     store: &Store,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    if options.sources.addresses == Some(ValueSource::CommandLine) {
+    if login.url.is_some() && options.sources.addresses == Some(ValueSource::CommandLine) {
         return Err(Failure::new(Exit::Usage, "the URL names the cluster, not --addr", "leave out --addr"));
     }
-    let urls = urls(&login.url, login.ca_fingerprint.is_some())?;
+    let url = match &login.url {
+        Some(url) => url.clone(),
+        None => {
+            let mut current = options.clone();
+            current.select_context(store);
+            current.client()?.addresses().join(",")
+        }
+    };
+    let urls = urls(&url, login.ca_fingerprint.is_some())?;
     let stored = store.read()?;
     let same = stored.contexts.iter().filter(|(_, context)| context.url_of(&urls[0]).is_some());
     let earlier = same.max_by_key(|(name, _)| stored.current.as_ref() == Some(*name));
@@ -86,7 +103,11 @@ pub(crate) async fn run(
     let anonymous = client(&urls, ca.clone(), options)?;
     trust::check(&anonymous, ca.as_ref()).await?;
 
-    let token = token(&anonymous, options, console).await?;
+    let token = match (&login.sso, options.given_id_token()) {
+        (Some(issuer), _) => Some(sso::sign_in(&anonymous, issuer, login.sso_port, console).await?),
+        (None, Some(id_token)) => Some(anonymous.exchange_id_token(id_token).await?.token),
+        (None, None) => token(&anonymous, options, console).await?,
+    };
     let client = match &token {
         Some(token) => with_token(anonymous, token)?,
         None => anonymous,
@@ -104,6 +125,7 @@ pub(crate) async fn run(
         }),
         token: token.map(Password),
         user: caller.token.is_some().then(|| caller.name.clone()),
+        sso: login.sso.clone(),
     };
     if context.addresses.len() == 1 {
         add_other_servers(&mut context, &client, options).await;

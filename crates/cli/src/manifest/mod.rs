@@ -26,6 +26,13 @@ use crate::{
     failure::{Exit, Failure},
 };
 
+/// Reads a file that is no manifest, and may be an empty mapping.
+pub(crate) fn read_file<T: DeserializeOwned>(file: &Path, console: &mut Console) -> Result<T, Failure> {
+    let (name, text) = files::read(file, console)?;
+    let read = tree_of(&text).and_then(|tree| value::read(&tree, &[]));
+    read.map_err(|error| wrong(&name, &error).suggesting("correct the file"))
+}
+
 /// A manifest with the place of each value.
 #[derive(Debug)]
 pub(crate) struct Manifest {

@@ -2,7 +2,7 @@
 
 use clap::{ArgMatches, parser::ValueSource};
 
-use super::{ADMIN_TOKEN_FILE, CallOptions, is_work};
+use super::{ADMIN_TOKEN_FILE, CallOptions, Password, is_work};
 use crate::{
     context::{Context, LOCAL, Store},
     failure::{self, Exit, Failure, Message},
@@ -15,7 +15,7 @@ pub(super) enum Target {
     #[default]
     NoContext,
     Named(String, Context),
-    /// The context cannot be used. Commands that call no cluster work all the same.
+    /// The context or the ID token cannot be used. Commands that call no cluster work all the same.
     Unusable(Message),
 }
 
@@ -26,6 +26,7 @@ pub(crate) struct Sources {
     pub(crate) context: Option<ValueSource>,
     token: Option<ValueSource>,
     token_file: Option<ValueSource>,
+    id_token: Option<ValueSource>,
     ca: Option<ValueSource>,
 }
 
@@ -37,6 +38,7 @@ impl Sources {
             (self.context, "CAPSTAN_CONTEXT"),
             (self.token, "CAPSTAN_TOKEN"),
             (self.token_file, "CAPSTAN_TOKEN_FILE"),
+            (self.id_token, "CAPSTAN_ID_TOKEN"),
             (self.ca, "CAPSTAN_CA"),
         ];
         variables.into_iter().filter(|(source, _)| is_variable(*source)).map(|(_, name)| name).collect()
@@ -49,9 +51,10 @@ fn is_variable(source: Option<ValueSource>) -> bool {
 
 impl clap::FromArgMatches for Sources {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let [addresses, context, token, token_file, ca] =
-            ["addresses", "context", "token", "token_file", "ca"].map(|id| matches.value_source(id));
-        Ok(Self { addresses, context, token, token_file, ca })
+        let [addresses, context, token, token_file, id_token, ca] =
+            ["addresses", "context", "token", "token_file", "id_token", "ca"]
+                .map(|id| matches.value_source(id));
+        Ok(Self { addresses, context, token, token_file, id_token, ca })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -82,7 +85,26 @@ impl CallOptions {
         if self.sources.context == Some(ValueSource::CommandLine) && self.selected().is_some() {
             self.token.take_if(|_| is_variable(self.sources.token));
             self.token_file.take_if(|_| is_variable(self.sources.token_file));
+            self.id_token.take_if(|_| is_variable(self.sources.id_token));
             self.ca.take_if(|_| is_variable(self.sources.ca));
+        }
+    }
+
+    /// Exchanges the given ID token for the token of this command.
+    pub(crate) async fn exchange_id_token(&mut self) {
+        // The command itself reports why it has no client.
+        let Some((id_token, Ok(client))) = self.given_id_token().map(|token| (token, self.client())) else {
+            return;
+        };
+        let exchanged = client.exchange_id_token(id_token).await;
+        match exchanged.map_err(Failure::from) {
+            Ok(created) => self.token = Some(Password(created.token)),
+            // Whatever became of the exchange, the command has changed nothing.
+            Err(Failure::Message(message)) if message.exit == Exit::Unknown => {
+                self.target = Target::Unusable(Message { exit: Exit::Unavailable, ..message });
+            }
+            Err(Failure::Message(message)) => self.target = Target::Unusable(message),
+            Err(Failure::Shown(_) | Failure::Io(_)) => unreachable!("a call fails with a message"),
         }
     }
 
@@ -144,7 +166,8 @@ impl CallOptions {
         match &self.target {
             Target::Named(name, context) if name != LOCAL => {
                 let url = quoted(context.addresses.first().map_or("URL", String::as_str));
-                let login = format!("capstan login {url} --name {}", quoted(name));
+                let sso = context.sso.as_ref().map(|issuer| format!(" --sso {}", quoted(issuer)));
+                let login = format!("capstan login {url} --name {}{}", quoted(name), sso.unwrap_or_default());
                 if is_unreachable {
                     *next = format!(
                         "check that its nodes run; capstan context use {LOCAL} switches to this machine; after \

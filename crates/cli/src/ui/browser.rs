@@ -13,7 +13,7 @@ const OPENED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Why no browser shows the address.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum BrowserError {
+pub(crate) enum BrowserError {
     #[error("this machine has no display")]
     NoDisplay,
     #[error("{OPENER}: {0}")]
@@ -22,7 +22,7 @@ pub(super) enum BrowserError {
     Failed,
 }
 
-pub(super) async fn open(address: &str) -> Result<(), BrowserError> {
+pub(crate) async fn open(address: &str) -> Result<(), BrowserError> {
     if !cfg!(target_os = "macos") && DISPLAYS.iter().all(|name| env::var_os(name).is_none()) {
         return Err(BrowserError::NoDisplay);
     }

@@ -3,7 +3,7 @@
 //! Browsers do not trust certificates of the cluster's own authority. They reach such nodes through this
 //! command, which forwards their calls as `capstan proxy` does.
 
-mod browser;
+pub(crate) mod browser;
 mod qr;
 #[cfg(test)]
 mod tests;

@@ -91,6 +91,7 @@ fn sign_in() -> Markup {
         dialog id="sign-in" aria-labelledby="sign-in-name" {
             form method="dialog" {
                 h2 id="sign-in-name" { "Sign in" }
+                div.actions id="issuers" {}
                 p {
                     "Paste a token. Or run " code { "capstan ui" } " where you use the command line: "
                     "it opens a browser that is signed in."
