@@ -9,6 +9,7 @@ mod dev_cluster;
 mod guardian_world;
 mod harness;
 mod ports;
+mod providers;
 
 mod browsers;
 mod cases;

@@ -38,6 +38,9 @@ check_scripts() {
   pyflakes3 "${scripts[@]}"
   # Their libraries are optional, and so may be missing.
   mypy --cache-dir /dev/null --strict --ignore-missing-imports --allow-untyped-decorators "${scripts[@]}"
+
+  ensure_oidc_provider || skip "needs npm"
+  (cd "$CACHE/tools/oidc-provider" && npm run --silent lint)
 }
 
 # Debian's packages belong to its own Python, which may not be the first in PATH.

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The programs that Capstan works with in tests: a proxy, a certificate authority and an S3 server. Source this file
-# after common.sh and deps.sh.
+# The programs that Capstan works with in tests: a proxy, a certificate authority, an S3 server and two OpenID
+# providers. Source this file after common.sh and deps.sh.
 
 # Debian lacks these, so they come from conda-forge.
 TRAEFIK=traefik=3.7.1
@@ -34,3 +34,35 @@ use_conda_package() {
   fi
   PATH=$folder/bin:$PATH
 }
+
+# Puts oidc-provider into the cache, with the script of the tests that runs it. Returns whether it could.
+ensure_oidc_provider() (
+  local folder=$CACHE/tools/oidc-provider source=$ROOT/node/tests/providers
+  provide "to test sign-in" node:nodejs npm && mkdir -p "$folder" && cd "$folder" || exit
+  exec 9>"$folder.lock"
+  flock 9
+  cp "$source"/{package.json,package-lock.json,oidc-provider.mjs} . || exit
+  ! cmp --silent package-lock.json installed || exit 0
+  say "installing oidc-provider from npm in $folder, once"
+  rm -f installed
+  npm ci --ignore-scripts --no-audit --no-fund --loglevel=error >&2 && cp package-lock.json installed
+)
+
+# Unpacks Debian's Glewlwyd into the cache, and installs its libraries. Installing the package itself would add a
+# user, a database and a service. Returns whether it could.
+ensure_glewlwyd() (
+  local folder=$CACHE/tools/glewlwyd library missing=()
+  provide "to test sign-in" sqlite3 openssl curl && have apt-cache && mkdir -p "$folder" && cd "$folder" || exit
+  exec 9>"$folder.lock"
+  flock 9
+  [[ ! -e installed || $(ldd usr/bin/glewlwyd usr/lib/glewlwyd/*/*.so) == *"not found"* ]] || exit 0
+  rm -rf installed usr ./*.deb
+  # A new machine has no package lists before its first installation.
+  apt-cache show glewlwyd &>/dev/null || install_packages "to test sign-in" sqlite3 || exit
+  for library in $(LC_ALL=C apt-cache depends glewlwyd | awk '$1 == "Depends:" && $2 ~ /^lib/ { print $2 }'); do
+    # Naming an installed package would upgrade it.
+    [[ $(dpkg-query --show --showformat '${Status}' "$library" 2>/dev/null) == *"ok installed"* ]] || missing+=("$library")
+  done
+  ((${#missing[@]} == 0)) || install_packages "to run Glewlwyd" "${missing[@]}" || exit
+  apt-get download -qq glewlwyd >&2 && dpkg --extract glewlwyd_*.deb . && touch installed
+)

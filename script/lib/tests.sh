@@ -90,6 +90,7 @@ prepare_tests() {
     # The test of the tutorial sees only the programs of the distribution.
     PATH=/usr/bin:/usr/sbin:/bin:/sbin provide "to run the tutorial" curl jq python3 redis-server || true
     provide "to test shell completion and power cuts" zsh fish script:bsdutils mkfs.ext4:e2fsprogs || true
+    ensure_glewlwyd || true
     prepare_browser
   fi
   prepare_containers
@@ -97,6 +98,7 @@ prepare_tests() {
 
 prepare_browser() {
   if ensure_chromium; then ensure_axe; fi
+  ensure_oidc_provider || true
 }
 
 # The first test would make the images too, but might reach its time limit.

@@ -1,11 +1,11 @@
 //! Checks the accessibility of a page with axe-core, which `script/test ui` installs into the cache.
 
-use std::{env, fs, path::PathBuf, sync::LazyLock};
+use std::{fs, sync::LazyLock};
 
 use super::{Browser, Page, text};
 
-/// Where `ensure_axe` in `script/lib/deps.sh` puts it, below the user's cache.
-const CACHED: &str = "capstan/tools/axe-core/axe.min.js";
+/// Where `ensure_axe` in `script/lib/deps.sh` puts it.
+const CACHED: &str = "axe-core/axe.min.js";
 
 /// Returns a line for each serious or critical violation, with its first elements. Rules of a lower impact do
 /// not run, and `preload` would fetch the style sheets again.
@@ -20,9 +20,7 @@ const RUN: &str = r#"(async () => {
 
 /// The script of axe-core. Without it the test counts as skipped.
 static SOURCE: LazyLock<Option<String>> = LazyLock::new(|| {
-    let given = env::var_os("XDG_CACHE_HOME").filter(|cache| !cache.is_empty()).map(PathBuf::from);
-    let cache = given.or_else(|| Some(PathBuf::from(env::var_os("HOME")?).join(".cache")));
-    let source = cache.and_then(|cache| fs::read_to_string(cache.join(CACHED)).ok());
+    let source = crate::harness::cached_tool(CACHED).and_then(|path| fs::read_to_string(path).ok());
     if source.is_none() {
         capstan_testing::skip("needs axe-core");
     }

@@ -10,7 +10,7 @@ use crate::harness::{
 };
 
 /// Runs a command with the contexts in `home`, and returns its exit code and all its output.
-async fn laptop(home: &Path, variables: &[(&str, &str)], line: &[&str]) -> (i32, String) {
+pub(super) async fn laptop(home: &Path, variables: &[(&str, &str)], line: &[&str]) -> (i32, String) {
     let mut command = User::of(&[]).command(line);
     command.env_remove("CAPSTAN_ADDR").env("XDG_CONFIG_HOME", home).envs(variables.iter().copied());
     let Output { status, stdout, stderr } = command.output().await.unwrap();

@@ -62,6 +62,7 @@ mod snapshot;
 mod spec_pushes;
 mod spinc;
 mod spreading;
+mod sso;
 mod stack;
 mod starters;
 mod stored_images;

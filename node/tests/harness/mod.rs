@@ -265,6 +265,13 @@ pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T
     }
 }
 
+/// Where the scripts install a tool, below the user's cache.
+pub(crate) fn cached_tool(name: &str) -> Option<PathBuf> {
+    let given = std::env::var_os("XDG_CACHE_HOME").filter(|cache| !cache.is_empty()).map(PathBuf::from);
+    let cache = given.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")))?;
+    Some(cache.join("capstan/tools").join(name))
+}
+
 /// The text between a label and the next `end`, or all after the label.
 pub(crate) fn between<'a>(text: &'a str, label: &str, end: &str) -> &'a str {
     let (_, rest) = text.split_once(label).unwrap_or_else(|| panic!("there is no {label:?} in {text}"));

@@ -1,9 +1,11 @@
 //! Pages of a cluster that needs tokens.
 
 use capstan_client::cluster::AuthChange;
+use serde_json::json;
 
 use crate::{
-    harness::{cli::User, until},
+    harness::{Cluster, Plan, cli::User, until},
+    providers::{Kind, Provider},
     ui::{
         reader::Reader,
         world::{World, token},
@@ -63,6 +65,44 @@ async fn browsers_sign_in_with_a_token_or_with_a_code_of_capstan_ui() {
         // A code works only once.
         reader.open_beside(address.trim_end()).await;
         reader.sees("#sign-in", "this code was used or has expired").await;
+    }
+    world.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn browsers_sign_in_at_an_issuer() {
+    let Some(mut provider) = Provider::new(Kind::OidcProvider) else { return };
+    let Some(readers) = Reader::both().await else { return };
+    let world = World { cluster: Cluster::start_newest(Plan::default()).await };
+    provider.start(&world.page(1, "")).await;
+    let admin = world.client().with_token(&token(&world.client(), "root", "admin").await.token).unwrap();
+    admin.change_auth(&AuthChange { required: Some(true), ..AuthChange::default() }).await.unwrap();
+    let issuers = json!({ "company": {
+        "issuer": provider.url, "audience": "capstan", "scopes": ["openid", "email", "groups"],
+        "grants": [{ "claims": { "groups": "shop" }, "roles": ["reader"] }],
+    } });
+    admin.set_issuers(&serde_json::from_value(issuers).unwrap()).await.unwrap();
+    for mut reader in readers {
+        reader.expect(&["status of 4", "net::ERR_"]);
+        reader.open(&world.page(1, "processes")).await;
+        reader.tap("#issuers button", "Sign in with company").await;
+        reader.tap("a[href^='?user']", "eve").await;
+        reader.sees("#sign-in-failure", "no grant of company matches").await;
+        reader.sees("#issuers button", "company").await;
+        reader.looks_right("sign-in-rejected").await;
+
+        reader.tap("#issuers button", "Sign in with company").await;
+        reader.tap("a[href^='?user']", "ann").await;
+        reader.sees("#live", "live").await;
+        assert_eq!(reader.run("location.href").await, world.page(1, "processes"));
+        reader.tap(".menu summary", "More").await;
+        reader.sees(".menu p", "Signed in as company:ann@example.com").await;
+        reader.tap(".menu button", "Sign out").await;
+        until("the end of the token", async || {
+            let tokens = admin.tokens().await.unwrap();
+            tokens.iter().all(|token| !token.name.starts_with("company:")).then_some(())
+        })
+        .await;
     }
     world.cluster.end().await;
 }
