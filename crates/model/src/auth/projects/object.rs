@@ -1,8 +1,11 @@
 //! The things that can belong to a project.
 
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, fmt, path::Path};
 
+use capstan_types::{Image, TIME_ZONE_PATHS};
 use serde::{Deserialize, Serialize};
+
+use crate::{blobs::parse_digest, machine::state::State, processes::lrp::sandbox::Source};
 
 /// A name with its kind, such as `volume shop-data`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -65,6 +68,28 @@ impl ObjectKind {
 }
 
 impl Object<'_> {
+    /// `None` for the time zone, which everybody may mount.
+    pub(crate) fn of_mount(source: &Source) -> Option<Self> {
+        match source {
+            Source::Volume(name) => Some(ObjectKind::Volume.named(name.to_string())),
+            Source::Host(path) if TIME_ZONE_PATHS.iter().any(|zone| Path::new(&**path).starts_with(zone)) => {
+                None
+            }
+            Source::Host(path) => Some(ObjectKind::HostAccess.named(format!("the host path {path}"))),
+        }
+    }
+
+    /// The stored images that a reference leads to. A machine finds an image in its cache by the digest, whatever
+    /// the name. Of several with that digest, one of `project` counts.
+    pub(crate) fn of_image(state: &State, project: Option<&str>, image: &Image) -> Vec<Self> {
+        let named = |name: &str| ObjectKind::Image.named(name.to_owned());
+        let sha256 = image.digest.as_deref().and_then(parse_digest);
+        let equal =
+            state.blobs.images().filter(|(id, _)| Some(id.sha256) == sha256).map(|(id, _)| named(&id.name));
+        let nearest = equal.min_by_key(|object| state.auth.policy().projects.owner(object) != project);
+        image.is_stored().then(|| named(&image.repository)).into_iter().chain(nearest).collect()
+    }
+
     pub fn to_static(&self) -> Object<'static> {
         self.kind.named(self.name.to_string())
     }

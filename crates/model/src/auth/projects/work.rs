@@ -1,12 +1,11 @@
 //! The objects that LRPs and tasks reference. The patterns name every field, so that a new one needs a decision.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
-use capstan_types::{Image, TIME_ZONE_PATHS, short::DEFAULT_DOMAIN};
+use capstan_types::{Image, short::DEFAULT_DOMAIN};
 
 use super::{Footprint, Object, ObjectKind};
 use crate::{
-    blobs::parse_digest,
     ingress::declared,
     machine::state::State,
     processes::{
@@ -18,7 +17,7 @@ use crate::{
             endpoints,
             guid::ProcessGuid,
             rollout,
-            sandbox::{Sandbox, Source},
+            sandbox::Sandbox,
         },
         task::{command::TaskCommand, definition::TaskDefinition},
     },
@@ -105,15 +104,21 @@ pub(super) fn of_exec<'a>(state: &'a State, key: &'a ActualKey) -> Option<Footpr
 pub(super) struct References<'a> {
     state: &'a State,
     pub(super) objects: Vec<Object<'static>>,
+    /// The images of registries.
+    pulled: Vec<Image>,
 }
 
 impl<'a> References<'a> {
     pub(super) fn new(state: &'a State) -> Self {
-        Self { state, objects: Vec::new() }
+        Self { state, objects: Vec::new(), pulled: Vec::new() }
     }
 
     fn of(self, kind: ObjectKind, name: &'a str) -> Footprint<'a> {
-        Footprint::new(self.state, kind.named(name), self.objects)
+        let mut footprint = Footprint::new(self.state, kind.named(name), self.objects);
+        for image in &self.pulled {
+            footprint.references.extend(Object::of_image(self.state, footprint.project, image));
+        }
+        footprint
     }
 
     fn add(&mut self, kind: ObjectKind, name: &str) {
@@ -176,34 +181,24 @@ impl<'a> References<'a> {
         let Sandbox { volumes, extras, network: _, container: _, files: _, cell: _, selector: _ } = sandbox;
         secrets.for_each(|name| self.add(ObjectKind::Secret, name.as_str()));
         sandbox.networks().for_each(|(name, _)| self.add(ObjectKind::Network, name));
-        for mount in volumes {
-            match &mount.source {
-                Source::Volume(name) => self.add(ObjectKind::Volume, name.as_str()),
-                Source::Host(path) => {
-                    let is_time_zone =
-                        TIME_ZONE_PATHS.iter().any(|zone| Path::new(&**path).starts_with(zone));
-                    self.add_host_access(!is_time_zone, &format!("the host path {path}"));
-                }
-            }
-        }
+        self.objects.extend(volumes.iter().filter_map(|mount| Object::of_mount(&mount.source)));
         match Image::from_rootfs(rootfs) {
-            Some(Ok(image)) => self.add_image(&image),
+            Some(Ok(image)) => self.add_image(image),
             Some(Err(_)) | None => self.add(ObjectKind::HostAccess, "a host process"),
         }
         let Some(extras) = extras else { return };
-        extras.images().flat_map(str::parse::<Image>).for_each(|image| self.add_image(&image));
+        extras.images().flat_map(str::parse::<Image>).for_each(|image| self.add_image(image));
         self.add_host_access(!extras.devices.is_empty(), "a device");
         let calls_host = extras.extra_hosts.values().flatten().any(|address| address == "host-gateway");
         self.add_host_access(calls_host, "the address host-gateway");
     }
 
-    fn add_image(&mut self, image: &Image) {
+    /// Apply refuses a stored image that does not exist, so its name suffices. A plan may precede its push.
+    fn add_image(&mut self, image: Image) {
         if image.is_stored() {
             self.add(ObjectKind::Image, &image.repository);
-        } else if let Some(sha256) = image.digest.as_deref().and_then(parse_digest) {
-            // A cell finds an image in its cache by the digest, whatever the name.
-            let stored = self.state.blobs.images().filter(|(id, _)| id.sha256 == sha256);
-            self.objects.extend(stored.map(|(id, _)| ObjectKind::Image.named(id.name.to_string())));
+        } else {
+            self.pulled.push(image);
         }
     }
 

@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use super::subject_suffix;
 use crate::{
-    auth::projects::ObjectKind,
-    blobs::parse_digest,
+    auth::projects::{Object, ObjectKind},
     machine::state::State,
     placement::assignment::JobInput,
-    processes::lrp::sandbox::Source,
     requests::{
         build::{chain::JobSpec, graph::BuildError},
         job::CONTAINER_JOB,
@@ -112,12 +110,7 @@ impl Rights<'_> {
             self.object(ObjectKind::Lock, &lock.name)?;
         }
         for mount in resources.iter().flat_map(|resources| &resources.volumes) {
-            match &mount.source {
-                Source::Volume(name) => self.object(ObjectKind::Volume, name.as_str())?,
-                Source::Host(path) => {
-                    self.object(ObjectKind::HostAccess, &format!("the host path {path}"))?
-                }
-            }
+            Object::of_mount(&mount.source).iter().try_for_each(|it| self.object(it.kind, &it.name))?;
         }
         services.iter().try_for_each(|service| self.image(Some(&Data::Text(service.image.clone()))))?;
         match action {
@@ -167,13 +160,9 @@ impl Rights<'_> {
     fn image(&self, reference: Option<&Data>) -> Checked {
         let Some(reference) = self.text(reference)? else { return Ok(()) };
         let JobImage { image, .. } = JobImage::new(&reference, None)?;
-        if image.is_stored() {
-            self.object(ObjectKind::Image, &image.repository)?;
-        }
-        // A machine finds an image in its cache by the digest, whatever the name. Projects may have equal images.
-        let sha256 = image.digest.as_deref().and_then(parse_digest);
-        let stored = self.state.blobs.images().filter(|(id, _)| Some(id.sha256) == sha256);
-        stored.map(|(id, _)| self.object(ObjectKind::Image, &id.name)).reduce(Result::or).unwrap_or(Ok(()))
+        Object::of_image(self.state, Some(self.project), &image)
+            .iter()
+            .try_for_each(|it| self.object(it.kind, &it.name))
     }
 
     fn named(&self, kind: ObjectKind, name: Option<&Data>) -> Checked {
