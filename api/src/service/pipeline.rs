@@ -3,13 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
-use capstan_model::{
-    auth::{Credential, RecordDenial},
-    buggify,
-    cluster::labels::MachineNames,
-    machine::rejection::Rejection,
-    sometimes,
-};
+use capstan_model::{auth::Credential, buggify, cluster::labels::MachineNames, sometimes};
 use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
 use futures::Stream;
 use http::{
@@ -92,7 +86,10 @@ impl Pipeline {
                 Err(refusal.into())
             }
         };
-        let denial = outcome.as_ref().err().and_then(|error| self.denied_write(error, surface, head));
+        let denial = outcome
+            .as_ref()
+            .err()
+            .and_then(|error| auth::denials::of_write(self.cluster().view().state(), head, error));
         if let Some(denial) = denial {
             Box::pin(auth::denials::record(&self.handlers.context, denial)).await;
         }
@@ -123,26 +120,6 @@ impl Pipeline {
         }
         self.metrics.record(operation, response.status(), started.elapsed());
         response
-    }
-
-    /// The audit record, if the error denies a write to a caller with a scoped role.
-    fn denied_write(&self, error: &ApiError, surface: Surface, head: &Head<'_>) -> Option<RecordDenial> {
-        let (ApiError::Input(InputError::Denied(denied) | InputError::DeniedByAcl { denied, .. })
-        | ApiError::Refused(Rejection::Denied(denied))) = error
-        else {
-            return None;
-        };
-        let view = self.cluster().view();
-        let identity = auth::identify(view.state(), &self.access, surface, head).ok()?;
-        let Credential::Token(token) = identity.credential else { return None };
-        let is_recorded =
-            !head.method.is_safe() && view.state().auth.policy().has_scoped_role(&identity.caller);
-        is_recorded.then(|| RecordDenial {
-            caller: Arc::clone(&denied.caller),
-            token: Some(token),
-            operation: denied.operation,
-            what: format!("was denied {} {}: {}", head.method, head.path, denied.because),
-        })
     }
 
     /// Responds to a browser's preflight.

@@ -4,12 +4,20 @@ use std::{sync::Mutex, time::Duration};
 
 use capstan_model::{
     auth::{AuthCommand, RecordDenial},
-    machine::command::Command,
+    machine::{command::Command, rejection::Rejection, state::State},
 };
 use capstan_raft_store::handle::ProposeOptions;
 use tokio::time::Instant;
 
-use crate::context::Context;
+use super::credentials::{self, Credentials};
+use crate::{
+    context::Context,
+    http::{
+        error::{ApiError, InputError},
+        headers,
+        request::{Head, Surface},
+    },
+};
 
 /// The records of a server in a burst. Then it adds one in each [`INTERVAL`].
 const DENIALS_MAX: u32 = 30;
@@ -29,6 +37,26 @@ impl DenialRate {
         }
         is_admitted
     }
+}
+
+/// The record, if the error denies a write to a token with scoped or narrowed roles.
+pub(crate) fn of_write(state: &State, head: &Head<'_>, error: &ApiError) -> Option<RecordDenial> {
+    let (ApiError::Input(InputError::Denied(denied) | InputError::DeniedByAcl { denied, .. })
+    | ApiError::Refused(Rejection::Denied(denied))) = error
+    else {
+        return None;
+    };
+    let sent = credentials::read(head.headers, Surface::of(head.path) == Surface::Receptor);
+    let Ok(Credentials::Token { id, hash }) = sent else { return None };
+    let caller = state.auth.token(id).filter(|token| token.hash.is(&hash))?.caller();
+    let is_scoped =
+        state.auth.policy().has_scoped_role(&caller) || headers::project(head.headers).ok()?.is_some();
+    (is_scoped && !head.method.is_safe()).then(|| RecordDenial {
+        caller: caller.name,
+        token: Some(id),
+        operation: denied.operation,
+        what: format!("was denied {} {}: {}", head.method, head.path, denied.because),
+    })
 }
 
 /// The denial stands even if its record fails.
