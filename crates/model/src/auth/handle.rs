@@ -20,6 +20,10 @@ pub(crate) fn admit(state: &State, author: &Author, command: &Command) -> Result
     let caller = auth.caller(author, state.log_time());
     sometimes!("a caller is unknown when the command is applied", caller.is_err());
     let caller = caller?;
+    // Narrowed roles would count as ordinary ones.
+    if let Some(name) = author.project.clone().filter(|name| auth.policy().projects.get(name).is_none()) {
+        return Err(Rejection::NoSuchProject { name });
+    }
     let Some(operation) = Operation::of(command) else {
         let because = DeniedBecause::Internal;
         return Err(Denied { caller: caller.name, operation: Operation::Administer, because }.into());
