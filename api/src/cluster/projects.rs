@@ -3,9 +3,10 @@
 use capstan_model::{
     auth::{
         AuthCommand, Operation,
-        projects::{ObjectKind, ProjectAction, ProjectChange, authorise_on, existing_objects},
+        projects::{ObjectKind, ProjectAction, ProjectChange, Projects, authorise_on, existing_objects},
     },
     machine::{command::Command, rejection::Rejection, state::State, versions::V5},
+    requests::spec::Specs,
 };
 use capstan_raft_store::handle::{Committed, Consistency, ProposeError};
 use capstan_types::cluster::{
@@ -74,6 +75,9 @@ async fn change(
     let status =
         if matches!(action, ProjectAction::Create { .. }) { StatusCode::CREATED } else { StatusCode::OK };
     let change = ProjectChange { name: name.into(), action };
+    if let (ProjectAction::Create { .. }, Ok(after)) = (&change.action, change.of(view.state())) {
+        check_specs(&api.specs_in_use(view.state()).await?.specs, &after, name)?;
+    }
     let command = Command::Auth(AuthCommand::ChangeProject(Box::new(change.clone())));
     let effect = busy::elsewhere(move || effect(view.state(), &change)).await.map_err(ArchiveError::from)?;
     if is_plan {
@@ -83,6 +87,21 @@ async fn change(
     reply?;
     // A repeat with the same idempotency key has no further effect.
     Ok(at_index(response::json(status, &effect.unwrap_or_default()), index))
+}
+
+/// A request type stays with the project that pushed it, and could not start under the name of another.
+fn check_specs(specs: &Specs, after: &Projects, name: &str) -> Result<(), Rejection> {
+    for sequence in specs.sequences() {
+        let object = ObjectKind::RequestType.named(&*sequence.name);
+        if let Some(project) = &sequence.project
+            && after.owner(&object) == Some(name)
+        {
+            let reason =
+                format!("it would take the name of {object}; rename that in project {project} first");
+            return Err(Rejection::InvalidAuth { what: format!("project {name}"), reason });
+        }
+    }
+    Ok(())
 }
 
 fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Rejection> {
