@@ -124,6 +124,11 @@ async fn confirmed_volumes(
         .map(|volume| format!("{} on {}", volume.name, machine(&volume.cell, volume.cell_name.as_deref())))
         .collect();
     if !listed.is_empty() {
+        let auth = client.auth().await?;
+        if auth.required && !auth.caller.roles.iter().any(|role| auth.admin_roles.contains(role)) {
+            let text = format!("only an admin role may delete the volumes {}", listed.join(", "));
+            return Err(Failure::new(Exit::Refused, text, "leave out --volumes, or ask an admin"));
+        }
         confirm::ask(
             &format!("Delete the volumes {}, with all their data?", listed.join(", ")),
             down.consent,
