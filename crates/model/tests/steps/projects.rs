@@ -296,3 +296,17 @@ fn a_narrowed_caller_pushes_starts_and_stops_only_in_its_project() {
         assert_eq!(callers.each_ref().map(may), [is_of_shop, false], "{command:?}");
     }
 }
+
+#[test]
+fn the_project_in_an_expression_needs_version_5() {
+    let file = "{env: {P: '${{ request.project }}'}, steps: {a: x}}";
+    let specs = capstan_formats::spec::load([("r.yaml", file)]).unwrap();
+    for version in [versions::V4, versions::V5] {
+        let mut world = World::new();
+        world.raise(version);
+        assert_eq!(
+            specs.sequence("r").unwrap().check_version(world.state()).is_ok(),
+            version == versions::V5
+        );
+    }
+}

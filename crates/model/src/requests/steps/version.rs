@@ -3,7 +3,7 @@
 
 use capstan_types::Image;
 
-use super::{Action, COMPOSE_FILES, Data, Frame, Scope, Step, Template};
+use super::{Action, COMPOSE_FILES, Data, Expression, Frame, Scope, Step, Template};
 use crate::{
     machine::{state::State, versions},
     requests::{build::graph::BuildError, job::CONTAINER_JOB, spec::Sequence},
@@ -13,12 +13,25 @@ impl Sequence {
     /// # Errors
     /// It has a key that this cluster does not know yet.
     pub fn check_version(&self, state: &State) -> Result<(), BuildError> {
-        let key = self.frame.as_deref().filter(|_| !state.allows(versions::V5)).and_then(Frame::v5_key);
+        let key =
+            self.frame.as_deref().filter(|_| !state.allows(versions::V5)).and_then(|frame| {
+                frame.v5_key().or_else(|| frame.reads_project().then_some("request.project"))
+            });
         key.map_or(Ok(()), |key| Err(BuildError::NeedsVersion { request_type: self.name.clone(), key }))
     }
 }
 
 impl Frame {
+    /// The linter of 0.3.0 refuses that field, and with it all specs.
+    fn reads_project(&self) -> bool {
+        let defaults = Step {
+            environment: self.environment.clone(),
+            ..Step::new("".into(), Action::Program(Vec::new()))
+        };
+        let expressions = self.all_steps().chain([&defaults]).flat_map(Step::expressions);
+        expressions.flat_map(Expression::references).any(|path| path.starts_with(&["request", "project"]))
+    }
+
     pub(crate) fn v5_key(&self) -> Option<&'static str> {
         first_set([("title", self.title.is_some())]).or_else(|| self.all_steps().find_map(Step::v5_key))
     }
