@@ -72,7 +72,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result
     };
     let text = |(path, text): (&str, &Arc<str>)| SpecText { path: path.to_owned(), text: text.to_string() };
     let files = store.files_of(record, head.project()).map(text).collect();
-    let content = SpecsContent { version: part_to_wire(record, head.project()), files };
+    let content = SpecsContent { version: part_to_wire(store, record, head.project()), files };
     let mut response = response::json(StatusCode::OK, &content);
     response.headers_mut().insert(ETAG, etag(record.id));
     Ok(at_index(response, view.index()))

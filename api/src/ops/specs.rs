@@ -30,16 +30,27 @@ pub(crate) fn versions_of(store: &SpecStore, project: &str) -> SpecsList {
     let (mut versions, mut before) = (Vec::new(), None);
     for version in store.versions() {
         if !version.agrees_with(before.replace(&**version), Some(project)) {
-            versions.insert(0, part_to_wire(version, Some(project)));
+            versions.insert(0, part_to_wire(store, version, Some(project)));
         }
     }
     SpecsList { current: store.current_id().map(|id| id.to_string()), versions }
 }
 
-/// Counts only the files of one project, or of none.
-pub(crate) fn part_to_wire(version: &VersionRecord, project: Option<&str>) -> SpecsVersion {
+/// Counts only the files of one project, or of none. A project does not see who pushed for others.
+pub(crate) fn part_to_wire(
+    store: &SpecStore,
+    version: &VersionRecord,
+    project: Option<&str>,
+) -> SpecsVersion {
     let sizes = || version.files_of(project).map(|file| file.bytes);
-    SpecsVersion { file_count: sizes().count() as u64, bytes: sizes().sum(), ..to_wire(version) }
+    let is_own = match version.parent {
+        Some(parent) => {
+            store.version(parent).is_some_and(|parent| !parent.agrees_with(Some(version), project))
+        }
+        None => sizes().next().is_some(),
+    };
+    let pushed_by = if is_own || project.is_none() { version.pushed_by.to_string() } else { String::new() };
+    SpecsVersion { pushed_by, file_count: sizes().count() as u64, bytes: sizes().sum(), ..to_wire(version) }
 }
 
 /// The newest version with the id in a path: the whole id, its first digits, or `current`.

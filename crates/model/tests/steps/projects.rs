@@ -15,7 +15,7 @@ use capstan_model::{
         archive,
         command::{StopRequest, TryEnd},
         json::{JsonMap, JsonText},
-        spec_store::{PushSpecs, RevertSpecs, SpecFile},
+        spec_store::{PushSpecs, RevertSpecs, SpecFile, VERSIONS_KEPT},
         steps::{BUILD, CONTAINER},
     },
 };
@@ -309,4 +309,16 @@ fn the_project_in_an_expression_needs_version_5() {
             version == versions::V5
         );
     }
+}
+
+#[test]
+fn a_busy_project_leaves_another_its_previous_version() {
+    let mut world = world();
+    for number in 0..VERSIONS_KEPT + 5 {
+        let project = if number < 2 { "shop" } else { STAGING };
+        let push = push_of(&world, Some(project), &[("a", number.to_string().as_str())]);
+        world.apply(Command::PushSpecs(Arc::new(push))).unwrap();
+    }
+    let kept: Vec<_> = world.state().specs.versions().map(|version| version.number.0).collect();
+    assert_eq!((kept[0], kept.len()), (1, VERSIONS_KEPT));
 }

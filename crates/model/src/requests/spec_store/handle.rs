@@ -132,7 +132,9 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
     }
     let mut needed: BTreeSet<SpecsId> = state.requests.iter().filter_map(|live| live.created.specs).collect();
     needed.extend(store.current_id());
-    let oldest_first: Vec<_> = store.versions().cloned().collect();
+    let mut oldest_first: Vec<_> = store.versions().cloned().collect();
+    let spared = before_last_pushes(&store);
+    oldest_first.sort_by_key(|version| spared.contains(&version.number));
     let mut scratch = RowSink::new(state.index());
     for version in oldest_first {
         if !is_full(&store, VERSIONS_KEPT, bytes_kept) {
@@ -154,6 +156,18 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
         return Err(Rejection::TooLarge { what, bytes: store.text_bytes(), bytes_max: TEXT_BYTES_MAX });
     }
     Ok(dropped)
+}
+
+/// The versions that undo the last push of each project, and of the other files. Busy projects must not displace them.
+fn before_last_pushes(store: &SpecStore) -> Vec<VersionNumber> {
+    let Some(current) = store.current().filter(|current| current.has_projects()) else { return Vec::new() };
+    let projects: BTreeSet<Option<&str>> =
+        current.files.iter().map(|file| split_path(&file.path).0).collect();
+    let earlier = projects.into_iter().filter_map(|project| {
+        store.versions().rfind(|version| !version.agrees_with(Some(&**current), project))
+    });
+    let numbers: BTreeSet<VersionNumber> = earlier.map(|version| version.number).collect();
+    numbers.into_iter().rev().take(VERSIONS_KEPT / 2).collect()
 }
 
 fn check_count(files: &[SpecFile]) -> Result<(), Rejection> {
