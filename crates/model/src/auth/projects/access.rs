@@ -1,4 +1,4 @@
-//! The permissions of scoped roles. Within its project, `ROLE@PROJECT` counts as `ROLE` for [`authorise`].
+//! The permissions of scoped roles. Within its project, `ROLE@PROJECT` counts as `ROLE` for [`authorise()`].
 
 use std::{fmt, sync::Arc};
 
