@@ -44,7 +44,7 @@ impl Note {
             Some(StopRules { after, within }) => postcard::to_stdvec(&(self, after, within)),
             None => postcard::to_stdvec(self),
         };
-        bytes.expect("the name of an output is a text")
+        bytes.expect("the name of an output is UTF-8")
     }
 }
 
