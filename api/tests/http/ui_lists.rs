@@ -131,7 +131,7 @@ async fn a_failed_request_needs_attention_until_it_is_retried() {
 async fn a_failure_leaves_now_after_a_later_success_for_the_same_target() {
     let node = TestNode::start().await;
     node.raise_to(V5).await;
-    let ship = "args: {stage: '', commit: ''}\nlimit: {max: 1, by: [stage]}\nsteps: {wait: {sleep: 1s}}";
+    let ship = "args: {stage: '', commit: ''}\nsteps: {wait: {sleep: 1s}}";
     let files =
         json!({ "files": [{ "path": "a.yaml", "text": SPECS }, { "path": "ship.yaml", "text": ship }] });
     call(&node, Request::put("/cluster/v1/specs").header(IF_NONE_MATCH, "*"), &files).await;
