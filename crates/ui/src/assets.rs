@@ -24,6 +24,7 @@ const SCRIPT: &str = concat!(
     include_str!("../assets/keys.js"),
     include_str!("../assets/rows.js"),
     include_str!("../assets/dismiss.js"),
+    include_str!("../assets/links.js"),
 );
 
 const STYLE: &str = concat!(

@@ -75,11 +75,17 @@ async fn browsers_sign_in_at_an_issuer() {
     let Some(readers) = Reader::both().await else { return };
     let world = World { cluster: Cluster::start_newest(Plan::default()).await };
     provider.start(&world.page(1, "")).await;
+    let user = User::of(&world.cluster.addresses(&[1]));
+    user.done(&["project", "create", "shop"]).await;
+    until("a volume", async || {
+        (user.run(&["volume", "create", "shop-data", "--cell", "cell-1"]).await.code == 0).then_some(())
+    })
+    .await;
     let admin = world.client().with_token(&token(&world.client(), "root", "admin").await.token).unwrap();
     admin.change_auth(&AuthChange { required: Some(true), ..AuthChange::default() }).await.unwrap();
     let issuers = json!({ "company": {
         "issuer": provider.url, "audience": "capstan", "scopes": ["openid", "email", "groups"],
-        "grants": [{ "claims": { "groups": "shop" }, "roles": ["reader"] }],
+        "grants": [{ "claims": { "groups": "shop" }, "roles": ["reader@shop"] }],
     } });
     admin.set_issuers(&serde_json::from_value(issuers).unwrap()).await.unwrap();
     for mut reader in readers {
@@ -95,6 +101,10 @@ async fn browsers_sign_in_at_an_issuer() {
         reader.tap("a[href^='?user']", "ann").await;
         reader.sees("#live", "live").await;
         assert_eq!(reader.run("location.href").await, world.page(1, "processes"));
+        reader.open(&world.page(1, "volumes")).await;
+        // A link to the machine would lead to a denial.
+        reader.sees("td a:not([href])", "").await;
+        reader.looks_right("volumes-of-a-project").await;
         reader.tap(".menu summary", "More").await;
         reader.sees(".menu p", "Signed in as company:ann@example.com").await;
         reader.tap(".menu button", "Sign out").await;

@@ -86,7 +86,7 @@ fn not_running(shown: &Shown) -> Markup {
     }
     let headline = html! {
         "No node runs the request now. It continues as soon as a node can take it. "
-        a href="/ui/cluster" { "Show the nodes" }
+        a.go href="/ui/cluster" { "Show the nodes" }
     };
     problem(Look::Again, "waits for a node", headline, None, html! {})
 }
