@@ -75,5 +75,6 @@ pub(super) const ROUTES: &[Route] = &[
     .writes()
     .responses(&[(202, Empty)])
     .refuses(&[409])
+    .scoped(Scoped::Path(ObjectKind::Volume))
     .by(serve!(|api, call| volumes::remove(api, call.head, call.params[0]).await)),
 ];

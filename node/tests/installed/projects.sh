@@ -50,6 +50,8 @@ id=$(developer detach mall-staging-deploy --at +2h)
 prints "$id" capstan token revoke "${token%.*}"
 capstan request stop "$id"
 capstan compose --project-name mall-staging down --yes
+token=$(capstan token create --name mall-lead --role admin@mall-staging -o json | jq -r .token)
+await developer capstan volume rm --yes mall-staging-data
 for project in mall mall-staging; do
   capstan spec push --yes --project "$project" empty
 done

@@ -125,8 +125,17 @@ async fn confirmed_volumes(
         .collect();
     if !listed.is_empty() {
         let auth = client.auth().await?;
-        if auth.required && !auth.caller.roles.iter().any(|role| auth.admin_roles.contains(role)) {
-            let text = format!("only an admin role may delete the volumes {}", listed.join(", "));
+        let is_admin = |role: &String| {
+            let scoped = role.rsplit_once('@').filter(|(_, scope)| project.name.starts_with(scope));
+            auth.admin_roles
+                .iter()
+                .any(|admin| admin == role || scoped.is_some_and(|(name, _)| name == admin))
+        };
+        if auth.required && !auth.caller.roles.iter().any(is_admin) {
+            let text = format!(
+                "only an admin of the cluster or the project may delete the volumes {}",
+                listed.join(", ")
+            );
             return Err(Failure::new(Exit::Refused, text, "leave out --volumes, or ask an admin"));
         }
         confirm::ask(

@@ -124,7 +124,8 @@ impl Operation {
         }
     }
 
-    /// Whether a scoped role can grant it. The others concern the whole cluster.
+    /// Whether a scoped role can grant it on the objects of its project. The others concern the whole cluster. So does
+    /// [`Self::Administer`], except for the removal of a volume.
     pub fn can_be_scoped(self) -> bool {
         match self {
             Self::ReadRequests
@@ -136,8 +137,9 @@ impl Operation {
             | Self::WriteLrps
             | Self::ExecInLrps
             | Self::WriteSecrets
-            | Self::WriteSpecs => true,
-            Self::Metrics | Self::WriteCluster | Self::Administer | Self::Ingress | Self::SignIn => false,
+            | Self::WriteSpecs
+            | Self::Administer => true,
+            Self::Metrics | Self::WriteCluster | Self::Ingress | Self::SignIn => false,
         }
     }
 

@@ -68,7 +68,7 @@ impl<'a> Footprint<'a> {
             Command::Lrp(command) => work::of_lrps(state, command),
             Command::Task(command) => work::of_tasks(state, command),
             Command::Auth(AuthCommand::RecordExec(exec)) => work::of_exec(state, &exec.key),
-            Command::Volume(VolumeCommand::Create { name, node: _ }) => {
+            Command::Volume(VolumeCommand::Create { name, node: _ } | VolumeCommand::Remove { name }) => {
                 only(ObjectKind::Volume.named(name.as_str()))
             }
             Command::Volume(VolumeCommand::BeginTransfer { name, is_for_host, kind: _, ticket: _ }) => {

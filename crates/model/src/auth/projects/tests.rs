@@ -8,11 +8,14 @@ use crate::{
         token::{SecretHash, TokenId},
     },
     machine::{command::Command, rows::RowSink, state::State},
-    processes::lrp::{
-        self,
-        actual::ActualKey,
-        command::{Apply, LrpCommand, OfVersion},
-        validate::{ValidManifest, extended_manifest},
+    processes::{
+        lrp::{
+            self,
+            actual::ActualKey,
+            command::{Apply, LrpCommand, OfVersion},
+            validate::{ValidManifest, extended_manifest},
+        },
+        volumes::VolumeCommand,
     },
 };
 
@@ -131,6 +134,20 @@ fn a_manifest_references_only_its_own_project() {
         "LRP shop-dev-web belongs to project shop-dev, so it takes one of operator@shop-dev, lrps:write@shop-dev, \
          admin@shop-dev"
     );
+}
+
+#[test]
+fn the_admin_of_a_project_removes_its_volumes_and_administers_nothing_else() {
+    let state = cluster();
+    let remove = Command::Volume(VolumeCommand::Remove { name: "shop-dev-data".parse().unwrap() });
+    assert_eq!(denial(&state, "admin@shop-dev", &remove), "");
+    for role in ["operator@shop-dev", "admin@shop"] {
+        assert!(denial(&state, role, &remove).ends_with("admin@shop-dev"), "{role}");
+    }
+    let revoke = Command::Auth(AuthCommand::RevokeToken { id: TokenId([1; 8]) });
+    for command in [revoke, Command::Release] {
+        assert_ne!(denial(&state, "admin@shop-dev", &command), "");
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
             "role {role} is not scoped, because there is no project {project}; such a role {READS_ALL}"
         )),
         (Some((name, _)), _) => Operation::named(name)
-            .filter(|operation| !operation.can_be_scoped())
+            .filter(|operation| !operation.can_be_scoped() || *operation == Operation::Administer)
             .map(|_| format!("role {role} does not grant {name}, which concerns the whole cluster")),
         (None, Some((name, project))) => Some(format!(
             "role {role} does not grant {name}, and {READS_ALL}; write a scoped role as {name}@{project}"

@@ -39,7 +39,8 @@ pub fn superseded_by(
     let found = find(state, rows, &filter, Page { limit: Some(CANDIDATES), ..Page::default() }, ROWS)?;
     // A file that was not pushed may have any type.
     let source = |id| {
-        terms(state, rows, id).map(|it| (it.project.clone(), it.frame.as_ref().is_some_and(|it| it.is_ad_hoc)))
+        terms(state, rows, id)
+            .map(|it| (it.project.clone(), it.frame.as_ref().is_some_and(|it| it.is_ad_hoc)))
     };
     for later in found.requests.iter().filter(|request| request.created_at > failed.created_at) {
         if source(later.id)? == source(failed.id)?
