@@ -5,6 +5,8 @@
 # shellcheck source=script/lib/images.sh
 source "$ROOT/script/lib/images.sh"
 
+PACKAGES=$ROOT/target/package
+
 # The Containerfile copies every member of the workspace into the image. Cargo needs them all.
 check_container_context() (
   local context
@@ -36,18 +38,55 @@ check_firewall() {
 check_debian_package() {
   require_namespaces
   require "to test the package" debootstrap ip:iproute2
-  rm -rf "$ROOT/target/package"
+  rm -rf "$PACKAGES"
   "$ROOT/script/package" "$1"
-  ls -l --human-readable "$ROOT/target/package"
-  local debian
+  ls -l --human-readable "$PACKAGES"
+  local debian image
   debian=$(debian_root)
-  unshare --net --mount --pid --fork "$ROOT/script/lib/package-test" "$debian" \
-    "$ROOT"/target/package/capstan_*.deb "$ROOT"/target/package/capstan-*.tar.gz
+  unshare --net --mount --pid --fork "$ROOT/script/lib/package-test" "$debian" "$PACKAGES"/capstan{_*.deb,-*.tar.gz}
+  image=$("$ROOT/script/test-images" web)
+  in_guest "$PACKAGES/*.deb" "timeout 30m $ROOT/script/lib/guest-checks $image" "$PACKAGES" "$ROOT/script" "$image"
+}
 
-  [[ $(uname -m) == x86_64 ]] || skip "the virtual machine for capstan-containers is x86-64"
+# The arguments are those of script/lib/guest, without the first.
+in_guest() {
+  [[ $(uname -m) == x86_64 ]] || skip "the virtual machine is x86-64"
   require "to boot a Debian with the packages" qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs
-  unshare --mount --pid --fork --kill-child --mount-proc "$ROOT/script/lib/guest-test" "$debian" \
-    "$("$ROOT/script/test-images" web)" "$ROOT"/target/package/*.deb
+  unshare --mount --pid --fork --kill-child --mount-proc "$ROOT/script/lib/guest" "$(debian_root)" "$@"
+}
+
+require_packages() {
+  require_namespaces
+  compgen -G "$PACKAGES/capstan_*.deb" >/dev/null || skip "needs the packages of script/package"
+}
+
+# Runs the table of the installed cluster in a virtual machine. Its cgroups have controllers, whatever this machine has.
+check_guest() {
+  require_packages
+  prepare_containers
+  local suite test=installed::every_key_and_example_works_as_installed_and_with_the_previous_cli files
+  suite=$(cargo_here test --workspace --test suite --no-run --message-format json |
+    sed -n '\|"src_path":"[^"]*/node/tests/main.rs"| s/.*"executable":"\([^"]*\)".*/\1/p')
+  mapfile -t files < <(find "$ROOT" -mindepth 1 -maxdepth 1 ! -name target ! -name .git)
+  in_guest "${CONTAINER_PROGRAMS[*]#*:} dpkg-dev jq python3 git pebble openssl procps" \
+    "XDG_CACHE_HOME=${CACHE%/*} CAPSTAN_PACKAGES=$PACKAGES ROWS=${ROWS-} $ROOT/script/cluster $suite --exact $test --nocapture" \
+    "${files[@]}" "$PACKAGES" "$suite" "$CACHE"/{debian,images}
+}
+
+# Upgrades an installed cluster from the packages of the previous release to those of today.
+check_upgrade() {
+  require_packages
+  git -C "$ROOT" rev-parse --verify --quiet "$PREVIOUS_RELEASE^{commit}" &>/dev/null || skip "needs the history of a clone"
+  local old=$CACHE/old-packages/$PREVIOUS_RELEASE binary
+  binary=$("$ROOT/script/old-program" "$PREVIOUS_RELEASE")
+  rm -rf "$old"
+  mkdir -p "$old"/target/{package,stage}
+  git -C "$ROOT" archive "$PREVIOUS_RELEASE" | tar --extract --directory "$old"
+  cp "$binary" "$old/target/stage/"
+  # shellcheck disable=SC2016 # for the shell that runs the scripts of that release
+  ROOT=$old PACKAGE_COMPRESSION=none bash -ec 'say() { :; }; source "$ROOT/script/lib/package.sh"
+    package_deb "$ROOT/target/stage"; package_containers_deb "$ROOT/target/stage"'
+  CAPSTAN_PACKAGES=$old/target/package "$ROOT/script/cluster" "$ROOT/node/tests/installed/upgrade/run" "$old/target/package" "$PACKAGES"
 }
 
 # `cargo install --git` works with a clone, as README.md says, and its binary runs a pipeline.

@@ -6,6 +6,7 @@
 //! * `builds.sh` and `projects.sh` are the rows of these names.
 //! * `outage.sh` comes last, as the row `outage`, because it restarts all nodes.
 //! * `online/run` tests ingress, deployments and backups of data, on a cluster of its own.
+//! * `upgrade/run` is the check `script/test upgrade`.
 //!
 //! `ROWS=workspace` runs only the rows with this string in their names. In the shell of `script/cluster` the test
 //! uses that cluster, so you can look around afterwards.
