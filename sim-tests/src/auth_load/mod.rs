@@ -191,6 +191,9 @@ impl AuthClient {
             }
             // A copy of this call created the token, and no response repeats the secret.
             StatusCode::CONFLICT => {}
+            // Projects come and go.
+            StatusCode::BAD_REQUEST
+                if String::from_utf8_lossy(response.body()).contains("capstan project ls") => {}
             _ => self.shared.calls.misunderstood("a new token", &response),
         }
     }

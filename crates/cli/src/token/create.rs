@@ -41,11 +41,11 @@ pub(super) async fn run(create: Create, options: &CallOptions, console: &mut Con
     if roles.iter().any(|role| role.contains('@')) {
         policy.projects = project::names(&client).await?;
     }
-    for warning in role_warnings(&policy, &roles.iter().map(|role| role.as_str().into()).collect::<Vec<_>>())
-    {
+    let warnings = role_warnings(&policy, &roles.iter().map(|role| role.as_str().into()).collect::<Vec<_>>());
+    let created = client.create_token(&TokenCreate { name, roles, expires_in_seconds }).await?;
+    for warning in warnings {
         console.note(&escape::line(&format!("warning: {warning}")))?;
     }
-    let created = client.create_token(&TokenCreate { name, roles, expires_in_seconds }).await?;
     match options.output {
         Output::Json => console.json(&created)?,
         Output::Table => {

@@ -79,6 +79,7 @@ fn create_token(
 ) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
     check_role("the caller's name", &create.caller)?;
     let roles = checked_roles("roles of a token", &create.roles)?;
+    projects::check_scopes(auth.policy(), &roles).map_err(|reason| invalid("the token", &reason))?;
     if create.lifetime_secs.is_some_and(|secs| secs == 0 || secs > LIFETIME_SECS_MAX) {
         return Err(invalid(
             "the life of a token",

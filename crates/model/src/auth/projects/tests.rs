@@ -171,18 +171,33 @@ fn neither_exec_nor_a_revert_reaches_a_host_process_of_an_admin() {
     assert_eq!(permitted(&state), [true; 3]);
 }
 
-#[test]
-fn the_roles_of_a_removed_project_grant_nothing() {
-    let (mut state, ann) = (cluster(), caller("admin@shop-dev"));
+fn create_token(state: &mut State, roles: &str) -> Result<(), String> {
     let token = CreateToken {
         id: TokenId([1; 8]),
         caller: "ann".into(),
-        roles: ann.roles.to_vec(),
+        roles: caller(roles).roles.to_vec(),
         hash: SecretHash([1; 32]),
         created_by: "".into(),
         lifetime_secs: None,
     };
-    run(&mut state, &AuthCommand::CreateToken(Box::new(token))).unwrap();
+    run(state, &AuthCommand::CreateToken(Box::new(token)))
+}
+
+#[test]
+fn a_misspelt_project_gets_no_token_once_the_cluster_has_projects() {
+    let error = create_token(&mut cluster(), "reader@shop,operator@shpo").unwrap_err();
+    assert!(
+        error.contains("operator@shpo does not exist") && error.ends_with("did you mean shop?"),
+        "{error}"
+    );
+    assert_eq!(create_token(&mut cluster(), "ann@example.com"), Ok(()));
+    assert_eq!(create_token(&mut State::default(), "operator@shpo"), Ok(()));
+}
+
+#[test]
+fn the_roles_of_a_removed_project_grant_nothing() {
+    let (mut state, ann) = (cluster(), caller("admin@shop-dev"));
+    create_token(&mut state, "admin@shop-dev").unwrap();
     assert!(Operation::ALL.iter().all(|it| authorise(state.auth.policy(), &ann, *it, None).is_err()));
     change(&mut state, "shop-dev", ProjectAction::Remove).unwrap();
     assert!(Operation::ALL.iter().all(|it| authorise_somewhere(state.auth.policy(), &ann, *it).is_err()));
@@ -212,6 +227,7 @@ fn roles_that_only_look_scoped_get_a_warning() {
         ("lrps:write:staging", "as lrps:write@staging"),
         ("shop/operator", "as operator@shop"),
         ("operator@shpo", "no project shpo"),
+        ("opertor@shop", "did you mean operator?"),
         ("cluster:write@shop", "concerns the whole cluster"),
         ("deploy,operator@shop", "role deploy is not scoped"),
     ] {

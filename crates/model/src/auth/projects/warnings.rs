@@ -1,10 +1,26 @@
-//! Roles that do not grant what they seem to. Any name is a valid role, so these are no errors.
+//! Roles that do not grant what they seem to. Any name is a valid role, so most of these are no errors.
 
 use std::{slice, sync::Arc};
 
-use crate::auth::{AuthPolicy, Operation, operation::only_monitor, roles_that_grant};
+use crate::{
+    auth::{AuthPolicy, Operation, operation::only_monitor, roles_that_grant},
+    requests::spec::{did_you_mean, nearest},
+};
 
 const READS_ALL: &str = "lets the token read the requests and logs of the whole cluster";
+
+/// Refuses `operator@shpo`, which as an ordinary role could read all requests. A cluster without projects takes any name.
+pub fn check_scopes(policy: &AuthPolicy, roles: &[Arc<str>]) -> Result<(), String> {
+    let projects = &policy.projects;
+    let mut scoped = roles.iter().filter_map(|role| role.rsplit_once('@')).filter(|_| !projects.is_empty());
+    match scoped.find(|(name, project)| is_built_in(name) && projects.get(project).is_none()) {
+        Some((name, project)) => Err(format!(
+            "the project of {name}@{project} does not exist: see capstan project ls{}",
+            did_you_mean(project, projects.iter().map(|(name, _)| &**name))
+        )),
+        None => Ok(()),
+    }
+}
 
 /// The warnings about the roles of one token.
 pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
@@ -13,8 +29,10 @@ pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
         (Some((_, project)), _) if policy.projects.get(project).is_none() => Some(format!(
             "role {role} is not scoped, because there is no project {project}; such a role {READS_ALL}"
         )),
+        (Some((name, _)), _) if !is_built_in(name) => nearest(name, built_in())
+            .map(|meant| format!("role {role} grants only what an ACL gives it; did you mean {meant}?")),
         (Some((name, _)), _) => Operation::named(name)
-            .filter(|operation| !operation.can_be_scoped() || *operation == Operation::Administer)
+            .filter(|operation| !operation.can_be_scoped())
             .map(|_| format!("role {role} does not grant {name}, which concerns the whole cluster")),
         (None, Some((name, project))) => Some(format!(
             "role {role} does not grant {name}, and {READS_ALL}; write a scoped role as {name}@{project}"
@@ -27,10 +45,15 @@ pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
 
 /// The built-in role and the other word in `lrps:write:staging` or `staging/operator`.
 fn misspelt_scope(role: &str) -> Option<(&str, &str)> {
-    let is_built_in = |name: &str| {
-        name == "admin" || Operation::ALL.into_iter().flat_map(roles_that_grant).any(|known| *known == name)
-    };
     let reversed = role.split_once([':', '/']).map(|(project, name)| (name, project));
     let mut readings = role.rsplit_once([':', '/']).into_iter().chain(reversed);
     readings.find(|(name, _)| is_built_in(name) && Operation::named(role).is_none())
+}
+
+fn built_in<'a>() -> impl Iterator<Item = &'a str> {
+    Operation::ALL.into_iter().flat_map(roles_that_grant).map(|role| &**role).chain(["admin"])
+}
+
+fn is_built_in(name: &str) -> bool {
+    built_in().any(|known| known == name)
 }
