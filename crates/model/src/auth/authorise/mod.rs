@@ -45,7 +45,7 @@ pub enum DeniedBecause {
     #[error("a token with only the roles metrics and endpoints has no access to requests")]
     Confined,
     /// The caller has only scoped roles, and they grant the operation nowhere, or not for the whole cluster.
-    #[error("its roles are scoped to projects, and do not cover this: it takes an admin role{}", other_roles(*.0))]
+    #[error("its roles are scoped to projects, but this takes an unscoped one: an admin role{}", other_roles(*.0))]
     Scoped(Operation),
     #[error("{0}")]
     OutOfScope(Box<OutOfScope>),

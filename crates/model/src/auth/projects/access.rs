@@ -14,6 +14,8 @@ pub enum OutOfScope {
     Role { object: Object<'static>, owner: Option<Arc<str>>, roles: Vec<String> },
     /// The work of a project references something outside it.
     Reference { project: Arc<str>, object: Object<'static>, owner: Option<Arc<str>> },
+    /// The caller has none of these roles in any project. `project` is one in which it has another role.
+    Nowhere { project: Arc<str>, roles: Vec<String> },
 }
 
 /// Refuses an operation on an object, unless a role grants it everywhere or in the project of the object.
@@ -56,9 +58,15 @@ pub fn authorise_in(
 /// Refuses an operation that the caller may do in no project. It admits a call whose objects are checked later.
 pub fn authorise_somewhere(policy: &AuthPolicy, caller: &Caller, operation: Operation) -> Result<(), Denied> {
     authorise(policy, caller, operation, None).or_else(|denied| {
-        let mut scoped = caller.roles.iter().filter_map(|role| policy.projects.split(role));
-        let is_any = scoped.any(|(_, project)| is_granted(policy, caller, operation, None, project));
-        if is_any { Ok(()) } else { Err(denied) }
+        let own = || caller.roles.iter().filter_map(|role| Some(policy.projects.split(role)?.1));
+        if own().any(|project| is_granted(policy, caller, operation, None, project)) {
+            return Ok(());
+        }
+        let live = own().find(|project| operation.can_be_scoped() && policy.projects.get(project).is_some());
+        let roles = sufficient_roles(policy, operation, None);
+        Err(live.map_or(denied, |project| {
+            OutOfScope::Nowhere { project: project.into(), roles }.deny(caller, operation)
+        }))
     })
 }
 
@@ -124,6 +132,10 @@ impl fmt::Display for OutOfScope {
                         write!(f, "{object} belongs to project {owner}, so it takes one of {roles}")
                     }
                 }
+            }
+            Self::Nowhere { project, roles } => {
+                let roles: Vec<_> = roles.iter().map(|role| format!("{role}@{project}")).collect();
+                write!(f, "in project {project}, it takes one of {}", roles.join(", "))
             }
             Self::Reference { project, object, owner } => {
                 write!(f, "project {project} may not use {object}")?;

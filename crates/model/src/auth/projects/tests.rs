@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{
     auth::{
-        AuthCommand, Caller, CreateToken, Operation, RecordExec, authorise, handle,
+        AuthCommand, Caller, CreateToken, Operation, PolicyChange, RecordExec, authorise, handle,
         token::{SecretHash, TokenId},
     },
     machine::{command::Command, rows::RowSink, state::State},
@@ -38,6 +38,17 @@ fn cluster() -> State {
     for (name, host) in [("shop", "*.shop.test"), ("shop-dev", "Dev.shop.test"), ("capstan", "c.test")] {
         change(&mut state, name, create(host)).unwrap();
     }
+    state
+}
+
+fn requiring_tokens() -> State {
+    let mut state = cluster();
+    create_token(&mut state, "admin").unwrap();
+    run(
+        &mut state,
+        &AuthCommand::ChangePolicy(PolicyChange { required: Some(true), ..PolicyChange::default() }),
+    )
+    .unwrap();
     state
 }
 
@@ -137,8 +148,21 @@ fn a_manifest_references_only_its_own_project() {
 }
 
 #[test]
+fn a_role_that_the_caller_has_in_no_project_is_named_with_its_scope() {
+    let denied = authorise_somewhere(
+        requiring_tokens().auth.policy(),
+        &caller("operator@shop"),
+        Operation::WriteSpecs,
+    );
+    assert_eq!(
+        denied.unwrap_err().because.to_string(),
+        "in project shop, it takes one of specs:write@shop, admin@shop"
+    );
+}
+
+#[test]
 fn the_admin_of_a_project_removes_its_volumes_and_administers_nothing_else() {
-    let state = cluster();
+    let state = requiring_tokens();
     let remove = Command::Volume(VolumeCommand::Remove { name: "shop-dev-data".parse().unwrap() });
     assert_eq!(denial(&state, "admin@shop-dev", &remove), "");
     for role in ["operator@shop-dev", "admin@shop"] {
