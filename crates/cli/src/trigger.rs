@@ -117,7 +117,10 @@ impl Named {
             [only] => Ok((only.request.clone(), only.name.clone())),
             [] => Err(Failure::new(
                 Exit::NotFound,
-                format!("request {} has no triggers", self.trigger),
+                format!(
+                    "request {} has no triggers, or belongs to a project in which you have no role",
+                    self.trigger
+                ),
                 "capstan trigger ls",
             )),
             _ => Err(Failure::new(

@@ -38,6 +38,14 @@ impl Examination {
         doctor::best(&statuses_of(&self.responses)).map_or((0, 0), |best| (best.nodes.len(), best.workers))
     }
 
+    /// Whether the caller has only scoped roles, and so gets too few facts for a diagnosis.
+    fn is_redacted(responses: &[NodeResponse]) -> bool {
+        statuses_of(responses)
+            .iter()
+            .filter_map(|status| status.diagnosis.as_ref())
+            .any(|facts| facts.redacted)
+    }
+
     /// Fails if no server responded: with a refusal if there is one, because it says the most.
     pub(crate) fn or_error(self) -> Result<Self, CallError> {
         if self.responding() > 0 {
@@ -51,6 +59,9 @@ impl Examination {
 /// Asks all servers, and again if a problem may pass by itself.
 pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<Examination, Failure> {
     let mut responses = answers::statuses(options).await?;
+    if Examination::is_redacted(&responses) {
+        return Ok(Examination { responses, findings: Vec::new() });
+    }
     let first = doctor::findings(&statuses_of(&responses), now);
     if first.iter().any(|finding| finding.code.may_pass()) {
         sleep(doctor::LASTS_MIN).await;
@@ -66,11 +77,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     if nodes == 0 {
         return Err(answers::nobody(responses));
     }
-    if statuses_of(&responses)
-        .iter()
-        .filter_map(|status| status.diagnosis.as_ref())
-        .any(|facts| facts.redacted)
-    {
+    if Examination::is_redacted(&responses) {
         let message = "the doctor examines the whole cluster, so it takes the unscoped role read";
         return Err(Failure::new(Exit::Refused, message, "capstan status"));
     }
