@@ -17,6 +17,12 @@ steps:
   ship:
     compose: {project: "${{ request.project }}", images: {web: "${{ steps.web.image }}"}}
     secrets: {DB: db}
+  side:
+    each: [a]
+    retry: 1
+    apply: {name: "${{ request.project }}-side", image: web, secrets: {DB: db}, update: {healthy_for: 1s}}
+finally:
+  report: {image: busybox, run: "true"}
 END
 for project in mall mall-staging; do
   capstan project create "$project" --yes
@@ -38,6 +44,8 @@ fails operator@mall developer capstan trigger run mall-deploy/schedule
 developer request mall-staging-deploy
 prints '^nothing needs attention' developer capstan status
 prints '^of-mall-staging$' developer capstan exec mall-staging-web -- cat /run/secrets/db
+prints '^of-mall-staging$' developer capstan exec mall-staging-side -- sh -c 'echo "$DB"'
+developer capstan lrp rm mall-staging-side
 
 # Only the narrowed token of the server, and only the builder, can refuse these.
 echo 'steps: {a: {apply: {name: mall-staging-x, image: busybox, secrets: {DB: mall/db}}}}' >apply.yaml

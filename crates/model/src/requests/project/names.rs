@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use crate::{
     requests::{
+        json::JsonText,
         spec::{Node, Sequence, Specs, Work},
-        steps::{Action, COMPOSE_UP, Step},
+        steps::{Action, COMPOSE_UP, Data, Scope, Step},
         triggers::{TriggerSpec, When},
     },
     secrets::{SecretName, SecretRefs},
@@ -98,8 +99,32 @@ impl Prefix<'_> {
         if !step.has_job_type(COMPOSE_UP) {
             step.lock.iter_mut().for_each(|lock| self.name(&mut lock.name));
         }
-        if let Action::Request { request_type, .. } = &mut step.action {
-            self.name(request_type);
+        match &mut step.action {
+            Action::Request { request_type, .. } => self.name(request_type),
+            Action::Job { job_type, args } if &**job_type == "lrp/apply" => self.manifest(args),
+            _ => {}
         }
     }
+
+    /// Leaves a name with an expression as it is.
+    fn manifest(&self, args: &mut Data) {
+        let manifest = values(args, |key| key == "lrp");
+        let secrets =
+            manifest.flat_map(|manifest| values(manifest, |key| key == "secrets" || key == "secret_files"));
+        for value in
+            secrets.flat_map(|secrets| values(secrets, |_| true)).filter(|it| it.expressions().is_empty())
+        {
+            if let Some(mut name) =
+                value.render(&Scope::default()).ok().and_then(|it| it.to_text()?.parse().ok())
+            {
+                self.secret(&mut name);
+                *value = Data::Literal(JsonText::string(name.as_str()));
+            }
+        }
+    }
+}
+
+fn values(mapping: &mut Data, has_key: fn(&str) -> bool) -> impl Iterator<Item = &mut Data> {
+    let fields: &mut [_] = if let Data::Mapping(fields) = mapping { fields } else { &mut [] };
+    fields.iter_mut().filter(move |(key, _)| has_key(key)).map(|(_, value)| value)
 }
