@@ -41,6 +41,7 @@ await prints 'mall-deploy +schedule' capstan trigger ls
 await prints 'mall-staging-deploy +schedule' developer capstan trigger ls
 fails specs:write@mall developer capstan spec push --yes --project mall specs
 fails operator@mall developer capstan trigger run mall-deploy/schedule
+fails operator@mall developer capstan request start mall-deploy
 developer request mall-staging-deploy
 prints '^nothing needs attention' developer capstan status
 prints '^of-mall-staging$' developer capstan exec mall-staging-web -- cat /run/secrets/db

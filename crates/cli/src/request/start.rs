@@ -39,6 +39,12 @@ pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Conso
     let offered = client.request_list().await?;
     if let Some(entry) = offered.iter().find(|entry| entry.name == start.name) {
         prompt::complete(entry, &mut args, console)?;
+    } else if let Err(error) = client.dry_run(&CreateRequest { kind: start.name.clone(), args: None }).await
+        && error.code() == Some("denied")
+        && client.projects().await.is_ok_and(|projects| !projects.is_empty())
+    {
+        // The list leaves out the types of other projects.
+        return Err(error.into());
     }
     suggest::check(&start.name, &args, &offered)?;
     if let Some(at) = start.at {

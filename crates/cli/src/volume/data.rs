@@ -137,6 +137,7 @@ pub(super) async fn relocate(
         if !copy && !empty {
             let moved = client.move_volume(name, &cell).await.map_err(about(name))?;
             show(&moved, "", output, console)?;
+            warn_of_other_cells(&moved, client, console).await?;
             if moved.state == VolumeState::Used {
                 console.note(
                     "no data was copied; nothing starts with the volume unless that cell has its directory\n\
@@ -157,7 +158,24 @@ pub(super) async fn relocate(
                 (VolumeTransferKind::Import, LocalEnd::Input(archive), ", and empty")
             }
         };
-        show(&transfer::run(client, name, &start(kind), local, console).await?, result, output, console)?;
+        let moved = transfer::run(client, name, &start(kind), local, console).await?;
+        show(&moved, result, output, console)?;
+        warn_of_other_cells(&moved, client, console).await?;
+    }
+    Ok(())
+}
+
+/// Names the LRPs that cannot follow a volume, because their manifests name a cell.
+async fn warn_of_other_cells(volume: &VolumeEntry, client: &Client, console: &mut Console) -> io::Result<()> {
+    for guid in &volume.lrps {
+        // The move has succeeded, also for a caller who may not read LRPs.
+        let Ok(lrp) = client.desired_lrp(guid).await.map(|lrp| lrp.manifest) else { continue };
+        if !lrp.cell.is_empty() && lrp.cell != volume.cell {
+            console.note(&escape::line(&format!(
+                "warning: {guid} cannot start, because it requires {}: change its cell, and deploy it again",
+                lrp.cell
+            )))?;
+        }
     }
     Ok(())
 }
