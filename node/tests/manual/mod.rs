@@ -12,9 +12,12 @@ use std::{
     fs,
     os::unix::fs::{PermissionsExt, symlink},
     path::Path,
+    process::Command,
     thread,
-    time::Instant,
+    time::{Duration, Instant},
 };
+
+use capstan_testing::{require_container_programs, require_programs};
 
 use self::{
     page::Block,
@@ -23,6 +26,7 @@ use self::{
 use crate::dev_cluster::PATIENCE;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_capstan");
+const BOOT_OR_DEPLOYMENT_WITHIN: Duration = Duration::from_secs(300);
 
 fn checkout() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
@@ -47,7 +51,7 @@ fn the_commands_of_the_readme_print_what_it_shows() {
 /// The reader has `capstan` in `PATH`, and no clone.
 #[test]
 fn the_commands_of_the_tutorial_print_what_it_shows() {
-    if !capstan_testing::require_programs(&["curl", "jq", "python3", "redis-server"]) {
+    if !require_programs(&["curl", "jq", "python3", "redis-server"]) {
         return;
     }
     let Some(mut terminal) = Terminal::open() else { return };
@@ -58,10 +62,22 @@ fn the_commands_of_the_tutorial_print_what_it_shows() {
     follow("docs/start/tutorial.md", &mut terminal);
 }
 
+/// The reader is logged in at an installed cluster.
+#[test]
+fn slow_the_commands_of_the_second_tutorial_print_what_it_shows() {
+    if !require_container_programs() || !require_programs(&["dpkg-shlibdeps", "curl", "jq", "traefik"]) {
+        return;
+    }
+    let mut cluster = Command::new(checkout().join("script/cluster"));
+    let mut terminal = Terminal::start(cluster.env("CAPSTAN_BIN", BINARY), BOOT_OR_DEPLOYMENT_WITHIN);
+    follow("docs/start/tutorial-https.md", &mut terminal);
+}
+
 fn follow(path: &str, terminal: &mut Terminal) {
     let text = fs::read_to_string(checkout().join(path)).unwrap();
     let blocks = page::blocks(&text).unwrap_or_else(|problem| panic!("{path}:{problem}"));
-    assert!(blocks.iter().any(Block::starts_cluster), "{path} starts no cluster");
+    let has_cluster = terminal.run("test -d \"$INSTALLED_CLUSTER\"").0 == 0;
+    assert!(has_cluster || blocks.iter().any(Block::starts_cluster), "{path} starts no cluster");
     for block in &blocks {
         let begun = Instant::now();
         while let Err(problem) = run(block, terminal) {

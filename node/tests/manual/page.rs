@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `sh` | commands, one on each line. They must print nothing, unless a `text` block comes next |
 //! | `text` | the standard output and standard error of those commands |
-//! | `yaml` that begins with `# NAME.yaml` | a file that the reader saves |
+//! | `yaml`, `python` or `dockerfile` that begins with `# FILENAME` | a file that the reader saves |
 //!
 //! A comment after a command may tell the reader and the test to `repeat until …`, or that it `exits with N`.
 
@@ -48,8 +48,7 @@ pub(super) fn blocks(page: &str) -> Result<Vec<Block>, String> {
         }
         let body: Vec<&str> =
             lines.by_ref().map(|(_, text)| text).take_while(|text| *text != "```").collect();
-        let file =
-            body.first().and_then(|first| first.strip_prefix("# ")).filter(|name| name.ends_with(".yaml"));
+        let file = body.first().and_then(|first| first.strip_prefix("# ")).filter(|name| !name.contains(' '));
         match (text, file, blocks.last_mut()) {
             ("```sh", ..) => {
                 let commands: Vec<String> = body.iter().copied().map(str::to_owned).collect();
@@ -61,7 +60,7 @@ pub(super) fn blocks(page: &str) -> Result<Vec<Block>, String> {
                 blocks.push(block);
             }
             ("```text", _, Some(Block { output: output @ None, .. })) => *output = Some(body.join("\n")),
-            ("```yaml", Some(name), _) => {
+            ("```yaml" | "```python" | "```dockerfile", Some(name), _) => {
                 let save = format!("cat >{name} <<'END'\n{}\nEND", body.join("\n"));
                 blocks.push(Block { line, commands: vec![save], output: Some(String::new()) });
             }

@@ -31,6 +31,7 @@ pub(super) struct Terminal {
     exit_codes: Receiver<String>,
     /// Has the home directory, and files with commands and their output.
     directory: TempDir,
+    patience: Duration,
 }
 
 impl Terminal {
@@ -40,12 +41,16 @@ impl Terminal {
             capstan_testing::skip("this takes root or user namespaces, and the programs unshare and ip");
             return None;
         }
+        Some(Self::start(unshare().args(["sh", "-c", &format!("{SETUP} && exec \"$@\""), "sh"]), PATIENCE))
+    }
+
+    /// `namespaces` runs its further arguments. `patience` is the time limit of each command.
+    pub(super) fn start(namespaces: &mut Command, patience: Duration) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let home = directory.path().join("home");
         fs::create_dir(&home).unwrap();
-        let mut unshare = unshare()
-            .args(["sh", "-c", &format!("{SETUP} && exec bash")])
-            .env("HOME", &home)
+        let mut unshare = namespaces
+            .args(["env", &format!("HOME={}", home.display()), "bash"])
             .env("FILES", directory.path())
             .current_dir(&home)
             .stdin(Stdio::piped())
@@ -55,7 +60,7 @@ impl Terminal {
         let (sender, exit_codes) = mpsc::channel();
         let lines = BufReader::new(unshare.stdout.take().unwrap()).lines();
         thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Some(Self { unshare, exit_codes, directory })
+        Self { unshare, exit_codes, directory, patience }
     }
 
     pub(super) fn home(&self) -> PathBuf {
@@ -67,7 +72,7 @@ impl Terminal {
         fs::write(self.directory.path().join("command"), format!("{command}\n")).unwrap();
         let input = self.unshare.stdin.as_mut().unwrap();
         writeln!(input, r#"source "$FILES/command" </dev/null >"$FILES/output" 2>&1; echo $?"#).unwrap();
-        let code = self.exit_codes.recv_timeout(PATIENCE);
+        let code = self.exit_codes.recv_timeout(self.patience);
         let output = self.read("output");
         let code = code.unwrap_or_else(|error| panic!("`{command}`: {error}, after this output:\n{output}"));
         (code.parse().unwrap(), output)
