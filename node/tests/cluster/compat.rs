@@ -29,7 +29,7 @@ use crate::harness::{
 };
 
 /// The cluster versions with stored data, each with the tables that it added. The first has all others.
-const VERSIONS: [(u32, &[Table]); 4] = [
+const VERSIONS: [(u32, &[Table]); 5] = [
     (1, &[]),
     (
         2,
@@ -59,9 +59,8 @@ const VERSIONS: [(u32, &[Table]); 4] = [
             Table::Labels,
         ],
     ),
+    (5, &[Table::Blob, Table::Image, Table::Ingress, Table::Certificate]),
 ];
-/// The tables of the version that is not released yet.
-const UNRELEASED: &[Table] = &[Table::Blob, Table::Image, Table::Ingress, Table::Certificate];
 /// The directory of the worker, from version 4 on.
 pub(crate) const WORKER: &str = "worker";
 /// The admin token in the data of version 1. It is valid only there.
@@ -117,6 +116,11 @@ async fn a_cluster_of_version_4_opens_answers_and_continues() {
     opens_answers_and_continues(4).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_version_5_opens_answers_and_continues() {
+    opens_answers_and_continues(5).await;
+}
+
 async fn opens_answers_and_continues(version: u32) {
     if !require_programs(&["xz"]) {
         return;
@@ -140,6 +144,10 @@ async fn opens_answers_and_continues(version: u32) {
     if version >= versions::V4 {
         the_worker_returns(&mut cluster, &caller).await;
         the_waiting_pipelines_end(&caller).await;
+    }
+    if version >= versions::V5 {
+        // This step reads a stored artifact.
+        assert_eq!(stdout_of(&approve(&caller, "mall-release").await, "ship"), "packed 7\n");
     }
     cluster.end().await;
 }
@@ -211,6 +219,11 @@ async fn a_restored_cluster_of_version_3_opens_and_is_released() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_of_version_4_opens_and_is_released() {
     a_restored_cluster_is_released(4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_of_version_5_opens_and_is_released() {
+    a_restored_cluster_is_released(5).await;
 }
 
 /// The stored node was restored from the stored backup, and stopped before its release.
@@ -408,7 +421,7 @@ fn the_stored_directories_have_rows_in_every_table() {
     }
     for (version, _) in VERSIONS {
         let later = VERSIONS.iter().filter(|(other, _)| *other > version);
-        let newer: Vec<&Table> = later.flat_map(|(_, added)| *added).chain(UNRELEASED).collect();
+        let newer: Vec<&Table> = later.flat_map(|(_, added)| *added).collect();
         let folder = tempfile::tempdir().unwrap();
         unpack(version, folder.path());
         let mut filled = BTreeSet::new();

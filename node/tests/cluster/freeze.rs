@@ -10,6 +10,7 @@
 mod content;
 mod machines;
 mod pipelines;
+mod projects;
 mod updates;
 
 use std::{
@@ -34,7 +35,7 @@ const MACHINES: &str = "/cluster/v1/machines";
 const TRIGGERS: &str = "/cluster/v1/triggers";
 /// Reads of the whole cluster. Those of cells, instances and tasks are missing, because their responses change
 /// when the nodes start again.
-const READS: [&str; 23] = [
+const READS: [&str; 28] = [
     STATUS,
     SETTINGS,
     MACHINES,
@@ -43,6 +44,11 @@ const READS: [&str; 23] = [
     "/cluster/v1/volumes",
     "/cluster/v1/auth",
     "/cluster/v1/auth/tokens",
+    "/cluster/v1/auth/issuers",
+    "/cluster/v1/projects",
+    "/cluster/v1/images",
+    "/cluster/v1/ingress/config",
+    "/cluster/v1/ingress/ca",
     "/cluster/v1/audit?limit=50",
     "/cluster/v1/variables",
     "/cluster/v1/variables/changed",
@@ -113,10 +119,12 @@ async fn the_newest_version_is_frozen() {
     pipelines::finish(&admin, &shared).await;
     content::revert_specs(&admin).await;
     let pipelines = pipelines::waiting(&admin, &user).await;
+    let of_project = projects::mall(&admin).await;
     content::members(&admin).await;
     machines::worker_stops(&mut cluster, worker).await;
 
-    let requests = [&[approved, failed, bound, complete, shared][..], &waiting, &pipelines].concat();
+    let requests =
+        [&[approved, failed, bound, complete, shared, of_project][..], &waiting, &pipelines].concat();
     let answers = answers(&admin, &outputs, &requests).await;
     let backup = folder.join("restored/cluster.backup");
     fs::create_dir(folder.join("restored")).unwrap();
@@ -223,7 +231,7 @@ async fn answers(admin: &Caller, outputs: &str, requests: &[String]) -> Vec<Reco
     let mut paths: Vec<String> = READS.map(str::to_owned).into();
     paths.push(format!("/cluster/v1/events?before={newest}&limit=50"));
     paths.push(format!("/cluster/v1/events?before={newest}&limit=50&kind=lrp_update"));
-    let guids = updates::GUIDS.iter().chain(&machines::GUIDS);
+    let guids = updates::GUIDS.iter().chain(&machines::GUIDS).chain([&projects::GUID]);
     paths.extend(guids.map(|guid| format!("/cluster/v1/lrps/{guid}/versions")));
     paths.push(format!("/api/v1/requests/{outputs}/log/{binary}"));
     paths.push(format!("/cluster/v1/requests/{outputs}/jobs/{binary}/output"));

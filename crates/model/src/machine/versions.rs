@@ -20,7 +20,7 @@ pub const UPDATES: u32 = 3;
 /// A budget for State, [added fields](crate::machine::encoding::added), steps, secrets, locks, triggers, containers,
 /// volumes, labels and workers.
 pub const V4: u32 = 4;
-/// Everything that Capstan 0.3.0 cannot read. It is not released, so its formats may still change.
+/// Blobs, stored images, the ingress, certificates, projects, issuers, and steps that outlive a restart of their node.
 pub const V5: u32 = 5;
 /// The newest version that this binary knows.
 pub const NEWEST: u32 = V5;

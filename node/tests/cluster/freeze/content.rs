@@ -10,9 +10,10 @@ use crate::{cluster::compat::Caller, harness::until};
 const TEN_YEARS_SECS: u64 = 3_650 * 24 * 3_600;
 const YEAR_SECS: u64 = 365 * 24 * 3_600;
 
-const SETTINGS: [(&str, &str); 10] = [
+const SETTINGS: [(&str, &str); 11] = [
     ("archive_days", "3650"),
     ("archive_requests_max", "100000"),
+    ("artifact_days", "3650"),
     ("event_days", "3650"),
     ("events_max", "100000"),
     ("idempotency_hours", "168"),
@@ -46,7 +47,7 @@ pub(super) async fn rules(admin: &Caller) -> Caller {
 }
 
 /// Creates a token. Returns its id and the token.
-async fn token(admin: &Caller, name: &str, roles: &[&str]) -> (String, String) {
+pub(super) async fn token(admin: &Caller, name: &str, roles: &[&str]) -> (String, String) {
     let create = json!({ "name": name, "roles": roles, "expires_in_seconds": TEN_YEARS_SECS });
     let created = admin.done("POST", "/cluster/v1/auth/tokens", create).await;
     (text(&created["id"]), text(&created["token"]))

@@ -55,7 +55,7 @@ async fn declared(admin: &Caller, trigger: &str) {
     until("a trigger", async || admin.get(&path).await["kind"].is_string().then_some(())).await;
 }
 
-async fn waits_for_approval(admin: &Caller, request: &str) {
+pub(super) async fn waits_for_approval(admin: &Caller, request: &str) {
     let path = format!("/cluster/v1/requests/{request}");
     until("a step that waits for an approval", async || {
         (!admin.get(&path).await["awaiting"].as_array()?.is_empty()).then_some(())

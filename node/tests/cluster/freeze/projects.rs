@@ -33,13 +33,19 @@ pub(super) async fn mall(admin: &Caller) -> String {
     developer.done("PUT", &format!("/cluster/v1/lrps/{GUID}"), manifest).await;
     reaches(admin, GUID, "complete", 1).await;
     until("a certificate", async || {
-        admin.get("/cluster/v1/ingress/certificates").await[0]["expires_at"].is_string().then_some(())
+        let all = admin.get("/cluster/v1/ingress/certificates").await;
+        all.as_array()?
+            .iter()
+            .any(|it| it["host"] == "www.mall.internal" && !it["expires_at"].is_null())
+            .then_some(())
     })
     .await;
 
     let files =
         json!({ "files": [{ "path": "release.yaml", "text": include_str!("project/release.yaml") }] });
-    let headers = [("X-Capstan-Project", "mall"), ("If-None-Match", "*")];
+    // A string of JSON has the quotes of an ETag.
+    let current = admin.get("/cluster/v1/specs").await["current"].to_string();
+    let headers = [("X-Capstan-Project", "mall"), ("If-Match", &current)];
     developer.done_with("PUT", "/cluster/v1/specs", &headers, files).await;
     let request = start(&developer, "mall-release", json!({})).await;
     waits_for_approval(admin, &request).await;
