@@ -116,6 +116,11 @@ impl fmt::Display for OutOfScope {
                 let roles = roles.iter().map(scoped).collect::<Vec<_>>().join(", ");
                 match (owner, &*roles) {
                     (None, "") => write!(f, "{object} belongs to no project, so it takes an unscoped role"),
+                    (None, _) if object.kind == ObjectKind::Secret => write!(
+                        f,
+                        "{object} belongs to no project, so it takes one of the unscoped roles {roles}; the secrets of a \
+                         project are named PROJECT/NAME"
+                    ),
                     (None, _) => {
                         write!(
                             f,
