@@ -46,7 +46,7 @@ fn unknown_request(name: &str, offered: &[RequestListEntry]) -> Failure {
         let next = "capstan spec push DIR";
         return Failure::new(
             Exit::NotFound,
-            format!("there is no request {name}: the cluster has no specs"),
+            format!("there is no request {name}: the cluster has no specs, or none of your projects"),
             next,
         );
     }
