@@ -125,9 +125,7 @@ pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Res
 }
 
 fn authorise(state: &State, head: &Head<'_>, operation: Operation) -> Result<(), InputError> {
-    let files = head
-        .project()
-        .map_or("* (add --project NAME for those of a project)".to_owned(), |project| format!("{project}/*"));
+    let files = head.project().map_or("* (without --project)".to_owned(), |project| format!("{project}/*"));
     let files = ObjectKind::SpecFile.named(files);
     Ok(authorise_in(state.auth.policy(), &head.caller(), operation, None, &files, head.project())?)
 }

@@ -39,6 +39,7 @@ developer capstan spec push --yes --project mall-staging specs
 wait $!
 await prints 'mall-deploy +schedule' capstan trigger ls
 await prints 'mall-staging-deploy +schedule' developer capstan trigger ls
+fails '^next: add --project' developer capstan spec push --yes specs
 fails specs:write@mall developer capstan spec push --yes --project mall specs
 fails operator@mall developer capstan trigger run mall-deploy/schedule
 fails operator@mall developer capstan request start mall-deploy

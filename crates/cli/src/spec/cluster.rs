@@ -29,7 +29,7 @@ pub(super) async fn current(client: &Client) -> Result<Option<SpecsContent>, Fai
     match client.specs_version(CURRENT, ReadOptions::default()).await {
         Ok(content) => Ok(Some(content)),
         Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(about_read(error)),
     }
 }
 
@@ -41,8 +41,16 @@ pub(super) async fn version(client: &Client, named: &str) -> Result<SpecsContent
 /// Suggests the list of versions after an unknown one.
 pub(super) fn about_version(error: CallError) -> Failure {
     let unknown = error.is_not_found();
-    let failure = Failure::from(error);
+    let failure = about_read(error);
     if unknown { failure.suggesting("capstan spec ls") } else { failure }
+}
+
+/// Suggests the flag after a denial. With it, an earlier check has found that the caller may read.
+pub(super) fn about_read(error: CallError) -> Failure {
+    let is_denied = error.status() == Some(403);
+    let failure = Failure::from(error);
+    let next = "add --project NAME for the specs of a project, or use a token with a role that allows this";
+    if is_denied { failure.suggesting(next) } else { failure }
 }
 
 /// Suggests the list of versions if the specs have changed in the meantime.

@@ -2,7 +2,7 @@
 
 use capstan_client::{ReadOptions, cluster::SpecsList};
 
-use super::project::InProject;
+use super::{cluster::about_read, project::InProject};
 use crate::{
     console::{Console, Shade},
     failure::Failure,
@@ -21,7 +21,7 @@ pub struct Ls {
 }
 
 pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let list = ls.scope.client(options).await?.specs(ReadOptions::default()).await?;
+    let list = ls.scope.client(options).await?.specs(ReadOptions::default()).await.map_err(about_read)?;
     match options.output {
         Output::Json => console.json(&list)?,
         Output::Table if list.versions.is_empty() => {
