@@ -25,7 +25,8 @@ use capstan_model::{
         volumes::{VolumeCommand, transfer::TransferKind},
     },
     requests::{
-        command::CreateRequest, event::WorkflowEvent, spec_store::SpecStore, triggers::TriggerCommand,
+        command::CreateRequest, event::WorkflowEvent, spec::did_you_mean, spec_store::SpecStore,
+        triggers::TriggerCommand,
     },
     sometimes,
     time::Timestamp,
@@ -220,6 +221,9 @@ impl Callers {
     /// The correct response to a command about tokens or the policy.
     pub(crate) fn execute(&mut self, command: &AuthCommand, at: Timestamp) -> Reply {
         self.is_touched = true;
+        if let AuthCommand::CreateToken(create) = command {
+            self.check_projects(&create.roles)?;
+        }
         match command {
             AuthCommand::CreateToken(create) if self.tokens.contains_key(&create.id) => {
                 Err(Rejection::TokenExists { id: create.id })
@@ -259,6 +263,18 @@ impl Callers {
                 Ok(CommandOutput::Done)
             }
         }
+    }
+
+    /// While any project exists, a new token may name no other. The workload scopes only built-in roles.
+    fn check_projects(&self, roles: &[Arc<str>]) -> Result<(), Rejection> {
+        let live: Vec<&str> =
+            self.projects.iter().filter(|(_, exists)| **exists).map(|(name, _)| &**name).collect();
+        let scoped = roles.iter().filter_map(|role| Some((role, role.split_once('@')?.1)));
+        let missing = scoped.filter(|(_, project)| !live.is_empty() && !live.contains(project)).min();
+        let Some((role, project)) = missing else { return Ok(()) };
+        let hint = did_you_mean(project, live);
+        let reason = format!("the project of {role} does not exist: see capstan project ls{hint}");
+        Err(Rejection::InvalidAuth { what: "the token".to_owned(), reason })
     }
 
     /// The issuers of the workload have one grant, of one group.
