@@ -69,7 +69,8 @@ check_guest() {
     sed -n '\|"src_path":"[^"]*/node/tests/main.rs"| s/.*"executable":"\([^"]*\)".*/\1/p')
   mapfile -t files < <(find "$ROOT" -mindepth 1 -maxdepth 1 ! -name target ! -name .git)
   in_guest "${CONTAINER_PROGRAMS[*]#*:} dpkg-dev jq python3 git pebble openssl procps" \
-    "XDG_CACHE_HOME=${CACHE%/*} CAPSTAN_PACKAGES=$PACKAGES ROWS=${ROWS-} $ROOT/script/cluster $suite --exact $test --nocapture" \
+    "XDG_CACHE_HOME=${CACHE%/*} CAPSTAN_PACKAGES=$PACKAGES ROWS=${ROWS-} $ROOT/script/cluster $suite --exact $test --nocapture |
+      tee /dev/stderr | grep 'all rows passed'" \
     "${files[@]}" "$PACKAGES" "$suite" "$CACHE"/{debian,images}
 }
 
