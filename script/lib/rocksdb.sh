@@ -20,9 +20,9 @@ ROCKSDB_FLAGS=(-std=c++20 -w -fPIC -ffunction-sections -fdata-sections -include 
   -DROCKSDB_{PLATFORM_POSIX,LIB_IO_POSIX} -DROCKSDB_{SCHED_GETCPU,AUXV_GETAUXVAL,FALLOCATE,RANGESYNC}_PRESENT)
 
 # Exports ROCKSDB_STATIC and ROCKSDB_LIB_DIR. Builds the library if the cache does not have it. Keeps a
-# ROCKSDB_LIB_DIR that is already set.
+# ROCKSDB_LIB_DIR of the user, but not that of a calling script, which may have another optimisation level.
 use_cached_rocksdb() {
-  if [[ -z ${ROCKSDB_LIB_DIR:-} ]]; then
+  if [[ -z ${ROCKSDB_LIB_DIR:-} || $ROCKSDB_LIB_DIR == "$CACHE"/rocksdb/* ]]; then
     local folder
     folder=$CACHE/rocksdb/$(rocksdb_key)
     if [[ ! -f $folder/librocksdb.a ]]; then
