@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_client::{CallError, Client, ReadOptions, words::machine};
-use capstan_model::processes::volumes::instance;
+use capstan_model::{auth::projects::ObjectKind, processes::volumes::instance};
 use serde_json::json;
 
 use super::{
@@ -124,20 +124,7 @@ async fn confirmed_volumes(
         .map(|volume| format!("{} on {}", volume.name, machine(&volume.cell, volume.cell_name.as_deref())))
         .collect();
     if !listed.is_empty() {
-        let auth = client.auth().await?;
-        let is_admin = |role: &String| {
-            let scoped = role.rsplit_once('@').filter(|(_, scope)| project.name.starts_with(scope));
-            auth.admin_roles
-                .iter()
-                .any(|admin| admin == role || scoped.is_some_and(|(name, _)| name == admin))
-        };
-        if auth.required && !auth.caller.roles.iter().any(is_admin) {
-            let text = format!(
-                "only an admin of the cluster or the project may delete the volumes {}",
-                listed.join(", ")
-            );
-            return Err(Failure::new(Exit::Refused, text, "leave out --volumes, or ask an admin"));
-        }
+        check_admin(client, volumes.iter().map(|volume| &*volume.name)).await?;
         confirm::ask(
             &format!("Delete the volumes {}, with all their data?", listed.join(", ")),
             down.consent,
@@ -145,6 +132,21 @@ async fn confirmed_volumes(
         )?;
     }
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
+}
+
+/// The cluster would refuse too, but only after the services are gone.
+async fn check_admin(client: &Client, volumes: impl Iterator<Item = &str>) -> Result<(), Failure> {
+    let (auth, projects) = (client.auth().await?, crate::project::names(client).await?);
+    for volume in volumes.filter(|_| auth.required) {
+        let owner = projects.owner(&ObjectKind::Volume.named(volume));
+        let scoped = auth.admin_roles.iter().filter_map(|admin| Some(format!("{admin}@{}", owner?)));
+        let sufficient: Vec<_> = scoped.chain(auth.admin_roles.iter().cloned()).collect();
+        if !sufficient.iter().any(|role| auth.caller.roles.contains(role)) {
+            let text = format!("deleting the volume {volume} takes the role {}", sufficient.join(" or "));
+            return Err(Failure::new(Exit::Refused, text, "leave out --volumes, or ask an admin"));
+        }
+    }
+    Ok(())
 }
 
 /// Removes LRPs in waves, and waits until their instances have stopped.
