@@ -251,6 +251,7 @@ fn roles_that_only_look_scoped_get_a_warning() {
         ("lrps:write:staging", "as lrps:write@staging"),
         ("shop/operator", "as operator@shop"),
         ("operator@shpo", "no project shpo"),
+        ("deploy@shpo", "did you mean shop?"),
         ("opertor@shop", "did you mean operator?"),
         ("cluster:write@shop", "concerns the whole cluster"),
         ("deploy,operator@shop", "role deploy is not scoped"),

@@ -27,7 +27,8 @@ pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
     let is_any_scoped = roles.iter().any(|role| policy.projects.split(role).is_some());
     let warning = |role: &Arc<str>| match (role.rsplit_once('@'), misspelt_scope(role)) {
         (Some((_, project)), _) if policy.projects.get(project).is_none() => Some(format!(
-            "role {role} is not scoped, because there is no project {project}; such a role {READS_ALL}"
+            "role {role} is not scoped, because there is no project {project}; such a role {READS_ALL}{}",
+            did_you_mean(project, policy.projects.iter().map(|(name, _)| &**name))
         )),
         (Some((name, _)), _) if !is_built_in(name) => nearest(name, built_in())
             .map(|meant| format!("role {role} grants only what an ACL gives it; did you mean {meant}?")),
