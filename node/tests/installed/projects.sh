@@ -51,7 +51,7 @@ developer capstan lrp rm mall-staging-side
 
 # Only the narrowed token of the server, and only the builder, can refuse these.
 echo 'steps: {a: {apply: {name: mall-staging-x, image: busybox, secrets: {DB: mall/db}}}}' >apply.yaml
-fails 'may not use secret mall/db' developer capstan run apply.yaml
+fails 'a job may not do this .* may not use secret mall/db' developer capstan run apply.yaml
 image=$(capstan image ls -o json | jq -r '.[].image | select(test("/mall-staging-web"))')
 echo "FROM $image" >Dockerfile
 echo '{files: [Dockerfile], steps: {a: {build: {context: ., name: mall-x}}}}' >build.yaml
@@ -60,6 +60,10 @@ fails 'no stored image mall-staging-web' capstan run --project mall build.yaml
 id=$(developer detach mall-staging-deploy --at +2h)
 prints "$id" capstan token revoke "${token%.*}"
 capstan request stop "$id"
+echo '{services: {web: {image: busybox, volumes: ["data:/data"]}}, volumes: {data: {}}}' >compose.yaml
+token=$(capstan token create --name mall-owner --role admin@mall,operator@mall-staging -o json | jq -r .token)
+fails 'takes the role admin@mall-staging' developer capstan compose --project-name mall-staging down --volumes --yes
+capstan lrp show mall-staging-web
 capstan compose --project-name mall-staging down --yes
 token=$(capstan token create --name mall-lead --role admin@mall-staging -o json | jq -r .token)
 await developer capstan volume rm --yes mall-staging-data

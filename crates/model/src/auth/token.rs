@@ -23,6 +23,11 @@ pub fn caller_of(node: NodeId) -> Arc<str> {
     format!("node {node}").into()
 }
 
+/// The inverse of [`caller_of`].
+pub fn node_named(caller: &str) -> Option<NodeId> {
+    caller.strip_prefix("node ")?.parse().map(NodeId).ok()
+}
+
 /// Identifies a token, and serves as the name in basic authentication: 16 hexadecimal digits. It is not a
 /// secret.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Acl, AuthPolicy, Caller, Operation, projects::OutOfScope, roles_that_grant};
+use super::{Acl, AuthPolicy, Caller, Operation, projects::OutOfScope, roles_that_grant, token::node_named};
 
 /// A caller lacks a permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -52,7 +52,11 @@ pub enum DeniedBecause {
 }
 
 fn quote(caller: &str) -> String {
-    if caller.is_empty() { "a caller without a token".to_owned() } else { format!("caller {caller:?}") }
+    match node_named(caller) {
+        Some(_) => "a job".to_owned(),
+        None if caller.is_empty() => "a caller without a token".to_owned(),
+        None => format!("caller {caller:?}"),
+    }
 }
 
 fn other_roles(operation: Operation) -> String {

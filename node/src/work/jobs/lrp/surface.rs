@@ -11,7 +11,7 @@ use std::{
 
 use capstan_client::{AddressError, Ca, Client, ClientOptions, InvalidToken};
 use capstan_model::{
-    auth::token::Token,
+    auth::token::{Token, node_named},
     cluster::members::KeyHash,
     ids::NodeId,
     machine::{state::State, versions},
@@ -138,8 +138,7 @@ impl fmt::Debug for Surface {
 
 /// The node that made this token for its own jobs; `None` if a caller made it.
 pub(crate) fn node_of(token: &Token) -> Option<NodeId> {
-    let node = token.caller.strip_prefix("node ")?.parse().map(NodeId).ok()?;
-    (token.caller == token.created_by).then_some(node)
+    node_named(&token.caller).filter(|_| token.caller == token.created_by)
 }
 
 /// The address for calls to this node: loopback if it listens on all addresses.
