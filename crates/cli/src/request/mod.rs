@@ -69,7 +69,7 @@ pub enum RequestCommand {
     Approve(decide::Decision),
     /// Reject a job that waits for approval; it fails and is not retried
     Reject(decide::Decision),
-    /// Retry a finished request: keep complete jobs and run the others
+    /// Retry a finished request with the spec that it had: keep complete jobs and run the others
     #[command(after_help = crate::EXIT_CODES)]
     Retry(retry::Retry),
 }

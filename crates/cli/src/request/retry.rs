@@ -1,6 +1,6 @@
 //! `capstan request retry ID [--arg k=v]... [--preview]`.
 
-use capstan_client::ReadOptions;
+use capstan_client::{ReadOptions, cluster::RequestDetail};
 use capstan_model::requests::{job::is_child, steps::FINALLY};
 use serde_json::Value;
 
@@ -32,11 +32,8 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
     let args = arg::by_name(retry.args, console)?;
     // If this fails, so does the retry, with a better message.
     let finished = client.request_detail(&retry.id, ReadOptions::default()).await;
-    if let Some(earlier) = finished.ok().and_then(|mut finished| finished.retried_by.pop()) {
-        let (id, earlier) = (&retry.id, escape::line(&earlier));
-        console.note(&format!(
-            "warning: {earlier} has already retried {id}; another retry repeats the jobs that completed there"
-        ))?;
+    for warning in finished.iter().flat_map(warnings) {
+        console.note(&escape::line(&format!("warning: {warning}")))?;
     }
     if retry.preview {
         let plan = client.preview_retry(&retry.id, args).await.map_err(about_request(&retry.id))?;
@@ -62,4 +59,15 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
         }
     }
     Ok(())
+}
+
+fn warnings(finished: &RequestDetail) -> impl Iterator<Item = String> {
+    let id = &finished.id;
+    let retried = finished.retried_by.last().map(|earlier| {
+        format!("{earlier} has already retried {id}; another retry repeats the jobs that completed there")
+    });
+    let superseded = finished.superseded_by.as_ref().filter(|later| !finished.retried_by.contains(later));
+    let superseded = superseded
+        .map(|later| format!("the later run {later} has succeeded; a retry of {id} may undo its work"));
+    retried.into_iter().chain(superseded)
 }

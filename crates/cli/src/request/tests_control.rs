@@ -130,9 +130,10 @@ test   shell-command  run         3  5m       cmd=true
 }
 
 #[tokio::test]
-async fn a_second_retry_warns_that_it_repeats_the_first() {
+async fn a_retry_warns_of_an_earlier_retry_and_of_a_later_success() {
     let mut failed = detail(ID, "FAIL");
     failed["retried_by"] = json!(["dc05ckj8di16o61bq711"]);
+    failed["superseded_by"] = json!("dc05ckj8di16o61bq713");
     let new = ok("/retry ", detail("dc05ckj8di16o61bq712", "RUNNING").to_string());
     let node =
         node(vec![new, ok("GET /cluster/v1/requests/dc05ckj8di16o61bq710 ", failed.to_string())]).await;
@@ -142,6 +143,7 @@ async fn a_second_retry_warns_that_it_repeats_the_first() {
         "{}",
         ran.err
     );
+    assert!(ran.err.contains("\nwarning: the later run dc05ckj8di16o61bq713 has succeeded;"), "{}", ran.err);
 }
 
 #[tokio::test]
