@@ -5,6 +5,7 @@ use std::time::Duration;
 use capstan_client::{
     Client,
     cluster::{MachineState, NodeDrain},
+    words::count,
 };
 use tokio::time::{Instant, timeout};
 
@@ -97,12 +98,12 @@ async fn wait_until_empty(
 ) -> Result<(), Failure> {
     let (started, mut left) = (Instant::now(), None);
     let Ok(handed_over) = timeout(wait_max, until_handed_over(client, node, &mut left, console)).await else {
-        let (what, waited) =
-            (left.map_or("requests", |(_, what)| what), humantime::format_duration(wait_max));
+        let (what, waited) = (left.map_or("request", |(_, what)| what), humantime::format_duration(wait_max));
         return Err(Failure::new(
             Exit::Unknown,
-            format!("node {node} still has {what} after {waited}; the drain continues"),
-            "capstan cluster status shows whether another node can take them",
+            format!("node {node} still has {what}s after {waited}; the drain continues"),
+            "capstan status shows what runs or waits for approval. A workspace keeps its node until it ends, and other \
+             requests need a ready server",
         ));
     };
     handed_over?;
@@ -133,13 +134,13 @@ async fn until_handed_over(
         let left = match status.nodes.iter().find(|server| server.id == node.id) {
             // The node that responds may not have applied the drain yet.
             Some(server) if !server.draining => None,
-            Some(server) if server.requests > 0 => Some((server.requests, "requests")),
-            _ => Some((machine(client, node.id).await?.map_or(0, |machine| machine.jobs), "jobs")),
+            Some(server) if server.requests > 0 => Some((server.requests, "request")),
+            _ => Some((machine(client, node.id).await?.map_or(0, |machine| machine.jobs), "job")),
         };
         match left {
             Some((0, _)) => return Ok(()),
-            Some((count, what)) if left != *reported => {
-                console.note(&format!("node {node} has {count} {what} to hand over"))?;
+            Some((number, what)) if left != *reported => {
+                console.note(&format!("node {node} has {} to hand over", count(number, what)))?;
                 *reported = left;
             }
             _ => {}
