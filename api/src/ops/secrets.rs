@@ -110,6 +110,9 @@ fn user_of(sequence: &Sequence) -> String {
     format!("{} {}", if sequence.is_request { "request" } else { "sequence" }, sequence.name)
 }
 
+/// A refusal lists at most this many further missing secrets.
+const MISSING_NAMED: usize = 20;
+
 /// Refuses sequences that name a secret which does not exist.
 pub(crate) async fn require<'a>(
     api: &Context,
@@ -122,10 +125,10 @@ pub(crate) async fn require<'a>(
         return Ok(());
     }
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    match named.iter().find(|(name, _)| view.state().secrets.get(name.as_str()).is_none()) {
-        Some((name, sequence)) => {
-            Err(InputError::SecretMissing { name: name.to_string(), user: user_of(sequence) }.into())
-        }
-        None => Ok(()),
-    }
+    let mut missing = named.iter().filter(|(name, _)| view.state().secrets.get(name.as_str()).is_none());
+    let Some((name, sequence)) = missing.next() else { return Ok(()) };
+    let others: BTreeSet<_> =
+        missing.filter(|(other, _)| other != name).map(|(other, _)| other.to_string()).collect();
+    let others = others.into_iter().take(MISSING_NAMED).collect();
+    Err(InputError::SecretMissing { name: name.to_string(), user: user_of(sequence), others }.into())
 }

@@ -49,6 +49,9 @@ prints '^of-mall-staging$' developer capstan exec mall-staging-web -- cat /run/s
 prints '^of-mall-staging$' developer capstan exec mall-staging-side -- sh -c 'echo "$DB"'
 developer capstan lrp rm mall-staging-side
 
+echo 'steps: {a: {image: busybox, run: "true", secrets: {A: a, B: b}}}' >secrets.yaml
+fails 'secret mall-staging/a, .*also missing: mall-staging/b' developer capstan run secrets.yaml
+
 # Only the narrowed token of the server, and only the builder, can refuse these.
 echo 'steps: {a: {apply: {name: mall-staging-x, image: busybox, secrets: {DB: mall/db}}}}' >apply.yaml
 fails 'a job may not do this .* may not use secret mall/db' developer capstan run apply.yaml

@@ -198,6 +198,13 @@ pub(crate) enum InputError {
     HookRefused,
     #[error("secret {name} is used by {}: remove it there first", users.join(", "))]
     SecretInUse { name: String, users: Vec<String> },
-    #[error("{user} names the secret {name}, which does not exist: set it with capstan secret put {name}")]
-    SecretMissing { name: String, user: String },
+    #[error(
+        "{user} names the secret {name}, which does not exist: set it with capstan secret put {name}{}",
+        also_missing(others)
+    )]
+    SecretMissing { name: String, user: String, others: Vec<String> },
+}
+
+fn also_missing(names: &[String]) -> String {
+    if names.is_empty() { String::new() } else { format!("; also missing: {}", names.join(", ")) }
 }
