@@ -101,7 +101,11 @@ async fn confirmed_volumes(
     own: &BTreeSet<String>,
     console: &mut Console,
 ) -> Result<Vec<String>, Failure> {
-    let project = super::read_project(&super::with_existing_data(selection, client).await?, false, console)?;
+    let project = super::read_project(&super::with_existing_data(selection, client).await?, false, console);
+    if project.is_err() {
+        console.note("--volumes reads the file to spare external volumes; without it, use capstan volume rm after down")?;
+    }
+    let project = project?;
     let is_own =
         |guid: &str| own.contains(guid) || project.services.iter().any(|service| service.guid() == guid);
     let mut volumes = client.volumes().await?;
