@@ -15,7 +15,7 @@ use crate::{
         lrp::{command::LrpCommand, sandbox::Sandbox},
         task::command::TaskCommand,
     },
-    requests::request::LiveRequest,
+    requests::{request::LiveRequest, spec_store::split_path},
 };
 
 /// So many users of an image are named.
@@ -77,8 +77,10 @@ pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
         }
     }
     for (path, text) in state.specs.current().into_iter().flat_map(|version| state.specs.files(version)) {
+        let (project, path) = split_path(path);
+        let of_project = project.map(|project| format!(" of {project}")).unwrap_or_default();
         for image in hashes_in(text.as_bytes()).filter_map(|hash| by_hash.get(&hash)).flatten() {
-            add(image, format!("spec {path}"));
+            add(image, format!("spec {path}{of_project}"));
         }
     }
     users
