@@ -136,7 +136,7 @@ impl CallError {
 fn after_refusal(status: u16) -> &'static str {
     match status {
         400 | 405 | 413 | 415 | 422 => "correct the call and send it again",
-        401 | 403 => "use a token with a role that allows this",
+        401 | 403 => "use a token with a role that allows this, or ask an admin for one",
         404 => "check the name, or list what exists",
         409 | 412 => "read the current state, then decide",
         410 => "it was deleted; list the current state, and continue from there",

@@ -130,7 +130,7 @@ impl fmt::Display for OutOfScope {
                     (Some(owner), "") => {
                         write!(
                             f,
-                            "{object} belongs to project {owner}, so it takes a role such as reader@{owner}"
+                            "{object} belongs to project {owner}, so any use takes a role there, at least reader@{owner}"
                         )
                     }
                     (Some(owner), _) => {
