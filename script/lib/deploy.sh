@@ -61,6 +61,7 @@ require_packages() {
 }
 
 # Runs the table of the installed cluster in a virtual machine. Its cgroups have controllers, whatever this machine has.
+# Emulation is too slow for rows side by side.
 check_guest() {
   require_packages
   prepare_containers
@@ -69,7 +70,7 @@ check_guest() {
     sed -n '\|"src_path":"[^"]*/node/tests/main.rs"| s/.*"executable":"\([^"]*\)".*/\1/p')
   mapfile -t files < <(find "$ROOT" -mindepth 1 -maxdepth 1 ! -name target ! -name .git)
   in_guest "${CONTAINER_PROGRAMS[*]#*:} dpkg-dev jq python3 git pebble openssl procps" \
-    "XDG_CACHE_HOME=${CACHE%/*} CAPSTAN_PACKAGES=$PACKAGES ROWS=${ROWS-} $ROOT/script/cluster $suite --exact $test --nocapture |
+    "XDG_CACHE_HOME=${CACHE%/*} CAPSTAN_PACKAGES=$PACKAGES ROWS=${ROWS-} LANES=${LANES-1} $ROOT/script/cluster $suite --exact $test --nocapture |
       tee /dev/stderr | grep 'all rows passed'" \
     "${files[@]}" "$PACKAGES" "$suite" "$CACHE"/{debian,images}
 }

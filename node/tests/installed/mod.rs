@@ -9,7 +9,7 @@
 //! * `upgrade/run` is the check `script/test upgrade`.
 //!
 //! `ROWS=workspace` runs only the rows with this string in their names. In the shell of `script/cluster` the test
-//! uses that cluster, so you can look around afterwards.
+//! uses that cluster, so you can look around afterwards. `LANES=1` runs one row at a time, for a slow machine.
 
 mod files;
 mod keys;
@@ -99,15 +99,19 @@ fn run_tables() {
     let whole =
         |function: &str| Trial { id: function.into(), variables: Vec::new(), script: function.into() };
     assert!(whole("prepare_cluster").passes());
-    let failed: Vec<&str> = thread::scope(|scope| {
-        let run = |lane| scope.spawn(move || failures(lane));
-        let threads: Vec<_> = lanes.iter().map(Vec::as_slice).map(run).collect();
-        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-    });
+    let at_once = env::var("LANES").map_or(lanes.len(), |count| count.parse().expect("LANES is a number"));
+    let failed: Vec<&str> = lanes.chunks(at_once).flat_map(failures_side_by_side).collect();
     assert!(failed.is_empty(), "these rows failed: {}", failed.join(", "));
     assert!(whole("check_cluster").passes());
     assert!(!has_outage || whole("source node/tests/installed/outage.sh").passes());
     println!("{DONE}");
+}
+
+fn failures_side_by_side(lanes: &[Vec<Trial>]) -> Vec<&str> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = lanes.iter().map(|lane| scope.spawn(|| failures(lane))).collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    })
 }
 
 fn failures(trials: &[Trial]) -> Vec<&str> {
