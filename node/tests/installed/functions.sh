@@ -139,13 +139,17 @@ end_process() {
   fi
 }
 
+# Limits need both controllers. The machines get only those that cgroup v2 has beside the caller's cgroup.
+has_controllers() {
+  on w1 grep -q '\bcpu\b.*\bmemory\b' /sys/fs/cgroup/cgroup.controllers
+}
+
 prepare_cluster() {
   restart_as_in_the_manual
   printf correct-horse | capstan secret put rows/password
   printf correct-horse | capstan secret put ci/hook
   cp -r examples/{specs,ci}/* node/tests/installed/specs/* "$SPECS"
-  # A host with cgroup v1 has no controllers for its machines.
-  on w1 grep -qw memory /sys/fs/cgroup/cgroup.controllers || sed -i /memory_mb/d "$SPECS/ci.yaml"
+  has_controllers || sed -i /memory_mb/d "$SPECS/ci.yaml"
   capstan spec push --yes "$SPECS" >/dev/null
   capstan lrp apply - <<<'{name: site, image: web, cell: cell-3, network: {name: rows}, update: {healthy_for: 1s}}'
 }

@@ -75,8 +75,7 @@ disk_mb: 32
 cpu_weight: 50
 stop: {within: 1s}
 #$ apply
-#$ # The machines get only the controllers that cgroup v2 has on the host.
-#$ if on "$MACHINE" grep -w memory /sys/fs/cgroup/cgroup.controllers; then
+#$ if has_controllers; then
 #$   inside 'cd "/sys/fs/cgroup$(sed -n "s/^0:://p" /proc/self/cgroup)"; grep -x 67108864 memory.max; grep -x 50 cpu.weight'
 #$ else
 #$   prints 'memory would not be limited.*lacks the controller' capstan lrp explain "$ID"
