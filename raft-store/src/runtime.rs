@@ -101,7 +101,12 @@ pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
         let _turn = turn;
         work()
     });
-    match done.await {
+    result_of(done).await
+}
+
+/// The result of a task that nobody aborts. A panic continues in the caller.
+pub async fn result_of<T>(task: JoinHandle<T>) -> T {
+    match task.await {
         Ok(result) => result,
         Err(error) if error.is_panic() => panic::resume_unwind(error.into_panic()),
         // The runtime is shutting down, and drops the caller.
@@ -259,7 +264,17 @@ impl AsyncRuntime for NodeRuntime {
 mod tests {
     use std::sync::mpsc;
 
+    use futures::FutureExt;
+
     use super::*;
+
+    #[test]
+    fn work_that_the_end_of_the_runtime_cancels_has_no_result() {
+        let ended = tokio::runtime::Builder::new_current_thread().build().unwrap().handle().clone();
+        let task = ended.spawn_blocking(|| ());
+        assert!(task.is_finished());
+        assert_eq!(result_of(task).now_or_never(), None);
+    }
 
     #[test]
     fn the_end_of_the_runtime_waits_for_patient_work() {

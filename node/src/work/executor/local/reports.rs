@@ -8,6 +8,7 @@ use capstan_guardian::{
     protocol::{EndReport, Inheritance},
     scratch,
 };
+use capstan_raft_store::runtime::result_of;
 use tokio::task::spawn_blocking;
 
 use super::{Known, Shared};
@@ -51,7 +52,7 @@ impl Shared {
             Ok(None)
         } else {
             let path = scratch::result_file(self.jobs_in(), &key);
-            spawn_blocking(move || result_file::read(&path)).await.expect("reading a result does not panic")
+            result_of(spawn_blocking(move || result_file::read(&path))).await
         };
         let (outcome, call) = {
             let mut known = self.known();
