@@ -16,7 +16,6 @@ use nix::{
     },
     unistd::Pid,
 };
-use tokio::time::timeout;
 
 use crate::guardian_world::{
     FIRST_INCARNATION, PATIENCE, World, helpless_node, is_alive, key, launch, parent_of, pid_in, pid_of,
@@ -84,24 +83,15 @@ async fn everything_dies_with_the_lease() {
     all_dead(&pids).await;
     assert!(BootTime::now() < end.after(KILL_MAX));
     assert_eq!(world.executor.start(script(2, "true")).await.unwrap_err(), StartRefused::LeaseOver);
-
-    // Nothing starts until the guardian has reaped all that it killed. A node repeats the start, too.
-    world.executor.renew_lease(BootTime::now().after(PATIENCE));
-    let start = async {
-        while let Err(refused) = world.executor.start(script(3, "true")).await {
-            assert_eq!(refused, StartRefused::LeaseOver);
-        }
-    };
-    timeout(PATIENCE, start).await.expect("the new lease has no effect");
-    assert_eq!(world.next_end().await.end, TryEnd::Complete);
+    assert_eq!(world.run_with_new_lease(script(3, "true")).await.end, TryEnd::Complete);
 }
 
 #[tokio::test]
 async fn a_renewed_lease_kills_nothing() {
     let mut world = World::new().await;
+    world.start(script(1, "while ! [ -e ../../go ]; do sleep 0.01; done")).await;
     let first_end = BootTime::now().after(Duration::from_millis(300));
     world.executor.renew_lease(first_end);
-    world.start(script(1, "while ! [ -e ../../go ]; do sleep 0.01; done")).await;
     world.executor.renew_lease(BootTime::now().after(PATIENCE));
     // An older lease that arrives late has no effect.
     world.executor.renew_lease(first_end);

@@ -14,12 +14,12 @@ use std::{
 };
 
 use capstan_guardian::{
-    Guardian,
+    BootTime, Guardian,
     protocol::{ToGuardian, frame},
 };
 use capstan_model::ids::{Epoch, Incarnation, JobId, NodeId, RequestId, TryNo};
 use capstan_node::work::executor::{
-    ExecEvent, Executor, Outcome, StartSpec, Started, TryKey, local::HostExecutor,
+    ExecEvent, Executor, Outcome, StartRefused, StartSpec, Started, TryKey, local::HostExecutor,
 };
 use nix::{
     sys::signal::{Signal, kill},
@@ -110,6 +110,19 @@ impl World {
     pub(crate) async fn start(&self, spec: StartSpec) {
         let started = self.executor.start(spec).await.unwrap();
         assert!(matches!(started, Started::Now), "{started:?}");
+    }
+
+    /// Renews a lease that has ended, and runs a try to its end. Nothing starts until the guardian has reaped all that
+    /// it killed, so this repeats the start, as a node does.
+    pub(crate) async fn run_with_new_lease(&mut self, spec: StartSpec) -> Arc<Outcome> {
+        self.executor.renew_lease(BootTime::now().after(PATIENCE));
+        let start = async {
+            while let Err(refused) = self.executor.start(spec.clone()).await {
+                assert_eq!(refused, StartRefused::LeaseOver);
+            }
+        };
+        timeout(PATIENCE, start).await.expect("the new lease has no effect");
+        self.next_end().await
     }
 
     /// Runs a try to its end.

@@ -59,8 +59,7 @@ async fn an_instance_outlives_the_lease_of_jobs() {
     let end = instances.start(spec(&machine.world, 50, "echo held; echo too >&2; exit 3")).await.unwrap().end;
     let end = timeout(PATIENCE, end).await.unwrap().unwrap();
     assert_eq!((end.end, &*end.held.bytes), (End::Exited(3), &b"held\ntoo\n"[..]));
-    machine.world.executor.renew_lease(BootTime::now().after(PATIENCE));
-    assert_eq!(machine.world.run(job(2, "true")).await.end, TryEnd::Complete);
+    assert_eq!(machine.world.run_with_new_lease(job(2, "true")).await.end, TryEnd::Complete);
     assert!(pids.iter().all(|pid| is_alive(*pid)));
 }
 
