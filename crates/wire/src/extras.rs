@@ -61,7 +61,7 @@ pub struct Extras {
     /// Options of `volumes`, `files`, `secret_files` and `container.tmpfs`, by path in the container.
     #[serde(skip_serializing_if = "is_default")]
     pub paths: BTreeMap<String, PathOptions>,
-    /// Kernel parameters of the container's namespaces, such as `net.core.somaxconn`.
+    /// Kernel parameters of the container's namespaces, such as `net.ipv4.tcp_syncookies`.
     #[serde(skip_serializing_if = "is_default")]
     pub sysctls: BTreeMap<String, String>,
     /// The limit of CPU time, in thousandths of a core; 0 is unlimited.

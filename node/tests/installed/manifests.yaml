@@ -146,14 +146,14 @@ ports: [80]
 like_docker: true
 image_volumes: [/kept]
 max_restarts: 1
-sysctls: {net.core.somaxconn: "777"}
+sysctls: {net.ipv4.tcp_keepalive_time: "777"}
 cpu_millis: 500
 pids_limit: 50
 devices: {/dev/own: /dev/zero}
 group_add: ["4321"]
 stop: {after: 0s, within: 1s}
 #$ apply
-#$ inside 'test -z "${PORT:-}" && test -c /dev/own && id -G | grep 4321 && grep 777 /proc/sys/net/core/somaxconn'
+#$ inside 'test -z "${PORT:-}" && test -c /dev/own && id -G | grep 4321 && grep 777 /proc/sys/net/ipv4/tcp_keepalive_time'
 #$ inside 'grep "processes *50 " /proc/1/limits'
 #$ inside 'grep "^50000 " /sys/fs/cgroup/cpu.max' || logs 'cannot limit CPU'
 #$ inside 'touch /dev/shm/crash' || true

@@ -22,4 +22,4 @@ services:
     cap_drop: [ALL]
     cap_add: [CHOWN]
     security_opt: ["no-new-privileges:true"]
-    sysctls: {net.core.somaxconn: 777}
+    sysctls: {net.ipv4.tcp_keepalive_time: 777}

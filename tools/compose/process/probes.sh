@@ -51,5 +51,5 @@ set-shm         df -k /dev/shm | awk 'END { print $2 }'
 ulimits         grep -E 'open files|core file' /proc/$(pidof sleep)/limits
 exec-ulimits    ulimit -Sn; ulimit -Hn
 set-privileges  grep -E 'CapBnd|NoNewPrivs' /proc/self/status
-sysctls         cat /proc/sys/net/core/somaxconn
+sysctls         cat /proc/sys/net/ipv4/tcp_keepalive_time
 END

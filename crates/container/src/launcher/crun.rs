@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::mounts::BUNDLE;
 use crate::{
     channel::receive_fd,
-    failure::{Context, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND},
+    failure::{Context, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, with_remedy},
     tools,
 };
 
@@ -92,6 +92,10 @@ fn spawn(crun: &mut Command, [stdin, stdout, stderr]: [OwnedFd; 3]) -> io::Resul
         log if log.contains("executable") || log.contains("is not a regular file") => {
             Ok(Err(EXIT_NOT_EXECUTABLE))
         }
+        log if log.contains("/proc/sys/") && log.contains("No such file") => Err(with_remedy(
+            "this kernel has no such parameter for containers",
+            "remove it from sysctls; those of net.core need Linux 6.3 or later",
+        )),
         _ => Ok(Err(EXIT_FAILED)),
     }
 }

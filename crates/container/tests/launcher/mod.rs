@@ -130,7 +130,11 @@ fn a_failed_start_names_its_reason() {
     let taken = TcpListener::bind("127.0.0.1:8000").unwrap();
     let with = |container| Launch { container: from_value(container).unwrap(), ..cell.launch("box", "true") };
     let port = Port { listen: taken.local_addr().unwrap(), inside: 80, udp: false };
+    let extras = from_value(json!({"sysctls": {"net.core.missing": "1"}})).unwrap();
+    let unknown_sysctl = Launch { extras, ..with(json!({})) };
     let cases = [
+        (unknown_sysctl.clone(), 125, "net/core/missing"),
+        (unknown_sysctl, 125, "next: remove it from sysctls"),
         (with(json!({"entrypoint": ["missing"]})), 127, "`missing` not found"),
         (with(json!({"entrypoint": ["/etc/passwd"]})), 126, "executable"),
         (with(json!({"user": "missing"})), 125, "the container has no user missing"),

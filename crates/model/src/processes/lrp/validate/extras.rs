@@ -37,7 +37,7 @@ impl Faults {
         self.entries("the images of paths", &Vec::from_iter(extras.images()), MOUNTS_MAX);
         for (_, (name, value)) in self.entries("sysctls", &Vec::from_iter(&extras.sysctls), MOUNTS_MAX) {
             let is_own = is_host_name(name) && NAMESPACED.iter().any(|start| name.starts_with(start));
-            let form = "a parameter of the container's namespaces such as net.core.somaxconn";
+            let form = "a parameter of the container's namespaces such as net.ipv4.tcp_syncookies";
             self.must(is_own, "a key of sysctls", form, quote(name));
             self.must(
                 !value.is_empty() && !value.contains(['\0', '\n']),
