@@ -3,6 +3,9 @@
 machines=(s1 s2 s3 w1)
 ids=()
 install -d -m 777 /run/shared/outage
+# The long steps wait for this lock.
+exec {lock}>/run/shared/outage/lock
+flock "$lock"
 cp node/tests/installed/outage/* "$SPECS"
 capstan spec push --yes "$SPECS" >/dev/null
 
@@ -38,6 +41,7 @@ signal s2 capstan CONT
 await capstan run -- true
 
 touch /run/shared/outage/over
+flock --unlock "$lock"
 for id in "${ids[@]}"; do
   capstan request wait "$id" || { capstan request show "$id" && false; }
 done

@@ -12,7 +12,7 @@ steps:
           mkdir long
           echo "before=$PASSWORD" >long/result
           echo "begun=yes" >>"$CAPSTAN_OUTPUT"
-          until [ -e /run/shared/outage/over ]; do sleep 1; done
+          flock --shared /run/shared/outage/lock test -e /run/shared/outage/over
         artifacts: [long]
       contained:
         needs: []
