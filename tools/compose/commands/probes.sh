@@ -19,14 +19,12 @@ run=(compose run --rm -T --no-deps)
 probe run-default "${run[@]}" tool
 probe run-arguments "${run[@]}" tool --flag 'two words'
 probe run-entrypoint "${run[@]}" --entrypoint echo tool
-# With --rm, podman loses the exit code.
-probe run-status compose run -T --no-deps app sh -c 'env | grep COLOUR; cat /host/setup; echo error >&2; exit 7'
+probe run-status "${run[@]}" app sh -c 'env | grep COLOUR; cat /host/setup; echo error >&2; exit 7'
 probe run-input "${run[@]}" app head -n 1 <<<input
 probe run-flags "${run[@]}" -u app -w /tmp -e COLOUR=blue app sh -c 'id -u; pwd; env | grep COLOUR'
 probe run-network "${run[@]}" --entrypoint wget tool -q -O - http://app/
 
-# podman would ignore stop_grace_period.
-if [[ $ENGINE == podman ]]; then compose restart --timeout 60 app; else compose restart app; fi
+compose restart app
 await_start 2
 probe restart cat "$log"
 

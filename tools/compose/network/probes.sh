@@ -1,8 +1,6 @@
 # shellcheck shell=bash
 # Names, addresses, and who reaches whom.
 chmod 755 who call
-# podman refuses links.
-[[ $ENGINE != podman ]] || sed --in-place /links:/d compose.yaml
 compose up -d --wait
 await inside app 'call db && call proxy && call network-pool-1 && call network-pool-2'
 await inside proxy 'call app && call network-pool-1 && call network-pool-2'

@@ -18,7 +18,7 @@ services:
     read_only: true
     tmpfs: [/scratch, "/small:size=1m,mode=750"]
     shm_size: 16m
-    ulimits: {nofile: {soft: 500, hard: 1000}, core: 0, nproc: 4096}
+    ulimits: {nofile: {soft: 500, hard: 1000}, core: 0}
     cap_drop: [ALL]
     cap_add: [CHOWN]
     security_opt: ["no-new-privileges:true"]
