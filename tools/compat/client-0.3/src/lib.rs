@@ -1,7 +1,8 @@
 //! A program written for `capstan-client` 0.3.0, which must compile with every later version. It is never run.
+//! The module [`v0_4`] uses what 0.4.0 added. Each later release gets such a module.
 //!
-//! **Never change this program.** If it stops compiling, so do the programs of users. Change the client in
-//! another way:
+//! **Never change the existing modules.** If they stop compiling, so do the programs of users. Change the client
+//! in another way:
 //!
 //! | instead of | add |
 //! |---|---|
@@ -9,7 +10,8 @@
 //! | a new field in an argument | a new `#[non_exhaustive]` type, and a new method that takes it |
 //! | a new variant, or a new field in a variant | a new `#[non_exhaustive]` type, in a new response field or method |
 //!
-//! Structs that appear only in responses may gain fields, and `CallError` may gain variants.
+//! Structs that appear only in responses may gain fields, and `#[non_exhaustive]` types such as `CallError`
+//! may gain fields or variants.
 
 #![allow(deprecated, reason = "a later version may deprecate what this program uses")]
 
@@ -17,6 +19,7 @@ pub mod arguments;
 pub mod calls;
 pub mod enums;
 pub mod methods;
+pub mod v0_4;
 pub mod workloads;
 
 use capstan_client::CallError;
