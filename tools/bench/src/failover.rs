@@ -27,10 +27,12 @@ use crate::{
     calls,
     cluster::{Cluster, ClusterArgs},
     http_client::HttpClient,
-    report::{finish, table, write_json},
+    report::{check_budgets, finish, table, write_json},
     workload::Workload,
 };
 
+/// The longest pause of writes in 99 of 100 kills.
+const PAUSE_BUDGET: Duration = Duration::from_millis(1_500);
 /// After a failed write, a writer waits this long and tries the next node.
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// The benchmark fails if no write succeeds within this time after a kill.
@@ -118,7 +120,9 @@ pub(crate) async fn run(args: &FailoverArgs) -> anyhow::Result<()> {
         each_writer: Pauses::of(&each_writer),
     };
     report.print();
-    write_json(args.json.as_deref(), &report)
+    write_json(args.json.as_deref(), &report)?;
+    let pause = Duration::from_millis(next_write.value_at_percentile(99.0));
+    check_budgets(&[("p99 of the pause until the next write", pause, PAUSE_BUDGET)])
 }
 
 /// Writes until it is aborted, and reports its first success after each kill.

@@ -2,7 +2,7 @@
 //!
 //! | modules | hold |
 //! |---|---|
-//! | [`throughput`], [`failover`], [`requests`], [`lrps`] | benchmarks of a cluster |
+//! | [`throughput`], [`failover`], [`members`], [`requests`], [`lrps`] | benchmarks of a cluster |
 //! | [`processes`] | the same, with jobs that are processes, beside `xargs`, a shell, Temporal and Nomad |
 //! | [`growth`], [`backup`], [`pages`] | the same, with much content or many open pages |
 //! | [`workers`] | the same, with thousands of workers |
@@ -34,6 +34,7 @@ mod lint;
 mod load;
 mod local_api;
 mod lrps;
+mod members;
 mod pages;
 mod planner;
 mod process;
@@ -69,8 +70,10 @@ enum Bench {
     Writes(throughput::ThroughputArgs),
     /// Linearizable reads per second through the HTTP API
     Reads(throughput::ThroughputArgs),
-    /// Time until writes succeed after the leader was killed
+    /// Time until writes succeed after the leader was killed; fails above its budget
     Failover(failover::FailoverArgs),
+    /// Time to bootstrap and to recover a cluster, and pauses while it grows and shrinks; fails above their budgets
+    Members(cluster::ClusterArgs),
     /// Committed writes per second without HTTP, with three stores in this process
     Raft(raft::RaftArgs),
     /// Requests created and finished per second
@@ -147,6 +150,7 @@ async fn measure(bench: &Bench) -> anyhow::Result<()> {
         Bench::Writes(args) => throughput::measure(Kind::Write, args).await,
         Bench::Reads(args) => throughput::measure(Kind::Read, args).await,
         Bench::Failover(args) => failover::run(args).await,
+        Bench::Members(args) => members::run(args).await,
         Bench::Raft(args) => raft::run(args).await,
         Bench::Requests(args) => requests::run(args).await,
         Bench::Processes(args) => processes::run(args).await,

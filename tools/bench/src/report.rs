@@ -168,6 +168,19 @@ pub(crate) fn ensure_none(counts: &[(&str, u64)]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Prints each measured time beside its budget. Fails if one exceeds it.
+pub(crate) fn check_budgets(times: &[(&str, Duration, Duration)]) -> anyhow::Result<()> {
+    let mut rows = table(&["", "ms", "budget, ms"]);
+    for (what, time, budget) in times {
+        rows.add_row([what.to_string(), time.as_millis().to_string(), budget.as_millis().to_string()]);
+    }
+    println!("{}", finish(rows));
+    let over: Vec<_> =
+        times.iter().filter(|(_, time, budget)| time > budget).map(|(what, ..)| *what).collect();
+    ensure!(over.is_empty(), "over budget: {}", over.join("; "));
+    Ok(())
+}
+
 /// Returns 0 if there are no values.
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
@@ -182,6 +195,14 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_time_above_its_budget_fails() {
+        let [one, two] = [1, 2].map(Duration::from_secs);
+        assert!(check_budgets(&[("a", one, one)]).is_ok());
+        let error = check_budgets(&[("a", one, two), ("b", two, one)]).unwrap_err();
+        assert_eq!(error.to_string(), "over budget: b");
+    }
 
     #[test]
     fn a_median_ignores_the_one_that_was_disturbed() {
