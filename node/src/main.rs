@@ -25,9 +25,15 @@ use mimalloc::MiMalloc;
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
+const VERSION: &str = if capstan_model::HAS_SIMULATION_HOOKS {
+    concat!(env!("CARGO_PKG_VERSION"), " (development build with simulation hooks)")
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+
 /// Runs requests and long-running processes on a cluster of machines
 #[derive(Debug, clap::Parser)]
-#[command(name = "capstan", version, after_help = EXIT_CODES)]
+#[command(name = "capstan", version = VERSION, after_help = EXIT_CODES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

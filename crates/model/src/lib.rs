@@ -15,6 +15,9 @@
 //!
 //! Each part of State has its handlers, its `evolve` and its rows in one place.
 
+/// Whether this build has the hooks of the simulator, the macros below. Only the simulator can activate them.
+pub const HAS_SIMULATION_HOOKS: bool = cfg!(feature = "simulation");
+
 /// Whether this bug is planted, for the simulator to catch; `false` in every other build. Used by all crates.
 #[cfg(feature = "simulation")]
 #[macro_export]
