@@ -1,12 +1,11 @@
-# Before cluster version 5, a restart stops the steps of a node. These may run again.
+# No step is idempotent, so each must outlast the restart of its node.
 secrets: {PASSWORD: upgrade/password}
 steps:
-  build: {idempotent: true, run: 'sleep 1; echo "length=${#PASSWORD}" >>"$CAPSTAN_OUTPUT"'}
+  build: {run: 'sleep 1; echo "length=${#PASSWORD}" >>"$CAPSTAN_OUTPUT"'}
   test:
     each: [server, worker]
     where: {kind: "${{ item }}"}
-    idempotent: true
     image: busybox
     run: [test, "${{ steps.build.length }}", "=", "13"]
 finally:
-  report: {idempotent: true, run: echo done}
+  report: {run: echo done}
