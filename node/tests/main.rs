@@ -1,34 +1,30 @@
-//! Tests with real processes.
-//!
-//! They are one binary, because each binary costs seconds to link. List a new file here.
+//! The integration tests of the quick set. They run on every machine, and for every user. `system.rs` lists the others.
 
 #![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
 
-mod browser;
+#[expect(dead_code, reason = "other test binaries use the rest")]
 mod dev_cluster;
-mod guardian_world;
+#[expect(dead_code, reason = "other test binaries use the rest")]
+#[expect(unused_imports, reason = "other test binaries use the rest")]
 mod harness;
 mod ports;
-mod providers;
 
-mod browsers;
 mod cases;
-mod cluster;
 mod config;
-mod dev;
-mod forked_launcher;
-mod guardian;
-mod guardian_fencing;
-mod guardian_service;
-mod installed;
-mod instances;
-mod issuer;
-mod keepers;
 mod layers;
 mod limits;
-mod manual;
 mod peer_net;
-mod plugins;
-mod server;
-mod ui;
-mod work;
+mod smoke;
+
+mod installed {
+    mod keys;
+    #[expect(dead_code, reason = "other test binaries use the rest")]
+    mod table;
+}
+
+mod manual {
+    #[expect(dead_code, reason = "other test binaries use the rest")]
+    pub(crate) mod page;
+    pub(crate) mod pattern;
+    mod tests;
+}

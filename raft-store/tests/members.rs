@@ -126,6 +126,7 @@ async fn a_member_joins_votes_and_leads_and_another_leaves() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_machine_learns_whether_it_can_join_later() {
     let (cluster, leader) = with_members().await;
     let other = if leader == 1 { 2 } else { 1 };

@@ -3,7 +3,7 @@
 use std::{process::Command, time::Duration};
 
 use capstan_model::{ids::NodeId, machine::versions::NEWEST};
-use capstan_raft_store::{handle::ClusterHandle, timing::Timing};
+use capstan_raft_store::{cluster::Options, handle::ClusterHandle, timing::Timing};
 use capstan_testing::{
     raise,
     three_nodes::{Cluster, put, revision, until},
@@ -26,6 +26,7 @@ fn is_unreachable(leader: &ClusterHandle, node: u64) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_follower_that_gets_only_small_messages_is_not_ready_not_fresh_and_not_admitted() {
     let (mut cluster, leader, follower) = start().await;
     let (leading, following) = (cluster.node(leader).clone(), cluster.node(follower).clone());
@@ -56,6 +57,7 @@ async fn a_follower_that_gets_only_small_messages_is_not_ready_not_fresh_and_not
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_follower_behind_a_closed_port_is_unreachable_even_in_an_idle_cluster() {
     let (cluster, leader, follower) = start().await;
     cluster.net.limit_calls(leader, follower, 0);
@@ -65,6 +67,7 @@ async fn a_follower_behind_a_closed_port_is_unreachable_even_in_an_idle_cluster(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_that_can_send_only_small_messages_steps_down() {
     let (cluster, leader, follower) = start().await;
     let leading = cluster.node(leader);
@@ -76,18 +79,21 @@ async fn a_leader_that_can_send_only_small_messages_steps_down() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_follower_whose_disk_was_rolled_back_catches_up_under_the_same_leader() {
-    // A new leader would repair the follower anyway. On a busy machine, an election can spoil a try.
-    for _ in 0..10 {
-        if keeps_its_leader_while_a_rolled_back_follower_catches_up().await {
-            return;
-        }
+    // A new leader would repair the follower anyway, so a busy machine must not cause an election.
+    let patient = |options: &mut Options| {
+        options.timing.election_min = Duration::from_millis(1_200);
+        options.timing.election_max = Duration::from_millis(1_600);
+    };
+    let mut cluster = Cluster::start().await;
+    for node in 1..=3 {
+        cluster.stop(node).await;
+        cluster.up_with(node, patient).await;
     }
-    panic!("the leader changed in every try");
-}
-
-async fn keeps_its_leader_while_a_rolled_back_follower_catches_up() -> bool {
-    let (mut cluster, leader, follower) = start().await;
+    until("all are ready", || (1..=3).all(|node| cluster.node(node).readiness().is_ready())).await;
+    let leader = cluster.leader().await;
+    let follower = leader % 3 + 1;
     let snapshot = tempfile::tempdir().unwrap();
     // Nothing writes in an idle cluster, so the copy is consistent. It has the newest boot count.
     revision(cluster.node(follower), "a").await;
@@ -99,12 +105,11 @@ async fn keeps_its_leader_while_a_rolled_back_follower_catches_up() -> bool {
     until("it has acknowledged the entry", has_acknowledged).await;
     cluster.stop(follower).await;
     cluster.roll_back(follower, snapshot);
-    cluster.up(follower).await;
+    cluster.up_with(follower, patient).await;
     until("it is ready", || cluster.node(follower).readiness().is_ready()).await;
     assert_eq!(revision(cluster.node(follower), "a").await, Some(written));
-    let is_same = cluster.leader().await == leader;
+    assert_eq!(cluster.leader().await, leader);
     for node in 1..=3 {
         cluster.stop(node).await;
     }
-    is_same
 }

@@ -1,6 +1,8 @@
 # shellcheck shell=bash
-# Runs the checks of script/test and script/lint, and counts their results. Source this file after build-env.sh.
+# Runs the checks of script/test and script/lint, and counts their results. Source this file after common.sh.
 
+# shellcheck source=script/lib/deps.sh
+source "$ROOT/script/lib/deps.sh"
 # shellcheck source=script/lib/deploy.sh
 source "$ROOT/script/lib/deploy.sh"
 # shellcheck source=script/lib/lints.sh
@@ -9,8 +11,6 @@ source "$ROOT/script/lib/lints.sh"
 source "$ROOT/script/lib/openapi.sh"
 # shellcheck source=script/lib/peers.sh
 source "$ROOT/script/lib/peers.sh"
-# shellcheck source=script/lib/podman.sh
-source "$ROOT/script/lib/podman.sh"
 # shellcheck source=script/lib/tests.sh
 source "$ROOT/script/lib/tests.sh"
 # shellcheck source=script/lib/tools.sh
@@ -20,28 +20,27 @@ source "$ROOT/script/lib/tools.sh"
 IS_CI=
 # Whether checks install the programs that only few tests need.
 INSTALLS_ALL=
+# The checks to run.
+CHECKS=()
+# A paragraph for the end of the output.
+CLOSING_NOTE=
 
-# Runs the checks that the command line $2... names, or else those in the list $1.
-main() {
-  local usual=$1 argument wanted=()
-  for argument in "${@:2}"; do
-    case $argument in
-      -h | --help) print_help ;;
-      --ci) IS_CI=1 ;;
-      *)
-        declare -F "check_$argument" >/dev/null || die "unknown check: $argument; $0 --help lists them"
-        wanted+=("$argument")
-        ;;
-    esac
-    [[ $argument == tests ]] || INSTALLS_ALL=1
+# Reads the command line into the variables above.
+read_arguments() {
+  local argument
+  for argument in "$@"; do
+    if [[ $argument == --ci ]]; then
+      IS_CI=1
+    else
+      validate_arguments 1 "$argument"
+      # The help of the script lists its checks.
+      grep -qE "^#   ${argument//[^a-z]/_}  " "$0" || die "unknown check $argument; $0 --help lists them"
+      CHECKS+=("$argument")
+    fi
+    INSTALLS_ALL=1
   done
-  ((${#wanted[@]})) || read -ra wanted <<<"$usual"
-
-  [[ ! -t 1 ]] || export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-always}
   # Isolated work runs the binary, and reads the files of tests.
   umask 022
-  restore_kept dev
-  run_checks "${wanted[@]}"
 }
 
 # Ends the current check, and counts it as skipped for the reason $1.
@@ -61,17 +60,21 @@ require_namespaces() {
   has_namespaces || skip "needs root with namespaces"
 }
 
-# Runs these checks with a headline for each, and names those that failed. The last line is for people and for
+# Runs $CHECKS with a headline for each, and names those that failed. The last line is for people and for
 # CI: "N passed, N failed, N skipped".
 run_checks() {
   local CHECK status started result passed=0 failed=()
+  # shellcheck source=script/lib/build-env.sh
+  source "$ROOT/script/lib/build-env.sh"
+  restore_kept dev
+  [[ ! -t 1 ]] || export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-always}
   output=$(mktemp)
   # Tests and checks that cannot run add a line: their name, a tab, and the reason.
   SKIPPED_TESTS_FILE=$(mktemp)
   export SKIPPED_TESTS_FILE
   trap 'rm -f "$output" "$SKIPPED_TESTS_FILE"' EXIT
 
-  for CHECK in "$@"; do
+  for CHECK in "${CHECKS[@]}"; do
     printf '\n==> %s\n' "$CHECK"
     started=$SECONDS
     # Bash ignores errexit in a condition, so the subshell stands alone.
@@ -104,9 +107,10 @@ run_checks() {
     if [[ -n $IS_CI ]] && grep -qv '^check advisories' "$SKIPPED_TESTS_FILE"; then failed+=(no-skips); fi
   fi
 
+  [[ -z $CLOSING_NOTE ]] || printf '\n%s\n' "$CLOSING_NOTE"
   printf '\n==> all checks took %s\n' "$(minutes "$SECONDS")"
   [[ $0 == */lint ]] || printf 'tests: %s; ' "$(count_tests "$output")"
-  printf '%d of %d checks passed%s\n' "$passed" $# "${failed[*]:+; FAILED: ${failed[*]}}"
+  printf '%d of %d checks passed%s\n' "$passed" ${#CHECKS[@]} "${failed[*]:+; FAILED: ${failed[*]}}"
   ((${#failed[@]} == 0))
 }
 
@@ -124,14 +128,14 @@ print_panics() {
 }
 
 # Adds up the summaries of cargo test and cargo nextest in file $1. They count a test that could not run as
-# passed.
+# passed. Those that they ignore or filter out belong to another check.
 count_tests() {
   {
     cut -f1 "$SKIPPED_TESTS_FILE" | sort --unique | sed 's/^check .*/1 skipped/; t; s/.*/1 unable/'
-    grep -E '^test result:|^ *Summary \[' "$1" | grep -oE '[0-9]+ (passed|failed|timed|skipped|ignored|filtered)' || true
+    grep -E '^test result:|^ *Summary \[' "$1" | grep -oE '[0-9]+ (passed|failed|timed)' || true
   } | awk '{ n[$2] += $1 }
     END { printf "%d passed, %d failed, %d skipped\n", n["passed"] - n["unable"], n["failed"] + n["timed"],
-      n["skipped"] + n["ignored"] + n["filtered"] + n["unable"] }'
+      n["skipped"] + n["unable"] }'
 }
 
 minutes() {

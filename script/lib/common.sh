@@ -15,10 +15,12 @@ command -v cargo >/dev/null 2>&1 || PATH=$PATH:$HOME/.cargo/bin
 # The variable replaces the flags of .cargo/config.toml.
 [[ ${RUSTFLAGS-tokio_unstable} == *tokio_unstable* ]] || RUSTFLAGS+=" --cfg tokio_unstable"
 
-# Options of cargo that select the features of the tests for all dependencies, but not the hooks of the simulator. So
-# script/dev and the tests compile each dependency once. `--examples` builds nothing, and adds the features of
-# dev-dependencies.
-AS_IN_TESTS=(--workspace --examples --no-default-features)
+# Options of cargo that select the features of the tests, so that script/dev and the tests compile each crate once.
+# `--examples` builds nothing, and adds the features of dev-dependencies.
+AS_IN_TESTS=(--workspace --examples)
+# Options of cargo for the tests that are bound by CPU time.
+# shellcheck disable=SC2034 # used by the files that source this one
+OPTIMISED=(--config "$ROOT/.cargo/optimised.toml")
 
 # Prints a message to standard error. Standard output belongs to the program that a script starts.
 say() {
@@ -33,6 +35,18 @@ die() {
 # Prints the comment at the top of the script, and ends it.
 print_help() {
   exec sed -n '1d; /^#/!q; s/^# \?//p' "$0"
+}
+
+# For a script without options that takes at most $1 arguments: checks its command line $2..., and handles --help.
+validate_arguments() {
+  local argument
+  for argument in "${@:2}"; do
+    case $argument in
+      -h | --help) print_help ;;
+      -*) die "unknown option $argument; see $0 --help" ;;
+    esac
+  done
+  (($# - 1 <= $1)) || die "unexpected argument ${*:$1+2:1}; see $0 --help"
 }
 
 # Returns whether all these programs are in PATH.
@@ -69,10 +83,9 @@ capstan_program() {
   printf '%s/%s/capstan\n' "$(target_dir)" "$(profile_folder "$1")"
 }
 
-# Prints the path of the binary $1 as the tests build it, with the hooks of the simulator.
+# Builds the binary $1 as the tests do, and prints its path. Further arguments go to cargo.
 build_for_tests() {
-  cargo_here build --quiet --workspace --examples --bin "$1" >&2 && printf '%s/debug/%s
-' "$(target_dir)" "$1"
+  cargo_here build --quiet "${AS_IN_TESTS[@]}" --bin "$@" >&2 && printf '%s/debug/%s\n' "$(target_dir)" "$1"
 }
 
 # Returns whether this is root, and may create namespaces. Docker forbids that by default.

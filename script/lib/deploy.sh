@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Checks of deploy/ and of the packages. They need no registry of images, and no systemd on this machine. Source
-# this file after build-env.sh.
+# this file after deps.sh.
 
 # shellcheck source=script/lib/images.sh
 source "$ROOT/script/lib/images.sh"
@@ -23,7 +23,7 @@ check_image() {
   require_namespaces
   require "to test the container image" buildah crun debootstrap podman
   local binary
-  binary=$(build_for_tests capstan)
+  binary=$(build_for_tests capstan "${OPTIMISED[@]}")
   unshare --mount --pid --fork --kill-child --mount-proc "$ROOT/script/lib/image-test" "$binary"
 }
 
@@ -65,13 +65,12 @@ require_packages() {
 check_guest() {
   require_packages
   prepare_containers
-  local suite test=installed::every_key_and_example_works_as_installed_and_with_the_previous_cli files
-  suite=$(cargo_here test --workspace --test suite --no-run --message-format json |
-    sed -n '\|"src_path":"[^"]*/node/tests/main.rs"| s/.*"executable":"\([^"]*\)".*/\1/p')
+  local suite files
+  suite=$(cargo_here test "${OPTIMISED[@]}" --test installed --no-run --message-format json |
+    sed -n '\|"src_path":"[^"]*/node/tests/installed/main.rs"| s/.*"executable":"\([^"]*\)".*/\1/p')
   mapfile -t files < <(find "$ROOT" -mindepth 1 -maxdepth 1 ! -name target ! -name .git)
   in_guest "${CONTAINER_PROGRAMS[*]#*:} dpkg-dev jq python3 git pebble openssl procps" \
-    "XDG_CACHE_HOME=${CACHE%/*} CAPSTAN_PACKAGES=$PACKAGES ROWS=${ROWS-} LANES=${LANES-1} $ROOT/script/cluster $suite --exact $test --nocapture |
-      tee /dev/stderr | grep 'all rows passed'" \
+    "XDG_CACHE_HOME=${CACHE%/*} CAPSTAN_PACKAGES=$PACKAGES $ROOT/script/cluster $suite --test-threads=${LANES-1} ${ROWS-}" \
     "${files[@]}" "$PACKAGES" "$suite" "$CACHE"/{debian,images}
 }
 

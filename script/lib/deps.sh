@@ -28,10 +28,13 @@ is_ubuntu() {
   grep -qs '^UBUNTU_CODENAME=' /etc/os-release
 }
 
-# Puts axe-core into the cache, where the tests in Chromium look for it. It comes from npm's registry.
+# The tests in Chromium look for axe-core here.
+AXE=$CACHE/tools/axe-core/axe.min.js
+
+# Puts axe-core into the cache. It comes from npm's registry.
 ensure_axe() {
   local version=4.14.1 sha256=29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
-  local script=$CACHE/tools/axe-core/axe.min.js scratch
+  local script=$AXE scratch
   [[ -f $script && $(sha256sum <"$script") == "$sha256 "* ]] && return 0
 
   provide "to fetch axe-core, which checks the accessibility of pages" npm || return 0

@@ -7,15 +7,14 @@ check_lock() {
 }
 
 check_features() {
-  local tests dev release
-  tests=$(features_of --workspace)
-  dev=$(features_of --workspace --no-default-features)
+  local quick all release
+  quick=$(features_of)
+  all=$(features_of --workspace)
   release=$(features_of --edges no-dev)
-  grep -q simulation <<<"$tests" || die "the tests lack the feature simulation"
+  grep -q simulation <<<"$quick" || die "the tests lack the feature simulation"
   ! grep simulation <<<"$release" || die "release builds have the feature simulation"
-  ! grep simulation <<<"$dev" || die "script/dev builds with the feature simulation"
-  diff <(grep -v '^capstan' <<<"$dev") <(grep -v '^capstan' <<<"$tests") ||
-    die "script/dev and the tests compile these dependencies with different features"
+  ! grep -vFx "$all" <<<"$quick" ||
+    die "--workspace compiles these crates again with more features; add those to sim-tests/seeds/Cargo.toml"
 }
 
 # Prints each crate that cargo builds with these options, and its features.
@@ -74,6 +73,8 @@ deny_all() {
 # `fuzz` lints the workspace of the fuzzer, because its compiler flags mean another build of all crates.
 check_clippy() {
   cargo_here clippy --workspace --all-targets -- -D warnings
+  # `--all-targets` omits those with `test = false`.
+  cargo_here clippy --workspace --test '*' -- -D warnings
 }
 
 # These pages are for people who work on the crates, so they have private items, and links to them.

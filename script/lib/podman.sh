@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs podman as a stand-in for Docker. Source this file after images.sh.
+# Runs podman as a peer for benchmarks. Source this file after images.sh.
 
 PODMAN_PROGRAMS=(podman /usr/lib/podman/netavark:netavark /usr/lib/podman/aardvark-dns:aardvark-dns iptables)
 

@@ -17,83 +17,116 @@ INTERPRETED_FILES=30000
 NEUTRAL_FILES=100
 # The commits of the first and of the previous release. Their nodes must work beside those of today.
 FIRST_RELEASE=658323e
-PREVIOUS_RELEASE=abaea53a
+PREVIOUS_RELEASE=e99a7ca2
+# How often `budgets` kills the leader.
+FAILOVER_KILLS=100
+
+# The programs that tests call, as `provide` takes them.
+TEST_PROGRAMS=(curl jq python3 xz:xz-utils ip:iproute2 redis-server zsh fish script:bsdutils mkfs.ext4:e2fsprogs)
+# The parts of the binaries `system`, in the filter language of nextest.
+BROWSER_TESTS='test(/^(ui|browsers?)::/)'
+ONLINE_TESTS='test(/^(online::|manual::slow_)/)'
+
+# Installs all that the checks of --ci need. If something is missing, it ends the script before the long build.
+prepare_ci() {
+  local help="script/test without --ci runs on every machine" device
+  has_namespaces || die "--ci needs root with the right to create namespaces; $help"
+  findmnt --types cgroup2 >/dev/null || die "--ci needs a mount of cgroup v2; $help"
+  for device in /dev/{fuse,loop-control,net/tun}; do
+    [[ -c $device ]] || die "--ci needs $device; $help"
+  done
+  has_releases || die "--ci needs a git clone with the commits of the releases; $help"
+  if ! { use_conda_package "$TRAEFIK" && use_conda_package "$SEAWEEDFS" && provide_test_programs &&
+    provide "by --ci" "${CONTAINER_PROGRAMS[@]}" dpkg-shlibdeps:dpkg-dev podman pebble openssl valgrind &&
+    ensure_glewlwyd && ensure_oidc_provider; }; then
+    die "--ci could not install its programs: see above; $help"
+  fi
+  prepare_browser
+  have "${CHROMIUM:-chromium}" || die "--ci needs chromium, in PATH or in \$CHROMIUM; $help"
+  [[ -f $AXE ]] || die "--ci could not fetch axe-core with npm; $help"
+}
+
+# Cargo runs one test binary after the other, so simulations and real nodes never compete.
+check_quick() {
+  cargo_here test --tests --no-fail-fast -- --quiet
+}
+
+check_slow() {
+  provide_test_programs || true
+  run_tests --run-ignored only
+}
+
+check_sim() {
+  run_tests "${OPTIMISED[@]}" --workspace --test simulations
+}
+
+# These are the members of the workspace that are not default members.
+check_tools() {
+  local tools
+  tools=$(cargo_here tree --depth 0 --prefix none | awk 'NF { printf " - package(=%s)", $1 }')
+  run_tests --workspace --filterset "all()$tools"
+}
+
+check_system() {
+  prepare_containers
+  ensure_glewlwyd || true
+  ensure_oidc_provider || true
+  build_releases
+  run_system_tests "not ($BROWSER_TESTS or $ONLINE_TESTS)"
+}
+
+check_ui() {
+  provide_test_programs || true
+  prepare_browser
+  run_system_tests "$BROWSER_TESTS"
+}
+
+check_online() {
+  prepare_containers
+  run_system_tests "$ONLINE_TESTS"
+}
+
+check_installed() {
+  require_namespaces
+  prepare_containers
+  build_releases
+  cargo_here test "${OPTIMISED[@]}" --test installed -- "${ROWS-}"
+}
 
 check_deploy() {
   check_container_context
   check_firewall
 }
 
-check_tests() {
-  prepare_tests
-  if [[ -n $IS_CI ]]; then
-    build_releases
-    run_tests
-  else
-    run_tests -- --skip ::slow_
-  fi
-}
-
-check_slow() {
-  prepare_tests
-  build_releases
-  run_tests -- ::slow_
-}
-
-check_ui() {
-  prepare_browser
-  run_tests --test suite -- ui:: browser:: browsers::
-}
-
-check_installed() {
-  prepare_containers
-  run_tests --test suite -- installed::
-}
-
 check_compose() {
   require_namespaces
   require "to test containers" "${CONTAINER_PROGRAMS[@]}" curl
   local binary
-  binary=$(build_for_tests capstan)
+  binary=$(build_for_tests capstan "${OPTIMISED[@]}")
   "$ROOT/tools/compose/compare" "$binary"
 }
 
-# Debian 12 has only version 1 of docker-compose.
-check_podman() {
-  check_compose
-  require "to compare with podman" "${PODMAN_PROGRAMS[@]}"
-  [[ $(docker-compose version --short 2>/dev/null) == [2-9]* ]] || skip "needs a current docker-compose, such as that of conda-forge"
-  "$ROOT/tools/compose/compare" podman
+# Debian 12 has only version 1 of docker-compose. docs/reference/compose-differences.md names the versions.
+check_docker() {
+  require_namespaces
+  require "to compare with Docker" "${CONTAINER_PROGRAMS[@]}" curl dockerd:docker.io iptables
+  use_conda_package docker-compose=5.5.1 || skip "needs docker-compose from conda-forge"
+  "$ROOT/tools/compose/compare" docker
 }
 
-check_sim() {
-  if have cargo-nextest; then
-    run_tests --filterset 'package(capstan-sim-tests)'
-  else
-    cargo_here test --package capstan-sim-tests --no-fail-fast
-  fi
-}
-
-# Arguments go to cargo. `--workspace` selects the same features each time, so nothing is compiled twice.
+# Arguments go to nextest, which gives each test a process and a time limit.
 run_tests() {
-  if have cargo-nextest; then
-    cargo_here nextest run --workspace "$@"
-  else
-    cargo_here test --workspace --tests --no-fail-fast "$@"
-  fi
+  use_nextest
+  cargo_here nextest run "$@"
 }
 
-# Tests that lack a program skip themselves.
-prepare_tests() {
-  provide "by many tests" curl python3 xz:xz-utils ip:iproute2 || true
-  if [[ -n $INSTALLS_ALL ]]; then
-    # The test of the tutorial sees only the programs of the distribution.
-    PATH=/usr/bin:/usr/sbin:/bin:/sbin provide "to run the tutorial" curl jq python3 redis-server || true
-    provide "to test shell completion and power cuts" zsh fish script:bsdutils mkfs.ext4:e2fsprogs || true
-    ensure_glewlwyd || true
-    prepare_browser
-  fi
-  prepare_containers
+run_system_tests() {
+  run_tests "${OPTIMISED[@]}" --profile system --test system --filterset "$1"
+}
+
+# The test of the tutorial sees only the programs of the distribution.
+provide_test_programs() {
+  PATH=/usr/bin:/usr/sbin:/bin:/sbin provide "by the tests" "${TEST_PROGRAMS[@]}"
 }
 
 prepare_browser() {
@@ -103,8 +136,9 @@ prepare_browser() {
 
 # The first test would make the images too, but might reach its time limit.
 prepare_containers() {
+  provide_test_programs || true
   has_namespaces || return 0
-  [[ -z $INSTALLS_ALL ]] || provide "to test containers and packages" "${CONTAINER_PROGRAMS[@]}" dpkg-shlibdeps:dpkg-dev || true
+  provide "to test containers and packages" "${CONTAINER_PROGRAMS[@]}" dpkg-shlibdeps:dpkg-dev || true
   if have "${CONTAINER_PROGRAMS[@]%:*}"; then
     use_peers
     "$ROOT/script/test-images" >/dev/null
@@ -112,10 +146,14 @@ prepare_containers() {
   fi
 }
 
+has_releases() {
+  [[ $(git -C "$ROOT" rev-parse --is-shallow-repository 2>&1) != true ]] || git -C "$ROOT" fetch --quiet --unshallow || true
+  git -C "$ROOT" rev-parse --verify --quiet "$FIRST_RELEASE^{commit}" &>/dev/null
+}
+
 # Without the binaries of the releases, their tests skip themselves.
 build_releases() {
-  [[ $(git -C "$ROOT" rev-parse --is-shallow-repository 2>&1) != true ]] || git -C "$ROOT" fetch --quiet --unshallow || true
-  git -C "$ROOT" rev-parse --verify --quiet "$FIRST_RELEASE^{commit}" &>/dev/null || return 0
+  has_releases || return 0
   CAPSTAN_OLD_PROGRAM=${CAPSTAN_OLD_PROGRAM:-$("$ROOT/script/old-program" "$FIRST_RELEASE")}
   CAPSTAN_PREVIOUS_PROGRAM=${CAPSTAN_PREVIOUS_PROGRAM:-$("$ROOT/script/old-program" "$PREVIOUS_RELEASE")}
   export CAPSTAN_OLD_PROGRAM CAPSTAN_PREVIOUS_PROGRAM
@@ -137,14 +175,21 @@ check_properties() {
   echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
   export CAPSTAN_PIPELINES=$INTERPRETED_FILES CAPSTAN_NEUTRAL_FILES=$NEUTRAL_FILES
   cargo_here test --no-fail-fast --config profile.dev.package.openraft.debug-assertions=true \
-    --package=capstan-{model,backup,raft-store,ui}
-  cargo_here test --workspace --test suite neutral_changes
+    --package=capstan-{model,backup,raft-store,ui} -- --include-ignored
+  cargo_here test "${OPTIMISED[@]}" --test system neutral_changes
 }
 
 # Each day has seeds of its own.
 check_sweep() {
   run_sim sweep --from "$(date +%Y%m%d000000)" --count 1000000 --budget "$SIM_SWEEP"
   run_sim determinism --count "$SIM_TWICE"
+}
+
+# Each of these benchmarks fails if it exceeds its time budget.
+check_budgets() {
+  cargo_here build --release --package capstan-node --package capstan-bench
+  "$(target_dir)/release/bench" failover --kills "$FAILOVER_KILLS" --writers 64
+  "$(target_dir)/release/bench" members
 }
 
 check_workers() {
@@ -166,7 +211,7 @@ check_fuzz() {
 
 check_power() {
   export CAPSTAN_POWER_CUTS=$POWER_CUTS CAPSTAN_DAMAGES=$POWER_DAMAGES
-  cargo_here test --workspace --lib -- storage::tests::power storage::tests::corruption
+  cargo_here test --lib -- --include-ignored storage::tests::power storage::tests::corruption
 }
 
 check_packages() {

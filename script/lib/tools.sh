@@ -2,6 +2,7 @@
 # Rust programs that checks need. They are compiled into the cache. Source this file after common.sh.
 
 CARGO_DENY_VERSION=0.20.2
+NEXTEST_VERSION=0.9.143
 
 # Puts this version of cargo-deny on PATH. Compiles it if neither PATH nor the cache has it, or skips the check.
 use_cargo_deny() {
@@ -15,6 +16,16 @@ use_cargo_deny() {
     install_tool "$folder" cargo-deny "$CARGO_DENY_VERSION"
   fi
   PATH=$folder/bin:$PATH
+}
+
+# Puts cargo-nextest on PATH. Compiles it if neither PATH nor the cache has it.
+use_nextest() {
+  local folder=$CACHE/tools/cargo-nextest-$NEXTEST_VERSION
+  PATH=$PATH:$folder/bin
+  if ! have cargo-nextest; then
+    say "compiling cargo-nextest $NEXTEST_VERSION: a few minutes on two cores, once"
+    install_tool "$folder" cargo-nextest "$NEXTEST_VERSION"
+  fi
 }
 
 # Installs version $3 of crate $2 into folder $1, by rename. It is not optimised, because compiling takes

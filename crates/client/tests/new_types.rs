@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-const RELEASED: &str = include_str!("../../../tools/compat/client-0.3/types.txt");
+const RELEASED: &str = include_str!("../../../tools/compat/client/types.txt");
 
 #[test]
 fn new_public_types_are_non_exhaustive() {

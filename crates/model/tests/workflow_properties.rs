@@ -48,7 +48,8 @@ proptest! {
     /// Requests end when their jobs have ended, after any reports, stops and changes of their owner. The
     /// archive agrees with the log of each job. Once the requests are removed, none of their rows is left.
     #[test]
-    fn slow_requests_end_when_their_jobs_end(
+    #[ignore = "slow"]
+    fn requests_end_when_their_jobs_end(
         chains in vec(prop_oneof![any_chain(), any_built_chain()], 1..4),
         happenings in vec(any_happening(), 0..60),
     ) {
@@ -88,7 +89,8 @@ proptest! {
 
     /// The log keeps its invariants, also when one of the requests is retried, and when all are removed.
     #[test]
-    fn slow_the_log_of_requests_keeps_its_invariants(
+    #[ignore = "slow"]
+    fn the_log_of_requests_keeps_its_invariants(
         chains in vec(prop_oneof![any_chain(), any_built_chain()], 1..4),
         happenings in vec(any_true_happening(), 0..60),
     ) {

@@ -76,7 +76,7 @@ async fn up_continues_after_failures_changes_only_what_differs_and_down_keeps_th
         return;
     }
     let registry = Registry::start();
-    let mut cluster = Cluster::start_newest(Plan { cell: ", images = true", ..Plan::default() }).await;
+    let mut cluster = Cluster::start_single(Plan { cell: ", images = true", ..Plan::default() }).await;
     let (dir, image) = (cluster.directory.path().join("project"), registry.tag("busybox", "app:1"));
     fs::create_dir_all(dir.join("www")).unwrap();
     fs::write(dir.join("www/page"), "page\n").unwrap();
@@ -177,7 +177,7 @@ async fn the_commands_of_docker_work_on_single_services() {
         return;
     }
     let registry = Registry::start();
-    let mut cluster = Cluster::start_newest(Plan { cell: ", images = true", ..Plan::default() }).await;
+    let mut cluster = Cluster::start_single(Plan { cell: ", images = true", ..Plan::default() }).await;
     let (dir, image) = (cluster.directory.path().join("project"), registry.tag("busybox", "app:1"));
     fs::create_dir_all(&dir).unwrap();
     fs::write(dir.join("compose.yaml"), ENTANGLED).unwrap();
@@ -219,7 +219,7 @@ async fn up_leaves_a_service_of_the_previous_release_until_it_is_recreated() {
         return;
     }
     let registry = Registry::start();
-    let mut cluster = Cluster::start_newest(Plan { cell: ", images = true", ..Plan::default() }).await;
+    let mut cluster = Cluster::start_single(Plan { cell: ", images = true", ..Plan::default() }).await;
     let (dir, image) = (cluster.directory.path().join("project"), registry.tag("busybox", "app:1"));
     fs::create_dir_all(&dir).unwrap();
     let file = "name: shop\nservices: {db: {image: $IMAGE, command: sleep 1000, init: true, restart: 'no'}}";
@@ -264,7 +264,7 @@ async fn no_command_hides_a_failure_or_takes_data_unasked() {
         return;
     }
     let registry = Registry::start();
-    let mut cluster = Cluster::start_newest(Plan { cell: ", images = true", ..Plan::default() }).await;
+    let mut cluster = Cluster::start_single(Plan { cell: ", images = true", ..Plan::default() }).await;
     let dir = cluster.directory.path().join("project");
     fs::create_dir_all(&dir).unwrap();
     fs::write(dir.join("compose.yaml"), FRAGILE).unwrap();

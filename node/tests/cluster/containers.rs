@@ -156,7 +156,7 @@ async fn a_pull_waits_for_its_registry_and_says_why() {
     if !allow_containers() {
         return;
     }
-    let mut cluster = Cluster::start_newest(Plan { cell: WITH_IMAGES, ..Plan::default() }).await;
+    let mut cluster = Cluster::start_single(Plan { cell: WITH_IMAGES, ..Plan::default() }).await;
     let absent = rootfs(&format!("{}/web:1", free_address()));
     let lrp = json!({ "process_guid": GUID, "domain": "tests", "instances": 1, "rootfs": absent });
     desire(&mut cluster, &lrp).await;

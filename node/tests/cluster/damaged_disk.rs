@@ -7,8 +7,8 @@ use std::{
 };
 
 use crate::{
-    cluster::{snapshot::ENTRIES_KEPT, writers::Writers},
-    harness::{Cluster, Plan, until},
+    cluster::snapshot::ENTRIES_KEPT,
+    harness::{Cluster, Plan, until, writers::Writers},
 };
 
 /// The distance between two damaged bytes. Every block of a table has some.

@@ -9,8 +9,7 @@ use std::{
 use capstan_client::cluster::Role;
 
 use crate::{
-    cluster::writers::Writers,
-    harness::{Cluster, Node, server, until, wire::Wire},
+    harness::{Cluster, Node, server, until, wire::Wire, writers::Writers},
     ports::free_address,
 };
 

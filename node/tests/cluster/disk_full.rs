@@ -11,10 +11,7 @@ use nix::{
     sys::statvfs::statvfs,
 };
 
-use crate::{
-    cluster::writers::Writers,
-    harness::{Cluster, Plan, cli::User, until, wire::Wire},
-};
+use crate::harness::{Cluster, Plan, cli::User, until, wire::Wire, writers::Writers};
 
 /// The size of the file system of a node. The data of a new node take a quarter of it.
 pub(crate) const DISK_MIB: u64 = 192;

@@ -4,7 +4,7 @@
 //! `unshare`, `hostname`, `tar` and `xz`:
 //!
 //! ```text
-//! cargo test -p capstan-node --test suite -- --ignored --nocapture the_newest_version_is_frozen
+//! cargo test --test system -- --ignored --nocapture the_newest_version_is_frozen
 //! ```
 
 mod content;

@@ -9,7 +9,7 @@ use crate::harness::{Cluster, Rounds, beats::Beats};
 
 /// The number of jobs. A third of them runs on each node.
 fn jobs(rounds: Rounds) -> usize {
-    if rounds.is_proof { 60 } else { 12 }
+    if rounds.is_long { 60 } else { 12 }
 }
 
 /// The newest try of each request, with the node that runs it.

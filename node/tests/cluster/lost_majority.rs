@@ -5,21 +5,23 @@ use std::{
     net::SocketAddr,
     path::Path,
     process::{Output, Stdio},
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use capstan_client::{cluster::InvitationCreate, spin_cycle::UtcTime};
 
-use crate::{
-    cluster::writers::{self, Acknowledged, Writers},
-    harness::{Cluster, Rounds, between, cli::User, program, until, wire::Wire, without_settings},
+use crate::harness::{
+    Cluster, between,
+    cli::User,
+    program, until,
+    wire::Wire,
+    without_settings,
+    writers::{self, Acknowledged, Writers},
 };
 
 const WRITERS: usize = 16;
 /// The writes before the last node hangs, and those that the others acknowledge without it.
 const WRITES: usize = 200;
-/// The goal for the time from the typed number to the first write.
-const SERVES_WITHIN: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_node_that_is_left_continues_after_its_operator_has_typed_the_number() {
@@ -72,12 +74,11 @@ async fn the_node_that_is_left_continues_after_its_operator_has_typed_the_number
     let node = cluster.node(left);
     node.start();
     let mut wire = Wire::to(node.http);
-    let served_at = until("a write to succeed", async || {
+    until("a write to succeed", async || {
         let answer = wire.call("PUT", "/cluster/v1/variables/b", &[], b"after").await.ok()?;
-        matches!(answer.status, 200 | 201).then(Instant::now)
+        matches!(answer.status, 200 | 201).then_some(())
     })
     .await;
-    let took = served_at.duration_since(recovery.typed_at);
     node.ready().await;
     assert_eq!(node.status().await.unwrap().voters, [left]);
     assert_eq!(user.done(&["variable", "get", "a"]).await, "kept");
@@ -88,14 +89,10 @@ async fn the_node_that_is_left_continues_after_its_operator_has_typed_the_number
     let gap = first_lost.duration_since(time(since));
     let gap = gap.unwrap_or_else(|_| panic!("a write from before {since} is lost, and the plan is\n{plan}"));
     println!(
-        "{} of {} writes lost: none up to entry {number}, the first {gap:.1?} after {since}; the next \
-         write succeeded {took:.1?} after the number was typed (goal: {SERVES_WITHIN:?})",
+        "{} of {} writes lost: none up to entry {number}, the first {gap:.1?} after {since}",
         lost.len(),
         writes.len()
     );
-    if Rounds::or(1).is_proof {
-        assert!(took <= SERVES_WITHIN, "{took:?}");
-    }
     cluster.worker_is_up(worker).await;
     user.done(&["run", "--where", "kind=worker", "--", "true"]).await;
     cluster.end().await;
@@ -138,7 +135,6 @@ pub(crate) struct Recovery {
     pub(crate) code: Option<i32>,
     /// Its whole output.
     pub(crate) said: String,
-    typed_at: Instant,
 }
 
 /// Runs `capstan recover`, and types a text when it asks for the number.
@@ -152,12 +148,11 @@ pub(crate) fn recover(data: &Path, typed: &str) -> Recovery {
     while !said.ends_with(b" to continue: ") && stdout.read(&mut byte).unwrap() > 0 {
         said.extend(byte);
     }
-    let typed_at = Instant::now();
     // After an error the program has ended, and reads nothing.
     let _ = writeln!(stdin, "{typed}");
     drop(stdin);
     stdout.read_to_end(&mut said).unwrap();
     let Output { status, stderr, .. } = child.wait_with_output().unwrap();
     said.extend(stderr);
-    Recovery { code: status.code(), said: String::from_utf8_lossy(&said).into_owned(), typed_at }
+    Recovery { code: status.code(), said: String::from_utf8_lossy(&said).into_owned() }
 }

@@ -15,7 +15,6 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
     thread,
-    time::{Duration, Instant},
 };
 
 use capstan_testing::{Right, require, require_programs, shared_tempdir};
@@ -24,7 +23,7 @@ use nix::sys::socket::{
 };
 use serde_json::Value;
 
-use crate::harness::{Rounds, program, until, wire::Wire, without_settings};
+use crate::harness::{program, until, wire::Wire, without_settings};
 
 /// The variable that passes the directory for the machines to the process that makes them.
 const FOLDER: &str = "MACHINES_OF_TEST";
@@ -35,7 +34,6 @@ const DONE: &str = "three machines: done";
 /// These texts cross the network, the second in a call without encryption.
 const SECRET: &str = "marked-secret-4711";
 const EXPOSED: &str = "marked-exposed-4711";
-const IN_TIME: Duration = Duration::from_secs(30);
 
 #[test]
 fn three_commands_on_three_empty_machines_make_a_cluster_that_nobody_can_read() {
@@ -50,9 +48,7 @@ fn three_commands_on_three_empty_machines_make_a_cluster_that_nobody_can_read() 
     let folder = shared_tempdir();
     let mut again = without_settings(Path::new("unshare"));
     again.args(unshare).arg(env::current_exe().unwrap()).args(["--exact", TEST, "--nocapture"]);
-    for name in ["CAPSTAN_BIN", "CAPSTAN_ROUNDS"] {
-        again.envs(env::var_os(name).map(|value| (name, value)));
-    }
+    again.env("CAPSTAN_BIN", program());
     let output = again.env(FOLDER, folder.path()).output().unwrap();
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     println!("{said}");
@@ -67,7 +63,6 @@ async fn in_new_namespaces(folder: &Path) {
     let [first, second, third] = &machines;
 
     // One command on each machine. The first one prints the others on its terminal.
-    let begun = Instant::now();
     let _founder = first.server_on_a_terminal("--found");
     let printed = until("the printed command", async || {
         let text = fs::read_to_string(&first.terminal).ok()?;
@@ -82,11 +77,6 @@ async fn in_new_namespaces(folder: &Path) {
         (votes == 3).then_some(())
     })
     .await;
-    let took = begun.elapsed();
-    println!("three voters {took:.1?} after the first of three commands");
-    if Rounds::or(1).is_proof {
-        assert!(took <= IN_TIME, "{took:?}");
-    }
 
     // A write at one node, and a read of another from a third machine, by the hash of the authority alone.
     first.capstan(&["variable", "put", "marked", SECRET]).unwrap();

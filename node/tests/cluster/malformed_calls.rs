@@ -6,10 +6,7 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::time::{Instant, timeout};
 
-use crate::{
-    cluster::writers::Writers,
-    harness::{Cluster, wire::Wire},
-};
+use crate::harness::{Cluster, wire::Wire, writers::Writers};
 
 /// The time limit for a response, or for the end of a connection without one.
 const ANSWER_MAX: Duration = Duration::from_secs(30);

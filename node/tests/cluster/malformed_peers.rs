@@ -8,7 +8,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{cluster::writers::Writers, harness::Cluster};
+use crate::harness::{Cluster, writers::Writers};
 
 /// The time limit for closing such a connection. A node waits two seconds for a hello.
 const CLOSED_WITHIN: Duration = Duration::from_secs(10);

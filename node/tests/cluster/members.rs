@@ -1,18 +1,14 @@
 //! Machines join, leave, are lost and move while clients write.
 
-use std::time::Duration;
-
 use capstan_client::cluster::InvitationCreate;
 
 use crate::{
-    cluster::{strangers, writers::Writers},
-    harness::{Cluster, Rounds, cli::User, until},
+    cluster::strangers,
+    harness::{Cluster, Rounds, cli::User, until, writers::Writers},
     ports::free_address,
 };
 
 const WRITERS: usize = 16;
-/// The longest pause of writes while the voters change.
-const PAUSE_BUDGET: Duration = Duration::from_millis(1_500);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_and_shrinks_without_losing_a_write() {
@@ -42,9 +38,6 @@ async fn a_cluster_grows_and_shrinks_without_losing_a_write() {
     cluster.voters_are(&all).await;
     let summary = writers.stop_and_verify().await;
     println!("from 1 voter to {} and back to 3: {summary}", rounds.count);
-    if rounds.is_proof {
-        assert!(summary.silence <= PAUSE_BUDGET, "{summary}");
-    }
     cluster.end().await;
 }
 

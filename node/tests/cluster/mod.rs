@@ -1,15 +1,10 @@
 //! Clusters of three real processes on loopback. They keep their promises while nodes are killed, stopped and
 //! wiped, run out of disk space or get malformed calls.
 //!
-//! By default each test repeats its steps only a few times. `CAPSTAN_ROUNDS=100` sets another count, and also
-//! checks the limits of time. `CAPSTAN_BIN` names the program to test, instead of the one that was just
-//! built. Before a release, run these tests with both:
-//!
-//! ```text
-//! CAPSTAN_ROUNDS=100 CAPSTAN_BIN=target/release/capstan \
-//!     cargo test -p capstan-node --test suite -- --nocapture a_killed_leader
-//! ```
+//! By default each test repeats its steps only a few times. `CAPSTAN_ROUNDS` sets another count, and `CAPSTAN_BIN`
+//! names another binary to test. `script/test budgets` checks how long a failover takes.
 
+mod alerts;
 mod artifacts;
 mod backups;
 mod blobs;
@@ -28,10 +23,7 @@ mod followed_events;
 mod freeze;
 mod image_tags;
 mod job_logs;
-mod job_output;
 mod jobs_and_nodes;
-mod launcher;
-mod leader_killed;
 mod leader_paused;
 mod login;
 mod logs;
@@ -50,9 +42,7 @@ mod neutral_changes;
 mod operators_night;
 mod owner_lost;
 mod pipelines;
-mod reads;
 mod request_control;
-mod requests;
 mod restarts;
 mod restored;
 mod retention;
@@ -60,7 +50,6 @@ mod secret_backups;
 mod secret_processes;
 mod snapshot;
 mod spec_pushes;
-mod spinc;
 mod spreading;
 mod sso;
 mod stack;
@@ -76,4 +65,3 @@ mod worker_secrets;
 mod workers;
 mod workers_behind_nat;
 mod workspaces;
-mod writers;

@@ -209,7 +209,7 @@ fn variable(name: &str, default: usize) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn neutral_changes_change_nothing() {
-    let mut cluster = Cluster::start_newest(Plan::default()).await;
+    let mut cluster = Cluster::start_single(Plan::default()).await;
     let (token, worker) = (cluster.invite_workers(1).await, cluster.place_worker(""));
     cluster.join_worker(worker, &token).await;
     cluster.node(1).client().put_secret("unused", "a-value-that-no-step-prints".to_owned()).await.unwrap();

@@ -16,10 +16,11 @@ use serde_json::Value;
 
 use crate::{
     cluster::{
+        alerts,
         disk_full::{DISK_MIB, RESERVE_BYTES, fill, may_mount},
         lost_majority::recover,
     },
-    harness::{Cluster, Node, alerts, between, cli::User, until},
+    harness::{Cluster, Node, between, cli::User, until},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);

@@ -37,10 +37,10 @@ async fn an_owner_that_is_killed_is_replaced_after_its_try_is_dead() {
 }
 
 async fn lose(loss: Loss) {
-    let is_proof = Rounds::or(1).is_proof;
-    let plan = Plan { timing: if is_proof { "" } else { SHORT }, cables: true, ..Plan::default() };
+    let is_long = Rounds::or(1).is_long;
+    let plan = Plan { timing: if is_long { "" } else { SHORT }, cables: true, ..Plan::default() };
     // By then, another node has taken over.
-    let away = if is_proof { Duration::from_secs(20) } else { Duration::from_secs(6) };
+    let away = if is_long { Duration::from_secs(20) } else { Duration::from_secs(6) };
     let mut cluster = Cluster::start_as(plan).await;
     let beats = Beats::start(&mut cluster, "0.1", 1).await;
     let id = beats.ids[0].clone();

@@ -14,7 +14,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::harness::{Cluster, LOOK_EVERY, Plan, cli::User, until, wire::Wire};
+use crate::harness::{Cluster, Plan, back_off, cli::User, until, wire::Wire};
 
 const PASSWORD: &str = "postgres://shop:planted-password@db";
 const HOSTILE: &str = "\"; touch x; $(id)\n${{ 1 }}";
@@ -445,8 +445,9 @@ impl Server {
             &mut fs::File::options().append(true).create(true).open(gate("began"))?,
             b"\n",
         )?;
+        let begun = std::time::Instant::now();
         while gate("held").exists() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            back_off(begun).await;
         }
         let status = if gate("fails.held").exists() { 500 } else { 200 };
         stream.write_all(format!("HTTP/1.1 {status} \r\ncontent-length: 0\r\n\r\n").as_bytes()).await

@@ -2,10 +2,7 @@
 
 use std::time::Instant;
 
-use crate::{
-    cluster::writers::Writers,
-    harness::{Cluster, Plan, Rounds, until},
-};
+use crate::harness::{Cluster, Plan, Rounds, until, writers::Writers};
 
 /// The number of entries that a node keeps in its log after a snapshot.
 pub(crate) const ENTRIES_KEPT: u64 = 256;
@@ -14,12 +11,12 @@ pub(crate) const ENTRIES_KEPT: u64 = 256;
 async fn slow_a_follower_that_was_away_returns_by_snapshot_during_writes() {
     // `CAPSTAN_ROUNDS` is a number of writes here.
     let rounds = Rounds::or(10_000);
-    let timing = if rounds.is_proof { "snapshot_bytes = \"16MiB\"" } else { "snapshot_bytes = \"256KiB\"" };
+    let timing = if rounds.is_long { "snapshot_bytes = \"16MiB\"" } else { "snapshot_bytes = \"256KiB\"" };
     let mut cluster = Cluster::start_as(Plan { timing, ..Plan::default() }).await;
     let leader = cluster.leader().await;
     let away = cluster.others(leader)[0];
     // Many writers make large batches: more writes a second, but few entries, which the purge counts.
-    let writers = Writers::start(&cluster, if rounds.is_proof { 256 } else { 32 });
+    let writers = Writers::start(&cluster, if rounds.is_long { 256 } else { 32 });
     writers.progress(1_000).await;
     let left_at = cluster.node(away).status().await.unwrap().last_log;
     cluster.node(away).kill();

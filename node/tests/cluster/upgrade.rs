@@ -11,22 +11,22 @@ use std::{
 use capstan_model::machine::versions;
 
 use crate::{
-    cluster::{
-        snapshot::{ENTRIES_KEPT, snapshot_past},
-        writers::Writers,
-    },
+    cluster::snapshot::{ENTRIES_KEPT, snapshot_past},
     harness::{
         Cluster, Plan,
         beats::Beats,
         cli::User,
         lrps::{desire, pids, running, serving},
         program,
+        writers::Writers,
     },
 };
 
 /// Large values make the leader take a snapshot every few hundred writes.
 const VALUE_BYTES: usize = 2_000;
 const WRITERS: usize = 8;
+/// The cluster version of the previous release.
+const PREVIOUS_VERSION: u32 = versions::V5;
 const JOBS: usize = 6;
 /// The first release needs these periods of its nodes, and later ones have longer defaults.
 const TIMING: &str = "snapshot_bytes = \"256KiB\"\nlease = \"5s\"\nowner_lost_after = \"8s\"";
@@ -87,7 +87,7 @@ async fn slow_nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_w
     };
     let plan = Plan { guardians: true, program: Some(old.clone()), ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;
-    cluster.every_status("its version", |status| status.version == Some(versions::V4)).await;
+    cluster.every_status("its version", |status| status.version == Some(PREVIOUS_VERSION)).await;
     let writers = Writers::start(&cluster, WRITERS);
     let beats = Beats::start(&mut cluster, "1", JOBS).await;
     desire(&mut cluster, &serving(3)).await;
@@ -108,14 +108,20 @@ async fn slow_nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_w
             }
         }
     }
-    finalize(&mut cluster, versions::V4).await;
+    // Until a change stores something new, there is nothing to finalize, and a rollback stays possible.
+    let has_new_version = versions::NEWEST > PREVIOUS_VERSION;
+    if has_new_version {
+        finalize(&mut cluster, PREVIOUS_VERSION).await;
+    }
     beats.finish();
     assert_eq!(beats.complete(&mut cluster).await, 0, "a restarting node hands over its jobs");
     assert_eq!(pids(&running(&mut cluster, 3, |_| true).await).await, processes);
     let user = User::of(&cluster.addresses(&[1]));
     user.done(&["run", "--everywhere", "kind=server", "--", "true"]).await;
 
-    assert_eq!(is_refused(&mut cluster, 1, &old, &writers).await.code(), Some(78));
+    if has_new_version {
+        assert_eq!(is_refused(&mut cluster, 1, &old, &writers).await.code(), Some(78));
+    }
     println!("upgraded, back, and upgraded for good: {}", writers.stop_and_verify().await);
     cluster.end().await;
 }

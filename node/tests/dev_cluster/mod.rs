@@ -16,7 +16,6 @@ use serde::Deserialize;
 
 /// The time limit of each wait, enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The file that a cluster writes once it is ready.
 #[derive(Debug, Clone, Deserialize)]
@@ -107,7 +106,7 @@ pub(crate) async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) ->
             return found;
         }
         assert!(start.elapsed() < PATIENCE, "waited too long for {what}");
-        tokio::time::sleep(LOOK_EVERY).await;
+        crate::harness::back_off(start).await;
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! If the tests run as root, the nodes isolate their work, as installed ones do.
 
-pub(crate) mod alerts;
 pub(crate) mod beats;
 mod cables;
 pub(crate) mod cli;
@@ -13,6 +12,7 @@ mod members;
 mod node;
 pub(crate) mod wire;
 mod workers;
+pub(crate) mod writers;
 
 use std::{
     fmt,
@@ -33,26 +33,28 @@ pub(crate) use self::{
 
 /// The time limit of each wait, enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
-/// The time between two checks of a condition.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// Clusters in one process run one at a time, because two would slow each other down.
-static TURN: Mutex<()> = Mutex::const_new(());
+/// Makes the clusters of `cargo test` run one at a time, because they would slow each other down. Under nextest each
+/// test is a process, and `.config/nextest.toml` limits their number.
+pub(crate) async fn take_turn() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    TURN.lock().await
+}
 
 /// The number of repetitions in a test.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rounds {
     pub(crate) count: usize,
-    /// Whether `CAPSTAN_ROUNDS` is set. Then the limits of time count too.
-    pub(crate) is_proof: bool,
+    /// Whether `CAPSTAN_ROUNDS` is set. Some tests then also use more load, or the default timeouts.
+    pub(crate) is_long: bool,
 }
 
 impl Rounds {
     /// `CAPSTAN_ROUNDS`, or `default`.
     pub(crate) fn or(default: usize) -> Self {
         match std::env::var("CAPSTAN_ROUNDS") {
-            Ok(text) => Self { count: text.parse().expect("CAPSTAN_ROUNDS is a count"), is_proof: true },
-            Err(_) => Self { count: default, is_proof: false },
+            Ok(text) => Self { count: text.parse().expect("CAPSTAN_ROUNDS is a count"), is_long: true },
+            Err(_) => Self { count: default, is_long: false },
         }
     }
 }
@@ -78,7 +80,7 @@ pub(crate) struct Plan {
     pub(crate) program: Option<PathBuf>,
 }
 
-/// Three voters, each a process with its own directory. They end when this value is dropped.
+/// The nodes of a test, each a process with its own directory. They end when this value is dropped.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) workers: Vec<Node>,
@@ -86,7 +88,7 @@ pub(crate) struct Cluster {
     pub(crate) directory: TempDir,
     /// Empty, unless the plan has cables.
     pub(crate) cables: Cables,
-    _turn: MutexGuard<'static, ()>,
+    turn: Option<MutexGuard<'static, ()>>,
 }
 
 impl Cluster {
@@ -97,7 +99,16 @@ impl Cluster {
 
     /// As [`Cluster::start`], with the differences in `plan`.
     pub(crate) async fn start_as(plan: Plan) -> Self {
-        let mut cluster = Self::place(3).await;
+        Self::start_nodes(3, plan).await
+    }
+
+    /// Starts a single node, for a test whose subject is neither replication nor placement.
+    pub(crate) async fn start_single(plan: Plan) -> Self {
+        Self::start_nodes(1, plan).await.with_cells().await
+    }
+
+    async fn start_nodes(count: u64, plan: Plan) -> Self {
+        let mut cluster = Self::place(count).await;
         if plan.cables {
             let peers = cluster.nodes.iter().map(|node| (node.id, node.peer));
             cluster.cables = Cables::lay(&peers.collect()).await;
@@ -118,22 +129,25 @@ impl Cluster {
 
     /// As [`Cluster::start_as`], and waits for all its cells. A ready node must have the newest version.
     pub(crate) async fn start_newest(plan: Plan) -> Self {
-        let cluster = Self::start_as(plan).await;
-        for status in cluster.statuses().await {
+        Self::start_as(plan).await.with_cells().await
+    }
+
+    async fn with_cells(self) -> Self {
+        for status in self.statuses().await {
             assert_eq!(status.version, Some(versions::NEWEST), "node {} was ready too early", status.node_id);
         }
-        let client = cluster.nodes[0].client();
-        until("three cells", async || (client.cell_statuses().await.ok()?.len() == 3).then_some(())).await;
-        cluster
+        let (client, count) = (self.nodes[0].client(), self.nodes.len());
+        until("all cells", async || (client.cell_statuses().await.ok()?.len() == count).then_some(())).await;
+        self
     }
 
     /// A cluster whose nodes have addresses, but are neither configured nor started.
     pub(crate) async fn place(nodes: u64) -> Self {
-        let turn = TURN.lock().await;
+        let turn = take_turn().await;
         let directory = capstan_testing::shared_tempdir();
         node::copy_scripts(directory.path());
         let nodes = (1..=nodes).map(|id| Node::place(directory.path(), id)).collect();
-        Self { nodes, workers: Vec::new(), directory, cables: Cables::default(), _turn: turn }
+        Self { nodes, workers: Vec::new(), directory, cables: Cables::default(), turn: Some(turn) }
     }
 
     /// A copy of a script of the tests, such as `hold.sh`.
@@ -143,7 +157,7 @@ impl Cluster {
 
     /// The node of this id, counted from 1.
     pub(crate) fn node(&mut self, id: u64) -> &mut Node {
-        self.nodes.iter_mut().find(|node| node.id == id).expect("there are three nodes")
+        self.nodes.iter_mut().find(|node| node.id == id).expect("the node exists")
     }
 
     /// A node that runs.
@@ -153,8 +167,7 @@ impl Cluster {
 
     /// The HTTP addresses of nodes, by their ids.
     pub(crate) fn addresses(&self, ids: &[u64]) -> Vec<SocketAddr> {
-        let of =
-            |id: &u64| self.nodes.iter().find(|node| node.id == *id).expect("there are three nodes").http;
+        let of = |id: &u64| self.nodes.iter().find(|node| node.id == *id).expect("the node exists").http;
         ids.iter().map(of).collect()
     }
 
@@ -223,6 +236,8 @@ impl Cluster {
 
     /// Ends the test. Checks that no node has panicked, and that all running nodes stop at SIGTERM.
     pub(crate) async fn end(mut self) {
+        // The last node idles for seconds before it ends. The next test may begin meanwhile.
+        drop(self.turn.take());
         for node in self.workers.iter_mut().chain(&mut self.nodes) {
             let log = node.log();
             let panics: Vec<_> = log.lines().filter(|line| line.contains("panicked at")).collect();
@@ -261,8 +276,14 @@ pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T
             return found;
         }
         assert!(begun.elapsed() < PATIENCE, "waited {PATIENCE:?} for {what}");
-        tokio::time::sleep(LOOK_EVERY).await;
+        back_off(begun).await;
     }
+}
+
+/// Sleeps between two polls of a wait that began at `begun`. Long waits poll less often, and leave the CPU to the nodes.
+pub(crate) async fn back_off(begun: Instant) {
+    let interval = (begun.elapsed() / 5).clamp(Duration::from_millis(5), Duration::from_millis(200));
+    tokio::time::sleep(interval).await;
 }
 
 /// Where the scripts install a tool, below the user's cache.

@@ -300,7 +300,7 @@ impl Node {
                 self.end_of_log()
             );
             assert!(begun.elapsed() < PATIENCE, "node {} is not ready after {PATIENCE:?}", self.id);
-            tokio::time::sleep(super::LOOK_EVERY).await;
+            super::back_off(begun).await;
         }
     }
 

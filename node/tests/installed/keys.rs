@@ -4,10 +4,7 @@ use std::{collections::BTreeSet, fs};
 
 use serde_json::Value;
 
-use super::{
-    checkout,
-    table::{PLACES, Table},
-};
+use super::table::{PLACES, Table, checkout};
 use crate::harness::{program, without_settings};
 
 /// `online/run` runs these.

@@ -4,9 +4,18 @@
 //! steps or manifests runs at each of [`PLACES`], and gets `name`, `where` and `image` for that. If its name is followed
 //! by `, needs an image`, Capstan must reject it without one.
 
-use std::fs;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
-use super::own_file;
+pub(super) fn checkout() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+pub(super) fn own_file(name: &str) -> PathBuf {
+    checkout().join("node/tests/installed").join(name)
+}
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Table {

@@ -9,20 +9,20 @@
 //! A comment after a command may tell the reader and the test to `repeat until …`, or that it `exits with N`.
 
 #[derive(Debug)]
-pub(super) struct Block {
+pub(crate) struct Block {
     /// The line of the page on which it begins, from 1.
-    pub(super) line: usize,
-    pub(super) commands: Vec<String>,
-    pub(super) output: Option<String>,
+    pub(crate) line: usize,
+    pub(crate) commands: Vec<String>,
+    pub(crate) output: Option<String>,
 }
 
 impl Block {
     /// Such a block occupies a terminal of its own.
-    pub(super) fn starts_cluster(&self) -> bool {
+    pub(crate) fn starts_cluster(&self) -> bool {
         self.commands.iter().any(|command| starts_cluster(command))
     }
 
-    pub(super) fn repeats(&self) -> bool {
+    pub(crate) fn repeats(&self) -> bool {
         self.commands.iter().any(|command| command.contains(" # repeat until "))
     }
 }
@@ -31,12 +31,12 @@ fn starts_cluster(command: &str) -> bool {
     command.starts_with("capstan dev") || command.starts_with("script/dev")
 }
 
-pub(super) fn exit_code(command: &str) -> i32 {
+pub(crate) fn exit_code(command: &str) -> i32 {
     command.split_once(" exits with ").map_or(0, |(_, code)| code.parse().unwrap())
 }
 
 /// An error begins with the number of its line.
-pub(super) fn blocks(page: &str) -> Result<Vec<Block>, String> {
+pub(crate) fn blocks(page: &str) -> Result<Vec<Block>, String> {
     let mut blocks: Vec<Block> = Vec::new();
     let mut lines = (1..).zip(page.lines());
     let mut previous = "";
@@ -70,22 +70,4 @@ pub(super) fn blocks(page: &str) -> Result<Vec<Block>, String> {
         }
     }
     Ok(blocks)
-}
-
-#[test]
-fn a_block_that_would_not_run_is_an_error() {
-    for (page, line) in [
-        ("```bash\nls\n```", 1),
-        ("```\nls\n```", 1),
-        ("~~~sh\nls\n~~~", 1),
-        ("* a list\n  ```sh\n  ls\n  ```", 2),
-        ("prose\n\n    ls", 3),
-        ("```yaml\nsteps: {}\n```", 1),
-        ("```text\nls\n```", 1),
-        ("```sh\nls\n```\n```text\na\n```\n```text\nb\n```", 7),
-        ("```yaml\n# a.yaml\n```\n```text\na\n```", 4),
-        ("```sh\ncapstan dev\nls\n```", 1),
-    ] {
-        assert!(blocks(page).unwrap_err().starts_with(&format!("{line}: ")), "{page}");
-    }
 }

@@ -3,7 +3,7 @@
 //! `…` alone on a line stands for any number of lines, and elsewhere for any part of one line. The amount of
 //! whitespace within a line does not matter, because the width of a column depends on its values.
 
-pub(super) fn matches(shown: &str, printed: &str) -> bool {
+pub(crate) fn matches(shown: &str, printed: &str) -> bool {
     let lines = |text: &str| -> Vec<Vec<char>> {
         text.lines()
             .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ").chars().collect())
@@ -24,23 +24,5 @@ fn glob<T: PartialEq>(pattern: &[T], items: &[T], wildcard: &T, is_match: &dyn F
         Some((first, rest)) => items
             .split_first()
             .is_some_and(|(item, items)| is_match(first, item) && glob(rest, items, wildcard, is_match)),
-    }
-}
-
-#[test]
-fn only_wildcards_and_whitespace_may_differ() {
-    for (shown, printed, is_match) in [
-        ("a  b", " a b\n", true),
-        ("a b", "ab", false),
-        ("took … ms", "took 12 ms", true),
-        ("took … ms", "took 12 s", false),
-        ("a … b", "a 1\n2 b", false),
-        ("…\nb", "b", true),
-        ("a\n…\nb", "a\n1\n2\nb", true),
-        ("a\n…\nb", "a\n1\n2", false),
-        ("a", "a\nb", false),
-        ("", "a", false),
-    ] {
-        assert_eq!(matches(shown, printed), is_match, "{shown:?} and {printed:?}");
     }
 }

@@ -12,7 +12,6 @@ use crate::{
     ui::album::Album,
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// The longest wait for a page to become current before its picture. The page of a lost node never does.
 const SETTLED_WITHIN: Duration = Duration::from_secs(5);
 /// The most characters of a page in the message of a failed test.
@@ -140,7 +139,7 @@ impl Reader {
             if begun.elapsed() > time {
                 return Err(last);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            crate::harness::back_off(begun).await;
         }
     }
 

@@ -70,6 +70,7 @@ _describe() { print -rl -- ${${${(@P)3}%:about}//\\/}; }
 source ./_capstan; words=(${=LINE}); CURRENT=$#words; PREFIX=$words[-1]; _capstan"#;
 
 #[test]
+#[ignore = "needs zsh and fish"]
 fn each_shell_offers_names_and_commands() {
     let directory = tempfile::tempdir().unwrap();
     let binary = directory.path().join("capstan");

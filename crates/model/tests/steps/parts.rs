@@ -183,6 +183,7 @@ proptest! {
 
     /// `Replica::apply` checks the state after each entry.
     #[test]
+    #[ignore = "slow"]
     fn requests_with_parts_end_once_the_faults_do(happenings in vec(any_happening(), 40..120), is_v5: bool) {
         let (mut world, mut started) = (world_with(&SPECS, 2), 0);
         if is_v5 {

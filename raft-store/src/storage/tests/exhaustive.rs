@@ -459,17 +459,20 @@ async fn assert_all_hold(beginning: Beginning) {
 }
 
 #[tokio::test]
-async fn slow_no_power_cut_in_a_new_directory_breaks_a_promise() {
+#[ignore = "slow"]
+async fn no_power_cut_in_a_new_directory_breaks_a_promise() {
     assert_all_hold(Beginning::New).await;
 }
 
 #[tokio::test]
-async fn slow_no_power_cut_in_a_used_directory_breaks_a_promise() {
+#[ignore = "slow"]
+async fn no_power_cut_in_a_used_directory_breaks_a_promise() {
     assert_all_hold(Beginning::Used).await;
 }
 
 #[tokio::test]
-async fn slow_a_sync_that_is_left_out_is_noticed() {
+#[ignore = "slow"]
+async fn a_sync_that_is_left_out_is_noticed() {
     for left_out in [
         "sync log",
         "sync_file snapshots",

@@ -20,7 +20,7 @@ use crate::tables;
 
 /// The instructions of all nodes together at the last count: for a write of one client, a write of 64
 /// clients, a job of a small request, and a job of a large one. They are those of an incremental build with
-/// the profile `dev`.
+/// the profile `dev` and `.cargo/optimised.toml`.
 const LAST: [(Work, u64); 4] = [
     (Work::Writes, 1_207_000),
     (Work::ParallelWrites, 163_000),

@@ -72,6 +72,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_network_is_apart_and_its_loopback_works() {
         if !capstan_testing::require(capstan_testing::Right::Namespaces) {
             return;

@@ -219,6 +219,7 @@ fn prepare() -> Option<(usize, Blocks)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_power_cut_loses_nothing_that_was_acknowledged() {
     let Some((cuts, formatted)) = prepare() else { return };
     let Tally { cuts: done, runs, requests, forgetful, failures } = cut_power(cuts, &formatted, "");
@@ -234,6 +235,7 @@ fn a_power_cut_loses_nothing_that_was_acknowledged() {
 /// This does not leave out the syncs of directories, because ext4 commits all names with the next sync of any
 /// file. `exhaustive` does.
 #[test]
+#[ignore = "needs root"]
 fn a_sync_that_is_left_out_shows_in_a_power_cut() {
     let Some((_, formatted)) = prepare() else { return };
     for left_out in ["sync log", "sync_file"] {

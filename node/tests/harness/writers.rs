@@ -18,7 +18,7 @@ use std::{
 
 use tokio::task::JoinSet;
 
-use crate::harness::{
+use super::{
     Cluster, until,
     wire::{Answer, Wire},
 };
@@ -135,6 +135,7 @@ impl Writers {
     }
 
     /// Returns the time from `moment` to the first success of a write that was sent after it.
+    #[allow(dead_code, reason = "only the quick set calls it")]
     pub(crate) async fn first_success_after(&self, moment: Instant) -> Duration {
         let begin = self.shared.count();
         let answered = until("a write to succeed", async || {

@@ -76,6 +76,7 @@ async fn running(cluster: &mut Cluster, node: u64, id: &str) -> Vec<(String, Str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn processes_die_with_a_killed_owner_and_its_request_needs_a_retry_to_continue() {
     for (kind, expected, tries) in [("held", State::Fail, 1), ("held-again", State::Complete, 2)] {
         let mut cluster = Cluster::start().await;
@@ -98,6 +99,7 @@ async fn processes_die_with_a_killed_owner_and_its_request_needs_a_retry_to_cont
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn all_nodes_can_stop_and_continue_their_requests_at_the_next_start() {
     let mut cluster = Cluster::start().await;
     let held = Held::start(&mut cluster, "held-again").await;

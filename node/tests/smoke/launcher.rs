@@ -30,7 +30,7 @@ struct World {
 
 impl World {
     async fn start(secrets: Value) -> Self {
-        let cluster = Cluster::start_newest(Plan::default()).await;
+        let cluster = Cluster::start_single(Plan::default()).await;
         let user = User::of(&cluster.addresses(&[1]));
         user.done(&["secret", "put", "word", "--file", "/proc/sys/kernel/random/boot_id"]).await;
         Self { cluster, user, secrets }
@@ -126,5 +126,8 @@ async fn a_step_with_a_secret_has_a_masked_status() {
         running.to_string().contains("using ***").then_some(())
     })
     .await;
+    // The only node would wait for another cell to take the instance.
+    call(&mut world.cluster, "DELETE", "/v1/desired_lrps/status", &Value::Null, 204).await;
+    call(&mut world.cluster, "POST", "/v1/tasks/status/cancel", &Value::Null, 200).await;
     world.cluster.end().await;
 }

@@ -10,7 +10,7 @@ use std::{
     time::SystemTime,
 };
 
-use super::{Node, wire::Wire};
+use crate::harness::{Node, wire::Wire};
 
 type Labels = BTreeMap<String, String>;
 /// Whether a comparison holds.

@@ -9,8 +9,8 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::{
-    cluster::requests::{owner, start},
     harness::{Cluster, PATIENCE, cli::User, until},
+    smoke::requests::{owner, start},
 };
 
 /// A script that writes the number of its try, and then a line to each stream whenever the next file
