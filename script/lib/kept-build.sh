@@ -47,7 +47,7 @@ build_with_kept() {
     mkdir -p "$kept"
     # The fingerprints come last, so that cargo trusts nothing of an interrupted restore. It compares exact times.
     tar --create --format=posix --file "$kept/new.$$" --directory "${binary%/*}" \
-      --exclude={'*capstan*','suite-*','sim-*','bench-*'} build deps .fingerprint
+      --exclude='*capstan*' --exclude={suite,system,installed,seeds,simulations,sim,bench}'-*' build deps .fingerprint
     mv "$kept/new.$$" "$kept/dependencies.tar"
   fi
   if [[ -n $tree && $tree == "$(committed_tree)" ]]; then
