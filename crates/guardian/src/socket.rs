@@ -8,7 +8,10 @@ use std::{
 };
 
 use capstan_os::path_of;
-use nix::sys::stat::{Mode, umask};
+use rustix::{
+    fs::{Mode, fchmod},
+    net::{self, AddressFamily, SocketAddrUnix, SocketFlags, SocketType},
+};
 
 /// The name of the socket in the data directory.
 pub const SOCKET_FILE: &str = "guardian.sock";
@@ -20,16 +23,17 @@ pub(crate) fn connect(data: &Path) -> io::Result<UnixStream> {
 }
 
 /// Replaces the socket of a service that has ended, so the caller must hold the lock. Only the user of this
-/// process can connect. Call it while the process has one thread, because it changes the umask for a moment.
+/// process can connect.
 pub(crate) fn listen(data: &Path) -> io::Result<UnixListener> {
     remove(data)?;
     let (path, _folder) = address(data)?;
-    let before = umask(Mode::S_IXUSR | Mode::S_IRWXG | Mode::S_IRWXO);
-    let listener = UnixListener::bind(path);
-    umask(before);
-    let listener = listener?;
-    listener.set_nonblocking(true)?;
-    Ok(listener)
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket = net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+    // Linux creates the file with the mode of the socket. A umask would also affect other threads.
+    fchmod(&socket, Mode::RUSR | Mode::WUSR)?;
+    net::bind(&socket, &SocketAddrUnix::new(path)?)?;
+    net::listen(&socket, nix::libc::SOMAXCONN)?;
+    Ok(socket.into())
 }
 
 pub(crate) fn remove(data: &Path) -> io::Result<()> {
