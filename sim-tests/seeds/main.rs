@@ -1,18 +1,22 @@
-//! One seed of each kind of plan, for the quick set. `script/test sim` runs more, and hunts for planted bugs.
+//! One seed of each area, for the quick set. `script/test sim` runs more, and hunts for planted bugs.
 
 use capstan_sim_tests::{
-    plan::{BLOB_SEEDS, PIPELINE_SEEDS, Plan, VOLUME_SEEDS, WORKER_SEEDS},
+    plan::{Area, Plan, seeds},
     run::run,
 };
 
 macro_rules! seeds {
-    ($($kind:ident: $seed:expr,)*) => {
+    ($($kind:ident: $area:ident,)*) => {
+        /// Fails to compile if an area has no test.
+        const _: fn(Area) = |($(Area::$area)|*)| {};
+
         mod violates_nothing {
             use super::*;
             $(
                 #[test]
                 fn $kind() {
-                    let report = run(&Plan::from_seed($seed));
+                    let seed = seeds(&[Area::$area], 1).next().expect("each area has seeds");
+                    let report = run(&Plan::from_seed(seed));
                     assert!(report.violations.is_empty(), "{report}");
                 }
             )*
@@ -20,33 +24,37 @@ macro_rules! seeds {
     };
 }
 
-// `Plan::from_seed` and `plan/narrow.rs` give each seed its kind.
 seeds! {
-    swarm: 1,
-    lease: 3,
-    decision: 6,
-    takeover: 9,
-    members: 11,
-    snapshot: 12,
-    versions: 13,
-    restarts: 14,
-    drain: 15,
-    updates: 16,
-    silence: 17,
-    pause: 18,
-    clock: 21,
-    backups: 22,
-    growth: 23,
-    claim: 24,
-    budget: 60,
-    pipelines: PIPELINE_SEEDS.start,
-    volumes: VOLUME_SEEDS.start,
-    workers: WORKER_SEEDS.start,
-    blobs: BLOB_SEEDS.start,
+    mixed: Mixed,
+    claims: Claims,
+    leases: Leases,
+    approvals: Approvals,
+    takeovers: Takeovers,
+    snapshots: Snapshots,
+    drains: Drains,
+    pauses: Pauses,
+    clocks: Clocks,
+    budget: Budget,
+    members: Members,
+    votes: Votes,
+    growth: Growth,
+    versions: Versions,
+    backups: Backups,
+    restarts: Restarts,
+    updates: Updates,
+    steps: Steps,
+    locks: Locks,
+    secrets: Secrets,
+    triggers: Triggers,
+    volumes: Volumes,
+    workers: Workers,
+    blobs: Blobs,
 }
 
 #[test]
 fn a_seed_repeats_its_events() {
-    let plan = Plan::from_seed(3);
-    assert_eq!(run(&plan).trace, run(&plan).trace);
+    let plan = Area::Leases.plan(3);
+    let first = run(&plan);
+    assert!(first.violations.is_empty(), "{first}");
+    assert_eq!(first.trace, run(&plan).trace);
 }

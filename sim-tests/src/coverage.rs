@@ -79,21 +79,9 @@ impl Coverage {
         self.reached.iter().map(|(name, reached)| (*name, *reached))
     }
 
-    /// The places that a sweep of this size must reach, and did not. Those of pipelines, volumes or workers
-    /// count only if enough runs had these, and the others only if some had none of them.
+    /// The places that a sweep of this size must reach, and did not.
     pub fn missed(&self, seeds: u64) -> Vec<&'static str> {
-        let with_pipelines = self.reached[HAS_PIPELINES].seeds;
-        let with_volumes = self.reached[HAS_VOLUMES].seeds;
-        let with_workers = self.reached[HAS_WORKERS].seeds;
-        let with_blobs = self.reached[HAS_BLOBS].seeds;
-        let is_due = |name: &str| match name {
-            _ if RARE.contains(&name) && seeds < RARE_JUDGED_FROM => false,
-            _ if of_pipelines().any(|known| known == name) => with_pipelines >= JUDGED_FROM / 2,
-            _ if OF_BLOBS.contains(&name) => with_blobs >= JUDGED_FROM / 4,
-            _ if OF_VOLUMES.contains(&name) => with_volumes >= JUDGED_FROM / 4,
-            _ if of_workers().any(|known| known == name) => with_workers >= JUDGED_FROM / 2,
-            _ => with_workers.max(with_pipelines + with_volumes + with_blobs) < seeds,
-        };
+        let is_due = |name: &str| seeds >= RARE_JUDGED_FROM || !RARE.contains(&name);
         self.iter()
             .filter(|(name, reached)| reached.times == 0 && is_due(name))
             .map(|(name, _)| name)
@@ -109,22 +97,12 @@ impl Coverage {
 }
 
 fn expected() -> impl Iterator<Item = &'static str> {
-    let of_all = EXPECTED.iter().copied().chain(faults::names());
-    of_all.chain(of_pipelines()).chain(OF_VOLUMES.iter().chain(OF_BLOBS).copied()).chain(of_workers())
+    let places = [EXPECTED, OF_PIPELINES, faults::OF_PIPELINES, OF_VOLUMES, OF_BLOBS, OF_WORKERS];
+    places.into_iter().flatten().copied().chain(faults::names()).chain(faults::names_of_workers())
 }
 
-fn of_workers() -> impl Iterator<Item = &'static str> {
-    OF_WORKERS.iter().copied().chain(faults::names_of_workers())
-}
-
-fn of_pipelines() -> impl Iterator<Item = &'static str> {
-    OF_PIPELINES.iter().chain(faults::OF_PIPELINES).copied()
-}
-
-const HAS_PIPELINES: &str = "a run has pipelines";
 /// Only runs with pipelines reach these.
 const OF_PIPELINES: &[&str] = &[
-    HAS_PIPELINES,
     "a child is started for a try that has one, or has ended",
     "a child starts after a stop of its parent",
     "a compose step deploys its files",
@@ -162,10 +140,8 @@ const OF_PIPELINES: &[&str] = &[
     "the request of a trigger fires another one",
 ];
 
-const HAS_VOLUMES: &str = "a run has volumes";
 /// Only runs with volumes reach these.
 const OF_VOLUMES: &[&str] = &[
-    HAS_VOLUMES,
     "a cell deletes the directory of a removed volume",
     "a build step completes",
     "a job with an image gets a machine",
@@ -183,10 +159,8 @@ const OF_VOLUMES: &[&str] = &[
     "the usual address of an index is taken",
 ];
 
-const HAS_BLOBS: &str = "a run has blobs";
 /// Runs with the clients of blobs and logs reach these.
 const OF_BLOBS: &[&str] = &[
-    HAS_BLOBS,
     "a blob is stored",
     "the transfer of a blob is interrupted",
     "the quota refuses a blob",
@@ -204,14 +178,12 @@ const OF_BLOBS: &[&str] = &[
     "the log of a try is pruned",
 ];
 
-const HAS_WORKERS: &str = "a run has workers";
 /// The oracle learns of the brake from this place.
 pub(crate) const BRAKED_AUCTION: &str = "an auction leaves out the workers";
 /// Without this place, hardly any simulated message has several pieces.
 pub(crate) const SMALL_PIECE: &str = "buggify: a piece of a message is small";
 /// Runs with workers and their clients reach these.
 const OF_WORKERS: &[&str] = &[
-    HAS_WORKERS,
     BRAKED_AUCTION,
     SMALL_PIECE,
     "a connection breaks between a commit and its response",

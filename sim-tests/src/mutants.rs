@@ -4,146 +4,31 @@
 //! product or in a simulated disk, guardian or client. The macro is false in all other builds. In the
 //! simulator it is true on threads with that bug. So one build serves all bugs.
 
+pub mod catches;
 pub mod hunt;
 
-use std::fmt;
-
-use clap::ValueEnum;
 use rand::{SeedableRng, rngs::SmallRng, seq::index};
-use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::plan::{BLOB_SEEDS, PIPELINE_SEEDS, VOLUME_SEEDS, WORKER_SEEDS};
+use crate::plan::Area;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mutant {
     /// Its name in `mutant!`.
     pub name: &'static str,
-    /// The area that it breaks.
-    pub area: Area,
+    /// A hunt tries the seeds of these areas.
+    pub areas: &'static [Area],
     /// The mistake, as a sentence.
     pub wrong: &'static str,
 }
 
-/// The area that a bug breaks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Area {
-    /// Data that must survive a crash
-    Storage,
-    /// Snapshots and their installation
-    Snapshot,
-    /// The use of Raft, and elections
-    Raft,
-    /// Each command is executed once
-    Session,
-    /// Each call is executed once
-    Idempotency,
-    /// The memory of the state
-    Budget,
-    /// Reads
-    Read,
-    /// Conditions and revisions
-    Revision,
-    /// Answers to clients
-    Answer,
-    /// All nodes apply alike
-    Determinism,
-    /// The time in the log
-    LogTime,
-    /// The right to run a job
-    Fencing,
-    /// The time for which a node may run jobs
-    Lease,
-    /// Lost nodes, and their work
-    Takeover,
-    /// Drained and leaving nodes
-    Drain,
-    /// The number of jobs at a time
-    Slot,
-    /// The order of jobs
-    Order,
-    /// Stopped requests
-    Stop,
-    /// Retried jobs
-    Retry,
-    /// Retried sequences
-    Sequence,
-    /// Finished requests as rows
-    Archive,
-    /// The placement of instances and tasks
-    Placement,
-    /// An instance, from its start to its end
-    Instance,
-    /// Changes of instances without a call
-    Convergence,
-    /// Nodes that restart while their instances run on
-    Restart,
-    /// New versions of LRPs
-    Update,
-    /// Calls of owners of LRPs
-    Wish,
-    /// Tasks
-    Task,
-    /// Streams of events
-    Event,
-    /// Open pages of the web UI
-    Page,
-    /// Timeouts of tries and requests
-    Timeout,
-    /// Approvals
-    Approval,
-    /// Paused requests
-    Pause,
-    /// Retried requests
-    Rerun,
-    /// The request specs of the cluster
-    Specs,
-    /// The rights of callers
-    Auth,
-    /// Lists of finished requests, and their deletion
-    Retention,
-    /// The members of the cluster, and their votes
-    Member,
-    /// The version of the cluster
-    Version,
-    /// Backups, and clusters made of them
-    Backup,
-    /// Steps, and their child requests
-    Step,
-    /// Locks of jobs, and limits of requests
-    Lock,
-    /// Secrets, and their keys
-    Secret,
-    /// Schedules and other triggers
-    Trigger,
-    /// Images, volumes, pins and fixed ports
-    Container,
-    /// Workers, labels and placed jobs
-    Workers,
-    /// The blob store
-    Blob,
-    /// The logs of tries
-    Output,
-}
+/// The areas that reach some bugs, and the name and the mistake of each.
+type Group = (&'static [Area], &'static [(&'static str, &'static str)]);
 
-impl Area {
-    /// A hunt adds this to its seeds, because only runs with pipelines, volumes or workers reach the last areas.
-    pub fn seed_offset(self) -> u64 {
-        match self {
-            Self::Blob | Self::Output => BLOB_SEEDS.start,
-            Self::Workers => WORKER_SEEDS.start,
-            Self::Container => VOLUME_SEEDS.start,
-            _ if self >= Self::Step => PIPELINE_SEEDS.start,
-            _ => 0,
-        }
-    }
-}
-
-/// All bugs by area, each with its name and the mistake.
 #[rustfmt::skip]
-const TABLE: &[(Area, &[(&str, &str)])] = &[
-    (Area::Storage, &[
+const TABLE: &[Group] = &[
+    // Data that must survive a crash
+    (&[Area::Mixed, Area::Snapshots], &[
         ("sync-reported-early", "The disk reports a sync at once, and the data becomes durable a little later."),
         ("sync-never-durable", "The disk reports syncs, but makes nothing durable."),
         ("files-never-durable", "Syncs of files and folders do nothing."),
@@ -160,24 +45,28 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("log-behind-state-kept", "A node continues with a log that ends before its state."),
         ("job-rows-left-behind", "The rows of a request's jobs stay after its end."),
     ]),
-    (Area::Snapshot, &[
+    // Snapshots and their installation
+    (&[Area::Mixed, Area::Snapshots], &[
         ("snapshot-not-synced", "A snapshot is offered before it is durable."),
         ("snapshot-not-compared", "The received files of a snapshot are not compared with its manifest."),
         ("oldest-snapshot-taken", "The oldest of several snapshots counts as the newest."),
         ("newer-snapshot-not-installed", "A starting node ignores a snapshot that is newer than its state."),
         ("install-not-flushed", "A node switches to a new database before that is durable."),
     ]),
-    (Area::Raft, &[
+    // The use of Raft, and elections
+    (&[Area::Mixed, Area::Takeovers], &[
         ("led-before-applied", "A leader acts before it has applied its own first entry."),
     ]),
-    (Area::Session, &[
+    // Each command is executed once
+    (&[Area::Mixed, Area::Approvals, Area::Snapshots], &[
         ("settled-too-early", "A proposer reports commands as settled while it still waits for their replies."),
         ("session-repeats-executed", "A repeated command is executed again."),
         ("settled-taken-back", "A late message about settled commands opens the window again."),
         ("session-replies-not-stored", "The replies that a session remembers are not stored."),
         ("session-newest-not-loaded", "After a restart a session has none of its replies."),
     ]),
-    (Area::Idempotency, &[
+    // Each call is executed once
+    (&[Area::Mixed, Area::Snapshots, Area::Clocks], &[
         ("idempotency-key-lost", "`Idempotency-Key` is lost on the way to the node."),
         ("refusal-not-remembered", "Refusals are not remembered under their key, so a repeat may succeed."),
         ("idempotency-expired-early", "Keys are forgotten after as many seconds as there should be hours."),
@@ -185,22 +74,26 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("body-not-compared", "A used key with another body gets the first answer."),
         ("key-scope-without-path", "Equal keys of different paths count as one."),
     ]),
-    (Area::Budget, &[
+    // The memory of the state
+    (&[Area::Budget], &[
         ("budget-ignored", "A full state accepts further variables."),
     ]),
-    (Area::Read, &[
+    // Reads
+    (&[Area::Mixed], &[
         ("read-index-skipped", "A node gets a read index without a quorum."),
         ("any-vote-confirms-reads", "A vote for another leader confirms the reads of the old one."),
         ("late-read-joins-round", "A read that arrives during a round uses its result."),
         ("read-index-not-awaited", "A read does not wait until its index is applied here."),
         ("at-least-ignored", "A stale read does not wait for the index in its call."),
     ]),
-    (Area::Revision, &[
+    // Conditions and revisions
+    (&[Area::Mixed], &[
         ("if-revision-ignored", "A write succeeds even if its condition names another revision."),
         ("revision-reused", "Each variable counts its own revisions, and starts again after a deletion."),
         ("revision-not-loaded", "Revisions start again after a restart."),
     ]),
-    (Area::Answer, &[
+    // Responses to clients
+    (&[Area::Mixed, Area::Approvals, Area::Claims], &[
         ("unknown-answered-503", "An unknown outcome is answered as if nothing had happened."),
         ("sent-taken-for-waiting", "A command that was sent without an answer counts as not sent."),
         ("earlier-unknown-forgotten", "After a refusal the node forgets an earlier copy without an answer."),
@@ -208,21 +101,25 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("stop-of-ended-refused", "A stop of a finished request is refused."),
         ("answered-own-id", "A repeated creation gets the id that was drawn for the repeat."),
     ]),
-    (Area::Determinism, &[
+    // All nodes apply alike
+    (&[Area::Mixed, Area::Claims, Area::Pauses], &[
         ("failing-sequences-not-rebuilt", "After a restart the node does not know which sequences it must reset."),
     ]),
-    (Area::LogTime, &[
+    // The time in the log
+    (&[Area::Mixed, Area::Clocks], &[
         ("stamped-by-wall-clock", "Entries get the time of the leader's wall clock."),
         ("median-without-majority", "Log time jumps to the median of the known clocks, however few they are."),
     ]),
-    (Area::Fencing, &[
+    // The right to run a job
+    (&[Area::Mixed, Area::Claims, Area::Takeovers], &[
         ("stale-report-accepted", "A report is accepted with any try, epoch and owner."),
         ("stale-try-accepted", "A report is accepted with any try."),
         ("epoch-kept", "A new owner keeps the old epoch of a request."),
         ("leftovers-kept", "Processes survive their node, and its next incarnation starts beside them."),
         ("reported-before-begun", "A node reports before the processes of its earlier incarnation are dead."),
     ]),
-    (Area::Lease, &[
+    // The time for which a node may run jobs
+    (&[Area::Mixed, Area::Leases], &[
         ("lease-ignored", "A guardian lets processes run after the lease has ended."),
         ("lease-unlimited-at-start", "A node without any acknowledged heartbeat runs jobs."),
         ("lease-renewed-unacknowledged", "A heartbeat without an answer renews the lease."),
@@ -233,7 +130,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("lag-ignored", "A node that lacks committed entries stays ready, and keeps its lease."),
         ("lease-end-taken-for-stop", "A process that ends with its lease counts as stopped."),
     ]),
-    (Area::Takeover, &[
+    // Lost nodes, and their work
+    (&[Area::Mixed, Area::Leases, Area::Takeovers], &[
         ("stale-term-accepted", "A leader of an earlier term may still declare nodes lost."),
         ("lost-too-soon", "A node is declared lost after half the silence."),
         ("new-leader-judges-at-once", "A new leader counts nodes as silent before it could hear them."),
@@ -242,27 +140,31 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("lost-try-run-again", "Every lost try runs again, without a limit."),
         ("suspended-forgotten", "A request that no node could run stays suspended for ever."),
     ]),
-    (Area::Drain, &[
+    // Drained and leaving nodes
+    (&[Area::Mixed, Area::Drains], &[
         ("drained-node-starts", "A drained node starts new jobs."),
         ("handed-over-while-running", "A drained node hands over requests whose jobs still run."),
         ("undrain-resumes-nothing", "Jobs that waited for the end of a drain wait for ever."),
         ("drain-forgotten-at-restart", "A drained node is no longer drained after a restart."),
         ("leave-kept-over-restart", "A node that has left gets no work after it has started again."),
     ]),
-    (Area::Slot, &[
+    // The number of jobs at a time
+    (&[Area::Mixed, Area::Claims], &[
         ("slots-off-by-one", "A node runs one job more than it has slots."),
         ("slot-not-handed-out", "No waiting job gets a free slot."),
         ("parallel-off-by-one", "One expansion more runs at a time than the spec allows."),
         ("failed-expansion-ignored", "Further expansions begin after one has failed."),
     ]),
-    (Area::Order, &[
+    // The order of jobs
+    (&[Area::Mixed, Area::Claims], &[
         ("any-parent-suffices", "A job starts as soon as one of its parents is complete."),
         ("parent-data-lost", "A job does not get the data of its parents."),
         ("missed-ends-ignored", "An actor that was too slow never learns of the end of a process."),
         ("refused-start-not-repeated", "A start that was refused for a temporary reason is not repeated."),
         ("report-sent-once", "A report that finds no leader is not repeated."),
     ]),
-    (Area::Stop, &[
+    // Stopped requests
+    (&[Area::Mixed, Area::Claims], &[
         ("stop-checked-at-enqueue", "A stop removes the waiting jobs, but later ones still start."),
         ("stop-forgets-retries", "A stop does not remove jobs that wait for a retry."),
         ("stop-not-passed-on", "A stop does not reach the running processes."),
@@ -270,7 +172,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("stopped-taken-for-complete", "A process that exits with 0 after SIGTERM counts as complete."),
         ("stop-hides-failure", "A request with a failed job counts as stopped."),
     ]),
-    (Area::Retry, &[
+    // Retried jobs
+    (&[Area::Mixed, Area::Claims], &[
         ("retry-off-by-one", "A job has one try more than its spec allows."),
         ("retry-started-before-commit", "The process of a retry starts before the retry is committed."),
         ("retry-wait-zero", "A retry does not wait."),
@@ -278,22 +181,26 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("retries-renewed-by-loss", "A job that runs again after the loss of its node gets all its retries back."),
         ("retries-not-renewed", "In the next try of a sequence, its jobs have only the remaining retries of the last one."),
     ]),
-    (Area::Sequence, &[
+    // Retried sequences
+    (&[Area::Mixed, Area::Claims], &[
         ("sequence-retry-off-by-one", "A sequence has one try more than its spec allows."),
         ("inner-sequence-not-reset", "In the next try of a sequence, inner sequences have only the remaining retries of the last one."),
         ("failing-sequence-starts", "Jobs of a sequence that is about to be reset still start."),
     ]),
-    (Area::Archive, &[
+    // Finished requests as rows
+    (&[Area::Mixed, Area::Claims], &[
         ("archive-index-missed", "A finished request is missing in one of the lists."),
         ("stopped-try-not-logged", "A stopped try has no log."),
     ]),
-    (Area::Placement, &[
+    // The placement of instances and tasks
+    (&[Area::Mixed, Area::Drains], &[
         ("place-not-checked", "A placement succeeds on a full cell."),
         ("stale-placement-accepted", "A placement succeeds although the index has changed since the auction."),
         ("instances-not-spread", "An auction ignores where the other instances of an LRP are."),
         ("auction-ignores-memory", "An auction ignores the free memory of cells."),
     ]),
-    (Area::Instance, &[
+    // An instance, from its start to its end
+    (&[Area::Mixed, Area::Drains], &[
         ("backoff-off-by-one", "An instance restarts three times without a wait."),
         ("backoff-not-doubled", "All waits after crashes are as long as the first."),
         ("crash-forgotten-by-any-run", "The count of crashes restarts after any run, however short."),
@@ -303,7 +210,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("unwanted-work-kept", "A cell does not end instances that are not recorded for it."),
         ("cell-reports-once", "A report of a cell that finds no leader is not repeated."),
     ]),
-    (Area::Convergence, &[
+    // Changes of instances without a call
+    (&[Area::Mixed, Area::Drains], &[
         ("lost-cells-kept", "Instances on a lost cell are not replaced."),
         ("reporting-cell-stays-silent", "A cell that reports again still counts as silent."),
         ("drained-cell-takes-more", "The cell of a drained node is not evacuated."),
@@ -313,28 +221,33 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("surplus-not-retired", "Indexes beyond the desired number stay."),
         ("first-missing-not-created", "The first of several new indexes is not created."),
     ]),
-    (Area::Restart, &[
+    // Nodes that restart while their instances run on
+    (&[Area::Restarts], &[
         ("kept-not-announced", "The instances that a guardian has kept start again after the restart of their node."),
         ("kept-twice", "The cluster replaces instances while the guardian still keeps them for their node."),
         ("away-for-ever", "The cluster waits without a limit for a node that restarts."),
         ("leaf-started-again", "A restarted node starts the steps of a kept instance again."),
     ]),
-    (Area::Update, &[
+    // New versions of LRPs
+    (&[Area::Updates], &[
         ("old-copy-ended-early", "An update ends the old copy of an index before a new one is healthy."),
         ("revert-restarts-good", "A revert starts new copies although old ones of the good version still run."),
         ("older-apply-wins", "A manifest has no effect while the update before it is unfinished."),
         ("canary-blocks-drain", "The instances of an LRP stay on a drained cell while its update waits for a promotion."),
     ]),
-    (Area::Wish, &[
+    // Calls of owners of LRPs
+    (&[Area::Mixed, Area::Drains], &[
         ("lrp-tag-ignored", "A change of an LRP succeeds even if its condition names another tag."),
         ("domain-outlives-its-time", "A domain stays fresh after its time is over."),
         ("domain-fresh-for-minutes", "A domain is fresh for as many minutes as there should be seconds."),
     ]),
-    (Area::Task, &[
+    // Tasks
+    (&[Area::Mixed, Area::Drains, Area::Restarts], &[
         ("stale-task-report-accepted", "A report of a task is accepted from any cell."),
         ("lost-tasks-kept", "A task on a lost cell still counts as running."),
     ]),
-    (Area::Event, &[
+    // Streams of events
+    (&[Area::Mixed], &[
         ("event-cursor-inclusive", "A resumed stream repeats the last event."),
         ("event-ordinal-ignored", "A stream that resumes in the middle of an entry skips the rest of it."),
         ("event-floor-ignored", "A stream resumes although its next events are deleted."),
@@ -347,45 +260,52 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("stream-begins-stale", "A new stream starts at the state of its node, even if that is old."),
         ("events-lost-at-install", "A snapshot is installed without its events."),
     ]),
-    (Area::Page, &[
+    // Open pages of the web UI
+    (&[Area::Mixed], &[
         ("open-page-misses-changes", "An open page stays as it is when its data change."),
         ("any-version-is-changed", "A slow browser gets the changes from another version than it shows."),
     ]),
-    (Area::Timeout, &[
+    // Timeouts of tries and requests
+    (&[Area::Mixed, Area::Approvals, Area::Pauses], &[
         ("time-without-owner-counts", "The time without an owner counts against the timeout of a request."),
         ("request-timeouts-not-noticed", "A request continues after its timeout."),
         ("overdue-try-may-complete", "A try can still complete after its timeout."),
         ("overdue-not-passed-on", "A timeout does not reach the running process."),
         ("timed-out-counts-as-stopped", "A request that timed out counts as stopped by a user."),
     ]),
-    (Area::Approval, &[
+    // Approvals
+    (&[Area::Mixed, Area::Approvals], &[
         ("approval-lost-with-owner", "An approval ends with the node that owned its request."),
         ("rejected-is-asked-again", "A rejected approval is retried."),
         ("sequence-of-rejected-tried-again", "A sequence is retried although an approval in it was rejected."),
         ("decision-not-kept", "The name of the person who decided is not stored."),
         ("named-try-ignored", "A decision ends the waiting try even if it names another one."),
     ]),
-    (Area::Pause, &[
+    // Paused requests
+    (&[Area::Mixed, Area::Pauses], &[
         ("pause-checked-nowhere", "Jobs of a paused request start."),
         ("paused-waits-in-line", "Jobs of a paused request still wait for a slot."),
         ("pause-ends-request", "A paused request ends as soon as none of its jobs runs."),
         ("pause-not-stored", "Pauses and rejections are kept in memory only."),
         ("resume-starts-nothing", "Jobs that became ready during a pause do not start at its end."),
     ]),
-    (Area::Rerun, &[
+    // Retried requests
+    (&[Area::Mixed, Area::Approvals, Area::Pauses], &[
         ("kept-job-runs-again", "A retried request runs its complete jobs again."),
         ("kept-data-lost", "A retried request starts without its job data."),
         ("kept-expansions-forgotten", "A retried request counts its expansions from zero."),
         ("retried-by-missed", "A finished request does not name its retries."),
     ]),
-    (Area::Specs, &[
+    // The request specs of the cluster
+    (&[Area::Mixed], &[
         ("specs-cas-ignored", "A push succeeds even if its condition names another version."),
         ("stale-build-accepted", "A request is stored even if it was built from old specs."),
         ("revert-keeps-files", "A revert stores the older version id, but keeps the current files."),
         ("specs-in-use-not-compared", "A node builds requests from the first specs that it loaded, under the id of the current ones."),
         ("specs-listed-stale", "The list of versions may be as old as the state of its node."),
     ]),
-    (Area::Auth, &[
+    // The rights of callers
+    (&[Area::Mixed], &[
         ("author-not-checked-in-apply", "The rights of a caller are checked at the call, but not in apply."),
         ("answered-before-denied", "A repeated call under a key gets its answer even without the right to it."),
         ("expired-token-counts", "An expired token is valid until it is deleted."),
@@ -395,13 +315,15 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("role-counts-in-any-project", "A scoped role also applies to the objects of other projects."),
         ("code-works-again", "A code opens a session each time that it is used."),
     ]),
-    (Area::Retention, &[
+    // Lists of finished requests, and their deletion
+    (&[Area::Mixed], &[
         ("one-too-many-trimmed", "One finished request too many is deleted."),
         ("trimmed-index-left", "A deleted request stays in one of the indexes."),
         ("trimmed-number-left", "A deleted request keeps its place in the order of ends."),
         ("list-cursor-inclusive", "A page repeats the last request of the page before."),
     ]),
-    (Area::Member, &[
+    // The members of the cluster, and their votes
+    (&[Area::Members, Area::Votes, Area::Growth], &[
         ("node-id-reused", "A new node gets the id of a removed one."),
         ("removed-key-admitted", "A removed node may join again with its old key."),
         ("token-used-twice", "A join token admits more nodes than it should."),
@@ -413,13 +335,15 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("removed-nodes-listed", "The status of the cluster still lists removed nodes."),
         ("quorum-of-founders", "Clocks and checksums are compared among the first voters, even after votes have moved."),
     ]),
-    (Area::Version, &[
+    // The version of the cluster
+    (&[Area::Versions], &[
         ("founded-as-newest", "A new cluster begins at the newest version of its founder's program."),
         ("new-command-ungated", "A node proposes commands that the version of the cluster does not allow."),
         ("default-changed", "A node has another default for a setting than the others."),
         ("raise-not-checked", "The version is raised although a node does not know it."),
     ]),
-    (Area::Backup, &[
+    // Backups, and clusters made of them
+    (&[Area::Backups], &[
         ("last-frame-not-required", "A backup that ends too early counts as complete."),
         ("vote-not-restored", "A new cluster begins without a vote for its entries."),
         ("index-not-raised", "The log of a new cluster continues directly after that of the old one."),
@@ -428,7 +352,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("hold-ignored", "A held cluster runs jobs, instances and tasks."),
         ("history-floor-forgotten", "A stream of the old cluster resumes in the new one."),
     ]),
-    (Area::Step, &[
+    // Steps, and their child requests
+    (&[Area::Steps], &[
         ("child-started-twice", "A try that has a child request gets another one."),
         ("stop-misses-child", "The stop of a request does not reach its children."),
         ("finally-lost-at-takeover", "After a takeover, a failure or a stop skips the steps of finally."),
@@ -448,23 +373,27 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("drain-waits-for-any-workspace", "A drained owner keeps a request whose workspace is on another machine."),
         ("grace-never-ends", "A guardian lets a step run after its grace period."),
     ]),
-    (Area::Lock, &[
+    // Locks of jobs, and limits of requests
+    (&[Area::Locks], &[
         ("lock-kept-by-retry", "A job holds its lock while it waits for its next try."),
         ("lock-waits-for-first", "A free lock waits for a job that no machine can run."),
         ("limit-leaks", "A stopped request never frees its place in the limit."),
     ]),
-    (Area::Secret, &[
+    // Secrets, and their keys
+    (&[Area::Secrets], &[
         ("sealed-with-dropped-key", "A value is accepted with a key that a rotation has replaced."),
         ("orders-do-not-back-off", "The wait after a failed order of a certificate does not grow."),
         ("drain-stops-proxy", "A drain stops the proxy of the ingress, as it does other system instances."),
         ("revert-keeps-new-hosts", "The hosts of a failed update stay after its revert."),
     ]),
-    (Area::Trigger, &[
+    // Schedules and other triggers
+    (&[Area::Triggers], &[
         ("fired-twice", "A schedule starts a request for a time that is no longer due."),
         ("next-not-moved", "A schedule keeps its due time after the start."),
         ("pending-trigger-lost", "The entry with an end does not store the triggers that wait for it."),
     ]),
-    (Area::Container, &[
+    // Images, volumes, pins and fixed ports
+    (&[Area::Volumes], &[
         ("pinned-replaced", "A pinned instance is replaced when its cell is silent."),
         ("started-before-old-ended", "A cell starts an instance while an old one has its volume or port."),
         ("address-given-twice", "Two instances get the same address in their network."),
@@ -479,7 +408,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("services-need-no-images", "A host step with services starts on a machine without images."),
         ("job-on-node-without-images", "A job in an image starts on a machine without images."),
     ]),
-    (Area::Workers, &[
+    // Workers, labels and placed jobs
+    (&[Area::Workers], &[
         ("older-assignment-accepted", "A worker takes an older assignment from a gateway that lags."),
         ("report-answered-before-assignment", "A worker gets the response to a report before the assignment that shows it."),
         ("placed-try-takes-owner-epoch", "A placed try has the epoch of its request, so a new owner starts it again."),
@@ -504,7 +434,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("gateway-loss-counts-as-silence", "The workers of a failed gateway get no extra time to reconnect."),
         ("system-index-not-retired", "A system LRP keeps its index for a cell that is gone or no longer matches."),
     ]),
-    (Area::Blob, &[
+    // The blob store
+    (&[Area::Blobs], &[
         ("blob-not-synced", "A copy of a blob counts before its content is durable."),
         ("failed-copy-counted", "A voter that could not copy a blob counts for its majority."),
         ("blobs-not-repaired", "A server never fetches the blobs that it lacks."),
@@ -518,7 +449,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("full-server-fails-upload", "An upload fails at a server without room, although a majority has some."),
         ("any-blob-served", "A gateway serves blobs that no try of the worker uses."),
     ]),
-    (Area::Output, &[
+    // The logs of tries
+    (&[Area::Blobs], &[
         ("child-log-sought-under-root", "A server asks for the log of a step in a group by the id of the root request."),
         ("tail-repeats-log", "A reader repeats the lines that both the log and the tail have."),
         ("finished-log-pruned", "The log of a try is removed as soon as its request has ended."),
@@ -549,10 +481,7 @@ const ELUSIVE: &[&str] = &[
 
 /// All bugs, in the order of the table.
 pub fn all() -> impl Iterator<Item = Mutant> {
-    let rows = |(area, rows): &'static (Area, &'static [(&'static str, &'static str)])| {
-        rows.iter().map(|(name, wrong)| Mutant { name, area: *area, wrong })
-    };
-    TABLE.iter().flat_map(rows)
+    TABLE.iter().flat_map(|(areas, rows)| rows.iter().map(|(name, wrong)| Mutant { name, areas, wrong }))
 }
 
 /// Finds a bug by name. The error lists similar names.
@@ -587,13 +516,6 @@ pub fn of_the_day(date: &str, count: usize) -> Vec<Mutant> {
     let mut picked = index::sample(&mut rng, all.len(), count.min(all.len())).into_vec();
     picked.sort_unstable();
     picked.into_iter().map(|place| all[place]).collect()
-}
-
-impl fmt::Display for Area {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = self.to_possible_value();
-        f.pad(value.as_ref().map_or("", |value| value.get_name()))
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use capstan_model::{ids::RequestId, machine::state::State, requests::request::LiveRequest, sometimes};
+use capstan_model::{ids::RequestId, machine::state::State, requests::request::LiveRequest};
 use http::{Method, Response, StatusCode, header};
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub struct PipelineLoad {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub(crate) enum Kind {
     Steps,
     Locks,
     Secrets,
@@ -48,16 +48,12 @@ enum Kind {
 }
 
 impl PipelineLoad {
-    /// The load whose turn it is has several clients. Each other load has one client in a quarter of the runs.
-    pub(crate) fn draw(rng: &mut SmallRng, turn: u64) -> Self {
-        let mut load =
-            Self { think_max: Duration::from_millis(700 << rng.random_range(0..3)), ..Self::default() };
-        let counts = [&mut load.steps, &mut load.locks, &mut load.secrets, &mut load.triggers];
-        let turn = turn % counts.len() as u64;
-        for (number, count) in (0..).zip(counts) {
-            *count = if number == turn { rng.random_range(2..=3) } else { rng.random_bool(0.25).into() };
-        }
-        load
+    /// The load in focus has several clients. Each other load has one client in a quarter of the runs.
+    pub(crate) fn draw(rng: &mut SmallRng, focus: Kind) -> Self {
+        let think_max = Duration::from_millis(700 << rng.random_range(0..3));
+        let [steps, locks, secrets, triggers] = [Kind::Steps, Kind::Locks, Kind::Secrets, Kind::Triggers]
+            .map(|kind| if kind == focus { rng.random_range(2..=3) } else { rng.random_bool(0.25).into() });
+        Self { steps, locks, secrets, triggers, think_max }
     }
 
     pub fn is_on(&self) -> bool {
@@ -107,7 +103,6 @@ impl Pipelines {
 
     /// Pushes the specs, and runs all clients until they are closed.
     pub(crate) async fn run(self, seed: u64) {
-        sometimes!("a run has pipelines");
         let mut first = self.client(seed);
         while !has_specs(&first.state()) && !self.is_closed.get() {
             tokio::time::sleep(AGAIN).await;

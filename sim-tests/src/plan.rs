@@ -1,6 +1,7 @@
 //! Plans: everything that decides a run. A plan is drawn from the seed before the start, and can be saved as
 //! a file.
 
+mod area;
 mod blobs;
 mod durations;
 mod narrow;
@@ -15,7 +16,7 @@ use anyhow::Context;
 use capstan_raft_store::timing::Timing;
 use serde::{Deserialize, Serialize};
 
-pub use self::{blobs::BLOB_SEEDS, pipelines::PIPELINE_SEEDS, volumes::VOLUME_SEEDS, workers::WORKER_SEEDS};
+pub use self::area::{Area, ROUND, seeds};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
@@ -133,22 +134,8 @@ pub enum Heal {
 }
 
 impl Plan {
-    /// The plan of a seed. More than half of the plans are about one moment; the others combine everything.
     pub fn from_seed(seed: u64) -> Self {
-        if blobs::has_blobs(seed) {
-            return blobs::draw(seed);
-        }
-        if pipelines::has_pipelines(seed) {
-            return workers::add(pipelines::draw(seed));
-        }
-        if volumes::has_volumes(seed) {
-            return workers::add(volumes::draw(seed));
-        }
-        if workers::is_about_workers(seed) {
-            return workers::draw(seed);
-        }
-        narrow::moment(seed)
-            .map_or_else(|| workers::add(swarm::draw(seed)), |moment| narrow::draw(seed, moment))
+        Area::of(seed).plan(seed)
     }
 
     /// Reads a plan. The error names the file and the place.
@@ -185,9 +172,7 @@ mod tests {
 
     #[test]
     fn a_plan_is_the_same_after_it_was_written_and_read() {
-        for seed in
-            (0..200).chain(PIPELINE_SEEDS.take(20)).chain(VOLUME_SEEDS.take(20)).chain(WORKER_SEEDS.take(20))
-        {
+        for seed in 0..5 * ROUND {
             let plan = Plan::from_seed(seed);
             let read: Plan = ron::from_str(&plan.to_text()).expect("it was just written");
             assert_eq!(read, plan, "seed {seed}");

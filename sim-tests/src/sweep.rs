@@ -3,11 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
-        mpsc,
-    },
+    sync::{Arc, Mutex, mpsc},
     thread,
     time::{Duration, Instant},
 };
@@ -16,8 +12,7 @@ use serde::{Serialize, Serializer};
 
 use crate::{
     coverage::Coverage,
-    mutants::{self, Mutant},
-    plan::Plan,
+    plan::{self, Area, Plan},
     run::{Report, run},
     tally::Tally,
 };
@@ -30,14 +25,14 @@ const HANGS_AFTER: Duration = Duration::from_secs(300);
 pub struct Sweep {
     /// The first seed.
     pub from: u64,
+    /// Only the seeds of these areas run. An empty list stands for all.
+    pub areas: Vec<Area>,
     /// The most seeds.
-    pub count: u64,
+    pub count: usize,
     /// The number of seeds at a time.
     pub jobs: usize,
     /// No seed begins after this much real time.
     pub budget: Option<Duration>,
-    /// Planted into every run.
-    pub mutant: Option<Mutant>,
 }
 
 /// The result of a sweep.
@@ -130,20 +125,17 @@ impl Serialize for Summary {
 /// should end then, because a thread cannot be stopped.
 pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
     let start = Instant::now();
-    let next = Arc::new(AtomicU64::new(sweep.from));
-    let end = sweep.from + sweep.count;
+    let seeds = Arc::new(Mutex::new(plan::seeds(&sweep.areas, sweep.from).take(sweep.count)));
     let running: Arc<Mutex<BTreeMap<u64, Instant>>> = Arc::default();
     let (reports, finished) = mpsc::channel();
     for _ in 0..sweep.jobs.max(1) {
-        let (next, running, reports) = (Arc::clone(&next), Arc::clone(&running), reports.clone());
-        let (mutant, budget) = (sweep.mutant, sweep.budget);
+        let (seeds, running, reports) = (Arc::clone(&seeds), Arc::clone(&running), reports.clone());
+        let budget = sweep.budget;
         thread::spawn(move || {
-            mutants::plant(mutant);
-            loop {
-                let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed >= end || budget.is_some_and(|budget| start.elapsed() >= budget) {
+            while budget.is_none_or(|budget| start.elapsed() < budget) {
+                let Some(seed) = seeds.lock().expect("nothing panics while holding it").next() else {
                     return;
-                }
+                };
                 running.lock().expect("nothing panics while holding it").insert(seed, Instant::now());
                 let before = cpu_time();
                 let report = run(&Plan::from_seed(seed));

@@ -57,7 +57,6 @@ pub(crate) fn operate(operators: &mut JoinSet<()>, world: &World, plan: &Plan, s
         }
     }
     if plan.blobs.clients > 0 {
-        sometimes!("a run has blobs");
         if plan.members.is_on() && !plan.is_faultless() {
             operators.spawn_local(faults::thin_out(world.clone(), Rc::clone(&damaged), rng.random()));
         }

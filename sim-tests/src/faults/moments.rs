@@ -17,6 +17,7 @@ use crate::disk::Flips;
 
 /// The moment at which the faults of a schedule strike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(test, derive(strum::EnumIter))]
 pub(crate) enum Moment {
     /// A try is claimed, runs, and is reported.
     Claim,
@@ -59,29 +60,6 @@ pub(crate) enum Moment {
 type Kind = fn(&mut Draw) -> Fault;
 
 impl Moment {
-    /// The moments of every cluster.
-    pub(crate) const COMMON: [Self; 8] = [
-        Self::Claim,
-        Self::Lease,
-        Self::Decision,
-        Self::Takeover,
-        Self::Snapshot,
-        Self::Drain,
-        Self::Pause,
-        Self::Clock,
-    ];
-    /// The moments of clusters that change, are backed up, or update their nodes or LRPs.
-    #[cfg(test)]
-    pub(crate) const RARE: [Self; 7] = [
-        Self::Members,
-        Self::Silence,
-        Self::Growth,
-        Self::Versions,
-        Self::Backups,
-        Self::Restarts,
-        Self::Updates,
-    ];
-
     /// Draws the faults for this moment.
     pub(crate) fn schedule(self, swarm: &Swarm) -> Vec<Planned> {
         let mut draw = Draw { rng: SmallRng::seed_from_u64(swarm.seed), nodes: swarm.nodes };
@@ -357,12 +335,13 @@ fn wall_off(draw: &mut Draw) -> Fault {
 #[cfg(test)]
 mod tests {
     use capstan_raft_store::timing::Timing;
+    use strum::IntoEnumIterator;
 
     use super::*;
 
     #[test]
     fn every_moment_has_its_faults_again_and_again() {
-        for moment in Moment::COMMON.into_iter().chain(Moment::RARE) {
+        for moment in Moment::iter() {
             for seed in 0..50 {
                 let time = Duration::from_secs(40);
                 let swarm = Swarm { seed, time, nodes: 3, timing: Timing::default() };

@@ -5,7 +5,7 @@ use std::{
     fs,
     path::Path,
     sync::{
-        Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicUsize, Ordering},
         mpsc,
     },
@@ -15,9 +15,9 @@ use std::{
 
 use serde::Serialize;
 
-use super::{Area, Mutant, plant};
+use super::{Mutant, plant};
 use crate::{
-    plan::Plan,
+    plan::{self, Plan},
     run::{Options, run_as},
 };
 
@@ -30,7 +30,7 @@ pub struct Hunt {
     /// The first seed.
     pub from: u64,
     /// The most seeds for each bug.
-    pub count: u64,
+    pub count: usize,
     /// The hunt for a bug ends once this many seeds have caught it.
     pub until_caught: usize,
     /// The number of bugs hunted at a time.
@@ -41,19 +41,21 @@ pub struct Hunt {
 #[derive(Debug, Clone, Serialize)]
 pub struct Hunted {
     pub name: &'static str,
-    pub area: Area,
-    /// Whether any seed caught it.
-    pub caught: bool,
-    /// The number of seeds up to the first that caught it, or of all.
-    pub seeds: u64,
     /// The number of seeds that ran.
-    pub tried: u64,
+    pub tried: usize,
     /// In real time.
     pub seconds: f64,
-    /// The seeds that caught it.
-    pub caught_seeds: Vec<u64>,
-    /// The properties that were violated first, most frequent first.
-    pub invariants: Vec<String>,
+    pub catches: Vec<Catch>,
+}
+
+/// A seed that fails with a bug, and passes without it.
+#[derive(Debug, Clone, Serialize)]
+pub struct Catch {
+    pub seed: u64,
+    /// The number of seeds that ran up to this one.
+    pub tried: usize,
+    /// The first one that it violates.
+    pub invariant: String,
 }
 
 /// The progress of a hunt.
@@ -67,18 +69,18 @@ pub enum News<'a> {
 
 /// Hunts several bugs at a time, and reports the progress to `tell`.
 pub fn hunt(hunt: &Hunt, mutants: &[Mutant], mut tell: impl FnMut(News<'_>)) -> Vec<Hunted> {
-    let (next, innocent) = (AtomicUsize::new(0), Innocent::default());
+    let (next, controls) = (AtomicUsize::new(0), Controls::default());
     let (sender, progress) = mpsc::channel();
     let mut done = BTreeMap::new();
     thread::scope(|scope| {
         for _ in 0..hunt.jobs.max(1) {
-            let (sender, next, innocent) = (sender.clone(), &next, &innocent);
+            let (sender, next, controls) = (sender.clone(), &next, &controls);
             scope.spawn(move || {
                 let say = |step| sender.send(step).expect("who hears of it outlives the scope");
                 loop {
                     let place = next.fetch_add(1, Ordering::Relaxed);
                     let Some(mutant) = mutants.get(place) else { return };
-                    let hunted = hunt_one(hunt, *mutant, innocent, |seed| say(Step::Tries(*mutant, seed)));
+                    let hunted = hunt_one(hunt, *mutant, controls, |seed| say(Step::Tries(*mutant, seed)));
                     say(Step::Done(place, hunted));
                 }
             });
@@ -100,37 +102,22 @@ enum Step {
     Done(usize, Hunted),
 }
 
-fn hunt_one(hunt: &Hunt, mutant: Mutant, innocent: &Innocent, tell: impl Fn(u64)) -> Hunted {
+fn hunt_one(hunt: &Hunt, mutant: Mutant, controls: &Controls, tell: impl Fn(u64)) -> Hunted {
     let start = Instant::now();
-    let mut caught_seeds = Vec::new();
-    let mut invariants: BTreeMap<String, u64> = BTreeMap::new();
-    let mut tried = 0;
-    let from = hunt.from.saturating_add(mutant.area.seed_offset());
-    for seed in from..from.saturating_add(hunt.count) {
-        if caught_seeds.len() >= hunt.until_caught.max(1) {
+    let (mut tried, mut catches) = (0, Vec::new());
+    for seed in plan::seeds(mutant.areas, hunt.from).take(hunt.count) {
+        if catches.len() >= hunt.until_caught.max(1) {
             break;
         }
         tell(seed);
         tried += 1;
         if let Some(invariant) = violated(Some(mutant), seed)
-            && innocent.is(seed)
+            && controls.violated(seed).is_none()
         {
-            caught_seeds.push(seed);
-            *invariants.entry(invariant).or_default() += 1;
+            catches.push(Catch { seed, tried, invariant });
         }
     }
-    let mut invariants: Vec<(String, u64)> = invariants.into_iter().collect();
-    invariants.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    Hunted {
-        name: mutant.name,
-        area: mutant.area,
-        caught: !caught_seeds.is_empty(),
-        seeds: caught_seeds.first().map_or(tried, |first| first - from + 1),
-        tried,
-        seconds: start.elapsed().as_secs_f64(),
-        caught_seeds,
-        invariants: invariants.into_iter().map(|(invariant, _)| invariant).collect(),
-    }
+    Hunted { name: mutant.name, tried, seconds: start.elapsed().as_secs_f64(), catches }
 }
 
 /// The first property that a seed violates, if any. The run has its own thread, which is abandoned if it
@@ -163,33 +150,17 @@ fn waited_for_cpu(schedstat: &Path) -> Option<Duration> {
     fs::read_to_string(schedstat).ok()?.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
 }
 
-/// Whether a seed passes without any bug. Other seeds do not count.
+/// The results of seeds without any planted bug. Each runs only once.
 #[derive(Default)]
-struct Innocent(Mutex<BTreeMap<u64, bool>>);
+pub struct Controls(Mutex<BTreeMap<u64, Arc<OnceLock<Option<String>>>>>);
 
-impl Innocent {
-    fn is(&self, seed: u64) -> bool {
-        let known = self.0.lock().expect("nothing panics while holding it").get(&seed).copied();
-        known.unwrap_or_else(|| {
-            let is_innocent = violated(None, seed).is_none();
-            self.0.lock().expect("nothing panics while holding it").insert(seed, is_innocent);
-            is_innocent
-        })
+impl Controls {
+    /// The first property that the seed violates, if any.
+    pub fn violated(&self, seed: u64) -> Option<String> {
+        let result =
+            Arc::clone(self.0.lock().expect("nothing panics while holding it").entry(seed).or_default());
+        result.get_or_init(|| violated(None, seed)).clone()
     }
-}
-
-impl Hunted {
-    /// The number of seeds that each catch took.
-    pub fn gaps(&self) -> Vec<u64> {
-        let mut before = self.caught_seeds.first().map_or(0, |first| first - self.seeds);
-        self.caught_seeds.iter().map(|seed| seed - std::mem::replace(&mut before, *seed)).collect()
-    }
-}
-
-/// The lower of the two middle numbers; `None` without any.
-pub fn median(mut numbers: Vec<u64>) -> Option<u64> {
-    numbers.sort_unstable();
-    numbers.get(numbers.len().saturating_sub(1) / 2).copied()
 }
 
 #[cfg(test)]
@@ -198,24 +169,7 @@ mod tests {
     use crate::mutants;
 
     #[test]
-    fn gaps_count_from_the_seed_before() {
-        let hunted = Hunted {
-            name: "a",
-            area: Area::Stop,
-            caught: true,
-            seeds: 3,
-            tried: 21,
-            seconds: 1.0,
-            caught_seeds: vec![12, 13, 30],
-            invariants: vec![],
-        };
-        assert_eq!(hunted.gaps(), [3, 1, 17]);
-        assert_eq!(median(hunted.gaps()), Some(3));
-        assert_eq!(median(vec![]), None);
-        assert_eq!(median(vec![4, 2]), Some(2));
-    }
 
-    #[test]
     fn a_hunt_ends_when_enough_seeds_have_caught_the_bug() {
         let mutants: Vec<Mutant> = ["any-parent-suffices", "membership-not-stored"]
             .into_iter()
@@ -227,8 +181,8 @@ mod tests {
             mutants.iter().map(|m| m.name).collect::<Vec<_>>()
         );
         for one in hunted {
-            assert_eq!(one.caught_seeds.len(), 2, "{one:?}");
-            assert_eq!(one.tried, one.caught_seeds[1], "none is tried behind the last: {one:?}");
+            assert_eq!(one.catches.len(), 2, "{one:?}");
+            assert_eq!(one.tried, one.catches[1].tried, "none is tried behind the last: {one:?}");
         }
     }
 }

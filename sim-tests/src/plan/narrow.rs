@@ -37,27 +37,7 @@ use crate::{
     workload::Load,
 };
 
-/// One in this many seeds has a narrow plan for a moment of every cluster.
-const EVERY: u64 = 3;
-/// Of this many seeds, some others have narrow plans for changes of nodes, backups, restarts and updates.
-const TURN: u64 = 30;
 const NODES: u64 = 3;
-
-/// The moment of a seed with a narrow plan. Consecutive seeds have different moments.
-pub(super) fn moment(seed: u64) -> Option<Moment> {
-    let turn = (seed / EVERY) % Moment::COMMON.len() as u64;
-    match seed % TURN {
-        _ if seed.is_multiple_of(EVERY) => Some(Moment::COMMON[turn as usize]),
-        11 | 26 => Some(Moment::Members),
-        13 | 28 => Some(Moment::Versions),
-        17 => Some(Moment::Silence),
-        23 => Some(Moment::Growth),
-        22 | 29 => Some(Moment::Backups),
-        14 | 19 => Some(Moment::Restarts),
-        16 | 20 => Some(Moment::Updates),
-        _ => None,
-    }
-}
 
 pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed);
@@ -76,7 +56,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
     let members = members(&mut SmallRng::seed_from_u64(seed ^ MEMBERS), moment);
     let versions = match moment {
         // One in four of these plans also replaces the programs of nodes.
-        Moment::Restarts if !(seed / TURN).is_multiple_of(4) => VersionsLoad::default(),
+        Moment::Restarts if !seed.is_multiple_of(4) => VersionsLoad::default(),
         Moment::Versions | Moment::Restarts => {
             VersionsLoad::draw_some(&mut SmallRng::seed_from_u64(seed ^ VERSIONS), NODES)
         }
@@ -89,7 +69,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
     let restarts = restarts(seed ^ RESTARTS, moment);
     let rollouts = rollouts(seed, moment);
     let is_calm = rollouts.is_calm;
-    let plan = Plan {
+    Plan {
         seed,
         nodes: match moment {
             Moment::Growth => 1,
@@ -125,14 +105,12 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         timing,
         buggify: if is_calm || rng.random_bool(0.5) { Buggify::Off } else { Buggify::Seeded(rng.random()) },
         schedule: if is_calm { Vec::new() } else { moment.schedule(&swarm) },
-    };
-    let round = seed / EVERY / Moment::COMMON.len() as u64;
-    if moment == Moment::Snapshot && round % 3 == 2 { with_little_memory(plan) } else { plan }
+    }
 }
 
 /// Nodes count the size of their state again after each start and each snapshot. Only the clients of variables
 /// know the refusal of a full state, and few of them keep the idempotency keys within their share.
-fn with_little_memory(plan: Plan) -> Plan {
+pub(super) fn with_little_memory(plan: Plan) -> Plan {
     Plan {
         budget: BudgetLoad { kib: Some(512) },
         // A healed majority would have to accept new variables while the state is still full.
@@ -275,7 +253,7 @@ fn rollouts(seed: u64, moment: Moment) -> RolloutLoad {
     if moment != Moment::Updates {
         return RolloutLoad::default();
     }
-    let is_calm = (seed / TURN).is_multiple_of(3);
+    let is_calm = seed.is_multiple_of(3);
     let mut rng = SmallRng::seed_from_u64(seed ^ ROLLOUTS);
     RolloutLoad {
         clients: if is_calm { 1 } else { 2 },
@@ -309,20 +287,5 @@ fn members(rng: &mut SmallRng, moment: Moment) -> MembersLoad {
             is_calm: true,
         },
         _ => MembersLoad::default(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn seeds_in_a_row_have_every_moment() {
-        let drawn = |seeds: std::ops::RangeInclusive<u64>| seeds.filter_map(moment).collect::<Vec<_>>();
-        let common: Vec<Moment> = drawn(1..=EVERY * Moment::COMMON.len() as u64);
-        let count = |wanted: &Moment| common.iter().filter(|moment| *moment == wanted).count();
-        assert!(Moment::COMMON.iter().all(|moment| count(moment) == 1), "{common:?}");
-        let all = drawn(100..=100 + TURN);
-        assert!(Moment::RARE.iter().all(|moment| all.contains(moment)), "{all:?}");
     }
 }

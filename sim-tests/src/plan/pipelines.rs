@@ -1,42 +1,33 @@
-//! Plans with pipelines. They have their own seeds, so that the plans of all small seeds stay as they were.
+//! Plans with pipelines.
 
-use std::{ops::Range, time::Duration};
+use std::time::Duration;
 
 use capstan_model::machine::versions::V4;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
-use super::{Heal, Plan, WORKER_SEEDS, narrow, swarm};
+use super::{Heal, Plan, narrow, swarm};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
     faults::{self, Moment, Swarm},
-    pipelines::PipelineLoad,
+    pipelines::{Kind, PipelineLoad},
     restart_load::RestartLoad,
     specs_load::SpecLoad,
     trigger_load,
     versions_load::VersionsLoad,
 };
 
-/// All these seeds have pipelines, and no smaller ones.
-pub const PIPELINE_SEEDS: Range<u64> = 1_000_000..2_000_000;
-/// One in this many seeds above [`WORKER_SEEDS`] has pipelines. It is a prime, so that no narrow plan loses all
-/// its seeds.
-const EVERY: u64 = 7;
 /// Added to the seed, so that these choices differ from those of the underlying plan.
 const PIPELINES: u64 = 0x919e;
-
-pub(super) fn has_pipelines(seed: u64) -> bool {
-    PIPELINE_SEEDS.contains(&seed) || seed >= WORKER_SEEDS.end && seed.is_multiple_of(EVERY)
-}
 
 /// Half of the plans are narrow. The others add pipelines to a plan that combines everything but pushes of
 /// other specs. A third of all require tokens. Unless the members change, a third of those with faults begin with
 /// the previous release, and another third end with new clusters.
-pub(super) fn draw(seed: u64) -> Plan {
+pub(super) fn draw(seed: u64, focus: Kind) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed ^ PIPELINES);
     let is_narrow = rng.random_bool(0.5);
     let mut plan = if is_narrow { narrow::draw(seed, Moment::Pipeline) } else { swarm::draw(seed) };
-    let pipelines = PipelineLoad::draw(&mut rng, seed);
+    let pipelines = PipelineLoad::draw(&mut rng, focus);
     let safety = plan.safety.max(Duration::from_secs(40));
     let safety = if pipelines.triggers > 1 { trigger_load::SAFETY } else { safety };
     if pipelines.triggers > 1 {

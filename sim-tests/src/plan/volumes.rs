@@ -1,26 +1,17 @@
-//! Plans with volumes and images. They have their own seeds, so that the plans of smaller seeds stay as they
-//! were.
+//! Plans with volumes and images.
 
-use std::{ops::Range, time::Duration};
+use std::time::Duration;
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
-use super::{Plan, WORKER_SEEDS, narrow, swarm};
+use super::{Plan, narrow, swarm};
 use crate::{
     auth_load::AuthLoad, backup_load::BackupLoad, faults::Moment, rollout_load::RolloutLoad,
     specs_load::SpecLoad, versions_load::VersionsLoad, volume_load::VolumeLoad,
 };
 
-/// All these seeds have volumes, and no smaller ones.
-pub const VOLUME_SEEDS: Range<u64> = 2_000_000..3_000_000;
-/// One in this many seeds above [`WORKER_SEEDS`] has volumes. It is a prime, so that no other plan loses all its seeds.
-const EVERY: u64 = 11;
 /// Added to the seed, so that these choices differ from those of the underlying plan.
 const VOLUMES: u64 = 0x701e;
-
-pub(super) fn has_volumes(seed: u64) -> bool {
-    VOLUME_SEEDS.contains(&seed) || seed >= WORKER_SEEDS.end && seed.is_multiple_of(EVERY)
-}
 
 /// Two thirds of the plans are narrow. The others add volumes to a plan that combines everything, except the
 /// loads that need tokens, their own specs, old binaries, new clusters, other members, or cells to themselves.

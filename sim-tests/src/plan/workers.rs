@@ -1,7 +1,7 @@
 //! Plans with workers. They draw from random numbers of their own, so the other choices of a seed stay as they
 //! were without them.
 
-use std::{ops::Range, time::Duration};
+use std::time::Duration;
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
@@ -12,17 +12,8 @@ use crate::{
     worker_load::WorkerLoad,
 };
 
-/// All these seeds have narrow plans for workers, and no smaller ones.
-pub const WORKER_SEEDS: Range<u64> = 3_000_000..4_000_000;
-/// One in this many larger seeds has one too, unless it has pipelines or volumes. It is a prime, so that no other
-/// plan loses all its seeds.
-const EVERY: u64 = 13;
 /// Added to the seed, so that these choices differ from those of the underlying plan.
 const WORKERS: u64 = 0x3012;
-
-pub(super) fn is_about_workers(seed: u64) -> bool {
-    WORKER_SEEDS.contains(&seed) || seed >= WORKER_SEEDS.end && seed.is_multiple_of(EVERY)
-}
 
 /// A narrow plan. Few workers share the work, so that each fault finds some.
 pub(super) fn draw(seed: u64) -> Plan {

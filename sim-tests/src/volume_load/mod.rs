@@ -16,7 +16,6 @@ use capstan_model::{
     machine::{state::State, versions},
     processes::{lrp::cell::cell_id, volumes},
     requests::{job::Phase, request::LiveRequest},
-    sometimes,
 };
 use http::{Method, StatusCode};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
@@ -95,7 +94,6 @@ struct VolumeClient {
 
 /// Runs one client, for as long as the faults last.
 pub(crate) async fn operate(world: World, load: VolumeLoad, seed: u64) {
-    sometimes!("a run has volumes");
     let calls = Calls::new(Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle), "volumes");
     let mut client = VolumeClient { world, calls, rng: SmallRng::seed_from_u64(seed) };
     loop {

@@ -9,7 +9,6 @@ use capstan_model::{
     },
     ids::{DiskId, NodeId},
     machine::{command::Command, versions},
-    sometimes,
 };
 use capstan_node::{config::worker_identity::WorkerIdentity, net::worker::admission::Application};
 use capstan_raft_store::peer::Joined;
@@ -33,7 +32,6 @@ pub(crate) async fn join_all(world: World, machines: u64, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut joining = JoinSet::new();
     for _ in 0..machines {
-        sometimes!("a run has workers");
         joining.spawn_local(join(world.clone(), rng.random()));
     }
     joining.join_all().await;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use capstan_sim_tests::{
     backup_load::BackupLoad,
-    mutants::{self, hunt::violated},
     plan::Plan,
     requests::RequestLoad,
     run::{Report, run},
@@ -37,12 +36,4 @@ fn a_lost_cluster_returns_from_a_backup_and_from_one_node() {
     }
     assert_eq!(released, 4);
     assert!(completed > released, "none was made of one node: {completed}");
-}
-
-#[test]
-fn a_backup_that_is_accepted_without_its_end_is_caught() {
-    let seed = 22;
-    assert!(Plan::from_seed(seed).backups.is_on());
-    let mutant = mutants::find("last-frame-not-required").expect("it is in the table");
-    assert_eq!(violated(Some(mutant), seed).as_deref(), Some("a damaged backup is refused"));
 }

@@ -6,7 +6,7 @@ use capstan_sim_tests::{
     backup_load::BackupLoad,
     corpus,
     members_load::MembersLoad,
-    plan::{Heal, Plan},
+    plan::{Area, Heal, Plan},
     probes::Buggify,
     restart_load::RestartLoad,
     rollout_load::RolloutLoad,
@@ -46,7 +46,7 @@ fn run_without_faults(seeds: RangeInclusive<u64>) {
             backups: BackupLoad::default(),
             restarts: RestartLoad::default(),
             rollouts: RolloutLoad::default(),
-            ..Plan::from_seed(seed)
+            ..Area::Mixed.plan(seed)
         };
         let report = run(&Plan { workers: WorkerLoad { removes: false, ..plan.workers }, ..plan });
         assert!(report.violations.is_empty(), "{report}");

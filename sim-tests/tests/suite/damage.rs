@@ -8,7 +8,7 @@ use capstan_sim_tests::{
     faults::{DiskFault, Fault, NetworkFault, Planned, Target},
     members_load::MembersLoad,
     net::Latency,
-    plan::{Heal, Plan},
+    plan::{Area, Heal, Plan},
     probes::Buggify,
     restart_load::RestartLoad,
     rollout_load::RolloutLoad,
@@ -33,7 +33,7 @@ fn with(seed: u64, faults: Vec<Fault>) -> Report {
         restarts: RestartLoad::default(),
         rollouts: RolloutLoad::default(),
         workers: WorkerLoad::default(),
-        ..Plan::from_seed(seed)
+        ..Area::Mixed.plan(seed)
     };
     run(&plan)
 }

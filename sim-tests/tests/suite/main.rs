@@ -2,7 +2,7 @@
 //! takes longer than most of them.
 
 mod backups;
-mod blobs;
+mod catches;
 mod corpus;
 mod damage;
 mod determinism;
@@ -10,10 +10,7 @@ mod disk;
 mod liveness;
 mod members;
 mod mutants;
-mod pipelines;
-mod planted;
 mod scenarios;
 mod streams;
 mod updates;
-mod volumes;
 mod workers;

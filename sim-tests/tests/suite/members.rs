@@ -6,8 +6,8 @@ use capstan_model::machine::versions::FIRST;
 use capstan_sim_tests::{
     faults::{Fault, MembersFault, Planned, Target},
     members_load::MembersLoad,
-    mutants::{self, hunt::violated},
-    plan::Plan,
+    mutants,
+    plan::{Area, Plan},
     run::{run, run_with},
     versions_load::VersionsLoad,
     workload::Workload,
@@ -17,29 +17,14 @@ use tokio::time::sleep;
 
 use crate::scenarios::{assert_well, leader, quiet};
 
-/// The plan of this seed is about a cluster of one node that grows.
-const GROWTH: u64 = 23;
-
 #[test]
 fn a_cluster_grows_while_a_node_is_behind_and_outvotes_the_clock_of_its_founder() {
-    let report = run(&Plan::from_seed(GROWTH));
+    let report = run(&Area::Growth.plan(23));
     assert_well(&report);
     for step in
         ["a new node receives no entries before its vote", "the clock of a founder is wrong, and others vote"]
     {
         assert_eq!(report.counts.get(step), Some(&1), "{step}: {report}");
-    }
-}
-
-#[test]
-fn votes_before_the_log_and_a_quorum_of_founders_are_caught() {
-    let cases = [
-        ("promoted-while-behind", "a node gets a vote only when it has the log"),
-        ("quorum-of-founders", "log time never runs back, and one wrong clock moves it nowhere"),
-    ];
-    for (name, property) in cases {
-        let mutant = mutants::find(name).expect("it is in the table");
-        assert_eq!(violated(Some(mutant), GROWTH).as_deref(), Some(property), "{name}");
     }
 }
 

@@ -24,7 +24,7 @@ use capstan_sim_tests::{
     members_load::MembersLoad,
     net::{CLIENTS, Latency, Place, Rule},
     pages_load::PagesLoad,
-    plan::{Heal, Plan},
+    plan::{Area, Heal, Plan},
     probes::Buggify,
     requests::{RequestLoad, Requests, control::ControlLoad},
     restart_load::RestartLoad,
@@ -42,7 +42,7 @@ use tokio::time::Instant;
 /// A plan without faults and clients.
 pub(crate) fn quiet(seed: u64) -> Plan {
     let load = Load { clients: 0, keys: 1, think_max: Duration::from_secs(1) };
-    let plan = Plan::from_seed(seed);
+    let plan = Area::Mixed.plan(seed);
     let requests = RequestLoad { clients: 0, slots: 4, ..plan.requests };
     Plan {
         nodes: 3,

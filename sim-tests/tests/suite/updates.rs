@@ -1,4 +1,4 @@
-//! Restarts and updates interrupt no instance. The checks catch planted bugs that do.
+//! Restarts and updates interrupt no instance.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -6,7 +6,6 @@ use capstan_model::{ids::Incarnation, machine::versions::UPDATES};
 use capstan_raft_store::handle::ProposeOptions;
 use capstan_sim_tests::{
     faults::{Fault, OperatorFault, Planned, Target},
-    mutants,
     plan::Plan,
     restart_load::{Mishap, RestartLoad},
     rollout_load::RolloutLoad,
@@ -16,11 +15,6 @@ use capstan_sim_tests::{
 };
 
 use crate::scenarios::{assert_well, cells_in_use, leader, quiet, three_that_serve, until};
-
-/// Of this many seeds in a row, those below have plans for restarts and for updates (`plan/narrow.rs`).
-const TURN: u64 = 30;
-const ABOUT_RESTARTS: [u64; 2] = [14, 19];
-const ABOUT_UPDATES: [u64; 2] = [16, 20];
 
 #[test]
 fn instances_run_on_while_one_node_after_the_other_restarts() {
@@ -73,22 +67,4 @@ fn updates_in_a_calm_cluster_do_what_their_plans_say() {
     assert_well(&report);
     let updates = report.counts.get("an update does what its plan says").copied().unwrap_or(0);
     assert!(updates > 2, "{updates} updates: {report}");
-}
-
-fn assert_caught(name: &str, seeds: [u64; 2]) {
-    let mutant = mutants::find(name).expect("it is in the table");
-    let seeds = (0..5).flat_map(|turn| seeds.map(|seed| turn * TURN + seed));
-    crate::planted::assert_caught_in(seeds, mutant);
-}
-
-#[test]
-fn restarts_that_end_instances_are_caught() {
-    assert_caught("kept-not-announced", ABOUT_RESTARTS);
-    assert_caught("leaf-started-again", ABOUT_RESTARTS);
-}
-
-#[test]
-fn updates_that_end_good_copies_are_caught() {
-    assert_caught("old-copy-ended-early", ABOUT_UPDATES);
-    assert_caught("revert-restarts-good", ABOUT_UPDATES);
 }

@@ -1,5 +1,4 @@
-//! Runs with workers pass, and catch the bugs that are planted in their code. Scenarios show what the failures of
-//! servers and networks must leave untouched.
+//! What the failures of servers and networks must leave untouched on workers.
 
 use std::time::Duration;
 
@@ -8,9 +7,8 @@ use capstan_model::ids::NodeId;
 use capstan_node::net::{link::Link, worker::connection::Ended};
 use capstan_sim_tests::{
     disk::Loss,
-    mutants::{self, Area, hunt::violated},
     net::Rule,
-    plan::{Plan, WORKER_SEEDS},
+    plan::Plan,
     run::{Report, run_with},
     worker_load::WorkerLoad,
     world::World,
@@ -20,20 +18,6 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use crate::scenarios::{assert_well, quiet, until};
-
-#[test]
-fn runs_with_workers_violate_nothing() {
-    for seed in WORKER_SEEDS.take(8) {
-        assert_eq!(violated(None, seed), None, "seed {seed}");
-    }
-}
-
-#[test]
-fn bugs_in_workers_and_their_gateways_are_caught() {
-    for mutant in mutants::usual().filter(|mutant| mutant.area == Area::Workers) {
-        crate::planted::assert_caught_in(WORKER_SEEDS.take(40), mutant);
-    }
-}
 
 /// Runs a scenario once each of these workers runs an instance and a job of two minutes. It must end none of the
 /// instances, and make the cluster start no other.

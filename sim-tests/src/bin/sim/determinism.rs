@@ -2,11 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use capstan_sim_tests::{
-    determinism,
-    plan::Plan,
-    sweep::{Sweep, sweep},
-};
+use capstan_sim_tests::{determinism, plan::Plan, sweep::sweep};
 
 use crate::sweep::Seeds;
 
@@ -20,9 +16,11 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
-    let Seeds { from, count, jobs, budget, .. } = args.seeds;
     let mut among_others = BTreeMap::new();
-    sweep(&Sweep { from, count, jobs, budget, mutant: None }, |report| {
+    let summary = sweep(&args.seeds.sweep(), |report| {
+        if !report.violations.is_empty() {
+            println!("{report}");
+        }
         among_others.insert(report.seed, report.trace.hash);
     });
     let mut differing = Vec::new();
@@ -49,5 +47,5 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         differing.len()
     );
     args.seeds.write_json(&differing)?;
-    Ok(differing.is_empty())
+    Ok(differing.is_empty() && summary.failed.is_empty())
 }

@@ -30,7 +30,7 @@ enum Command {
     Mutants(mutants::Args),
     /// Runs the plans that once failed
     Corpus(corpus::Args),
-    /// Runs each seed in two processes; fails if their events differ
+    /// Runs each seed in two processes; fails if their events differ, or if it violates an invariant
     Determinism(determinism::Args),
     /// Counts the instructions of nodes for each write and each job; fails if they have grown
     Instructions(instructions::Args),

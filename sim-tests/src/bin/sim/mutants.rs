@@ -3,9 +3,12 @@
 use std::{fs, path::PathBuf};
 
 use anyhow::Context;
-use capstan_sim_tests::mutants::{
-    self, Area, Mutant,
-    hunt::{Hunt, Hunted, News, hunt, median},
+use capstan_sim_tests::{
+    mutants::{
+        self, Mutant, catches,
+        hunt::{Hunt, Hunted, News, hunt},
+    },
+    plan::Area,
 };
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -33,7 +36,7 @@ pub(crate) struct Args {
     from: u64,
     /// The most seeds for each bug
     #[arg(long, default_value_t = 100)]
-    count: u64,
+    count: usize,
     /// Stops hunting a bug once this many seeds have caught it
     #[arg(long, default_value_t = 3)]
     until_caught: usize,
@@ -43,6 +46,9 @@ pub(crate) struct Args {
     /// Writes the result to this file as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
+    /// Writes the first catch of each bug to catches.ron, so that the tests repeat it
+    #[arg(long)]
+    record: bool,
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
@@ -56,13 +62,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let style = ProgressStyle::with_template("{bar:30} {pos} of {len} bugs, {elapsed}, {msg}");
     progress.set_style(style.expect("the template is legal"));
     let Args { from, count, until_caught, jobs, .. } = *args;
-    let widths = Widths::of(&chosen);
-    println!("{}", widths.header());
+    let width = chosen.iter().map(|mutant| mutant.name.len()).max().unwrap_or(0);
+    println!("{}", line(width, ["bug", "caught", "seed", "seconds", "caught by"]));
     let hunted = hunt(&Hunt { from, count, until_caught, jobs }, &chosen, |news| match news {
         News::Tries { mutant, seed } => progress.set_message(format!("{}: seed {seed}", mutant.name)),
         News::Done(hunted) => {
             progress.inc(1);
-            progress.suspend(|| println!("{}", widths.row(hunted)));
+            progress.suspend(|| println!("{}", row(width, hunted)));
         }
     });
     progress.finish_and_clear();
@@ -71,7 +77,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         let json = serde_json::to_vec_pretty(&serde_json::json!({ "mutants": hunted })).context("encode")?;
         fs::write(path, json).with_context(|| format!("write {}", path.display()))?;
     }
-    Ok(hunted.iter().all(|one| one.caught))
+    if args.record {
+        catches::record(&hunted)?;
+    }
+    Ok(hunted.iter().all(|one| !one.catches.is_empty()))
 }
 
 impl Args {
@@ -80,64 +89,50 @@ impl Args {
             return mutants::of_the_day(date, self.pick);
         }
         let is_named = |mutant: &Mutant| self.only.is_empty() || self.only.contains(mutant);
-        let is_of_area = |mutant: &Mutant| self.area.is_empty() || self.area.contains(&mutant.area);
+        let is_of_area = |mutant: &Mutant| {
+            self.area.is_empty() || self.area.iter().any(|area| mutant.areas.contains(area))
+        };
         mutants::all().filter(is_named).filter(is_of_area).collect()
     }
 }
 
 fn list(mutants: &[Mutant]) -> String {
-    let mut table = tables::new(&["bug", "area", "what is wrong"]);
-    for Mutant { name, area, wrong } in mutants {
-        table.add_row([(*name).to_owned(), area.to_string(), (*wrong).to_owned()]);
+    let mut table = tables::new(&["bug", "areas", "what is wrong"]);
+    for Mutant { name, areas, wrong } in mutants {
+        let areas: Vec<_> = areas.iter().map(Area::to_string).collect();
+        table.add_row([(*name).to_owned(), areas.join(", "), (*wrong).to_owned()]);
     }
     table.to_string()
 }
 
-/// The widths of the columns: text on the left, then numbers.
-struct Widths {
-    name: usize,
-    area: usize,
+fn row(width: usize, hunted: &Hunted) -> String {
+    let first = hunted.catches.first();
+    line(
+        width,
+        [
+            hunted.name,
+            &format!("{} of {}", hunted.catches.len(), hunted.tried),
+            &first.map_or("-".to_owned(), |first| first.seed.to_string()),
+            &format!("{:.1}", hunted.seconds),
+            first.map_or("not caught", |first| &first.invariant),
+        ],
+    )
 }
 
-impl Widths {
-    fn of(mutants: &[Mutant]) -> Self {
-        let name = mutants.iter().map(|mutant| mutant.name.len()).max().unwrap_or(0);
-        let area = mutants.iter().map(|mutant| mutant.area.to_string().len()).max().unwrap_or(0);
-        Self { name: name.max(3), area: area.max(4) }
-    }
-
-    fn header(&self) -> String {
-        self.line(["bug", "area", "caught", "median", "first", "seconds", "caught by"])
-    }
-
-    fn row(&self, hunted: &Hunted) -> String {
-        let or_dash = |number: Option<u64>| number.map_or("-".to_owned(), |number| number.to_string());
-        self.line([
-            hunted.name,
-            &hunted.area.to_string(),
-            &format!("{} of {}", hunted.caught_seeds.len(), hunted.tried),
-            &or_dash(median(hunted.gaps())),
-            &or_dash(hunted.caught_seeds.first().copied()),
-            &format!("{:.1}", hunted.seconds),
-            hunted.invariants.first().map_or("not caught", String::as_str),
-        ])
-    }
-
-    fn line(&self, [name, area, caught, median, first, seconds, by]: [&str; 7]) -> String {
-        let Self { name: wide, area: less_wide } = self;
-        format!("{name:<wide$}  {area:<less_wide$}  {caught:>9} {median:>6} {first:>6} {seconds:>7}  {by}")
-    }
+fn line(width: usize, [name, caught, seed, seconds, by]: [&str; 5]) -> String {
+    format!("{name:<width$}  {caught:>9} {seed:>6} {seconds:>7}  {by}")
 }
 
 fn summary(hunted: &[Hunted]) -> String {
-    let caught: Vec<u64> = hunted.iter().filter(|one| one.caught).map(|one| one.seeds).collect();
+    let mut caught: Vec<usize> = hunted.iter().filter_map(|one| Some(one.catches.first()?.tried)).collect();
+    caught.sort_unstable();
     let (count, all) = (caught.len(), hunted.len());
     let share = 100.0 * count as f64 / all.max(1) as f64;
     let worst = caught.iter().max().copied().unwrap_or(0);
-    let missed: Vec<&str> = hunted.iter().filter(|one| !one.caught).map(|one| one.name).collect();
+    let missed: Vec<&str> = hunted.iter().filter(|one| one.catches.is_empty()).map(|one| one.name).collect();
     let missed = if missed.is_empty() { String::new() } else { format!("; missed: {}", missed.join(", ")) };
     format!(
         "caught {count} of {all} bugs ({share:.1} %); seeds until caught: median {}, at worst {worst}{missed}",
-        median(caught).unwrap_or(0)
+        caught.get(count / 2).unwrap_or(&0)
     )
 }

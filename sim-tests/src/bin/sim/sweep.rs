@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, time::Duration};
 use anyhow::Context;
 use capstan_sim_tests::{
     coverage::JUDGED_FROM,
-    plan::Plan,
+    plan::{Area, Plan, ROUND},
     report,
     run::Report,
     sweep::{Summary, Sweep, sweep},
@@ -34,22 +34,30 @@ pub(crate) struct Args {
 pub(crate) struct Seeds {
     /// The first seed
     #[arg(long, default_value_t = 1)]
-    pub(crate) from: u64,
-    /// The number of seeds
-    #[arg(long, default_value_t = 20)]
-    pub(crate) count: u64,
+    from: u64,
+    /// Only the seeds of these areas, separated by commas
+    #[arg(long, value_delimiter = ',')]
+    area: Vec<Area>,
+    /// The number of seeds; the default includes every area
+    #[arg(long, default_value_t = ROUND as usize)]
+    count: usize,
     /// The number of seeds run at a time
     #[arg(long, default_value_t = 2)]
-    pub(crate) jobs: usize,
+    jobs: usize,
     /// Begins no more seeds after this much real time
     #[arg(long, value_parser = humantime::parse_duration)]
-    pub(crate) budget: Option<Duration>,
+    budget: Option<Duration>,
     /// Writes the summary to this file as JSON
     #[arg(long, value_name = "FILE")]
-    pub(crate) json: Option<PathBuf>,
+    json: Option<PathBuf>,
 }
 
 impl Seeds {
+    pub(crate) fn sweep(&self) -> Sweep {
+        let Self { from, count, jobs, budget, .. } = *self;
+        Sweep { from, areas: self.area.clone(), count, jobs, budget }
+    }
+
     pub(crate) fn write_json(&self, what: &impl serde::Serialize) -> anyhow::Result<()> {
         let Some(path) = &self.json else { return Ok(()) };
         let json = serde_json::to_vec_pretty(what).context("encode the summary")?;
@@ -59,12 +67,10 @@ impl Seeds {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let seeds = &args.seeds;
-    println!("seeds {} to {}", seeds.from, seeds.from + seeds.count - 1);
-    let progress = progress(seeds.count);
+    anyhow::ensure!(seeds.count > 0, "a sweep needs a --count of at least 1");
+    let progress = progress(seeds.count as u64);
     let mut failed: Vec<(u64, String)> = Vec::new();
-    let wanted =
-        Sweep { from: seeds.from, count: seeds.count, jobs: seeds.jobs, budget: seeds.budget, mutant: None };
-    let summary = sweep(&wanted, |report| {
+    let summary = sweep(&seeds.sweep(), |report| {
         progress.inc(1);
         if let Some(first) = report.violations.first() {
             progress.suspend(|| tell(report, failed.len()));
@@ -76,7 +82,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if let Some((seed, invariant)) = failed.first() {
         one::shrink_and_save(&Plan::from_seed(*seed), invariant, args.shrink_for, None)?;
     }
-    let is_covered = tell_coverage(&summary, args.coverage);
+    let is_covered = tell_coverage(&summary, args);
     println!("{}", tables::sweep(&summary));
     seeds.write_json(&summary)?;
     if !summary.failed.is_empty() {
@@ -97,21 +103,24 @@ fn tell(report: &Report, told: usize) {
 }
 
 /// Prints the coverage, or only its gaps. Returns whether a sweep of this size may have these gaps.
-fn tell_coverage(summary: &Summary, in_full: bool) -> bool {
+fn tell_coverage(summary: &Summary, args: &Args) -> bool {
     let coverage = &summary.coverage;
-    if in_full {
+    if args.coverage {
         println!("{}", tables::coverage(coverage));
     }
     let (missed, unexpected) = (coverage.missed(summary.seeds), coverage.unexpected());
-    let is_judged = summary.seeds >= JUDGED_FROM;
-    for name in &missed {
+    let is_judged = summary.seeds >= JUDGED_FROM && args.seeds.area.is_empty();
+    for name in missed.iter().filter(|_| is_judged) {
         println!("never reached: {name}");
     }
     for name in &unexpected {
         println!("reached, but missing in the list in coverage.rs: {name}");
     }
     if !is_judged && !missed.is_empty() {
-        println!("coverage is judged from {JUDGED_FROM} seeds on");
+        println!(
+            "{} places were not reached, which fails a sweep of {JUDGED_FROM} seeds of all areas",
+            missed.len()
+        );
     }
     unexpected.is_empty() && (missed.is_empty() || !is_judged)
 }

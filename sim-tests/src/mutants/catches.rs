@@ -1,0 +1,27 @@
+//! The file `catches.ron`: the planted bugs that the tests catch, each with a seed and the invariant that it breaks.
+
+use std::{collections::BTreeMap, fs};
+
+use anyhow::Context;
+
+use super::hunt::Hunted;
+
+const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/catches.ron");
+const HEADER: &str = "// Each planted bug of the tests, with a seed and the invariant that it violates first.
+// `script/sim mutants --only NAME --record` writes a line.";
+
+/// The seed and the invariant of each bug, by name.
+pub fn read() -> anyhow::Result<BTreeMap<String, (u64, String)>> {
+    let text = fs::read_to_string(PATH).with_context(|| format!("read {PATH}"))?;
+    ron::from_str(&text).with_context(|| format!("parse {PATH}"))
+}
+
+/// Stores the first catch of each bug.
+pub fn record(hunted: &[Hunted]) -> anyhow::Result<()> {
+    let mut all = read()?;
+    for Hunted { name, catches, .. } in hunted {
+        all.extend(catches.first().map(|first| ((*name).to_owned(), (first.seed, first.invariant.clone()))));
+    }
+    let lines: String = all.iter().map(|(name, catch)| format!("    {name:?}: {catch:?},\n")).collect();
+    fs::write(PATH, format!("{HEADER}\n{{\n{lines}}}\n")).with_context(|| format!("write {PATH}"))
+}

@@ -1,0 +1,146 @@
+//! The kinds of plans. Each seed belongs to one area, so a seed alone identifies a run.
+
+use std::iter;
+
+use clap::ValueEnum;
+
+use super::{Plan, blobs, narrow, pipelines, swarm, volumes, workers};
+use crate::{faults::Moment, pipelines::Kind};
+
+/// Any run of this many consecutive seeds has all areas. It is a prime, so that the seeds of one area have all
+/// the small remainders by which plans choose their variants.
+pub const ROUND: u64 = 53;
+/// Consecutive seeds are this far apart in a round, so that a short sweep has many areas.
+const STRIDE: u64 = 20;
+
+/// What the clients and the faults of a plan concentrate on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, strum::Display)]
+#[strum(serialize_all = "kebab-case")]
+pub enum Area {
+    /// Random faults, beside random clients of variables, requests, LRPs, events, specs, tokens and pages
+    Mixed,
+    /// Nodes fail while they claim, run and report tries
+    Claims,
+    /// Leases end, or are not renewed
+    Leases,
+    /// Several callers decide one approval
+    Approvals,
+    /// Nodes are lost, and others take over their requests
+    Takeovers,
+    /// Nodes fail while they take, send and install snapshots
+    Snapshots,
+    /// Nodes are drained while LRPs change
+    Drains,
+    /// Requests are paused and resumed during retries
+    Pauses,
+    /// The leader has a wrong wall clock
+    Clocks,
+    /// Variables fill the memory of the nodes
+    Budget,
+    /// Servers join and leave
+    Members,
+    /// A voter is unreachable for so long that its vote may move
+    Votes,
+    /// A cluster of one server grows to three
+    Growth,
+    /// Nodes are upgraded and downgraded
+    Versions,
+    /// Backups and disks become new clusters
+    Backups,
+    /// Nodes restart while their instances keep running
+    Restarts,
+    /// LRPs get good and faulty versions
+    Updates,
+    /// Pipelines with outputs, artifacts, workspaces and grace periods
+    Steps,
+    /// Locks, limits and priorities
+    Locks,
+    /// Secrets, certificates and the ingress
+    Secrets,
+    /// Schedules, webhooks and other triggers
+    Triggers,
+    /// Volumes, images and fixed ports
+    Volumes,
+    /// Workers, their gateways and their labels
+    Workers,
+    /// The blob store, and the logs of tries
+    Blobs,
+}
+
+impl Area {
+    pub fn of(seed: u64) -> Self {
+        let position = (seed % ROUND * STRIDE % ROUND) as usize;
+        let mut round = Self::value_variants().iter().flat_map(|area| iter::repeat_n(*area, area.share()));
+        round.nth(position).expect("the shares fill a round")
+    }
+
+    /// Its number of seeds in each round.
+    fn share(self) -> usize {
+        match self {
+            Self::Mixed => 13,
+            Self::Steps => 5,
+            Self::Volumes | Self::Workers | Self::Blobs => 3,
+            Self::Leases
+            | Self::Drains
+            | Self::Members
+            | Self::Backups
+            | Self::Restarts
+            | Self::Updates
+            | Self::Secrets => 2,
+            _ => 1,
+        }
+    }
+
+    /// Generates a plan of this area, also from a seed of another one.
+    pub fn plan(self, seed: u64) -> Plan {
+        let about = |moment| narrow::draw(seed, moment);
+        let with_pipelines = |focus| workers::add(pipelines::draw(seed, focus));
+        match self {
+            Self::Mixed => workers::add(swarm::draw(seed)),
+            Self::Claims => about(Moment::Claim),
+            Self::Leases => about(Moment::Lease),
+            Self::Approvals => about(Moment::Decision),
+            Self::Takeovers => about(Moment::Takeover),
+            Self::Snapshots => about(Moment::Snapshot),
+            Self::Drains => about(Moment::Drain),
+            Self::Pauses => about(Moment::Pause),
+            Self::Clocks => about(Moment::Clock),
+            Self::Budget => narrow::with_little_memory(about(Moment::Snapshot)),
+            Self::Members => about(Moment::Members),
+            Self::Votes => about(Moment::Silence),
+            Self::Growth => about(Moment::Growth),
+            Self::Versions => about(Moment::Versions),
+            Self::Backups => about(Moment::Backups),
+            Self::Restarts => about(Moment::Restarts),
+            Self::Updates => about(Moment::Updates),
+            Self::Steps => with_pipelines(Kind::Steps),
+            Self::Locks => with_pipelines(Kind::Locks),
+            Self::Secrets => with_pipelines(Kind::Secrets),
+            Self::Triggers => with_pipelines(Kind::Triggers),
+            Self::Volumes => workers::add(volumes::draw(seed)),
+            Self::Workers => workers::draw(seed),
+            Self::Blobs => blobs::draw(seed),
+        }
+    }
+}
+
+/// The seeds of these areas in order, beginning at `from`. An empty list stands for all areas.
+pub fn seeds(areas: &[Area], from: u64) -> impl Iterator<Item = u64> + use<> {
+    let areas = areas.to_vec();
+    (from..=u64::MAX).filter(move |seed| areas.is_empty() || areas.contains(&Area::of(*seed)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_area_has_its_share_of_any_round() {
+        for first in [1, 1_000_000, u64::MAX - ROUND] {
+            for area in Area::value_variants() {
+                let count = seeds(&[*area], first).take_while(|seed| *seed < first + ROUND).count();
+                assert_eq!(count, area.share(), "{area}, from seed {first}");
+            }
+        }
+    }
+}
