@@ -24,6 +24,14 @@ use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::Instant};
 
+pub(crate) use self::{
+    clock::ALLOWED_RATES,
+    disk::await_repairs,
+    failpoint::OF_PIPELINES,
+    guided::OnPurpose,
+    moments::Moment,
+    operator::{keep_undrained, set_drained},
+};
 pub use self::{
     clock::ClockFault,
     disk::DiskFault,
@@ -38,13 +46,6 @@ pub use self::{
     target::Target,
     versions::VersionsFault,
     workers::WorkerFault,
-};
-pub(crate) use self::{
-    disk::await_repairs,
-    failpoint::OF_PIPELINES,
-    guided::OnPurpose,
-    moments::Moment,
-    operator::{keep_undrained, set_drained},
 };
 use crate::{
     net::{Place, Rule},

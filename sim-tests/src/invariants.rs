@@ -30,6 +30,7 @@ pub(crate) mod instances_match_desires;
 mod jobs_find_images;
 mod kept_units_continue;
 mod last_copies_are_kept;
+mod lease_faults;
 mod locks_are_fair;
 mod locks_exclude;
 mod log_matching;

@@ -10,16 +10,17 @@ use std::{
 };
 
 use capstan_guardian::protocol::End;
-use capstan_model::secrets::Key;
+use capstan_invariants::verdicts;
 use capstan_model::{
     ids::Incarnation,
-    machine::{command::Entry, event::Event, state::State},
+    machine::{command::Entry, state::State},
     placement::assignment::Assignment,
     time::Timestamp,
 };
+use capstan_model::{ids::NodeId, secrets::Key};
 use capstan_raft_store::{
     handle::View,
-    timing::WorkerTiming,
+    timing::{Timing, WorkerTiming},
     witness::{Position, StorageChange, Voters},
 };
 use tokio::sync::{Notify, mpsc};
@@ -40,13 +41,15 @@ use crate::{
     tally::{LogCounter, Tally},
     trace::Trace,
     volume_load::directories::DirectoryChange,
-    world::is_copy,
+    world::RIGHT,
 };
 
 /// All disks, also those of nodes that are down or gone.
 pub type Disks = BTreeMap<Place, Arc<SimDisk>>;
 
 pub enum Observation<'a> {
+    /// The periods of all nodes, before the first one boots.
+    Configured(&'a Timing),
     /// An incarnation of a node begins.
     Booted {
         node: u64,
@@ -119,12 +122,8 @@ pub enum Observation<'a> {
     },
     /// The wall clock of a node is wrong from now on.
     ClockOff { node: u64 },
-    /// A monotonic clock runs at another rate from now on.
-    RateOff,
-    /// Leases no longer hold: a machine stands still with its processes, or its clock runs at a rate that
-    /// leases do not allow for, or the copy of a worker has taken the place of the disconnected original. From
-    /// now on a process may still run when the cluster regards it as ended.
-    LeasesOff { node: u64 },
+    /// The monotonic clock of a machine runs at this rate from now on, in thousandths. At 0 the machine is frozen.
+    ClockRate { node: u64, rate: u32 },
     /// A fault has damaged the data of a node for good.
     Damaged { node: u64 },
     /// A node has changed its vote, log or state.
@@ -355,7 +354,10 @@ impl Oracle {
                 inner.events.install(*node, at.index);
             }
             Observation::Acknowledged { index } => inner.events.acknowledge(*index),
-            Observation::ClockOff { .. } | Observation::RateOff => inner.was_clock_off = true,
+            Observation::ClockOff { .. } => inner.was_clock_off = true,
+            Observation::ClockRate { node, rate } if !inner.ledger.state().is_worker(NodeId(*node)) => {
+                inner.was_clock_off |= *rate != RIGHT
+            }
             Observation::ProcessStarted { .. } => inner.tally.processes += 1,
             Observation::Committed(committed) => {
                 inner.states.insert(committed.index, committed.after.clone());
@@ -375,6 +377,9 @@ impl Oracle {
             if let Err(found) = invariant.observe(observation) {
                 note(&mut inner.violations, &self.trace, invariant.name(), found);
                 self.violated.notify_one();
+            }
+            if let Some(counted) = verdicts::take() {
+                probes::add_verdicts(invariant.name(), counted);
             }
         }
     }
@@ -397,13 +402,7 @@ impl Oracle {
                 let braked = probes::times(BRAKED_AUCTION);
                 committed.follows_brake =
                     std::mem::replace(&mut self.lock().braked_auctions, braked) != braked;
-                for event in &committed.events {
-                    if let Event::NodeJoined(joined) = event
-                        && is_copy(joined.incarnation)
-                    {
-                        self.observe(&Observation::LeasesOff { node: joined.node().0 });
-                    }
-                }
+
                 self.observe(&Observation::Committed(&committed));
                 self.commit.notify_waiters();
                 if let Some(log) = &mut self.lock().log {

@@ -6,6 +6,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap};
 
+use capstan_invariants::verdicts::Verdicts;
 use capstan_model::probes::{self, Blow, Probe};
 use capstan_raft_store::runtime;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
@@ -49,6 +50,9 @@ fn activate(name: &str, seed: u64) -> Option<(f64, SmallRng)> {
 /// The number of times that each place was reached or took the rarer path.
 pub type Counts = BTreeMap<&'static str, u64>;
 
+/// By the name of each invariant.
+pub type VerdictCounts = BTreeMap<&'static str, Verdicts>;
+
 /// A fault that waits at a failpoint for a node.
 pub(crate) struct Ambush {
     /// The failpoint.
@@ -66,6 +70,7 @@ thread_local! {
     static AMBUSHES: RefCell<BTreeMap<u64, Ambush>> = const { RefCell::new(BTreeMap::new()) };
     /// The counts of the run on this thread.
     static COUNTS: RefCell<Counts> = const { RefCell::new(BTreeMap::new()) };
+    static VERDICTS: RefCell<VerdictCounts> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// The number of times that this run has reached a place so far.
@@ -75,6 +80,16 @@ pub(crate) fn times(name: &str) -> u64 {
 
 fn count(name: &'static str) {
     COUNTS.with_borrow_mut(|counts| *counts.entry(name).or_default() += 1);
+}
+
+pub(crate) fn add_verdicts(invariant: &'static str, counted: Verdicts) {
+    VERDICTS.with_borrow_mut(|all| *all.entry(invariant).or_default() += counted);
+}
+
+/// Counts a case of a check that the oracle does not call, and returns `is_excused`.
+pub(crate) fn excused(check: &'static str, is_excused: bool) -> bool {
+    add_verdicts(check, Verdicts::one(is_excused));
+    is_excused
 }
 
 /// Lets a fault wait at a failpoint. Each fault waits at one place at most.
@@ -118,16 +133,17 @@ impl Counting {
     /// Starts to count for a run. Replaces any earlier count on this thread.
     pub(crate) fn start(buggify: Buggify) -> Self {
         COUNTS.take();
+        VERDICTS.take();
         probes::install(Some(Box::new(RunProbe { buggify, places: BTreeMap::new() })));
         lift_all();
         Self
     }
 
     /// Returns the counts.
-    pub(crate) fn end(self) -> Counts {
+    pub(crate) fn end(self) -> (Counts, VerdictCounts) {
         probes::install(None);
         lift_all();
-        COUNTS.take()
+        (COUNTS.take(), VERDICTS.take())
     }
 }
 

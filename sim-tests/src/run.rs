@@ -32,7 +32,7 @@ use crate::{
     oracle::Violation,
     pipelines::Pipelines,
     plan::Plan,
-    probes::{Counting, Counts},
+    probes::{Counting, Counts, VerdictCounts},
     requests::Requests,
     retention::Readers,
     rollout_load::Rollouts,
@@ -66,6 +66,7 @@ pub struct Report {
     pub tally: Tally,
     /// The number of times that each place was reached.
     pub counts: Counts,
+    pub verdicts: VerdictCounts,
     /// The number of calls of all clients.
     pub operations: u64,
     /// The number of writes with an unknown outcome.
@@ -155,7 +156,7 @@ where
         tokio.metrics().num_alive_tasks()
     };
     witness::set_witness(None);
-    report.counts = counting.end();
+    (report.counts, report.verdicts) = counting.end();
     if escaped > 0 {
         report.note("every task belongs to a node", format!("{escaped} tasks outlived all nodes"));
     }
@@ -240,6 +241,7 @@ where
         events: trace.take_events(),
         tally: oracle.tally(),
         counts: Counts::new(),
+        verdicts: VerdictCounts::new(),
         operations: history.len() as u64
             + participants.requests.calls()
             + participants.lrps.calls()

@@ -8,11 +8,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use capstan_invariants::verdicts::Verdicts;
 use serde::{Serialize, Serializer};
 
 use crate::{
     coverage::Coverage,
+    invariants,
     plan::{self, Area, Plan},
+    probes::VerdictCounts,
     run::{Report, run},
     tally::Tally,
 };
@@ -55,6 +58,7 @@ pub struct Summary {
     /// The sums over all runs, also of the highest log indexes.
     pub tally: Tally,
     pub coverage: Coverage,
+    pub verdicts: VerdictCounts,
 }
 
 impl Summary {
@@ -80,6 +84,9 @@ impl Summary {
         self.unknown += report.unknown;
         self.tally += report.tally;
         self.coverage.add(&report.counts);
+        for (invariant, counted) in &report.verdicts {
+            *self.verdicts.entry(invariant).or_default() += *counted;
+        }
     }
 }
 
@@ -101,6 +108,7 @@ impl Serialize for Summary {
             unknown: u64,
             tally: &'a Tally,
             coverage: &'a Coverage,
+            verdicts: &'a VerdictCounts,
         }
         let written = Written {
             seeds: self.seeds,
@@ -116,6 +124,7 @@ impl Serialize for Summary {
             unknown: self.unknown,
             tally: &self.tally,
             coverage: &self.coverage,
+            verdicts: &self.verdicts,
         };
         written.serialize(to)
     }
@@ -148,7 +157,9 @@ pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
         });
     }
     drop(reports);
-    let mut summary = Summary::default();
+    let all = invariants::all().into_iter().chain(invariants::of_new_cluster());
+    let verdicts = all.map(|invariant| (invariant.name(), Verdicts::default())).collect();
+    let mut summary = Summary { verdicts, ..Summary::default() };
     loop {
         match finished.recv_timeout(Duration::from_secs(1)) {
             Ok((report, cpu)) => {

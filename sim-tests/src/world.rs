@@ -55,7 +55,7 @@ use crate::{
     log_load::LogLoad,
     lrps::CellLoad,
     net::{Latency, Net, Place},
-    oracle::Oracle,
+    oracle::{Observation, Oracle},
     processes::Processes,
     restart_load::RestartLoad,
     specs_load::Directories,
@@ -188,6 +188,7 @@ impl World {
 
     fn with(seed: u64, ground: Ground, trace: Arc<Trace>, oracle: Arc<Oracle>) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
+        oracle.observe(&Observation::Configured(&ground.timing));
         let net = Net::new(ground.latency, rng.random(), Arc::clone(&trace), Arc::clone(&oracle));
         let start = trace.started_at();
         let founders: Vec<_> = (1..=ground.nodes)

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
 use super::{Draw, Fault, Kind, Strike, Target};
-use crate::{oracle::Observation, world::RIGHT};
+use crate::world::RIGHT;
 
 /// In milliseconds.
 const HOUR_MS: i64 = 3_600_000;
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
 /// The rates that leases allow for (`Timing::check`), and all rates, in thousandths.
-const ALLOWED: (u32, u32) = (910, 1_090);
+pub(crate) const ALLOWED_RATES: (u32, u32) = (910, 1_090);
 const ANY: (u32, u32) = (500, 2_000);
 /// A clock runs at another rate for this much longer than the fault lasts, so that a lease and the loss of a
 /// node fit in.
@@ -36,7 +36,7 @@ pub(super) const KINDS: &[Kind] = &[
         let most_ms = if draw.rng.random_bool(0.7) { HOUR_MS } else { YEAR_MS };
         Fault::Clock(ClockFault::WallOff(target, draw.rng.random_range(-most_ms..most_ms)))
     }),
-    Kind::new(|draw| Fault::Clock(ClockFault::Drift(draw.target(), rate(draw, ALLOWED)))),
+    Kind::new(|draw| Fault::Clock(ClockFault::Drift(draw.target(), rate(draw, ALLOWED_RATES)))),
     Kind::new(|draw| Fault::Clock(ClockFault::WildDrift(draw.target(), rate(draw, ANY)))),
 ];
 
@@ -54,11 +54,7 @@ impl ClockFault {
                 tokio::time::sleep(strike.lasts).await;
                 machines.set_clock(node, 0);
             }
-            Self::Drift(target, rate) => strike.drift(target, rate).await,
-            Self::WildDrift(target, rate) => {
-                machines.oracle.observe(&Observation::LeasesOff { node: strike.resolve(target) });
-                strike.drift(target, rate).await;
-            }
+            Self::Drift(target, rate) | Self::WildDrift(target, rate) => strike.drift(target, rate).await,
         }
     }
 }

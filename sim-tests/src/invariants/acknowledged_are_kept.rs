@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_raft_store::witness::StorageChange;
 
 use super::Invariant;
@@ -46,6 +47,7 @@ impl Invariant for AcknowledgedAreKept {
                 *newest = (*newest).max(*index);
             }
             Observation::Leads { node, term } => {
+                judged();
                 let applied = self.applied.get(node).copied().unwrap_or(0);
                 let earlier = self.acknowledged.range(..term);
                 if let Some((in_term, index)) = earlier.max_by_key(|(_, index)| **index)

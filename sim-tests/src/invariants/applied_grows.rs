@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::oracle::Observation;
 
@@ -21,6 +23,7 @@ impl Invariant for AppliedGrows {
         let now = [state.index(), state.log_time().0, state.variables.revision()];
         let before = self.newest.insert(*incarnation_no, now).unwrap_or_default();
         let has_grown = before.iter().zip(&now).all(|(before, now)| before <= now);
+        judged();
         if has_grown { Ok(()) } else { Err(format!("node {node} went from {before:?} to {now:?}")) }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_invariants::claims::Claims;
+use capstan_invariants::{claims::Claims, verdicts::judged};
 use capstan_model::{
     ids::{JobId, RequestId, TryNo},
     requests::{
@@ -103,6 +103,7 @@ impl ApprovalsAreDecided {
             AfterTry::Stopped | AfterTry::RetryAt(_) | AfterTry::RetryNow => decided.is_none(),
             AfterTry::Resumed | AfterTry::RunAgain => false,
         };
+        judged();
         if is_right { Ok(()) } else { Err(format!("decided: {decided:?}")) }
     }
 }

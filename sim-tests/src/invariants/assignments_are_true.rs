@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::Incarnation,
     placement::assignment::{self, Assignment},
@@ -27,6 +28,7 @@ impl Invariant for AssignmentsAreTrue {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match *observation {
             Observation::Assigned { worker, assignment, state } => {
+                judged();
                 let (node, index) = (worker.node, assignment.index);
                 if let Some(before) = self.received.insert(worker, index).filter(|before| *before > index) {
                     return Err(format!("node {node} goes back from index {before} to {index}"));

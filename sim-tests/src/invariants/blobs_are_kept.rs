@@ -1,6 +1,7 @@
 //! A blob stays while a request that has uploaded it is live, and no new blob exceeds the quota. A whole image stays
 //! while a live request names it, and keeps the rows of its blobs.
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     blobs::{Blob, BlobCommand, BlobEvent, ImageId, StoredImage},
     machine::{command::Command, event::Event},
@@ -21,6 +22,7 @@ impl Invariant for BlobsAreKept {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let (index, before, after) = (committed.index, &committed.before, &committed.after);
         for (id, blob) in before.blobs.iter().filter(|(id, _)| after.blobs.get(*id).is_none()) {
+            judged();
             if let Some(request) = blob.requests.iter().find(|request| after.requests.get(request).is_some())
             {
                 return Err(format!("index {index} removes {id} of the live request {request}"));

@@ -1,6 +1,7 @@
 //! The values of all variables exceed the smallest budget by one value at most, and a full state refuses no
 //! deletion. This counts the values themselves, so it does not rely on the estimate of apply.
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::{command::Command, rejection::Rejection},
     variables::VALUE_BYTES_MAX,
@@ -27,6 +28,7 @@ impl Invariant for BudgetIsKept {
         };
         self.bytes_max = self.bytes_max.max(budget.bytes);
         let bytes: usize = committed.after.variables.iter().map(|(_, variable)| variable.value.len()).sum();
+        judged();
         if bytes.saturating_sub(VALUE_BYTES_MAX) as u64 > self.bytes_max {
             return Err(format!("index {} has {bytes} bytes of variables, and {budget:?}", committed.index));
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::command::Command,
     processes::{lrp::command::LrpCommand, task::command::TaskCommand},
@@ -47,6 +48,7 @@ impl Invariant for CellsReportTruly {
                         }
                         _ => continue,
                     };
+                    judged();
                     let left = self.running.get(&over).and_then(|running| running.first());
                     if let (Some(left), true) = (left, reply.is_ok()) {
                         return Err(format!("at {}: {command:?}, and {left:?} runs", committed.index));

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::{RequestId, TryNo},
     requests::{build::chain::JobPlace, command::TryEnd, event::WorkflowEvent, request::RequestState},
@@ -43,6 +44,7 @@ impl ChildrenFollowParents {
                 let Some(parent) = terms.parent else { return Ok(()) };
                 let of = (parent.request, parent.job, parent.try_no);
                 self.live.insert(request.id, of);
+                judged();
                 if !self.served.insert(of) {
                     return Err("the try has had a child".to_owned());
                 }

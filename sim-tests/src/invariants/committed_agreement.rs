@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_raft_store::witness::StorageChange;
 
 use super::Invariant;
@@ -33,6 +34,7 @@ impl Invariant for CommittedAgreement {
             _ => return Ok(()),
         };
         let (first, by) = *self.checksums.entry(index).or_insert((sum, *node));
+        judged();
         if first == sum {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::verdicts::judged;
 use capstan_raft_store::witness::{self, LogRow, Position, StorageChange, Voters};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -155,6 +156,7 @@ fn durable_on_majorities(
         let row = disks.get(voter).and_then(|disk| disk.durable_row(witness::LOG, &key));
         damaged.contains(voter) || row.is_some_and(|row| xxh3_64(&row) == link.written)
     };
+    judged();
     for set in voters {
         let holders: Vec<_> = set.iter().filter(holds).collect();
         if 2 * holders.len() <= set.len() {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::NodeId,
     machine::{command::Command, state::State},
@@ -59,6 +60,7 @@ impl ConvergenceLeavesNothing {
             if now.as_secs() > last.as_secs() {
                 (*entries, *last) = (*entries + 1, now);
             }
+            judged();
             if *entries > ENTRIES_MAX {
                 return Err(format!("at {} the cluster still waits for node {node}", committed.index));
             }
@@ -77,6 +79,7 @@ fn has_converged(committed: &Committed) -> bool {
 /// Judges the cells that were drained before the entry, because the entry itself may have drained another.
 fn leaves_drained_cells(committed: &Committed) -> Result<(), String> {
     for (key, guid) in on_drained(&committed.before) {
+        judged();
         if on_drained(&committed.after).any(|(_, left)| left == guid) {
             return Err(format!("at {} {key} stays on a drained cell", committed.index));
         }

@@ -1,6 +1,8 @@
 //! E3: a stream can resume after an event, at any node, exactly if all later events are kept. It never skips
 //! events silently.
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::{events::Step, oracle::Observation};
 
@@ -23,12 +25,14 @@ impl Invariant for CursorsAreHonoured {
         match &seen.step {
             Step::Begun(beginning) => {
                 let (first, floor) = (log.first_of(beginning), log.floor_at(beginning.index));
+                judged();
                 if first < floor { Err(found("goes on from", first, floor)) } else { Ok(()) }
             }
             // The node cannot tell the last deleted event from earlier ones.
             Step::Gone { behind, index } => {
                 let (next, floor) = (log.behind(*behind), log.floor_at(*index));
                 let may_be_gone = floor > 0 && next <= floor;
+                judged();
                 if may_be_gone { Ok(()) } else { Err(found("does not go on from", next, floor)) }
             }
             Step::Told { .. } => Ok(()),

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::oracle::Observation;
 
@@ -18,6 +20,7 @@ impl Invariant for ElectionSafety {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Leads { node, term } = observation else { return Ok(()) };
+        judged();
         match self.leaders.insert(*term, *node) {
             Some(other) if other != *node => Err(format!("nodes {other} and {node} lead in term {term}")),
             _ => Ok(()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use capstan_guardian::protocol::End;
+use capstan_invariants::verdicts::judged;
 use capstan_model::{machine::command::Command, requests::command::TryEnd};
 use capstan_node::work::executor::TryKey;
 
@@ -48,6 +49,7 @@ impl Invariant for EndsAreTrue {
                         None => false,
                     };
                     let completes = report.end == TryEnd::Complete;
+                    judged();
                     if !is_true || completes && *end != Some(End::Exited(0)) {
                         return Err(format!("{key} is recorded as {report:?}, and ended as {end:?}"));
                     }

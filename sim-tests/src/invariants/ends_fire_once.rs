@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::{Incarnation, RequestId},
     machine::event::Event,
@@ -106,6 +107,7 @@ impl EndsFireOnce {
             let is_named = subject.split_once('/').is_some_and(|of| of == (kind, name) || of == (kind, "*"));
             let is_wanted = states.is_empty() || states.iter().any(|wanted| **wanted == *state);
             if is_named && is_wanted && trigger.paused.is_none() && !earlier.contains(own) {
+                judged();
                 self.owed.push((Arc::clone(own), format!("{name}:{state}:{id}")));
             }
         }

@@ -1,5 +1,7 @@
 //! Streams send only events that have happened.
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::{events::Step, oracle::Observation};
 
@@ -16,6 +18,7 @@ impl Invariant for EventsAreTrue {
         let Observation::Tailed { seen, log } = observation else { return Ok(()) };
         let Step::Told { id, name, data } = &seen.step else { return Ok(()) };
         let happened = log.find(*id);
+        judged();
         if happened.is_some_and(|happened| happened.is_told(name, data)) {
             return Ok(());
         }

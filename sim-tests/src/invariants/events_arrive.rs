@@ -1,5 +1,7 @@
 //! In a healed cluster every follower receives all events.
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::oracle::Observation;
 
@@ -14,7 +16,8 @@ impl Invariant for EventsArrive {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::TailersSettled { places, upto, log } = observation else { return Ok(()) };
-        let waits = places.iter().find_map(|place| Some((place, log.untold(place, *upto)?)));
+        let waits =
+            places.iter().inspect(|_| judged()).find_map(|place| Some((place, log.untold(place, *upto)?)));
         waits.map_or(Ok(()), |(place, id)| Err(format!("{place:?} was not told of {id}")))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::history::EventId;
 
 use super::Invariant;
@@ -21,6 +22,7 @@ impl Invariant for EventsInOrder {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Tailed { seen, .. } = observation else { return Ok(()) };
+        judged();
         match &seen.step {
             Step::Begun(beginning) => {
                 self.last.remove(&seen.tailer);

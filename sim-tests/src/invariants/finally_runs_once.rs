@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::RequestId,
     machine::command::Command,
@@ -76,6 +77,7 @@ impl FinallyRunsOnce {
             }
             (WorkflowEvent::RequestEnded { state, .. }, Some(duty)) => {
                 let is_due = duty.has_started && !self.forced.contains(&duty.root);
+                judged();
                 if is_due && !duty.left.is_empty() {
                     return Err(format!("request {id} has ended as {state:?}: {duty:?}"));
                 }

@@ -4,12 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::verdicts::excused;
 use capstan_model::{
     ids::{Incarnation, NodeId},
     machine::{event::Event, versions::UPDATES},
 };
 
-use super::Invariant;
+use super::{Invariant, lease_faults::LeaseFaults};
 use crate::{instances::UnitProcess, oracle::Observation, processes::Process, world::is_copy};
 
 /// No process of an incarnation runs once it was declared lost, or its node has joined again.
@@ -20,8 +21,7 @@ pub(crate) struct FormerLivesRunNothing {
     units: BTreeMap<u64, UnitProcess>,
     newest: BTreeMap<NodeId, Incarnation>,
     over: BTreeSet<Incarnation>,
-    /// Set once leases no longer hold.
-    is_off: bool,
+    lease_faults: LeaseFaults,
 }
 
 impl Invariant for FormerLivesRunNothing {
@@ -30,6 +30,7 @@ impl Invariant for FormerLivesRunNothing {
     }
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        self.lease_faults.observe(observation);
         match observation {
             Observation::ProcessStarted { process } => {
                 if process.grace.is_zero() {
@@ -54,7 +55,10 @@ impl Invariant for FormerLivesRunNothing {
                     let over = match event {
                         // The cluster cannot tell a copy from a restart once the original is disconnected.
                         Event::NodeJoined(joined) if is_copy(joined.incarnation) => continue,
-                        Event::NodeLost { incarnation } => (!self.is_off).then_some(*incarnation),
+                        Event::NodeLost { incarnation } => {
+                            (!excused(self.lease_faults.affect_node(incarnation.node.0)))
+                                .then_some(*incarnation)
+                        }
                         Event::NodeJoined(joined) => self.newest.insert(joined.node(), joined.incarnation),
                         _ => None,
                     };
@@ -76,7 +80,6 @@ impl Invariant for FormerLivesRunNothing {
                     }
                 }
             }
-            Observation::LeasesOff { .. } => self.is_off = true,
             _ => {}
         }
         Ok(())

@@ -1,5 +1,7 @@
 //! A production cluster survives a panic in apply. Here it fails the run.
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::oracle::Observation;
 
@@ -14,6 +16,10 @@ impl Invariant for FreeOfBugs {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Bugs { node, bugs } => Err(format!("{bugs} commands have panicked on node {node}")),
+            Observation::Committed(_) => {
+                judged();
+                Ok(())
+            }
             _ => Ok(()),
         }
     }

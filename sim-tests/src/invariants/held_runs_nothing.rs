@@ -1,5 +1,7 @@
 //! A cluster that was restored from a backup runs nothing before an operator releases it.
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::oracle::Observation;
 
@@ -18,8 +20,8 @@ impl Invariant for HeldRunsNothing {
         match observation {
             Observation::Committed(committed) => {
                 self.is_held = committed.after.is_held();
-                let mut records = committed.after.records();
-                match records.find(|record| self.is_held && record.is_available()) {
+                let mut records = committed.after.records().filter(|_| self.is_held).inspect(|_| judged());
+                match records.find(|record| record.is_available()) {
                     Some(record) => Err(format!("index {} gives work to {record:?}", committed.index)),
                     None => Ok(()),
                 }

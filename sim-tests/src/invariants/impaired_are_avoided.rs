@@ -1,5 +1,6 @@
 //! Only the auction gives a new part to an impaired machine, since only it knows whether another one matches.
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::{command::Command, event::Event},
     requests::{
@@ -40,6 +41,7 @@ impl Invariant for ImpairedAreAvoided {
             let is_new = !was_there
                 && host.offer != Some(Offer::Accepted)
                 && part.is_some_and(|part| part.sharing == Sharing::Alone);
+            judged();
             if is_new
                 && committed.after.record(host.incarnation.node).is_some_and(|record| record.is_impaired)
             {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use capstan_invariants::may_run;
+use capstan_invariants::{may_run, verdicts::judged};
 use capstan_model::{
     machine::{event::Event, state::State},
     processes::{
@@ -55,6 +55,7 @@ impl Invariant for IndexesKeepTheirPast {
 }
 
 fn may_be_attached(name: &VolumeName, before: &State, after: &State) -> bool {
+    judged();
     if let Some(known) = before.volumes.get(name.as_str()) {
         return known.is_attached;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_invariants::{is_allowed, used};
+use capstan_invariants::{is_allowed, used, verdicts::judged};
 use capstan_model::{
     machine::state::State,
     processes::{
@@ -28,7 +28,10 @@ impl Invariant for InstancesMatchDesires {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Settled { state, units, .. } => difference(state, units).map_or(Ok(()), Err),
+            Observation::Settled { state, units, .. } => {
+                state.lrps.all_desired().for_each(|_| judged());
+                difference(state, units).map_or(Ok(()), Err)
+            }
             _ => Ok(()),
         }
     }

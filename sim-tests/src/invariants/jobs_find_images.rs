@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use capstan_invariants::claims::Claims;
+use capstan_invariants::{claims::Claims, verdicts::judged};
 use capstan_model::{
     blobs::ImageId,
     requests::{
@@ -58,6 +58,7 @@ impl Invariant for JobsFindImages {
             if has_services || [CONTAINER, BUILD].contains(&&*spec.job_type) {
                 sometimes!("a step with services gets a machine", has_services);
                 sometimes!("a job with an image gets a machine");
+                judged();
                 if committed.after.record(claim.owner.node).is_some_and(|record| !record.offers(CONTAINER)) {
                     return Err(format!(
                         "at {} a job of request {request} goes to {}",

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::{Incarnation, NodeId},
     machine::{event::Event, state::State},
@@ -55,6 +56,7 @@ impl KeptUnitsContinue {
                 continue;
             }
             for process in self.running.values().filter(|process| process.node == me.node.0) {
+                judged();
                 let before = cell_of(&committed.before, &process.unit);
                 let is_awaited = before.is_some_and(|cell| committed.before.lrps.is_away(cell));
                 let after = cell_of(&committed.after, &process.unit);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::Incarnation,
     machine::{command::Command, event::Event, state::State},
@@ -109,6 +110,7 @@ impl LastCopiesAreKept {
             }
         }
         for (key, instance) in given_up {
+            judged();
             if let Some(actual) = record_of(&committed.after, key, instance) {
                 // It has another record of its index now.
                 self.wanted.extend(guid(actual));

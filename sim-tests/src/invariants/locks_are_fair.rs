@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::{Incarnation, JobId, RequestId, TryNo},
     machine::{command::Command, state::State, versions},
@@ -90,6 +91,7 @@ impl Queue {
     }
 
     fn check(&self, before: Option<&Self>, committed: &Committed) -> Result<(), &'static str> {
+        judged();
         if self.holders.len() > self.max {
             return Err("too many hold it");
         }

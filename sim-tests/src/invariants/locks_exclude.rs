@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use capstan_invariants::claims::Claims;
+use capstan_invariants::{claims::Claims, verdicts::excused};
 use capstan_model::requests::placement::locks::Lock;
 use capstan_node::work::executor::TryKey;
 
-use super::Invariant;
-use crate::oracle::Observation;
+use super::{Invariant, lease_faults::LeaseFaults};
+use crate::{oracle::Observation, processes::Process};
 
 #[derive(Default)]
 pub(crate) struct LocksExclude {
     claims: Claims,
-    running: BTreeMap<TryKey, Lock>,
-    /// Set once leases no longer hold.
-    is_off: bool,
+    running: BTreeMap<TryKey, (Lock, Process)>,
+    lease_faults: LeaseFaults,
 }
 
 impl Invariant for LocksExclude {
@@ -23,24 +22,26 @@ impl Invariant for LocksExclude {
     }
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        self.lease_faults.observe(observation);
         match observation {
             Observation::Committed(committed) => {
                 // Another invariant judges the claims.
                 committed.workflow().for_each(|event| drop(self.claims.record(committed.index, event)));
             }
-            Observation::ProcessStarted { process } if !self.is_off => {
+            Observation::ProcessStarted { process } => {
                 let key = process.key;
                 let place = self.claims.created(key.request).chain.place(key.job);
                 let lock = place.and_then(|place| self.claims.terms(key.request).lock(place));
                 let Some(lock) = lock else { return Ok(()) };
-                self.running.insert(key, lock.clone());
-                let all: Vec<_> = self.running.iter().filter(|(_, held)| held.name == lock.name).collect();
+                self.running.insert(key, (lock.clone(), (*process).clone()));
+                let holders = self.running.values().filter(|(held, _)| held.name == lock.name);
+                let all: Vec<_> =
+                    holders.filter(|(_, holder)| !excused(self.lease_faults.affect(holder))).collect();
                 if all.len() > lock.max as usize {
                     return Err(format!("{process:?} starts, and these run: {all:?}"));
                 }
             }
             Observation::ProcessEnded { process, .. } => drop(self.running.remove(&process.key)),
-            Observation::LeasesOff { .. } => self.is_off = true,
             _ => {}
         }
         Ok(())

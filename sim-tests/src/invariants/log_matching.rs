@@ -1,5 +1,7 @@
 //! R3: two logs with an entry of the same index and term are equal up to it (thesis, figure 3.2).
 
+use capstan_invariants::verdicts::judged;
+
 use super::{Invariant, chain::Chain};
 use crate::oracle::Observation;
 
@@ -17,6 +19,7 @@ impl Invariant for LogMatching {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Stepped { node, step, .. } = observation else { return Ok(()) };
+        judged();
         self.chain.heed(*node, step)
     }
 }

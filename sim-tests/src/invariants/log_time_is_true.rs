@@ -1,11 +1,19 @@
 //! Log time follows the clocks of a majority, so one wrong clock does not move it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use capstan_invariants::verdicts::excused;
 use capstan_model::time::Timestamp;
+use tokio::time::Instant;
 
 use super::{Invariant, memberships::Memberships};
-use crate::{oracle::Observation, world::EPOCH_NS};
+use crate::{
+    oracle::Observation,
+    world::{EPOCH_NS, RIGHT},
+};
 
 /// The most that log time may be ahead of the right clocks, in milliseconds. A wrong clock may shift it by a
 /// hundredth of a run.
@@ -16,9 +24,11 @@ const AHEAD_MS_MAX: u64 = 1_000;
 pub(crate) struct LogTimeIsTrue {
     /// The nodes whose clock has been wrong.
     wrong: BTreeSet<u64>,
-    /// Set once a monotonic clock has run at another rate. Log time then runs at the rate of its leader's
+    /// The monotonic clocks that run fast, with their rates, and since when. Log time runs at the rate of its leader's
     /// clock, and approaches the others only slowly.
-    is_paced: bool,
+    fast: BTreeMap<u64, (u32, Instant)>,
+    /// The time that earlier fast clocks have gained.
+    gained: Duration,
     newest: Timestamp,
     /// The number of nodes in the log.
     nodes: usize,
@@ -40,7 +50,10 @@ impl Invariant for LogTimeIsTrue {
             Observation::ClockOff { node } => {
                 self.wrong.insert(*node);
             }
-            Observation::RateOff => self.is_paced = true,
+            Observation::ClockRate { node, rate } => {
+                self.gained += self.fast.remove(node).as_ref().map_or(Duration::ZERO, gain);
+                self.fast.extend((*rate > RIGHT).then(|| (*node, (*rate, Instant::now()))));
+            }
             Observation::Committed(committed) => {
                 let now = committed.after.log_time();
                 self.fresh.insert(committed.index, now);
@@ -55,11 +68,10 @@ impl Invariant for LogTimeIsTrue {
             Observation::Applied { index, at_us, .. } => {
                 let Some(log_time) = self.fresh.remove(index) else { return Ok(()) };
                 let ahead_ms = log_time.since(Timestamp(EPOCH_NS + at_us * 1_000)).as_millis();
-                if self.wrong.len() <= 1
-                    && !self.is_paced
-                    && !self.is_misled
-                    && self.nodes > 2
-                    && ahead_ms > u128::from(AHEAD_MS_MAX)
+                let gained = self.gained + self.fast.values().map(gain).sum::<Duration>();
+                if self.nodes > 2
+                    && !excused(self.wrong.len() > 1 || self.is_misled)
+                    && ahead_ms > u128::from(AHEAD_MS_MAX) + gained.as_millis()
                 {
                     let wrong = &self.wrong;
                     return Err(format!("index {index} is {ahead_ms} ms ahead; wrong clocks: {wrong:?}"));
@@ -69,4 +81,8 @@ impl Invariant for LogTimeIsTrue {
         }
         Ok(())
     }
+}
+
+fn gain((rate, since): &(u32, Instant)) -> Duration {
+    since.elapsed() * (rate - RIGHT) / RIGHT
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use capstan_invariants::verdicts::judged;
 use capstan_raft_store::witness::{Ballot, LogRow, Position, StorageChange};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -110,6 +111,7 @@ impl Written {
     }
 
     fn opened(&mut self, found: Log) -> Result<(), String> {
+        judged();
         let pending = std::mem::take(&mut self.pending);
         let mut expected = std::mem::take(&mut self.durable);
         let mut is_known = self.lost_power && expected == found;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::CommandId,
     machine::{
@@ -93,6 +94,7 @@ fn leads_there(committed: &Committed, guid: &ProcessGuid, command: &LrpCommand) 
         LrpCommand::Revert { to: None, .. } => before.is_none_or(|before| rollout.wanted <= before.newest),
         _ => before.is_none_or(|before| rollout.wanted > before.newest),
     };
+    judged();
     if is_right { Ok(()) } else { Err(format!("{rollout:?} follows {command:?}")) }
 }
 

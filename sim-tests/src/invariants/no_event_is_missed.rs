@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::{events::Step, oracle::Observation};
 
@@ -25,6 +27,7 @@ impl Invariant for NoEventIsMissed {
         };
         let told = self.told.insert(seen.tailer, log.behind(*id));
         let expected = told.and_then(|told| log.next(told, seen.kinds));
+        judged();
         match expected {
             Some(next) if next.id() < *id => Err(format!(
                 "node {} told tailer {} ({:?}) of {id}, and not of {} before",

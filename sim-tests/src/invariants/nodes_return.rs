@@ -1,5 +1,6 @@
 //! In a healed cluster every node can get work again, except those with damaged data.
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::ids::NodeId;
 
 use super::Invariant;
@@ -17,6 +18,7 @@ impl Invariant for NodesReturn {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Settled { state, serving, .. } = observation else { return Ok(()) };
         let mut records = serving.iter().filter_map(|node| state.record(NodeId(*node)));
+        judged();
         match records.find(|record| !record.is_available()) {
             Some(record) => Err(format!("{record:?}")),
             None => Ok(()),

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     auth::AuthCommand,
     cluster::settings::Setting,
@@ -79,6 +80,7 @@ impl NothingBeforeItsVersion {
     fn judge(&mut self, committed: &Committed) -> Result<(), String> {
         let (before, after) = (committed.before.version(), committed.after.version());
         let is_founded = committed.events.iter().any(|event| matches!(event, Event::ClusterFounded(_)));
+        judged();
         if is_founded && after != FIRST {
             return Err(format!("the cluster is founded at version {after}"));
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::machine::versions::FIRST;
 use capstan_raft_store::witness::StorageChange;
 
@@ -77,6 +78,7 @@ impl Invariant for OldProgramsStop {
 
 impl OldProgramsStop {
     fn judge_raise(&self, version: u32) -> Result<(), String> {
+        judged();
         let has_known = |program: &Program| {
             let has_just_gone_back = program.since_us + GONE_BACK_US_MAX > self.now_us;
             program.newest >= version || program.before >= version && has_just_gone_back

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use capstan_invariants::verdicts::excused;
+
 use super::Invariant;
 use crate::oracle::Observation;
 
@@ -23,7 +25,10 @@ impl<I: Invariant> Invariant for OnSoundDisks<I> {
                 self.damaged.insert(*node);
                 Ok(())
             }
-            Observation::Stepped { node, .. } if self.damaged.contains(node) => Ok(()),
+            Observation::Stepped { node, .. } if self.damaged.contains(node) => {
+                excused(true);
+                Ok(())
+            }
             _ => self.property.observe(observation),
         }
     }

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     certificates::{CertificateEvent, Issued},
     machine::event::Event,
@@ -50,6 +51,7 @@ impl Invariant for OrdersAreSparing {
             let within = |time: Duration| begun.iter().filter(|begun| at.since(**begun) < time).count();
             let is_fresh =
                 |old: &Issued| old.source == attempts.source && old.renew_at.is_none_or(|due| at < due);
+            judged();
             if within(2 * MINUTE) > 3 || within(60 * MINUTE) > 5 || now.issued.as_ref().is_some_and(is_fresh)
             {
                 return Err(format!("{host} is ordered at {begun:?}, and has {now:?}"));

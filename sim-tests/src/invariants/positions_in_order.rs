@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_raft_store::witness::{Position, StorageChange};
 
 use super::Invariant;
@@ -43,6 +44,7 @@ impl Invariant for PositionsInOrder {
             Observation::Stepped { node, step, .. } => {
                 let positions = self.nodes.entry(*node).or_default();
                 let before = positions.clone();
+                judged();
                 if positions.heed(step) {
                     Ok(())
                 } else {

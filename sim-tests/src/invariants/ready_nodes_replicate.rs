@@ -8,8 +8,9 @@ use std::{sync::Arc, time::Duration};
 use capstan_model::machine::versions;
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock, timing::Timing};
 
-use crate::oracle::Oracle;
+use crate::{oracle::Oracle, probes};
 
+const NAME: &str = "a node that does not replicate is not ready, and loses its lease";
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// The time until a heartbeat tells the node of the entry, also with lost messages and a change of leader, is
 /// at most a lease. This is added for late messages and polls.
@@ -21,26 +22,29 @@ pub(crate) async fn watch(oracle: Arc<Oracle>, handle: ClusterHandle, clock: Arc
     // Polls are counted instead of time, because the process may be paused.
     let (mut wanted, mut ready_for, mut leased_for) = (0, Duration::ZERO, Duration::ZERO);
     loop {
+        let before = clock.monotonic();
         tokio::time::sleep(POLL_EVERY).await;
+        // A node with a slow clock takes longer to notice.
+        let waited = (clock.monotonic() - before).min(POLL_EVERY);
         let view = handle.view();
         // The leaders of older versions do not tell their commit index.
-        if view.index() >= wanted || !view.state().allows(versions::MEMBERS) || oracle.was_clock_off() {
+        if view.index() >= wanted || !view.state().allows(versions::MEMBERS) {
             (wanted, ready_for, leased_for) =
                 (oracle.committed_state().index(), Duration::ZERO, Duration::ZERO);
             continue;
         }
-        let count = |holds: bool, time: Duration| if holds { time + POLL_EVERY } else { Duration::ZERO };
+        let count = |holds: bool, time: Duration| if holds { time + waited } else { Duration::ZERO };
         ready_for = count(handle.readiness().is_ready() || handle.is_acknowledged(), ready_for);
         // A leader acknowledges itself, even if its disk is slower than those of its followers.
         let has_lease = handle.lease().borrow().is_some_and(|until| clock.monotonic() < until);
         leased_for = count(has_lease && handle.leadership().borrow().is_none(), leased_for);
+        probes::excused(NAME, false);
         if ready_for > ready_max || leased_for > ready_max + timing.lease {
             let found = format!(
                 "node {} lacks entry {wanted}, and has been ready for {ready_for:?} and leased for {leased_for:?}",
                 handle.node_id()
             );
-            return oracle
-                .violated("a node that does not replicate is not ready, and loses its lease", found);
+            return oracle.violated(NAME, found);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! J6: in a healed cluster every request ends, and no process is left.
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::oracle::Observation;
 
@@ -13,6 +15,7 @@ impl Invariant for RequestsEnd {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Settled { state, processes, .. } = observation else { return Ok(()) };
+        judged();
         if let Some(live) = state.requests.iter().next() {
             let (count, progress) = (state.requests.len(), &live.progress);
             let jobs: Vec<_> =

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::event::Event,
     requests::{
@@ -75,6 +76,7 @@ impl RequestsKeepTheirSpecs {
             sometimes!("a request is built from a directory when the cluster has specs", current.is_some());
             return Ok(());
         };
+        judged();
         if current != Some(id) {
             return Err(format!("{current:?} is in use, and stored is {request:?}"));
         }

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::RequestId,
     machine::{command::Command, event::Event},
@@ -105,6 +106,7 @@ impl SchedulesFireOnce {
         let is_counted = newest.since(first) == PERIOD * passed || newest.since(first) >= COUNTED_MAX;
         sometimes!("a schedule has missed several due times", passed > 0);
         sometimes!("a schedule is too late", fire.request.is_err());
+        judged();
         if is_next && is_counted && newest <= now {
             return Ok(Some(i64::from(passed) + 1));
         }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_invariants::claims::Claims;
+use capstan_invariants::{claims::Claims, verdicts::judged};
 use capstan_model::{
     certificates::CertificateEvent,
     machine::{encoding, event::Event, rows::RowChange},
@@ -121,6 +121,7 @@ impl SecretsStaySecret {
                 let values = self.values.entry(name.to_string()).or_default();
                 let is_resealed = matches!(event, SecretsEvent::Resealed { .. });
                 sometimes!("a secret is encrypted with a new key", is_resealed);
+                judged();
                 if value.is_none() || is_resealed && values.last().map(|(_, last)| last) != Some(&value) {
                     return Err(format!("the key is {:?}, and {event:?} has {value:?}", self.current));
                 }
@@ -137,6 +138,7 @@ impl SecretsStaySecret {
             sometimes!("a process gets a secret");
             let values = self.values.get(&secret_of(variable)).map_or(&[][..], Vec::as_slice);
             let since = &values[values.partition_point(|(index, _)| *index <= claimed).saturating_sub(1)..];
+            judged();
             if since.iter().all(|(_, value)| value.as_deref() != Some(given.as_bytes())) {
                 return Err(format!("{process:?} has a wrong {variable}; it was claimed at index {claimed}"));
             }

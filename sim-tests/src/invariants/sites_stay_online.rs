@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::NodeId,
     ingress::PROXY,
@@ -62,6 +63,7 @@ impl SitesStayOnline {
         let applies = committed.commands.iter().filter(
             |(command, _)| matches!(command, Command::Lrp(LrpCommand::Apply(apply)) if apply.guid == *guid),
         );
+        judged();
         let kept = match (was.good == Some(was.wanted), now.good == Some(now.wanted), applies.count()) {
             (true, false, 1) if has_ingress(before) && has_ingress(after) => hosts(before),
             (false, false, 0 | 1) => known,

@@ -1,6 +1,7 @@
 //! A node that finds damaged data repairs itself. So other checks would miss a store that damages its own
 //! data.
 
+use capstan_invariants::verdicts::judged;
 use capstan_raft_store::witness::StorageChange;
 
 use super::Invariant;
@@ -19,6 +20,10 @@ impl Invariant for SoundDisksReadTrue {
         match observation {
             Observation::Stepped { node, step: StorageChange::DamageFound(found), .. } => {
                 Err(format!("node {node}: {found}"))
+            }
+            Observation::Stepped { step: StorageChange::Opened { .. }, .. } => {
+                judged();
+                Ok(())
             }
             _ => Ok(()),
         }

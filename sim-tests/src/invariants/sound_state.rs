@@ -2,6 +2,7 @@
 //! undrained or may have freed memory for a step, and at the end. Property tests of `model`
 //! check them after every entry.
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::{command::Command, event::Event, invariant, state::State},
     requests::job::Phase,
@@ -36,6 +37,7 @@ impl Invariant for SoundState {
             return judged.map_err(|violation| format!("index {}: {violation}", committed.index));
         }
         if let Observation::Settled { state, .. } = observation {
+            judged();
             return invariant::check(state).map_err(|violation| format!("at the end: {violation}"));
         }
         let Observation::Published { node, state, .. } = observation else { return Ok(()) };
@@ -43,6 +45,7 @@ impl Invariant for SoundState {
         if !self.published.is_multiple_of(EVERY) {
             return Ok(());
         }
+        judged();
         invariant::check(state)
             .map_err(|violation| format!("node {node}, index {}: {violation}", state.index()))
     }

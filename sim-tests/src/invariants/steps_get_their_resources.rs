@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_invariants::{Committed, used};
+use capstan_invariants::{Committed, used, verdicts::judged};
 use capstan_model::{
     ids::{NodeId, RequestId},
     machine::{event::Event, state::State},
@@ -40,6 +40,7 @@ impl Invariant for StepsGetTheirResources {
                 let Source::Volume(name) = &mount.source else { continue };
                 sometimes!("a step mounts a volume");
                 let volume = state.volumes.get(name.as_str());
+                judged();
                 if volume.is_none_or(|volume| volume.node != node || volume.is_removing) {
                     return Err(format!(
                         "at {} a step on node {node} mounts {name}: {volume:?}",
@@ -54,6 +55,7 @@ impl Invariant for StepsGetTheirResources {
         {
             let Some(cell) = state.lrps.cell_on(*node) else { continue };
             let taken = of_tries + if is_calm { used(state, cell).memory_mb } else { 0 };
+            judged();
             if taken > u64::from(cell.capacity.memory_mb) {
                 return Err(format!(
                     "at {} a step starts, and {taken} MiB of {cell:?} are taken",

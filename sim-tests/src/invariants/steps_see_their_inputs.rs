@@ -5,7 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_invariants::claims::{Claims, Try};
+use capstan_invariants::{
+    claims::{Claims, Try},
+    verdicts::judged,
+};
 use capstan_model::{
     ids::{RequestId, TryNo},
     requests::{
@@ -84,6 +87,7 @@ impl StepsSeeTheirInputs {
                 self.last_tries(request, &input[0]).into_iter().filter(|(_, is_complete)| *is_complete);
             let expected: Vec<_> = complete.map(|(tried, _)| output_of(&tried)).collect();
             sometimes!("a step reads the outputs of several items", expected.len() > 1);
+            judged();
             if seen != expected {
                 return Err(format!("{process:?} should see {expected:?} of step {}", input[0]));
             }
@@ -92,6 +96,7 @@ impl StepsSeeTheirInputs {
             let mut tries = self.last_tries(request, step);
             tries.retain(|(tried, is_complete)| *is_complete || self.with_artifact.contains(tried));
             sometimes!("a step gets the artifacts of several items", tries.len() > 1);
+            judged();
             if !tries.iter().map(|(tried, _)| artifact_of(tried)).eq(seen.iter().cloned()) {
                 return Err(format!("{process:?} should get the artifacts of {tries:?} of step {step}"));
             }

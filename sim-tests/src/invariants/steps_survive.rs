@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_invariants::{
     Committed,
     claims::{Claims, Try},
+    verdicts::{excused, judged},
 };
 use capstan_model::{
     ids::{NodeId, RequestId},
@@ -14,8 +15,8 @@ use capstan_model::{
     sometimes,
 };
 
-use super::Invariant;
-use crate::{oracle::Observation, processes::Process, world::is_copy};
+use super::{Invariant, lease_faults::LeaseFaults};
+use crate::{oracle::Observation, processes::Process};
 
 #[derive(Default)]
 pub(crate) struct StepsSurvive {
@@ -23,11 +24,13 @@ pub(crate) struct StepsSurvive {
     running: BTreeMap<Try, Process>,
     /// The nodes that have announced a restart.
     restarting: BTreeSet<NodeId>,
-    /// The nodes and the requests that have had a reason to stop a process.
-    stopping_nodes: BTreeSet<NodeId>,
+    /// The log index up to which each node was last drained; `u64::MAX` while it is.
+    drained_until: BTreeMap<NodeId, u64>,
+    /// The same for a node that shuts down, or has no guardian service.
+    stopping_until: BTreeMap<NodeId, u64>,
     stopping_requests: BTreeSet<RequestId>,
-    /// Set once leases no longer hold.
-    is_off: bool,
+    overdue: BTreeSet<Try>,
+    lease_faults: LeaseFaults,
 }
 
 impl Invariant for StepsSurvive {
@@ -36,22 +39,23 @@ impl Invariant for StepsSurvive {
     }
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        self.lease_faults.observe(observation);
         match observation {
             Observation::ProcessStarted { process } if !process.grace.is_zero() => {
+                judged();
                 self.running.insert(process.tried(), (*process).clone());
             }
             Observation::ProcessEnded { process, .. } => {
-                let may_stop = self.is_off
-                    || self.stopping_nodes.contains(&process.incarnation.node)
-                    || self.stopping_requests.contains(&process.key.request);
-                if self.running.remove(&process.tried()).is_some() && process.is_stopped && !may_stop {
+                if self.running.remove(&process.tried()).is_some()
+                    && process.is_stopped
+                    && !self.may_stop(process)
+                {
                     return Err(format!("{process:?} was stopped without a reason"));
                 }
             }
             Observation::Committed(committed) => {
                 return committed.events.iter().try_for_each(|event| self.record(committed, event));
             }
-            Observation::LeasesOff { .. } => self.is_off = true,
             _ => {}
         }
         Ok(())
@@ -59,6 +63,16 @@ impl Invariant for StepsSurvive {
 }
 
 impl StepsSurvive {
+    fn may_stop(&self, process: &Process) -> bool {
+        let claimed = self.claims.of(&process.tried()).map(|claim| &claim.index);
+        [&self.drained_until, &self.stopping_until]
+            .iter()
+            .any(|until| until.get(&process.incarnation.node) >= claimed)
+            || self.stopping_requests.contains(&process.key.request)
+            || self.overdue.contains(&process.tried())
+            || excused(self.lease_faults.affect(process))
+    }
+
     fn record(&mut self, committed: &Committed, event: &Event) -> Result<(), String> {
         if let Event::Workflow(event) = event {
             // Another invariant judges the claims.
@@ -66,33 +80,39 @@ impl StepsSurvive {
         }
         match event {
             Event::NodeJoined(joined) => {
-                // The cluster takes a copy for a restart, while the original has a lease.
-                self.is_off |= is_copy(joined.incarnation);
                 self.restarting.remove(&joined.node());
             }
             Event::GuardianChanged { node, now: Some(now) } if now.restarts => {
                 self.restarting.insert(*node);
             }
-            Event::NodeLeaving { incarnation } if !self.restarting.contains(&incarnation.node) => {
-                self.stopping_nodes.insert(incarnation.node);
+            Event::GuardianChanged { node, now: Some(_) } => {
+                self.stopping_until.entry(*node).and_modify(|until| *until = committed.index.min(*until));
             }
-            Event::NodeDrained { node, .. } | Event::GuardianChanged { node, now: None } => {
-                self.stopping_nodes.insert(*node);
+            Event::GuardianChanged { node, now: None } => _ = self.stopping_until.insert(*node, u64::MAX),
+            Event::NodeLeaving { incarnation } if !self.restarting.contains(&incarnation.node) => {
+                self.stopping_until.insert(incarnation.node, u64::MAX);
+            }
+            Event::NodeDrained { node, draining } => {
+                self.drained_until.insert(*node, if *draining { u64::MAX } else { committed.index });
             }
             Event::Workflow(
                 WorkflowEvent::RequestStopped { request, .. }
-                | WorkflowEvent::RequestTimedOut { request, .. }
-                | WorkflowEvent::TryOverdue { request, .. },
+                | WorkflowEvent::RequestTimedOut { request, .. },
             ) => {
                 self.stopping_requests.insert(*request);
+            }
+            Event::Workflow(WorkflowEvent::TryOverdue { request, job }) => {
+                let newest = self.claims.newest_try(*request, *job);
+                self.overdue.extend(newest.map(|(job, try_no)| (*request, job, try_no)));
             }
             Event::NodeLost { incarnation } => {
                 let runs = self.running.values().any(|it| it.incarnation == *incarnation);
                 sometimes!("a step outlives the loss of its node", runs);
             }
-            Event::Workflow(WorkflowEvent::TryEnded(ended)) if !self.is_off => {
+            Event::Workflow(WorkflowEvent::TryEnded(ended)) => {
                 if let Some(process) =
                     self.running.get(&self.claims.name(ended.request, ended.job, ended.try_no))
+                    && !excused(self.lease_faults.affect(process))
                 {
                     return Err(format!("index {} ends the try of {process:?}, which runs", committed.index));
                 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{ids::RequestId, requests::event::WorkflowEvent};
 
 use super::Invariant;
@@ -41,6 +42,7 @@ impl Invariant for StopIsFinal {
                             | WorkflowEvent::RequestTimedOut { request, .. },
                             None,
                         ) => {
+                            judged();
                             self.stopped.insert(*request, committed.index);
                         }
                         (WorkflowEvent::TryStarted { .. } | WorkflowEvent::JobReady { .. }, Some(stop)) => {

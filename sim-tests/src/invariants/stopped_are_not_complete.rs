@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{machine::command::Command, requests::command::TryEnd};
 use capstan_node::work::executor::TryKey;
 
@@ -22,6 +23,7 @@ impl Invariant for StoppedAreNotComplete {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::ProcessEnded { process, .. } if process.is_stopped => {
+                judged();
                 self.stopped.insert(process.key);
             }
             Observation::Committed(committed) => {

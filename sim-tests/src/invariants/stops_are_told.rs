@@ -6,7 +6,10 @@ use std::{
 };
 
 use capstan_guardian::protocol::End;
-use capstan_invariants::claims::{Claims, Try};
+use capstan_invariants::{
+    claims::{Claims, Try},
+    verdicts::judged,
+};
 use capstan_model::{
     ids::{Incarnation, JobId, RequestId, TryNo},
     machine::event::Event,
@@ -156,6 +159,7 @@ impl StopsAreTold {
         let Some(known_us) = whole.into_iter().chain(of_try).min() else { return Ok(()) };
         let went_on = Duration::from_micros(at_us - attached_us.max(*known_us));
         let within = if process.heeds { HEEDED_WITHIN } else { KILLED_WITHIN };
+        judged();
         if went_on > within {
             return Err(format!("{process:?} ran on for {went_on:?} after the stop"));
         }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
 use crate::{
     events::{Beginning, Step, Told},
@@ -30,6 +32,7 @@ impl Invariant for StreamsBeginExactly {
             Step::Told { id, .. } => {
                 let Some(beginning) = self.begun.remove(&seen.tailer) else { return Ok(()) };
                 let expected = log.next(log.first_of(&beginning), seen.kinds).map(Told::id);
+                judged();
                 if expected == Some(*id) {
                     return Ok(());
                 }

@@ -1,7 +1,12 @@
 //! A new stream starts at a state that is at least as new as every earlier response to a client.
 
+use capstan_invariants::verdicts::judged;
+
 use super::Invariant;
-use crate::{events::Step, oracle::Observation};
+use crate::{
+    events::{Beginning, Step},
+    oracle::Observation,
+};
 
 /// A new stream does not send events that were acknowledged before the call.
 #[derive(Default)]
@@ -14,13 +19,15 @@ impl Invariant for StreamsBeginNow {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Tailed { seen, .. } = observation else { return Ok(()) };
-        match &seen.step {
-            Step::Begun(it) if it.behind.is_none() && it.index < it.acknowledged => Err(format!(
-                "node {} begins at index {}, after a write at index {} was acknowledged",
-                seen.node, it.index, it.acknowledged
-            )),
-            _ => Ok(()),
+        let Step::Begun(Beginning { behind: None, index, acknowledged }) = seen.step else { return Ok(()) };
+        judged();
+        if index >= acknowledged {
+            return Ok(());
         }
+        Err(format!(
+            "node {} begins at index {index}, after index {acknowledged} was acknowledged",
+            seen.node
+        ))
     }
 }
 

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_invariants::claims::{Claims, Try};
+use capstan_invariants::{
+    claims::{Claims, Try},
+    verdicts::judged,
+};
 use capstan_model::{
     ids::Incarnation,
     machine::{command::Command, state::State},
@@ -38,6 +41,7 @@ impl Invariant for TriesAreAccounted {
         match observation {
             Observation::ProcessStarted { process } => {
                 let key = process.key;
+                judged();
                 self.processes.insert((key.request, key.job, key.try_no), key);
                 Ok(())
             }

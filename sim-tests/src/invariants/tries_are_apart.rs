@@ -3,17 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::ids::{JobId, RequestId};
+use capstan_invariants::verdicts::excused;
+use capstan_node::work::executor::TryKey;
 
-use super::Invariant;
+use super::{Invariant, lease_faults::LeaseFaults};
 use crate::{oracle::Observation, processes::Process};
 
 /// The processes of one job do not overlap in time.
 #[derive(Default)]
 pub(crate) struct TriesAreApart {
-    running: BTreeMap<(RequestId, JobId), Process>,
-    /// Set once leases no longer hold.
-    is_off: bool,
+    running: BTreeMap<TryKey, Process>,
+    lease_faults: LeaseFaults,
 }
 
 impl Invariant for TriesAreApart {
@@ -22,21 +22,23 @@ impl Invariant for TriesAreApart {
     }
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        self.lease_faults.observe(observation);
         match observation {
             Observation::ProcessStarted { process } => {
-                let job = (process.key.request, process.key.job);
-                match self.running.insert(job, (*process).clone()) {
-                    Some(_) if self.is_off => Ok(()),
-                    Some(other) => Err(format!("{process:?} starts while {other:?} runs")),
-                    None => Ok(()),
+                let TryKey { request, job, .. } = process.key;
+                let is_bound = |process: &Process| !excused(self.lease_faults.affect(process));
+                let mut others =
+                    self.running.values().filter(|it| (it.key.request, it.key.job) == (request, job));
+                if is_bound(process)
+                    && let Some(other) = others.find(|other| is_bound(other))
+                {
+                    return Err(format!("{process:?} starts while {other:?} runs"));
                 }
-            }
-            Observation::ProcessEnded { process, .. } => {
-                self.running.remove(&(process.key.request, process.key.job));
+                self.running.insert(process.key, (*process).clone());
                 Ok(())
             }
-            Observation::LeasesOff { .. } => {
-                self.is_off = true;
+            Observation::ProcessEnded { process, .. } => {
+                self.running.remove(&process.key);
                 Ok(())
             }
             _ => Ok(()),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_invariants::claims::Claims;
+use capstan_invariants::{claims::Claims, verdicts::judged};
 use capstan_node::work::executor::TryKey;
 
 use super::Invariant;
@@ -52,6 +52,7 @@ impl Invariant for TriesStartClaimed {
                         && !claim.is_offered
                         && claim.ended.is_none_or(|ended| ended > applied)
                 });
+                judged();
                 if !is_claimed {
                     return Err(format!("{process:?} started at index {applied}, with {claim:?}"));
                 }

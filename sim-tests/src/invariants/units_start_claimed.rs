@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::Incarnation,
     machine::{command::Command, event::Event},
@@ -126,6 +127,7 @@ impl UnitsStartClaimed {
         let given = self.given.get(&process.unit.id()).map_or(&[][..], Vec::as_slice);
         let is_it =
             |(cell, index): &(Incarnation, u64)| *cell == process.owner.incarnation && *index <= applied;
+        judged();
         if given.iter().any(is_it) {
             return Ok(());
         }

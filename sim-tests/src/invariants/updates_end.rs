@@ -1,6 +1,7 @@
 //! In a healed cluster every update of an LRP ends. It may stay open only with a reason that a person can
 //! read.
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::state::State,
     processes::lrp::{
@@ -23,7 +24,14 @@ impl Invariant for UpdatesEnd {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Settled { state, .. } => unfinished(state).map_or(Ok(()), Err),
+            Observation::Settled { state, .. } => {
+                state
+                    .lrps
+                    .all_desired()
+                    .filter(|it| state.lrps.rollout(it.guid.as_str()).is_some())
+                    .for_each(|_| judged());
+                unfinished(state).map_or(Ok(()), Err)
+            }
             _ => Ok(()),
         }
     }

@@ -1,6 +1,7 @@
 //! An update replaces only instances of other versions, few at a time, and gives up an old copy only when the
 //! new one has been healthy for long enough. So a revert touches no instance of the good version.
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::Incarnation,
     machine::{command::Command, event::Event, state::State},
@@ -79,6 +80,7 @@ fn renewed(committed: &Committed, key: &ActualKey, actual: &Actual) -> Option<St
     let in_progress = groups.filter(|(_, group)| is_in_progress(&committed.after, rollout, group)).count();
     let before = committed.before.lrps.rollout(key.guid.as_str());
     let at_once = before.map_or(0, |before| before.rules.at_once).max(rollout.rules.at_once);
+    judged();
     if in_progress > at_once as usize {
         return Some(format!("{in_progress} indexes are replaced at once, and not {at_once}"));
     }
@@ -127,6 +129,7 @@ fn retired(committed: &Committed, key: &ActualKey, old: &Actual) -> Option<Strin
     if is_reported || is_same || is_moved {
         return None;
     }
+    judged();
     let is_replaced = new.is_running() && new.version == now.wanted;
     // Beside the canaries, instances may get the good version back. After a failure, the newer copy stays.
     let is_final = matches!(now.stage, Stage::Rolling | Stage::Complete);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::processes::volumes::Volumes;
 
 use super::Invariant;
@@ -57,6 +58,7 @@ impl VolumesHaveOneWriter {
                 && other.unit.id() != process.unit.id()
                 && (shares_volume || shares_port || of == key && has.writes_to_host && uses.writes_to_host)
         };
+        judged();
         if let Some(other) = self.running.values().find(collides) {
             return Err(format!("{process:?} starts beside {other:?}"));
         }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::{event::Event, state::State},
     processes::volumes::{VolumeEvent, VolumeName, Volumes, transfer::TransferPhase},
@@ -86,6 +87,7 @@ impl VolumesKeepTheirData {
         } else {
             self.directories.insert((node, name.to_owned()));
         }
+        judged();
         if is_allowed {
             Ok(())
         } else {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use capstan_invariants::verdicts::excused;
 use capstan_raft_store::witness::{Position, StorageChange};
 
 use super::Invariant;
@@ -86,7 +87,7 @@ impl VotersHaveCaughtUp {
             let [before, next] = voters.as_slice() else { continue };
             let is_late = self.resumed.get(&leader).is_some_and(|at| at + MISSED_US_MAX > self.now_us);
             let Some((since, needed)) = self.committed.front().copied() else { continue };
-            if is_late || since + MISSED_US_MAX > self.now_us {
+            if since + MISSED_US_MAX > self.now_us || excused(is_late) {
                 continue;
             }
             let end = |node: &u64| self.ends.get(node).copied().unwrap_or(0);

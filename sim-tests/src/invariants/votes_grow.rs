@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::verdicts::judged;
 use capstan_raft_store::witness::{Ballot, StorageChange};
 
 use super::Invariant;
@@ -48,6 +49,7 @@ impl Votes {
         let unsaved = self.written.iter().find(|written| written.term == vote.term && !written.committed);
         let granted = self.granted.get(&vote.term).copied().or(unsaved.map(|unsaved| unsaved.candidate));
         self.written.push(vote);
+        judged();
         let is_first = vote.committed || granted.is_none_or(|candidate| candidate == vote.candidate);
         is_first && newest.is_none_or(|newest| strength(newest) <= strength(vote))
     }

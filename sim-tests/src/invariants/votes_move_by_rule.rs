@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     cluster::members::{Member, Role},
     ids::NodeId,
@@ -63,6 +64,7 @@ impl VotesMoveByRule {
     }
 
     fn judge(&self, before: &Membership, next: &Membership) -> Result<(), &'static str> {
+        judged();
         if !do_quorums_overlap(&before.voters, &next.voters) {
             return Err("two quorums have no node in common");
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::RequestId,
     machine::event::Event,
@@ -69,6 +70,7 @@ impl WhatIsKeptStays {
         let whole = trimmed.whole.iter().map(|whole| whole.indexed.id);
         for id in whole.chain(trimmed.part.iter().map(|part| part.request)) {
             let is_part = trimmed.part.as_ref().is_some_and(|part| part.request == id);
+            judged();
             match self.ended.get(self.left) {
                 Some((first, at)) if *first == id => {
                     let count = (self.ended.len() - self.left) as u64;

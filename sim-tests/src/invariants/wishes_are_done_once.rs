@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use capstan_invariants::verdicts::excused;
 use capstan_model::{
     ids::CommandId,
     machine::{
@@ -146,8 +147,12 @@ impl WishesAreDoneOnce {
                 done.is_none()
             }
             Outcome::Unknown => true,
-        } || self.is_off;
-        if is_true { Ok(()) } else { Err(format!("{called:?}, and it was done at {done:?}")) }
+        };
+        if excused(self.is_off) || is_true {
+            Ok(())
+        } else {
+            Err(format!("{called:?}, and it was done at {done:?}"))
+        }
     }
 }
 

@@ -3,17 +3,17 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use capstan_invariants::verdicts::excused;
 use capstan_model::{ids::Incarnation, machine::event::Event, processes::lrp::event::LrpEvent, sometimes};
 use tokio::time::Instant;
 
-use super::Invariant;
+use super::{Invariant, lease_faults::LeaseFaults};
 use crate::{net::Place, oracle::Observation};
 
 #[derive(Default)]
 pub(crate) struct WorkerLeasesAreTrue {
     workers: BTreeMap<Incarnation, Silence>,
-    /// Set once a clock is too wrong to measure silence.
-    is_off: bool,
+    lease_faults: LeaseFaults,
 }
 
 /// The time since the last renewal. The leader has heard the worker later, so it counts less.
@@ -41,6 +41,7 @@ impl Invariant for WorkerLeasesAreTrue {
     }
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        self.lease_faults.observe(observation);
         match *observation {
             Observation::LeaseRenewed { worker, since, heard, now, timing } => {
                 if since > heard {
@@ -64,15 +65,15 @@ impl Invariant for WorkerLeasesAreTrue {
                     .filter(|it| !it.has_dialled)
                     .for_each(|silence| silence.allowed = silent_after * 2);
             }
-            Observation::LeasesOff { .. } => self.is_off = true,
-            Observation::Committed(committed) if !self.is_off => {
+            Observation::Committed(committed) => {
                 for event in &committed.events {
                     let Event::Lrp(LrpEvent::CellChanged(cell)) = event else { continue };
                     let Some(silence) = self.workers.get(&cell.incarnation).filter(|_| cell.silent) else {
                         continue;
                     };
                     sometimes!("the cell of a worker is unreachable");
-                    if !silence.is_long() {
+                    if !excused(self.lease_faults.affect_node(cell.incarnation.node.0)) && !silence.is_long()
+                    {
                         let (node, lasted) = (cell.incarnation.node, silence.since.elapsed());
                         return Err(format!(
                             "at {} node {node} is unreachable after {lasted:?}: {silence:?}",

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use capstan_invariants::claims::Claims;
+use capstan_invariants::{claims::Claims, verdicts::judged};
 use capstan_model::{
     ids::Incarnation,
     machine::{event::Event, state::State},
@@ -50,6 +50,7 @@ impl Invariant for WorkersSeeOnlyTheirWork {
             Observation::SentToWorker { worker, bytes } => marks(bytes).try_for_each(|mark| {
                 sometimes!("a worker receives the mark of its work");
                 let is_own = self.given.contains(&(worker, mark.clone()));
+                judged();
                 if is_own { Ok(()) } else { Err(format!("node {worker} receives {mark}")) }
             }),
             _ => Ok(()),

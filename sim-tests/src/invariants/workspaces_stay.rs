@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::{JobId, RequestId},
     requests::{
@@ -51,6 +52,7 @@ impl Invariant for WorkspacesStay {
                     _ => return Err(format!("{process:?} should run in {workspace:?}")),
                 };
                 let first = self.paths.entry(holder).or_insert_with(|| path.clone());
+                judged();
                 if first == path { Ok(()) } else { Err(format!("{process:?} should run in {first}")) }
             }
             _ => Ok(()),

@@ -12,14 +12,15 @@ use capstan_model::sometimes;
 use http::{Request, StatusCode};
 
 use super::rest;
-use crate::world::World;
+use crate::{probes, world::World};
 
+const NAME: &str = "the doctor finds no problem in a healthy cluster";
 /// A node responds from memory, so only the network takes time.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Examines a healed cluster as `capstan cluster doctor` does.
 pub(super) async fn examine(world: &World) {
-    if !rest::must_be_healthy(world) {
+    if probes::excused(NAME, !rest::must_be_healthy(world)) {
         return;
     }
     let first = findings(world).await;
@@ -30,7 +31,7 @@ pub(super) async fn examine(world: &World) {
     let found = doctor::lasting(&first, findings(world).await);
     if !found.is_empty() {
         let found = format!("{found:?}");
-        world.machines.oracle.violated("the doctor finds no problem in a healthy cluster", found);
+        world.machines.oracle.violated(NAME, found);
     }
 }
 

@@ -8,7 +8,6 @@ use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{doctor, rest};
-use crate::secret_load;
 use crate::trigger_load;
 use crate::{
     auth_load::{self, AuthClients},
@@ -36,6 +35,7 @@ use crate::{
     workload::{self, Load, Workload},
     world::{Machines, World},
 };
+use crate::{probes, secret_load};
 
 /// A healed cluster must serve writes through every node within this time, and that of its elections and one
 /// step of a snapshot. A node needs it to start and to be admitted again.
@@ -394,10 +394,11 @@ fn judge(world: &World, workload: &Workload, requests: &Requests) {
         verdict::check(requests, oracle, &view);
         auth_load::verdict::check(oracle, &view);
     }
-    if keys_were_remembered(oracle)
+    let name = "every key is linearizable";
+    if !probes::excused(name, !keys_were_remembered(oracle))
         && let Err(found) = linearizable::check(&history)
     {
-        oracle.violated("every key is linearizable", found);
+        oracle.violated(name, found);
     }
 }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::world::World;
+use crate::{probes, world::World};
 
+const NAME: &str = "a cluster without work writes nothing to its log";
 /// The time for which the log is watched.
 const WATCHED_FOR: Duration = Duration::from_secs(5);
 /// More entries than one or two elections need in that time, and fewer than one a second.
@@ -26,7 +27,7 @@ pub(super) fn must_be_healthy(world: &World) -> bool {
 /// Waits until the log of a healed cluster has come to rest.
 pub(super) async fn await_rest(world: &World) {
     let oracle = &world.machines.oracle;
-    if !must_be_healthy(world) {
+    if probes::excused(NAME, !must_be_healthy(world)) {
         return;
     }
     let start = Instant::now();
@@ -43,7 +44,7 @@ pub(super) async fn await_rest(world: &World) {
         if start.elapsed() > RESTS_WITHIN {
             let found =
                 format!("{entries} entries within {WATCHED_FOR:?}, and {waiting} instances and tasks wait");
-            return oracle.violated("a cluster without work writes nothing to its log", found);
+            return oracle.violated(NAME, found);
         }
     }
 }

@@ -19,9 +19,7 @@ impl Machines {
     /// of the clock change, which decide about leases and silence.
     pub(crate) fn set_clock_rate(&self, node: Place, rate: u32) {
         self.machine(node).clock.set_rate(rate);
-        if rate != RIGHT && !self.is_worker(node) {
-            self.oracle.observe(&Observation::RateOff);
-        }
+        self.oracle.observe(&Observation::ClockRate { node, rate });
         if let Some(guardian) = self.guardians.lock().expect("nothing panics while holding it").get(&node) {
             guardian.clock_changed();
         }
@@ -48,9 +46,6 @@ impl World {
     /// Stops or continues a whole machine, like a host that pauses a virtual machine. Its monotonic clock
     /// pauses too.
     pub(crate) fn set_still(&self, node: Place, is_still: bool) {
-        if is_still {
-            self.machines.oracle.observe(&Observation::LeasesOff { node });
-        }
         self.machines.set_clock_rate(node, if is_still { 0 } else { RIGHT });
         self.machines.set_guardian_still(node, is_still);
         self.set_paused(node, is_still);

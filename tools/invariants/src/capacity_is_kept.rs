@@ -11,7 +11,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, used};
+use crate::{Committed, Invariant, used, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct CapacityIsKept {
@@ -55,6 +55,7 @@ impl Invariant for CapacityIsKept {
             };
             let Some(incarnation) = placed else { continue };
             has_placed = true;
+            judged();
             let is_drained = [&committed.before, &committed.after].iter().all(|state| {
                 let node = state.record(incarnation.node);
                 node.is_none_or(|node| node.draining || node.leaving)

@@ -14,7 +14,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct CompleteIsKept {
@@ -86,6 +86,7 @@ impl CompleteIsKept {
 
     fn created(&self, chain: &ValidChain, terms: &RequestPolicy) -> Result<(), String> {
         let Some(RetryOf { request: of, kept, .. }) = &terms.retry_of else { return Ok(()) };
+        judged();
         let (ended, complete) = (self.ended.get(of), &self.complete[of]);
         let of_items = self.claims.terms(*of).frame.as_ref().zip(terms.frame.as_ref());
         let of_items = of_items.filter(|(old, _)| matches!(old.shape, Shape::Each { .. }));

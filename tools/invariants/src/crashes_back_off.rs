@@ -14,7 +14,7 @@ use capstan_model::{
     time::Timestamp,
 };
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 /// Crashes in a row after which the instance restarts at once.
 const AT_ONCE: u32 = 2;
@@ -74,6 +74,7 @@ fn has_crashed(committed: &Committed, before: &Actual) -> bool {
 }
 
 fn is_due(now: Timestamp, crashed: &Actual) -> bool {
+    judged();
     let count = crashed.crash_count;
     let quick_secs = match count {
         3 => 1,
@@ -96,6 +97,7 @@ fn is_counted(now: Timestamp, before: &Actual, after: &Actual) -> bool {
         // The same entry first reports it as healthy and then as crashed.
         return after.crash_count == before.crash_count;
     }
+    judged();
     let has_run_long = before.is_running() && now.since(before.since) > FORGOTTEN_AFTER;
     let count = if has_run_long { 1 } else { before.crash_count + 1 };
     let waits = matches!(after.phase, Phase::Crashed);

@@ -13,7 +13,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct DataIsPassedOn {
@@ -63,6 +63,7 @@ impl Invariant for DataIsPassedOn {
             let of_request = self.data.get(&request);
             let expected = of_request.and_then(|data| data.get(&job)).cloned().unwrap_or_default();
             let given = &*live.job_at(job).data;
+            judged();
             if *given != expected {
                 let name = &live.chain().job(job).name;
                 let found = format!("index {}: request {request} starts {name}", committed.index);

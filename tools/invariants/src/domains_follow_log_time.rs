@@ -18,7 +18,7 @@ use capstan_model::{
     time::Timestamp,
 };
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct DomainsFollowLogTime {
@@ -65,6 +65,7 @@ impl Invariant for DomainsFollowLogTime {
             return Ok(());
         }
         for (domain, until) in &self.until {
+            judged();
             let is_fresh = until.is_none_or(|until| now < until) || renewed.contains(domain);
             let found = committed.after.lrps.domains.get(domain);
             if found != is_fresh.then_some(*until) {

@@ -2,7 +2,7 @@
 
 use capstan_model::machine::command::Command;
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct EndsAreRecordedOnce {
@@ -27,6 +27,7 @@ impl Invariant for EndsAreRecordedOnce {
             let is_its_end = claim.is_some_and(|claim| {
                 (claim.owner, claim.epoch, claim.ended) == (id.incarnation, id.epoch, Some(committed.index))
             });
+            judged();
             if !is_its_end {
                 return Err(format!("index {} accepts a report of {id:?} on {claim:?}", committed.index));
             }

@@ -14,7 +14,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 /// Complete if every job is; stopped if a user stopped it and no job failed; otherwise failed. Steps
 /// before `finally` and in it let later ones run, but their ends still count. Since version 5, so do those of items.
@@ -89,6 +89,7 @@ impl Invariant for EndsFollowJobs {
                     } else {
                         RequestState::Failed
                     };
+                    judged();
                     if *state != end {
                         return Err(format!(
                             "index {}: {event:?}, and not {end:?}: {jobs:?}",

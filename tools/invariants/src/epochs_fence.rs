@@ -5,7 +5,7 @@ use capstan_model::{
     requests::command::TryId,
 };
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct EpochsFence;
@@ -41,6 +41,7 @@ impl Invariant for EpochsFence {
                 let is_of_host = live.is_placed(job) && matches!(command, Command::FinishTry(_));
                 if is_of_host { live.host(job).map(|host| host.epoch) } else { Some(live.progress.epoch) }
             });
+            judged();
             if reply.is_ok() && current.is_some_and(|current| epoch < current) {
                 return Err(format!("index {index} accepts {id:?} although the epoch is {current:?}"));
             }

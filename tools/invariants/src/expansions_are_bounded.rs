@@ -13,7 +13,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 /// Counts the expansions that have begun and are not complete.
 #[derive(Default)]
@@ -125,6 +125,7 @@ impl Expansions {
         self.begun.insert(number);
         let unfinished = self.begun.difference(&self.complete).count();
         let running_max = self.spec.running_max as usize;
+        judged();
         if unfinished > running_max {
             return Err(format!("{unfinished} expansions of at most {running_max} run"));
         }

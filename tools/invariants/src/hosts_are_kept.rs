@@ -11,7 +11,7 @@ use capstan_model::{
     processes::lrp::event::LrpEvent::{DesiredChanged, DesiredCreated, DesiredRemoved},
 };
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct HostsAreKept {
@@ -59,6 +59,7 @@ impl Invariant for HostsAreKept {
                 }
                 Err(_) => true,
             };
+            judged();
             if !holds {
                 return Err(format!("at {index}: {} has {route:?}", desired.guid));
             }

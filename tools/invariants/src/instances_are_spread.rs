@@ -13,7 +13,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, is_allowed, used};
+use crate::{Committed, Invariant, is_allowed, used, verdicts::judged};
 
 /// Checks only placements that were planned from the same state in which they are applied: no event of an
 /// LRP, cell, label or task lies between the last change of the index and its placement, and the same entry places
@@ -70,6 +70,7 @@ impl InstancesAreSpread {
         if self.formed.get(key) != Some(&self.changed) {
             return Ok(());
         }
+        judged();
         let state = &committed.before;
         let mates = mates(state, key);
         let on = |incarnation: Incarnation| mates.get(&incarnation).copied().unwrap_or(0);

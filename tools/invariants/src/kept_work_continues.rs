@@ -7,7 +7,7 @@ use capstan_model::{
     processes::lrp::{actual::Needs, command::LrpCommand, event::LrpEvent, restart::Restart},
 };
 
-use crate::{Committed, Invariant, used};
+use crate::{Committed, Invariant, used, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct KeptWorkContinues;
@@ -45,6 +45,7 @@ fn has_returned(committed: &Committed, me: Incarnation) -> bool {
 /// An instance or a task of the earlier incarnation that was kept and would fit.
 fn left_behind(state: &State, before: Incarnation, me: Incarnation, kept: &[u128]) -> Option<u128> {
     let host = state.lrps.cell_of(me)?;
+    judged();
     let has_room = |needs: Needs| {
         let mut used = used(state, host);
         used.take(needs);

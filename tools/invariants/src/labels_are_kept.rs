@@ -14,7 +14,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct LabelsAreKept;
@@ -33,6 +33,7 @@ impl Invariant for LabelsAreKept {
                 Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) => {
                     match (&before.phase, after.instance()) {
                         (Phase::Unclaimed { .. }, Some(instance)) => {
+                            judged();
                             // A later placement of another version may have another limit.
                             let is_alone = state.lrps.on_cell(instance.cell).all(|other| {
                                 other.key.guid != key.guid

@@ -33,6 +33,7 @@ mod system_lrps_follow_cells;
 mod timeouts_are_kept;
 mod trimmed_leave_nothing;
 mod unavailable_get_nothing;
+pub mod verdicts;
 
 use capstan_model::{
     auth::Author,

@@ -13,7 +13,7 @@ use capstan_model::{
     machine::{command::Command, event::Event, reply::CommandOutput},
 };
 
-use crate::{Committed, Invariant, Sent};
+use crate::{Committed, Invariant, Sent, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct MembersAreUnique {
@@ -180,6 +180,7 @@ impl MembersAreUnique {
     }
 
     fn used(&mut self, invitation: InvitationId, by: Kind) -> Result<(), &'static str> {
+        judged();
         match self.uses_left.get_mut(&invitation) {
             Some((kind, _)) if *kind != by => Err("the join token is for the other kind of machine"),
             Some((_, left)) if *left > 0 => {

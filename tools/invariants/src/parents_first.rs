@@ -10,7 +10,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct ParentsFirst {
@@ -78,6 +78,7 @@ impl ParentsFirst {
         let is_parent = |place: &JobPlace| chain.job(*place).successors.contains(&job);
         let early =
             chain.places().filter(is_parent).find(|place| !self.complete.contains(&(request, *place)));
+        judged();
         if let Some(parent) = early {
             let parent = &chain.job(parent).name;
             return Err(format!("request {request} starts {} before {parent} is complete", spec.name));

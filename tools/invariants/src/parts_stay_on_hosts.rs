@@ -19,6 +19,7 @@ use crate::{
     Committed, Invariant,
     claims::{Claim, Claims},
     labels_are_kept,
+    verdicts::judged,
 };
 
 #[derive(Default)]
@@ -119,6 +120,7 @@ impl PartsStayOnHosts {
                 .record(host.node)
                 .is_some_and(|record| record.incarnation != host || running.len() <= record.slots as usize)
         };
+        judged();
         if !holds(&has_slot) {
             return Err("its node has no free slot");
         }

@@ -12,7 +12,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 /// A job counts as started when it is claimed or queued.
 #[derive(Default)]
@@ -99,6 +99,7 @@ impl Jobs {
     ) -> Result<(), String> {
         match event {
             WorkflowEvent::RequestPaused { .. } => {
+                judged();
                 if let Some(since) = self.paused.replace(index) {
                     return Err(format!("it has been paused since {since}"));
                 }

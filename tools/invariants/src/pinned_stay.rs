@@ -8,6 +8,7 @@ use capstan_model::{
 use crate::{
     Committed, Invariant,
     restarts_are_awaited::{is_replaced, is_reported},
+    verdicts::judged,
 };
 
 #[derive(Default)]
@@ -32,6 +33,7 @@ impl Invariant for PinnedStay {
             };
             let is_silent = |state: &State| state.lrps.cell_of(instance.cell).is_some_and(|cell| cell.silent);
             let stays = is_silent(&committed.before) && is_silent(&committed.after);
+            judged();
             if stays && is_replaced(committed, key) && !is_reported(committed, instance) {
                 return Err(format!("at {}: {event:?}", committed.index));
             }

@@ -13,7 +13,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct RecordsAreUnique {
@@ -110,6 +110,7 @@ impl RecordsAreUnique {
         let of = |presence| self.records.get(&(key.clone(), presence));
         let (ordinary, evacuating) = (of(Presence::Ordinary), of(Presence::Evacuating));
         let group = committed.after.lrps.group(key).cloned().unwrap_or_default();
+        judged();
         if (ordinary, evacuating) != (group.instance.as_ref(), group.evacuating.as_ref()) {
             let found = format!("{group:?}, and the log says {ordinary:?} and {evacuating:?}");
             return Err(format!("at {} the state has of {key} {found}", committed.index));

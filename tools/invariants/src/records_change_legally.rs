@@ -11,7 +11,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 /// The allowed changes, written down independently of the model.
 #[derive(Default)]
@@ -109,6 +109,7 @@ fn wrong_change(before: &Actual, after: &Actual) -> Option<&'static str> {
         }
         _ => false,
     };
+    judged();
     match (is_same && is_next, may_follow) {
         (false, _) => Some("the domain or needs changed, or the tag is not the next"),
         (true, false) => Some("the new phase cannot follow the old one"),

@@ -16,7 +16,7 @@ use capstan_model::{
     time::Timestamp,
 };
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 const AFTER_ANNOUNCEMENT: Duration = Duration::from_secs(80);
 const AFTER_JOIN: Duration = Duration::from_secs(10);
@@ -44,6 +44,7 @@ impl Invariant for RestartsAreAwaited {
                 Event::Lrp(LrpEvent::Restarted { node, now: Some(Restart::Away { cell, until }) }) => {
                     let expected = self.end_of_wait(now, cell.incarnation);
                     self.away.insert(*node, (cell.incarnation, *until));
+                    judged();
                     *until == expected
                 }
                 Event::Lrp(LrpEvent::Restarted { node, now: next }) => {

@@ -15,6 +15,7 @@ use capstan_model::{
 use crate::{
     Committed, Invariant,
     claims::{Claims, Try},
+    verdicts::judged,
 };
 
 #[derive(Default)]
@@ -76,6 +77,7 @@ impl ResumedAfterDrain {
         let lacks_its_child = is_child(&spec.job_type) && !self.delegated.contains(&name);
         let Some(claim) = self.claims.of(&name) else { return Ok(()) };
         let unavailable_until = self.unavailable_until.get(&claim.owner.node).copied().unwrap_or(0);
+        judged();
         if claim.is_offered || lacks_its_child || unavailable_until >= claim.index {
             return Ok(());
         }

@@ -18,7 +18,7 @@ use capstan_model::{
     time::Timestamp,
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct RetriesAreUsed {
@@ -157,6 +157,7 @@ impl Progress {
 /// Fails if the next try is due at another time than the spec requires: `None` without a wait.
 fn is_due(retry_at: Option<Timestamp>, now: Timestamp, wait: Duration) -> Result<(), String> {
     let due = (!wait.is_zero()).then(|| now.after(wait));
+    judged();
     if retry_at == due { Ok(()) } else { Err(format!("the next try is due at {due:?}")) }
 }
 

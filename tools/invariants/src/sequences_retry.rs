@@ -11,7 +11,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 /// A failure concerns the innermost sequence that has a retry left.
 #[derive(Default)]
@@ -124,6 +124,7 @@ impl Progress {
         self.resets.retain(|inner, _| !chain.encloses(sequence, *inner));
         self.resets.insert(sequence, resets);
         let retry = chain.sequence(sequence).retry;
+        judged();
         if !has_failed || !is_outermost || runs.is_some() || self.is_stopped || resets > retry {
             return Err(format!(
                 "reset {resets} of {retry}; failed: {has_failed}, outermost: {is_outermost}, runs: {runs:?}, stopped: {}",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use capstan_model::{ids::Incarnation, machine::command::Command, processes::lrp::command::LrpCommand};
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct SilentCells;
@@ -31,7 +31,7 @@ impl Invariant for SilentCells {
         let cells = reported
             .into_iter()
             .filter_map(|(incarnation, silent)| Some((committed.after.lrps.cell_of(incarnation)?, silent)));
-        let wrong = cells.into_iter().find(|(cell, silent)| cell.silent != *silent);
+        let wrong = cells.inspect(|_| judged()).find(|(cell, silent)| cell.silent != *silent);
         wrong.map_or(Ok(()), |(cell, reported)| {
             Err(format!("at {}, silent was reported as {reported}: {cell:?}", committed.index))
         })

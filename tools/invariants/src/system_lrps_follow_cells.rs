@@ -7,7 +7,7 @@ use capstan_model::{
     processes::lrp::actual::{ActualKey, StopCause},
 };
 
-use crate::{Committed, Invariant, labels_are_kept::matches};
+use crate::{Committed, Invariant, labels_are_kept::matches, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct SystemLrpsFollowCells;
@@ -29,6 +29,7 @@ impl Invariant for SystemLrpsFollowCells {
             {
                 let group =
                     u32::try_from(node.0).ok().and_then(|index| lrps.group(&ActualKey::new(guid, index)));
+                judged();
                 if group.is_none_or(|group| group.instance.is_none()) {
                     return Err(format!("at {} {guid} has no index on node {node}", committed.index));
                 }

@@ -14,7 +14,7 @@ use capstan_model::{
     time::Timestamp,
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 /// The log time for which one leader may commit other entries after a timeout has passed. It is long enough
 /// for many of its checks.
@@ -205,5 +205,6 @@ impl Late {
 }
 
 fn is_over(due: Option<Timestamp>, now: Timestamp) -> Result<(), String> {
+    judged();
     if due.is_some_and(|due| due <= now) { Ok(()) } else { Err(format!("its timeout is at {due:?}")) }
 }

@@ -15,7 +15,7 @@ use capstan_model::{
     requests::event::WorkflowEvent,
 };
 
-use crate::{Committed, Invariant};
+use crate::{Committed, Invariant, verdicts::judged};
 
 /// Tables whose keys begin with a request: all data of a finished one.
 const OF_REQUESTS: [Table; 9] = [
@@ -72,6 +72,7 @@ impl Invariant for TrimmedLeaveNothing {
             let Event::RequestsTrimmed(trimmed) = event else { continue };
             let family = |root| self.children.remove(&root).into_iter().flatten().chain([root]);
             for id in trimmed.whole.iter().map(|whole| whole.indexed.id).flat_map(family) {
+                judged();
                 if let Some(left) = self.rows.get(&id.0) {
                     return Err(format!(
                         "index {}: request {id} still has the rows {left:?}",

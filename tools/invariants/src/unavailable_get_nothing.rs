@@ -9,7 +9,7 @@ use capstan_model::{
     requests::{event::WorkflowEvent, placement::hosts::HostOf, steps::Workspace},
 };
 
-use crate::{Committed, Invariant, claims::Claims};
+use crate::{Committed, Invariant, claims::Claims, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct UnavailableGetNothing {
@@ -135,6 +135,7 @@ impl UnavailableGetNothing {
         let is_available = node.is_some_and(|node| {
             Some(&node.newest) == owner && (!node.is_drained || is_bound) && !node.is_leaving
         });
+        judged();
         if is_available {
             return Ok(());
         }

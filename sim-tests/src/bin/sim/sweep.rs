@@ -82,6 +82,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if let Some((seed, invariant)) = failed.first() {
         one::shrink_and_save(&Plan::from_seed(*seed), invariant, args.shrink_for, None)?;
     }
+    println!("{}", tables::verdicts(&summary));
     let is_covered = tell_coverage(&summary, args);
     println!("{}", tables::sweep(&summary));
     seeds.write_json(&summary)?;
@@ -108,7 +109,8 @@ fn tell_coverage(summary: &Summary, args: &Args) -> bool {
     if args.coverage {
         println!("{}", tables::coverage(coverage));
     }
-    let (missed, unexpected) = (coverage.missed(summary.seeds), coverage.unexpected());
+    let (mut missed, unexpected) = (coverage.missed(summary.seeds), coverage.unexpected());
+    missed.extend(summary.verdicts.iter().filter(|(_, counted)| counted.judged == 0).map(|(name, _)| name));
     let is_judged = summary.seeds >= JUDGED_FROM && args.seeds.area.is_empty();
     for name in missed.iter().filter(|_| is_judged) {
         println!("never reached: {name}");

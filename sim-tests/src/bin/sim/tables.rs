@@ -33,6 +33,17 @@ pub(crate) fn coverage(coverage: &Coverage) -> String {
     right_aligned(table, &[1, 2])
 }
 
+/// The cases of each invariant, with the least tested one first.
+pub(crate) fn verdicts(summary: &Summary) -> String {
+    let mut rows: Vec<_> = summary.verdicts.iter().collect();
+    rows.sort_by_key(|(_, counted)| counted.judged);
+    let mut table = new(&["judged", "excused", "invariant"]);
+    for (name, counted) in rows {
+        table.add_row([counted.judged.to_string(), counted.excused.to_string(), (*name).to_owned()]);
+    }
+    right_aligned(table, &[0, 1])
+}
+
 pub(crate) fn new(columns: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(columns);
