@@ -31,6 +31,8 @@ seeds! {
     approvals: Approvals,
     takeovers: Takeovers,
     snapshots: Snapshots,
+    flushes: Flushes,
+    reads: Reads,
     drains: Drains,
     pauses: Pauses,
     clocks: Clocks,

@@ -12,6 +12,7 @@ mod moments;
 mod network;
 mod operator;
 mod process;
+mod reads;
 mod schedule;
 mod staged;
 mod target;
@@ -41,6 +42,7 @@ pub use self::{
     network::NetworkFault,
     operator::OperatorFault,
     process::ProcessFault,
+    reads::ReadFault,
     schedule::{Swarm, schedule},
     staged::StagedFault,
     target::Target,
@@ -73,6 +75,8 @@ pub enum Fault {
     Versions(VersionsFault),
     /// A fault between workers and their gateways.
     Worker(WorkerFault),
+    /// A fault while nodes confirm reads.
+    Read(ReadFault),
 }
 
 impl Fault {
@@ -89,6 +93,7 @@ impl Fault {
             Self::Members(fault) => fault.into(),
             Self::Versions(fault) => fault.into(),
             Self::Worker(fault) => fault.into(),
+            Self::Read(fault) => fault.into(),
         }
     }
 }
@@ -118,7 +123,14 @@ fn families() -> [&'static [Kind]; 7] {
 /// The names of all kinds and all failpoints, as coverage counts them.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     let mut draw = Draw { rng: SmallRng::seed_from_u64(0), nodes: 1 };
-    let newer = [members::KINDS, members::LONG_KINDS, members::GROWTH_KINDS, versions::KINDS];
+    let newer = [
+        members::KINDS,
+        members::LONG_KINDS,
+        members::GROWTH_KINDS,
+        members::MOVE_KINDS,
+        versions::KINDS,
+        reads::KINDS,
+    ];
     let all = families().into_iter().chain(newer).flatten();
     let kinds = all.map(move |kind| (kind.draw)(&mut draw).name());
     kinds.chain(Failpoint::all().map(Failpoint::name))
@@ -208,6 +220,7 @@ async fn one(strike: Strike, fault: Fault) {
         Fault::Members(fault) => fault.carry_out(strike).await,
         Fault::Versions(fault) => fault.carry_out(strike).await,
         Fault::Worker(fault) => fault.carry_out(strike).await,
+        Fault::Read(fault) => fault.carry_out(strike).await,
     }
 }
 

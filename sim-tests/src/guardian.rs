@@ -46,6 +46,7 @@ use crate::{
     instances::{Instances, Owner},
     log_load::SimLogs,
     net::Place,
+    oracle::{Observation, Oracle},
     processes::Processes,
     volume_load::directories::VolumeDirectories,
     world::MachineClock,
@@ -80,6 +81,7 @@ pub(crate) struct Post {
     /// This many of a thousand processes cannot be started.
     pub(crate) scarcity: Arc<AtomicU32>,
     pub(crate) logs: Arc<SimLogs>,
+    pub(crate) oracle: Arc<Oracle>,
     /// The table of all processes.
     pub(crate) processes: Arc<Processes>,
     /// The table of all instances and tasks.
@@ -297,7 +299,10 @@ impl Guardian {
                 );
             }
             Message::List(answer) => drop(answer.send(self.register.list())),
-            Message::ValidUntil(until) => self.lease.extend(until),
+            Message::ValidUntil(until) => {
+                self.lease.extend(until);
+                self.report_lease();
+            }
             // The guardian drops the orders of an incarnation that has not begun, and the callers get an
             // error.
             Message::Unit(guid, order) => {
@@ -365,6 +370,7 @@ impl Guardian {
             }
             self.register.keep_only(|key| self.kept.contains(key));
             (self.lease, self.reports) = (Lease::default(), reports);
+            self.report_lease();
             // The caller may be gone.
             let _ = begun.send(());
         }
@@ -380,6 +386,16 @@ impl Guardian {
             || !is_service && instances.has_leftovers(*node, self.incarnation_no);
         sometimes!("a new incarnation waits for processes of an earlier one", has_leftovers);
         !self.purges() && !self.units.has_doomed() && (!has_leftovers || keeps_leftovers())
+    }
+
+    fn report_lease(&self) {
+        let Some(Owner { incarnation, .. }) = self.owner else { return };
+        let until = self.lease.ends_at().map_or(Duration::MAX, BootTime::since_boot);
+        self.post.oracle.observe(&Observation::Leased {
+            incarnation,
+            until,
+            clock: Arc::clone(&self.post.clock) as _,
+        });
     }
 
     fn runs_any(&self) -> bool {

@@ -36,6 +36,7 @@ mod locks_exclude;
 mod log_matching;
 mod log_time_is_true;
 mod logs_survive;
+mod lost_nodes_have_no_lease;
 pub(crate) mod memberships;
 mod newest_apply_wins;
 mod no_event_is_missed;
@@ -173,6 +174,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<tries_are_apart::TriesAreApart>::default(),
         Box::<tries_are_accounted::TriesAreAccounted>::default(),
         Box::<former_lives_run_nothing::FormerLivesRunNothing>::default(),
+        Box::<lost_nodes_have_no_lease::LostNodesHaveNoLease>::default(),
         Box::<stops_are_told::StopsAreTold>::default(),
         Box::<stopped_are_not_complete::StoppedAreNotComplete>::default(),
         Box::<approvals_are_decided::ApprovalsAreDecided>::default(),

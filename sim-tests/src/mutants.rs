@@ -38,12 +38,16 @@ const TABLE: &[Group] = &[
         ("purged-not-stored", "After a restart the node does not know how far it has purged the log."),
         ("truncated-in-memory-only", "Replaced entries are back after a restart."),
         ("flushed-noted-at-write", "Entries count as durable when they are written."),
-        ("flushed-not-lowered", "Truncated entries still count as durable."),
         ("position-written-apart", "Rows and the index that they reach are written in two batches."),
         ("membership-not-stored", "The membership is not written with the rows."),
         ("boot-count-not-stored", "The boot count is raised in memory only."),
         ("log-behind-state-kept", "A node continues with a log that ends before its state."),
         ("job-rows-left-behind", "The rows of a request's jobs stay after its end."),
+    ]),
+    // The part of the log that is durable
+    (&[Area::Flushes], &[
+        ("flushed-not-lowered", "Truncated entries still count as durable."),
+        ("install-not-flushed", "A node switches to a new database before that is durable."),
     ]),
     // Snapshots and their installation
     (&[Area::Mixed, Area::Snapshots], &[
@@ -51,7 +55,6 @@ const TABLE: &[Group] = &[
         ("snapshot-not-compared", "The received files of a snapshot are not compared with its manifest."),
         ("oldest-snapshot-taken", "The oldest of several snapshots counts as the newest."),
         ("newer-snapshot-not-installed", "A starting node ignores a snapshot that is newer than its state."),
-        ("install-not-flushed", "A node switches to a new database before that is durable."),
     ]),
     // The use of Raft, and elections
     (&[Area::Mixed, Area::Takeovers], &[
@@ -78,11 +81,15 @@ const TABLE: &[Group] = &[
     (&[Area::Budget], &[
         ("budget-ignored", "A full state accepts further variables."),
     ]),
-    // Reads
-    (&[Area::Mixed], &[
+    // The index of a read
+    (&[Area::Reads], &[
+        ("read-before-first-commit", "A new leader confirms reads before its first commit."),
         ("read-index-skipped", "A node gets a read index without a quorum."),
         ("any-vote-confirms-reads", "A vote for another leader confirms the reads of the old one."),
         ("late-read-joins-round", "A read that arrives during a round uses its result."),
+    ]),
+    // Reads
+    (&[Area::Mixed], &[
         ("read-index-not-awaited", "A read does not wait until its index is applied here."),
         ("at-least-ignored", "A stale read does not wait for the index in its call."),
     ]),
@@ -121,14 +128,17 @@ const TABLE: &[Group] = &[
     // The time for which a node may run jobs
     (&[Area::Mixed, Area::Leases], &[
         ("lease-ignored", "A guardian lets processes run after the lease has ended."),
-        ("lease-unlimited-at-start", "A node without any acknowledged heartbeat runs jobs."),
         ("lease-renewed-unacknowledged", "A heartbeat without an answer renews the lease."),
         ("lease-renewed-by-refusal", "A refused heartbeat renews the lease."),
+        ("lag-ignored", "A node that lacks committed entries stays ready, and keeps its lease."),
+        ("lease-end-taken-for-stop", "A process that ends with its lease counts as stopped."),
+    ]),
+    // Leases that must not be granted
+    (&[Area::Leases], &[
+        ("lease-unlimited-at-start", "A node without any acknowledged heartbeat runs jobs."),
         ("acknowledged-without-quorum", "A leader without a quorum acknowledges heartbeats."),
         ("given-up-acknowledged", "A leader acknowledges an incarnation that it is about to declare lost."),
         ("lost-incarnation-acknowledged", "A leader acknowledges an incarnation that was declared lost."),
-        ("lag-ignored", "A node that lacks committed entries stays ready, and keeps its lease."),
-        ("lease-end-taken-for-stop", "A process that ends with its lease counts as stopped."),
     ]),
     // Lost nodes, and their work
     (&[Area::Mixed, Area::Leases, Area::Takeovers], &[
@@ -328,12 +338,15 @@ const TABLE: &[Group] = &[
         ("removed-key-admitted", "A removed node may join again with its old key."),
         ("token-used-twice", "A join token admits more nodes than it should."),
         ("members-not-compared", "A change of members succeeds even if its condition names another revision."),
-        ("promoted-while-behind", "A node gets a vote before it has the log."),
         ("vote-dropped-for-silence", "A silent node loses its vote even if no other node can take it."),
         ("joint-not-finished", "A change of voters stays half done if its leader fails."),
-        ("moved-members-not-sought", "A leader does not look for members that have moved."),
         ("removed-nodes-listed", "The status of the cluster still lists removed nodes."),
+    ]),
+    // A cluster that began with one server
+    (&[Area::Growth], &[
+        ("promoted-while-behind", "A node gets a vote before it has the log."),
         ("quorum-of-founders", "Clocks and checksums are compared among the first voters, even after votes have moved."),
+        ("moved-members-not-sought", "A leader does not look for members that have moved."),
     ]),
     // The version of the cluster
     (&[Area::Versions], &[
@@ -461,17 +474,8 @@ const TABLE: &[Group] = &[
 /// A hundred seeds usually miss these, because other code makes up for the code that they break. `README.md`
 /// gives the reasons. The daily choice leaves them out.
 const ELUSIVE: &[&str] = &[
-    "flushed-not-lowered",
-    "install-not-flushed",
-    "late-read-joins-round",
-    "any-vote-confirms-reads",
-    "moved-members-not-sought",
     "dropped-entry-taken-for-refused",
     "reported-before-begun",
-    "lease-unlimited-at-start",
-    "acknowledged-without-quorum",
-    "given-up-acknowledged",
-    "lost-incarnation-acknowledged",
     "stale-term-accepted",
     "missed-reports-ignored",
     "stale-placement-accepted",

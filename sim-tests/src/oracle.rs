@@ -20,6 +20,7 @@ use capstan_model::{
 use capstan_model::{ids::NodeId, secrets::Key};
 use capstan_raft_store::{
     handle::View,
+    ports::Clock,
     timing::{Timing, WorkerTiming},
     witness::{Position, StorageChange, Voters},
 };
@@ -110,6 +111,8 @@ pub enum Observation<'a> {
         now: Duration,
         timing: WorkerTiming,
     },
+    /// A guardian may run the jobs of an incarnation until its monotonic clock shows this time.
+    Leased { incarnation: Incarnation, until: Duration, clock: Arc<dyn Clock> },
     /// The server at the other end of a worker's only connection has crashed.
     GatewayLost { worker: Place, silent_after: Duration },
     /// A node stands still.
@@ -356,7 +359,7 @@ impl Oracle {
             Observation::Acknowledged { index } => inner.events.acknowledge(*index),
             Observation::ClockOff { .. } => inner.was_clock_off = true,
             Observation::ClockRate { node, rate } if !inner.ledger.state().is_worker(NodeId(*node)) => {
-                inner.was_clock_off |= *rate != RIGHT
+                inner.was_clock_off |= *rate != RIGHT;
             }
             Observation::ProcessStarted { .. } => inner.tally.processes += 1,
             Observation::Committed(committed) => {

@@ -86,7 +86,12 @@ pub(crate) fn add_verdicts(invariant: &'static str, counted: Verdicts) {
     VERDICTS.with_borrow_mut(|all| *all.entry(invariant).or_default() += counted);
 }
 
-/// Counts a case of a check that the oracle does not call, and returns `is_excused`.
+/// Counts a case of a check that the oracle does not call.
+pub(crate) fn judged(check: &'static str) {
+    excused(check, false);
+}
+
+/// The same for a case that a fault may exempt. Returns `is_excused`.
 pub(crate) fn excused(check: &'static str, is_excused: bool) -> bool {
     add_verdicts(check, Verdicts::one(is_excused));
     is_excused

@@ -140,7 +140,9 @@ impl Leader {
             let vote = state.vote_ref();
             let term = vote.leader_id.term;
             // Until it has committed an entry of its own, a leader may not know all committed entries.
-            let committed = state.local_committed().filter(|id| id.committed_leader_id().term == term)?;
+            let committed = state.local_committed().filter(|id| {
+                id.committed_leader_id().term == term || capstan_model::mutant!("read-before-first-commit")
+            })?;
             (vote.committed && vote.leader_id.voted_for == me).then(|| Self {
                 vote: GivenVote { term, candidate: NodeId(me) },
                 committed: committed.index(),

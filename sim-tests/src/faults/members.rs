@@ -58,6 +58,9 @@ pub enum MembersFault {
     /// for the first number of milliseconds, in which its vote would be due. Once all three vote, the wall
     /// clock of the founder is ahead by the second number. Before that, it was the only clock that counted.
     Growth(u64, i64),
+    /// All nodes move while the founder is still the only voter. An operator names the address of a learner, which
+    /// is unreachable for this many milliseconds. By then the founder leads again, and still has to look for it.
+    AllMoveBeforeVotes(u64),
 }
 
 pub(super) const KINDS: &[Kind] = &[
@@ -84,6 +87,9 @@ pub(super) const GROWTH_KINDS: &[Kind] = &[Kind::new(|draw| {
     let behind_ms = draw.rng.random_range(14_000..17_000);
     members(MembersFault::Growth(behind_ms, draw.rng.random_range(3_000..3_600_000)))
 })];
+
+pub(super) const MOVE_KINDS: &[Kind] =
+    &[Kind::new(|draw| members(MembersFault::AllMoveBeforeVotes(draw.rng.random_range(2_000..5_000))))];
 
 fn members(fault: MembersFault) -> Fault {
     Fault::Members(fault)
@@ -127,6 +133,11 @@ impl MembersFault {
                 }
                 let nodes: Vec<Place> = machines.net.nodes().collect();
                 strike.relocate(&nodes, Some(named));
+            }
+            Self::AllMoveBeforeVotes(late_ms) => {
+                let learner = strike.newest_learner(FIRST_LEARNERS).await;
+                strike.relocate(&Vec::from_iter(strike.world.machines.net.nodes()), Some(learner));
+                strike.under(strike.isolate(learner), Duration::from_millis(late_ms)).await;
             }
             Self::LearnerFallsBehind(ms) => {
                 let Ok(learner) = timeout(WAITS, strike.newest_learner(1)).await else { return };

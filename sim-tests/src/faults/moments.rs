@@ -8,10 +8,10 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use super::{
-    ClockFault, DiskFault, Draw, Fault, GuidedFault, OperatorFault, Planned, ProcessFault, StagedFault,
+    Blow, ClockFault, DiskFault, Draw, Fault, GuidedFault, OperatorFault, Planned, ProcessFault, StagedFault,
     Swarm, Target, members,
     operator::{long_drain, restart, stays_away},
-    staged, versions, workers,
+    reads, staged, versions, workers,
 };
 use crate::disk::Flips;
 
@@ -29,6 +29,10 @@ pub(crate) enum Moment {
     Takeover,
     /// A snapshot is taken, sent or installed.
     Snapshot,
+    /// A machine loses its power between a truncation or a snapshot and the next flush.
+    Flush,
+    /// A node confirms a read.
+    Read,
     /// Nodes are drained while LRPs change.
     Drain,
     /// A request is paused or resumed while its jobs are retried.
@@ -83,12 +87,14 @@ impl Moment {
             Self::Decision => (&[killed, in_doubt, deafened, proposing, proposing], 6_000),
             Self::Takeover => (&[cut_off_runner, killed_runner, taking_over, next_leader, deposed], 9_000),
             Self::Snapshot => (&[snapshot, snapshot, at_snapshot, installing, damaged, powerless], 6_000),
+            Self::Flush => (&[truncating, switching], 12_000),
+            Self::Read => (&[of_reads], 9_000),
             Self::Drain => (&[drained, all_drained, without_room, for_moments, leaves, silent_cell], 8_000),
             Self::Pause => (&[retrying, killed_runner, killed], 5_000),
             Self::Clock => (&[leads_alone, may_lead, wall_off], 7_000),
             Self::Members => (&[of_members, of_members, of_members, killed, deposed], 7_000),
             Self::Silence => (&[silent_voter], 400_000),
-            Self::Growth => (&[growth], 400_000),
+            Self::Growth => (&[growth, growth, moved], 400_000),
             Self::Versions => (&[of_versions, of_versions, killed, powerless], 6_000),
             Self::Backups => (&[killed, deposed, snapshot, at_snapshot, powerless, spoilt], 6_000),
             Self::Restarts => {
@@ -292,12 +298,29 @@ fn silent_cell(draw: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::CellSilent(draw.target(), over_ms, draw.rng.random_bool(0.3)))
 }
 
+fn truncating(draw: &mut Draw) -> Fault {
+    Fault::Staged(StagedFault::TruncationOnSlowDisk(draw.rng.random_range(100..1_500)))
+}
+
+fn switching(draw: &mut Draw) -> Fault {
+    let place = staged::one_of(draw, &["install: not live"]);
+    Fault::Staged(StagedFault::InstallStruck(draw.target(), place, Blow::PowerLoss))
+}
+
+fn of_reads(draw: &mut Draw) -> Fault {
+    one_of_kind(draw, reads::KINDS)
+}
+
 fn of_members(draw: &mut Draw) -> Fault {
     one_of_kind(draw, members::KINDS)
 }
 
 fn silent_voter(draw: &mut Draw) -> Fault {
     one_of_kind(draw, members::LONG_KINDS)
+}
+
+fn moved(draw: &mut Draw) -> Fault {
+    one_of_kind(draw, members::MOVE_KINDS)
 }
 
 fn growth(draw: &mut Draw) -> Fault {

@@ -38,7 +38,7 @@ pub(crate) async fn watch(oracle: Arc<Oracle>, handle: ClusterHandle, clock: Arc
         // A leader acknowledges itself, even if its disk is slower than those of its followers.
         let has_lease = handle.lease().borrow().is_some_and(|until| clock.monotonic() < until);
         leased_for = count(has_lease && handle.leadership().borrow().is_none(), leased_for);
-        probes::excused(NAME, false);
+        probes::judged(NAME);
         if ready_for > ready_max || leased_for > ready_max + timing.lease {
             let found = format!(
                 "node {} lacks entry {wanted}, and has been ready for {ready_for:?} and leased for {leased_for:?}",

@@ -46,10 +46,8 @@ impl Invariant for StepsSurvive {
                 self.running.insert(process.tried(), (*process).clone());
             }
             Observation::ProcessEnded { process, .. } => {
-                if self.running.remove(&process.tried()).is_some()
-                    && process.is_stopped
-                    && !self.may_stop(process)
-                {
+                let has_grace = self.running.remove(&process.tried()).is_some();
+                if has_grace && process.is_stopped && !self.may_stop(process) {
                     return Err(format!("{process:?} was stopped without a reason"));
                 }
             }

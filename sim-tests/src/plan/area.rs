@@ -29,6 +29,10 @@ pub enum Area {
     Takeovers,
     /// Nodes fail while they take, send and install snapshots
     Snapshots,
+    /// Machines lose their power just before a flush
+    Flushes,
+    /// Nodes confirm reads during elections and delays
+    Reads,
     /// Nodes are drained while LRPs change
     Drains,
     /// Requests are paused and resumed during retries
@@ -77,7 +81,7 @@ impl Area {
     /// Its number of seeds in each round.
     fn share(self) -> usize {
         match self {
-            Self::Mixed => 13,
+            Self::Mixed => 11,
             Self::Steps => 5,
             Self::Volumes | Self::Workers | Self::Blobs => 3,
             Self::Leases
@@ -102,6 +106,8 @@ impl Area {
             Self::Approvals => about(Moment::Decision),
             Self::Takeovers => about(Moment::Takeover),
             Self::Snapshots => about(Moment::Snapshot),
+            Self::Flushes => about(Moment::Flush),
+            Self::Reads => about(Moment::Read),
             Self::Drains => about(Moment::Drain),
             Self::Pauses => about(Moment::Pause),
             Self::Clocks => about(Moment::Clock),

@@ -132,7 +132,7 @@ fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
         log_kept: 64,
         ..Timing::default()
     };
-    if moment == Moment::Snapshot {
+    if matches!(moment, Moment::Snapshot | Moment::Flush) {
         timing.snapshot_every = Duration::from_millis(rng.random_range(1_500..5_000));
         timing.snapshot_bytes = 1 << rng.random_range(11..14);
         timing.log_kept = rng.random_range(0..4);
@@ -154,7 +154,7 @@ fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
 
 fn load(moment: Moment) -> Load {
     let (clients, think_ms) = match moment {
-        Moment::Snapshot | Moment::Clock => (3, 150),
+        Moment::Flush | Moment::Snapshot | Moment::Clock => (3, 150),
         Moment::Members | Moment::Growth | Moment::Versions | Moment::Backups => (2, 400),
         _ => (1, 1_000),
     };
@@ -167,7 +167,12 @@ fn requests(rng: &mut SmallRng, moment: Moment) -> RequestLoad {
         Moment::Lease | Moment::Takeover | Moment::Backups => (2, 2_000, 3_000, 0.5),
         Moment::Snapshot | Moment::Drain | Moment::Clock => (1, 3_000, 500, 0.1),
         Moment::Members | Moment::Growth | Moment::Versions => (1, 4_000, 2_000, 0.3),
-        Moment::Silence | Moment::Updates | Moment::Pipeline | Moment::Volumes => (0, 1_000, 500, 0.0),
+        Moment::Flush
+        | Moment::Read
+        | Moment::Silence
+        | Moment::Updates
+        | Moment::Pipeline
+        | Moment::Volumes => (0, 1_000, 500, 0.0),
         Moment::Restarts | Moment::Workers => (1, 4_000, 3_000, 0.3),
         Moment::Decision | Moment::Pause => (0, 1_000, 800, 0.0),
     };
@@ -191,6 +196,8 @@ fn control(moment: Moment) -> ControlLoad {
         Moment::Claim
         | Moment::Lease
         | Moment::Snapshot
+        | Moment::Flush
+        | Moment::Read
         | Moment::Drain
         | Moment::Members
         | Moment::Silence

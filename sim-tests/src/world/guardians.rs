@@ -68,6 +68,7 @@ impl World {
                 start: machines.start,
                 scarcity: Arc::clone(&machine.scarcity),
                 logs: Arc::clone(&machine.logs),
+                oracle: Arc::clone(&machines.oracle),
                 processes: Arc::clone(&machines.processes),
                 instances: Arc::clone(&machines.instances),
             });

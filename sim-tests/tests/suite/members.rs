@@ -19,7 +19,9 @@ use crate::scenarios::{assert_well, leader, quiet};
 
 #[test]
 fn a_cluster_grows_while_a_node_is_behind_and_outvotes_the_clock_of_its_founder() {
-    let report = run(&Area::Growth.plan(23));
+    let fault = Fault::Members(MembersFault::Growth(15_000, 60_000));
+    let schedule = vec![Planned { at: Duration::from_secs(1), lasts: Duration::from_secs(1), fault }];
+    let report = run(&Plan { schedule, ..Area::Growth.plan(23) });
     assert_well(&report);
     for step in
         ["a new node receives no entries before its vote", "the clock of a founder is wrong, and others vote"]

@@ -1,0 +1,113 @@
+//! Faults at the moments when a node could confirm an outdated read. Such a moment lasts for milliseconds, so each
+//! fault sends its own writes and reads, and does not wait for one response before the next.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use capstan_raft_store::peer::Channel;
+use futures::future::{join, join_all};
+use http::Request;
+use rand::RngExt as _;
+use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
+use tokio::time::sleep;
+
+use super::{Fault, Kind, Strike, Target, disk};
+use crate::{
+    calls::index_of,
+    disk::DiskSpeed,
+    net::{Place, Rule},
+    probes,
+};
+
+const NAME: &str = "a read sees every write that was acknowledged before it began";
+const VARIABLE: &str = "/cluster/v1/variables/probe";
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of writes during a fault, and the pause between their starts.
+const WRITES: u32 = 16;
+const WRITE_INTERVAL: Duration = Duration::from_millis(130);
+/// Within this time an entry reaches the followers, but not their slow disks.
+const REPLICATED_WITHIN: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(prefix = "fault: ", serialize_all = "kebab-case")]
+pub enum ReadFault {
+    /// The leader acknowledges a write, but no follower learns of its commit. Syncs take up to this many
+    /// milliseconds, so the next leader gets reads before its own first commit.
+    ReadsBeforeFirstCommit(u64),
+    /// The leader loses only its Raft connections. So it can still ask voters who have elected another one.
+    ReadsAtDeposedLeader,
+    /// The messages of the leader to a follower take up to this many milliseconds longer. So writes are acknowledged
+    /// while the follower waits for a read index.
+    ReadsAtLaggingFollower(u64, u64),
+}
+
+pub(super) const KINDS: &[Kind] = &[
+    Kind::new(|draw| Fault::Read(ReadFault::ReadsBeforeFirstCommit(draw.rng.random_range(60..200)))),
+    Kind::new(|_| Fault::Read(ReadFault::ReadsAtDeposedLeader)),
+    Kind::new(|draw| {
+        let (follower, lag_ms) = (draw.rng.random_range(0..draw.nodes), draw.rng.random_range(150..400));
+        Fault::Read(ReadFault::ReadsAtLaggingFollower(follower, lag_ms))
+    }),
+];
+
+impl ReadFault {
+    pub(super) async fn carry_out(self, strike: Strike) {
+        let (net, leader) = (&strike.world.machines.net, strike.resolve(Target::Leader));
+        let followers: Vec<Place> = strike.others(leader).collect();
+        let muted: Vec<Rule> =
+            followers.iter().map(|to| Rule::CutChannel(leader, *to, Channel::Raft)).collect();
+        match self {
+            Self::ReadsBeforeFirstCommit(sync_ms) => {
+                strike.set_speeds(&disk::slow(sync_ms));
+                let mute = async {
+                    sleep(REPLICATED_WITHIN).await;
+                    net.begin(strike.number, strike.mute(leader));
+                };
+                join(strike.write_and_read(leader, &followers), mute).await;
+                strike.set_speeds(&DiskSpeed::default());
+            }
+            Self::ReadsAtDeposedLeader => {
+                net.begin(strike.number, [muted, strike.cut_to(leader, Channel::Raft)].concat());
+                strike.write_and_read_often(strike.resolve(Target::Follower(0)), leader).await;
+            }
+            Self::ReadsAtLaggingFollower(which, lag_ms) => {
+                let follower = strike.resolve(Target::Follower(which));
+                net.begin(strike.number, vec![Rule::Lag(leader, follower, Duration::from_millis(lag_ms))]);
+                strike.write_and_read_often(leader, follower).await;
+            }
+        }
+        net.end(strike.number);
+    }
+}
+
+impl Strike {
+    async fn write_and_read_often(&self, writer: Place, reader: Place) {
+        let later = async |number| {
+            sleep(WRITE_INTERVAL * number).await;
+            self.write_and_read(writer, &[reader]).await;
+        };
+        join_all((0..WRITES).map(later)).await;
+    }
+
+    /// Writes through one node. As soon as that is acknowledged, reads through others.
+    async fn write_and_read(&self, writer: Place, readers: &[Place]) {
+        let machines = &self.world.machines;
+        let index_at = async |node, request: http::request::Builder| {
+            let request = request.body(Bytes::new()).expect("its parts are legal");
+            let response = machines.net.http(node, request, TIMEOUT).await.ok()?;
+            index_of(&response).filter(|_| response.status().is_success() || response.status() == 404)
+        };
+        let Some(written) = index_at(writer, Request::put(VARIABLE)).await else { return };
+        let read = async |node: &Place| {
+            let Some(index) = index_at(*node, Request::get(VARIABLE)).await else { return };
+            probes::judged(NAME);
+            if index < written {
+                machines
+                    .oracle
+                    .violated(NAME, format!("node {node} reads at index {index} after a write at {written}"));
+            }
+        };
+        join_all(readers.iter().map(read)).await;
+    }
+}
