@@ -37,6 +37,7 @@ seeds! {
     pauses: Pauses,
     clocks: Clocks,
     budget: Budget,
+    access: Access,
     members: Members,
     votes: Votes,
     growth: Growth,

@@ -52,7 +52,16 @@ impl Issuer for SimIssuer {
                 if served.as_ref().is_none_or(|served| !order.secret.ends_with(served.as_bytes())) {
                     self.0.violated("servers respond to the challenges of the leader", format!("{served:?}"));
                 }
-                if order.host == HOSTS[0] {
+                let certificates = self.0.committed_state().certificates;
+                let is_first =
+                    certificates.attempts(&order.host, &order.source).is_some_and(|it| it.count == 1);
+                if is_first
+                    && certificates.issued(&order.host).is_some()
+                    && order.now.as_secs().is_multiple_of(2)
+                {
+                    sometimes!("the CA refuses a renewal");
+                    return Err("try again later".to_owned());
+                } else if order.host == HOSTS[0] {
                     sometimes!("the CA refuses an order");
                     return Err("wrong DNS".to_owned());
                 } else if order.host == HOSTS[1] {

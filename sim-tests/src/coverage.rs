@@ -128,6 +128,7 @@ const OF_PIPELINES: &[&str] = &[
     "a certificate is renewed",
     "an interrupted order is repeated",
     "the CA refuses an order",
+    "the CA refuses a renewal",
     "the leader is killed during an order",
     "a worker receives a secret",
     "a secret is encrypted with a new key",

@@ -4,10 +4,12 @@
 mod acknowledged_are_kept;
 mod applied_grows;
 mod approvals_are_decided;
+mod artifacts_are_kept;
 mod assignments_are_true;
 mod blobs_are_kept;
 mod budget_is_kept;
 mod cells_report_truly;
+mod certificates_are_kept;
 mod chain;
 mod children_follow_parents;
 mod committed_agreement;
@@ -55,6 +57,7 @@ mod sites_stay_online;
 mod sound_disks_read_true;
 mod sound_state;
 mod steps_get_their_resources;
+mod steps_get_what_was_sent;
 mod steps_see_their_inputs;
 mod steps_survive;
 mod stop_is_final;
@@ -79,6 +82,7 @@ mod what_is_kept_stays;
 mod wishes_are_done_once;
 mod worker_leases_are_true;
 mod workers_see_only_their_work;
+mod workspaces_are_adopted;
 mod workspaces_stay;
 
 use self::on_sound_disks::OnSoundDisks;
@@ -209,6 +213,10 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<finally_runs_once::FinallyRunsOnce>::default(),
         Box::<steps_see_their_inputs::StepsSeeTheirInputs>::default(),
         Box::<workspaces_stay::WorkspacesStay>::default(),
+        Box::<workspaces_are_adopted::WorkspacesAreAdopted>::default(),
+        Box::<steps_get_what_was_sent::StepsGetWhatWasSent>::default(),
+        Box::<artifacts_are_kept::ArtifactsAreKept>::default(),
+        Box::<certificates_are_kept::CertificatesAreKept>::default(),
         Box::<steps_survive::StepsSurvive>::default(),
         Box::<locks_are_fair::LocksAreFair>::default(),
         Box::<locks_exclude::LocksExclude>::default(),

@@ -12,6 +12,7 @@ use serde_json::json;
 use crate::{
     calls::{Bearer, Call},
     pipelines::PipelineClient,
+    processes::Given,
 };
 
 const PRIORITIES: [u8; 3] = [2, 5, 8];
@@ -54,6 +55,15 @@ pub(crate) fn files() -> Vec<(String, String)> {
         .flat_map(of_priority)
         .chain([("stranded.yaml".to_owned(), STRANDED.to_owned())])
         .collect()
+}
+
+/// The name and the size of the lock that these specs give to a job.
+pub(crate) fn lock_of(job: &str, given: &Given) -> Option<(String, u32)> {
+    match job.split('[').next()? {
+        "alone" => Some(("mutex".to_owned(), 1)),
+        "shared" => Some((format!("pool of {}", given.env.get("cmd").unwrap_or(&given.program)), 2)),
+        _ => None,
+    }
 }
 
 pub(crate) async fn act(client: &mut PipelineClient) {

@@ -315,7 +315,7 @@ const TABLE: &[Group] = &[
         ("specs-listed-stale", "The list of versions may be as old as the state of its node."),
     ]),
     // The rights of callers
-    (&[Area::Mixed], &[
+    (&[Area::Access], &[
         ("author-not-checked-in-apply", "The rights of a caller are checked at the call, but not in apply."),
         ("answered-before-denied", "A repeated call under a key gets its answer even without the right to it."),
         ("expired-token-counts", "An expired token is valid until it is deleted."),
@@ -323,6 +323,7 @@ const TABLE: &[Group] = &[
         ("secret-not-compared", "A token is valid with any secret."),
         ("acl-not-carried", "A command does not carry the ACL of its request."),
         ("role-counts-in-any-project", "A scoped role also applies to the objects of other projects."),
+        ("removed-project-unscoped", "A role of a removed project counts as unscoped."),
         ("code-works-again", "A code opens a session each time that it is used."),
     ]),
     // Lists of finished requests, and their deletion
@@ -371,6 +372,7 @@ const TABLE: &[Group] = &[
         ("stop-misses-child", "The stop of a request does not reach its children."),
         ("finally-lost-at-takeover", "After a takeover, a failure or a stop skips the steps of finally."),
         ("artifact-of-failed-step-lost", "Later steps do not get the artifacts of a step that has failed."),
+        ("retry-keeps-no-artifacts", "The artifacts of a request expire while its retry is live."),
         ("output-of-failed-try", "Later steps see the outputs of a try that did not complete."),
         ("workspace-continued-elsewhere", "After the loss of a workspace, its steps continue in an empty one."),
         ("any-guardian-adopts", "After a reboot, a node adopts the steps that its new guardian does not know."),
@@ -384,6 +386,8 @@ const TABLE: &[Group] = &[
         ("shortest-grace-expires-all", "All detached tries of a machine expire with the first one."),
         ("grace-without-service", "A step with a grace period starts on a machine whose guardian cannot keep it."),
         ("drain-waits-for-any-workspace", "A drained owner keeps a request whose workspace is on another machine."),
+        ("idempotent-ignores-grace", "An idempotent step ignores its grace period."),
+        ("idle-workspace-not-adopted", "A restarted node adopts its workspaces only if a step runs there."),
         ("grace-never-ends", "A guardian lets a step run after its grace period."),
     ]),
     // Locks of jobs, and limits of requests
@@ -396,6 +400,7 @@ const TABLE: &[Group] = &[
     (&[Area::Secrets], &[
         ("sealed-with-dropped-key", "A value is accepted with a key that a rotation has replaced."),
         ("orders-do-not-back-off", "The wait after a failed order of a certificate does not grow."),
+        ("failed-renewal-drops-certificate", "A host loses its certificate when a renewal fails."),
         ("drain-stops-proxy", "A drain stops the proxy of the ingress, as it does other system instances."),
         ("revert-keeps-new-hosts", "The hosts of a failed update stay after its revert."),
     ]),
@@ -412,6 +417,7 @@ const TABLE: &[Group] = &[
         ("address-given-twice", "Two instances get the same address in their network."),
         ("port-given-twice", "Two instances on one cell get the same fixed port."),
         ("empty-volume-made", "A cell replaces the missing directory of a used volume by an empty one."),
+        ("volume-leaves-unreachable-cell", "A volume moves away from an unreachable cell."),
         ("partial-import-used", "A volume gets the data of an interrupted copy."),
         ("step-ignores-pin", "A step starts on a machine without its volume."),
         ("step-is-no-user", "A volume is moved or removed while a step mounts it."),

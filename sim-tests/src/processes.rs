@@ -49,7 +49,9 @@ impl Process {
 /// What a process gets from its node.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Given {
+    pub program: String,
     pub args: Vec<String>,
+    pub env: BTreeMap<String, String>,
     /// The path of its workspace.
     pub workspace: Option<String>,
     /// By step, the contents of its archives.

@@ -5,6 +5,7 @@
 //! checks which commands the log accepted. At the end [`Calls::judge`] compares the responses to clients with
 //! the log, and [`verdict`] compares the audit.
 
+mod rights;
 mod setup;
 mod sso;
 pub(crate) mod verdict;
@@ -141,7 +142,7 @@ impl AuthClient {
     pub(crate) async fn run(mut self, think_max: Duration) {
         while !self.shared.is_closed.get() {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=think_max)).await;
-            match (self.rng.random_range(0..34), self.choose()) {
+            match (self.rng.random_range(0..54), self.choose()) {
                 (0..4, _) | (_, None) => self.create().await,
                 (4..6, Some(token)) => self.revoke(&token).await,
                 (6, Some(token)) => self.race(token).await,
@@ -152,7 +153,8 @@ impl AuthClient {
                 (17..24, Some(token)) => self.start(&token.bearer()).await,
                 (24, Some(token)) => self.sign_in(&token).await,
                 (29, _) => self.use_issuer().await,
-                (30.., _) => self.change_project().await,
+                (30..34, _) => self.change_project().await,
+                (34.., Some(token)) => self.try_right(&token).await,
                 (_, Some(token)) => self.read(&token).await,
             }
         }
@@ -240,7 +242,8 @@ impl AuthClient {
         let name = if self.rng.random() { "auth" } else { "auth-1" };
         let call = match self.rng.random_range(0..4) {
             0 => Call::new(Method::DELETE, format!("{PROJECTS}/{name}")),
-            _ => Call::new(Method::POST, PROJECTS).with_body(json!({ "name": name }).to_string()),
+            _ => Call::new(Method::POST, PROJECTS)
+                .with_body(json!({ "name": name, "hosts": [format!("{name}.example.com")] }).to_string()),
         };
         self.post(&call, &Bearer::Everybody).await;
     }

@@ -40,7 +40,9 @@ pub(super) fn given(spec: &StartSpec, launch: &JobLaunch) -> Arc<Given> {
         |input: &StagedInput| input.archives.iter().map(|path| path.display().to_string()).collect();
     Arc::new(Given {
         inputs: launch.inputs.iter().map(|input| (input.step.clone(), contents(input))).collect(),
+        program: spec.program.clone(),
         args: spec.args.clone(),
+        env: launch.env.iter().cloned().collect(),
         workspace: launch.workspace.clone(),
         secrets: launch.secrets.variables.clone(),
     })

@@ -51,6 +51,17 @@ pub(crate) struct Callers {
     done: Vec<Done>,
     /// Whether the current entry changes tokens or the policy.
     is_touched: bool,
+    /// The index of the last entry that did.
+    changed: u64,
+}
+
+/// An object, by the name of the project that it is meant for.
+#[derive(Clone, Copy)]
+pub(crate) enum Named<'a> {
+    /// Its name begins with this one, so it belongs to the project with the longest match.
+    Prefixed(&'a str),
+    /// A secret or a host, which only this project can own.
+    Exact(&'a str),
 }
 
 /// The owner of a token.
@@ -88,6 +99,7 @@ impl Default for Callers {
             projects: BTreeMap::new(),
             done: Vec::new(),
             is_touched: false,
+            changed: 0,
         }
     }
 }
@@ -114,7 +126,14 @@ impl Callers {
         let (Some(right), Some(roles)) = (right(command), self.roles(author.credential, at)) else {
             return false;
         };
-        let counted = self.roles_for(command, roles);
+        // Clients with scoped roles write only variables.
+        let owner = if let Command::PutVariable { name, .. } = command {
+            self.owner(Named::Prefixed(name.as_str()))
+        } else {
+            None
+        };
+        let counted = self.roles_in(owner, roles);
+        sometimes!("a scoped role writes in its project", counted != self.roles_in(None, roles));
         if counted.is_empty() && !roles.is_empty() {
             return false;
         }
@@ -131,20 +150,38 @@ impl Callers {
         }
     }
 
-    /// The roles that count for a command. Clients with scoped roles own only variables.
-    fn roles_for(&self, command: &Command, roles: &[Arc<str>]) -> Vec<Arc<str>> {
-        let name =
-            if let Command::PutVariable { name, .. } = command { format!("{name}-") } else { String::new() };
+    /// Whether a token may make a call that needs one of these roles, or any role if there are none. `None` unless
+    /// all states since the index `applied` agree on that.
+    pub(crate) fn allows_since(
+        &self,
+        applied: u64,
+        token: TokenId,
+        needs: &[&str],
+        objects: &[Named<'_>],
+    ) -> Option<bool> {
+        let bearer =
+            self.tokens.get(&token).filter(|bearer| bearer.ends.is_none() && self.changed <= applied)?;
+        let mut owners = objects.iter().map(|object| self.owner(*object));
+        let owner = owners.next().flatten().filter(|first| owners.all(|other| other == Some(first)));
+        let suffices = |role: &Arc<str>| needs.is_empty() || needs.contains(&&**role) || !self.is_required;
+        Some(self.roles_in(owner, &bearer.roles).iter().any(suffices))
+    }
+
+    fn owner(&self, object: Named<'_>) -> Option<&str> {
         // A longer prefix sorts later.
-        let owner = self
-            .projects
-            .iter()
-            .rfind(|(project, exists)| **exists && name.starts_with(&format!("{project}-")));
+        self.projects.iter().filter(|(_, exists)| **exists).map(|(project, _)| &**project).rfind(|project| {
+            match object {
+                Named::Prefixed(name) => format!("{name}-").starts_with(&format!("{project}-")),
+                Named::Exact(name) => name == *project,
+            }
+        })
+    }
+
+    /// The roles that count for the objects of a project, or for those of none.
+    fn roles_in(&self, owner: Option<&str>, roles: &[Arc<str>]) -> Vec<Arc<str>> {
         let counted = |role: &Arc<str>| match role.split_once('@') {
             Some((local, project)) if self.projects.contains_key(project) => {
-                let is_own = owner.is_some_and(|(owner, _)| **owner == *project);
-                sometimes!("a scoped role writes in its project", is_own);
-                is_own.then(|| local.into())
+                (owner == Some(project)).then(|| local.into())
             }
             _ => Some(Arc::clone(role)),
         };
@@ -344,6 +381,7 @@ impl Callers {
         if !std::mem::take(&mut self.is_touched) && after.tokens_len() == self.tokens.len() {
             return Ok(());
         }
+        self.changed = index;
         let there: Vec<TokenId> = after.tokens().map(|token| token.id).collect();
         if !there.iter().eq(self.tokens.keys()) {
             return Err(format!("index {index} has the tokens {there:?}, and not {:?}", self.tokens.keys()));

@@ -166,11 +166,19 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
         _ => false,
     });
     let is_other = |instance: InstanceKey| instance.instance_guid != gone.instance_guid;
-    let has_other = committed
-        .after
-        .lrps
-        .group(key)
-        .is_some_and(|group| group.records().any(|(_, actual)| healthy(actual).is_some_and(is_other)));
+    let runs_other = |state: &State| {
+        state
+            .lrps
+            .group(key)
+            .is_some_and(|group| group.records().any(|(_, actual)| healthy(actual).is_some_and(is_other)))
+    };
+    // A later command of the entry may have stopped the other copy, or removed its LRP.
+    let is_stopped = committed
+        .events
+        .iter()
+        .any(|event| matches!(event, Event::Lrp(LrpEvent::StopAsked { key: of, .. }) if of == key));
+    let has_other = runs_other(&committed.after)
+        || runs_other(&committed.before) && (is_stopped || !committed.after.lrps.is_desired(key));
     let is_cell_gone =
         [&committed.before, &committed.after].iter().any(|state| !state.lrps.is_present(gone.cell));
     // The next instance on the same cell needs its data.

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use capstan_invariants::{claims::Claims, verdicts::excused};
-use capstan_model::requests::placement::locks::Lock;
 use capstan_node::work::executor::TryKey;
 
 use super::{Invariant, lease_faults::LeaseFaults};
-use crate::{oracle::Observation, processes::Process};
+use crate::{lock_load, oracle::Observation, processes::Process};
 
 #[derive(Default)]
 pub(crate) struct LocksExclude {
     claims: Claims,
-    running: BTreeMap<TryKey, (Lock, Process)>,
+    running: BTreeMap<TryKey, (String, Process)>,
     lease_faults: LeaseFaults,
 }
 
@@ -30,14 +29,22 @@ impl Invariant for LocksExclude {
             }
             Observation::ProcessStarted { process } => {
                 let key = process.key;
-                let place = self.claims.created(key.request).chain.place(key.job);
-                let lock = place.and_then(|place| self.claims.terms(key.request).lock(place));
-                let Some(lock) = lock else { return Ok(()) };
+                let chain = &self.claims.created(key.request).chain;
+                let Some(place) = chain.place(key.job) else { return Ok(()) };
+                // Random files have further locks, which only their requests name.
+                let stored = || {
+                    self.claims.terms(key.request).lock(place).map(|lock| (lock.name.to_string(), lock.max))
+                };
+                let Some((lock, max)) =
+                    lock_load::lock_of(&chain.job(place).name, &process.given).or_else(stored)
+                else {
+                    return Ok(());
+                };
                 self.running.insert(key, (lock.clone(), (*process).clone()));
-                let holders = self.running.values().filter(|(held, _)| held.name == lock.name);
+                let holders = self.running.values().filter(|(held, _)| *held == lock);
                 let all: Vec<_> =
                     holders.filter(|(_, holder)| !excused(self.lease_faults.affect(holder))).collect();
-                if all.len() > lock.max as usize {
+                if all.len() > max as usize {
                     return Err(format!("{process:?} starts, and these run: {all:?}"));
                 }
             }

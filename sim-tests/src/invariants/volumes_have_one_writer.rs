@@ -1,14 +1,16 @@
 //! Two instances of an LRP never use a volume at the same time, and two instances on a machine never have the
-//! same fixed port. An instance with a volume starts only on the machine that the cluster names for it.
+//! same fixed port. An instance with a volume starts only on the machine that the cluster names for it. A volume
+//! leaves no machine on which a process uses it, or may use it unnoticed.
 
 use std::collections::BTreeMap;
 
-use capstan_invariants::verdicts::judged;
+use capstan_invariants::verdicts::{excused, judged};
 use capstan_model::processes::volumes::Volumes;
 
 use super::Invariant;
 use crate::{
     instances::{Unit, UnitProcess},
+    ledger::Committed,
     oracle::Observation,
 };
 
@@ -26,7 +28,10 @@ impl Invariant for VolumesHaveOneWriter {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Committed(committed) => self.volumes = committed.after.volumes.clone(),
+            Observation::Committed(committed) => {
+                self.volumes = committed.after.volumes.clone();
+                return self.check_moves(committed);
+            }
             Observation::UnitStarted { process } if !process.is_check => return self.started(process),
             Observation::UnitEnded { process, .. } => drop(self.running.remove(&process.number)),
             _ => {}
@@ -36,6 +41,29 @@ impl Invariant for VolumesHaveOneWriter {
 }
 
 impl VolumesHaveOneWriter {
+    fn check_moves(&self, Committed { before, after, index, .. }: &Committed) -> Result<(), String> {
+        for (name, old) in before.volumes.iter() {
+            let has_moved = after.volumes.get(name.as_str()).is_some_and(|new| new.node != old.node);
+            // An operator who removes a node accepts the loss of its data.
+            if !has_moved || excused(after.is_gone(old.node)) {
+                continue;
+            }
+            let uses = |process: &&UnitProcess| process.bindings.iter().any(|it| it.volumes.contains(name));
+            let user = self.running.values().filter(uses).find(|process| process.node == old.node.0);
+            let is_unreachable = [before, after]
+                .iter()
+                .all(|state| state.lrps.cell_on(old.node).is_none_or(|cell| cell.silent));
+            // A transfer has held the volume since its cell was last reachable.
+            if user.is_some() || is_unreachable && old.transfer.is_none() {
+                return Err(format!(
+                    "at {index} {name} leaves node {}; unreachable: {is_unreachable}, user: {user:?}",
+                    old.node
+                ));
+            }
+        }
+        Ok(())
+    }
+
     fn started(&mut self, process: &UnitProcess) -> Result<(), String> {
         let (Unit::Instance { key, .. }, Some(uses)) = (&process.unit, &process.bindings) else {
             return Ok(());

@@ -41,6 +41,8 @@ pub enum Area {
     Clocks,
     /// Variables fill the memory of the nodes
     Budget,
+    /// Tokens and projects change while clients use them
+    Access,
     /// Servers join and leave
     Members,
     /// A voter is unreachable for so long that its vote may move
@@ -81,7 +83,7 @@ impl Area {
     /// Its number of seeds in each round.
     fn share(self) -> usize {
         match self {
-            Self::Mixed => 11,
+            Self::Mixed => 10,
             Self::Steps => 5,
             Self::Volumes | Self::Workers | Self::Blobs => 3,
             Self::Leases
@@ -112,6 +114,7 @@ impl Area {
             Self::Pauses => about(Moment::Pause),
             Self::Clocks => about(Moment::Clock),
             Self::Budget => narrow::with_little_memory(about(Moment::Snapshot)),
+            Self::Access => narrow::with_tokens(about(Moment::Read)),
             Self::Members => about(Moment::Members),
             Self::Votes => about(Moment::Silence),
             Self::Growth => about(Moment::Growth),

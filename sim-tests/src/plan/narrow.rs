@@ -121,6 +121,15 @@ pub(super) fn with_little_memory(plan: Plan) -> Plan {
     }
 }
 
+/// The clients of tokens start requests from the specs that nodes give to a new cluster.
+pub(super) fn with_tokens(plan: Plan) -> Plan {
+    Plan {
+        auth: AuthLoad { clients: 3, think_max: Duration::from_millis(200) },
+        specs: SpecLoad { is_seeded: true, ..SpecLoad::default() },
+        ..plan
+    }
+}
+
 /// Short leases, so that a run has time to lose several nodes.
 fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
     let mut timing = Timing {

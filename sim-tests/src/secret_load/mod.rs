@@ -65,7 +65,8 @@ pub(crate) async fn act(client: &mut PipelineClient) {
         }
         5..8 => drop(client.write(&put).await),
         _ => {
-            let step = format!("{{run: [moody, '500', '1'], retry: 2, secrets: {{{variable}: {secret}}}}}");
+            let secrets = format!("secrets: {{{variable}: {secret}}}, env: {{SENT_SECRETS: {variable}}}");
+            let step = format!("{{run: [moody, '500', '1'], retry: 2, {secrets}}}");
             let files = [json!({ "path": "own.yaml", "text": format!("steps: {{only: {step}}}") })];
             client.start("/cluster/v1/runs", &json!({ "spec": "own.yaml", "files": files })).await;
         }

@@ -7,6 +7,13 @@ use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
 /// The most groups around a step.
 const DEPTH_MAX: usize = 2;
 
+/// No step runs in its workspace for most of its time.
+pub(super) const IDLE: &str = "
+args: {flag: true}
+workspace: true
+steps: {a: {run: [work, '50', '0']}, idle: {sleep: 20s}, b: {run: [work, '50', '0']}}
+";
+
 struct Generator<'a> {
     rng: &'a mut SmallRng,
     /// The request types that steps may start.
@@ -45,9 +52,9 @@ pub(super) fn long(rng: &mut SmallRng) -> String {
     let [a, b] = [(); 2].map(|()| {
         let (ms, grace) = (rng.random_range(3_000..25_000), [0, 1, 1, 3, 8, 30][rng.random_range(0..6)]);
         let (retry, timeout) = (rng.random_range(0..2), rng.random_range(2..40));
-        format!(
-            "{{run: [work, '{ms}', '0'], needs: [], grace: {grace}s, retry: {retry}, timeout: {timeout}s}}"
-        )
+        let grace =
+            format!("grace: {grace}s, env: {{SENT_GRACE: '{grace}'}}, idempotent: {}", rng.random_bool(0.3));
+        format!("{{run: [work, '{ms}', '0'], needs: [], {grace}, retry: {retry}, timeout: {timeout}s}}")
     });
     // The owner starts these itself, so a drain of the owner meets one.
     let ticks = "{each: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10], parallel: 1, sleep: 1s, needs: []}";
@@ -95,7 +102,8 @@ impl Generator<'_> {
                     let inputs: Vec<&str> = visible.sample(self.rng, 3).map(|source| &*source.name).collect();
                     keys.push(format!("artifacts: out, inputs: {inputs:?}"));
                 }
-                keys.extend(self.maybe(0.3, "idempotent: true"));
+                let idempotent = self.maybe(0.3, "idempotent: true, env: {SENT_GRACE: '0'}");
+                keys.push(idempotent.unwrap_or_else(|| "env: {SENT_GRACE: '60'}".to_owned()));
                 keys.extend(self.maybe(0.1, "lock: {name: tool, max: 2}"));
                 sources.push(Source { name: name.to_owned(), is_listed: false });
             }

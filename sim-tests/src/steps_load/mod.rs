@@ -8,6 +8,7 @@ mod file;
 use std::sync::Arc;
 
 use capstan_model::{
+    cluster::settings::Setting,
     ids::RequestId,
     machine::{command::Command, versions},
     requests::command::{CreateRequest, CreateWithTerms, StartChild, TryId},
@@ -31,6 +32,7 @@ pub(crate) async fn act(client: &mut PipelineClient) {
     if let Some(root) = with_adopted_try(client).filter(|_| client.rng.random_bool(0.3)) {
         client.send(&Call::new(Method::PUT, format!("/api/v1/requests/{root}/stop"))).await;
     }
+    change_retention(client).await;
     let args = json!({ "flag": client.rng.random_bool(0.7) });
     match client.rng.random_range(0..10) {
         0 => start_child_again(client).await,
@@ -40,15 +42,30 @@ pub(crate) async fn act(client: &mut PipelineClient) {
         }
         _ => {
             let is_v5 = client.state().allows(versions::V5);
-            let text = match is_v5 && client.rng.random_bool(0.25) {
-                true => file::long(&mut client.rng),
-                false => file::draw(&mut client.rng, &PUSHED[..1], is_v5),
+            let text = match client.rng.random_range(0..8) {
+                0 if is_v5 => file::IDLE.to_owned(),
+                1..3 if is_v5 => file::long(&mut client.rng),
+                _ => file::draw(&mut client.rng, &PUSHED[..1], is_v5),
             };
             let files = [json!({ "path": "own.yaml", "text": text })];
             client
                 .start("/cluster/v1/runs", &json!({ "spec": "own.yaml", "files": files, "args": args }))
                 .await;
         }
+    }
+}
+
+/// Keeps no artifacts of finished requests for as long as a retry is live, which needs those of its own request.
+async fn change_retention(client: &mut PipelineClient) {
+    let state = client.state();
+    let is_retried = |request| {
+        state.requests.iter().any(|live| live.terms.retry_of.as_ref().is_some_and(|of| of.request == request))
+    };
+    let keeps_none = state.blobs.iter().any(|(_, blob)| blob.requests.iter().copied().any(is_retried));
+    if keeps_none != state.settings.artifact_age_max().is_zero() {
+        let setting = Setting::ArtifactDays(if keeps_none { 0 } else { 7 });
+        let node = client.shared.calls.any_node(&mut client.rng);
+        console::propose(&client.shared.world, node, Command::SetSetting(setting)).await;
     }
 }
 

@@ -112,7 +112,10 @@ impl VolumeClient {
         if state.volumes.get(volume).is_none() {
             return self.create(volume, load).await;
         }
+        let cell = state.volumes.get(volume).and_then(|volume| state.lrps.cell_on(volume.node));
         match self.rng.random_range(0..45) {
+            // Its processes may still write to the volume.
+            n if n < 15 && cell.is_none_or(|cell| cell.silent) => self.relocate(volume).await,
             _ if state.lrps.desired(guid).is_none() => self.apply(guid, kind, volume).await,
             0..8 => self.apply(guid, kind, volume).await,
             8..10 => {

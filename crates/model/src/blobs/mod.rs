@@ -165,7 +165,9 @@ impl Blobs {
     pub(crate) fn follow_request(&mut self, event: &WorkflowEvent, sink: &mut RowSink) {
         match event {
             WorkflowEvent::RequestCreated { request, terms, .. } if terms.parent.is_none() => {
-                if let Some(retry_of) = &terms.retry_of {
+                if let Some(retry_of) = &terms.retry_of
+                    && !crate::mutant!("retry-keeps-no-artifacts")
+                {
                     self.change(self.of_request(retry_of.request), sink, |blob| {
                         blob.requests.insert(request.id);
                     });

@@ -123,6 +123,11 @@ pub(crate) fn handle(
             let attempts = Attempts { source: source.clone(), count, is_open: true, next_at, error };
             vec![with_attempts(state, host, Some(attempts))]
         }
+        CertificateCommand::Fail { host, .. }
+            if crate::mutant!("failed-renewal-drops-certificate") && all.issued(host).is_some() =>
+        {
+            forget(state, host)
+        }
         CertificateCommand::Fail { host, source, error } => {
             Vec::from_iter(all.attempts(host, source).map(|before| {
                 let (next_at, error) = (at.after(back_off(before.count)), Some(error.clone()));

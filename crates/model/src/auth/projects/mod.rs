@@ -69,8 +69,10 @@ impl Projects {
         if self.live.is_empty() && self.removed.is_empty() {
             return None;
         }
-        role.rsplit_once('@')
-            .filter(|(_, name)| self.live.contains_key(*name) || self.removed.contains(*name))
+        role.rsplit_once('@').filter(|(_, name)| {
+            self.live.contains_key(*name)
+                || self.removed.contains(*name) && !crate::mutant!("removed-project-unscoped")
+        })
     }
 
     /// The project to which an object belongs, whether or not the object exists.

@@ -86,7 +86,10 @@ impl LiveRequest {
         let step = self.host(job).filter(|host| host.survives).and_then(|_| self.step(job));
         step.map_or(Duration::ZERO, |step| {
             let default = if step.idempotent { Duration::ZERO } else { GRACE_DEFAULT };
-            step.grace.as_deref().map_or(default, Wait::duration)
+            step.grace
+                .as_deref()
+                .filter(|_| !(step.idempotent && mutant!("idempotent-ignores-grace")))
+                .map_or(default, Wait::duration)
         })
     }
 }
@@ -183,7 +186,9 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
         for part in state.survivors(known.served).into_keys() {
             sometimes!("a workspace is adopted", is_same && part.1 == HostOf::Workspace);
             sometimes!("detached work is lost with its guardian", !is_same);
-            draft.reattach(part, is_same.then_some(incarnation));
+            let is_missed =
+                mutant!("idle-workspace-not-adopted") && state.placed_under(known.served).next().is_none();
+            draft.reattach(part, (is_same && !is_missed).then_some(incarnation));
         }
     }
     let restarts = known.is_some_and(|known| known.restarts);

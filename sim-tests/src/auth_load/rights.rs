@@ -1,0 +1,62 @@
+//! Calls that leave no command in the log: reads, and plans of manifests. A node must deny exactly those that the
+//! model in `history/callers.rs` denies.
+
+use http::{Method, StatusCode};
+use rand::{RngExt as _, rngs::SmallRng};
+use serde_json::json;
+
+use super::{AuthClient, Known};
+use crate::{
+    calls::{Answer, Call},
+    history::callers::Named,
+    probes,
+};
+
+const NAME: &str = "a node denies exactly the reads and manifests that the roles of a token do not allow";
+
+impl AuthClient {
+    pub(super) async fn try_right(&mut self, token: &Known) {
+        let calls = &self.shared.calls;
+        let (node, (call, roles, objects)) = (calls.any_node(&mut self.rng), generate(&mut self.rng));
+        let Some(applied) = self.shared.net.view_of(node).map(|view| view.index()) else { return };
+        let Answer::Response(response) = calls.read_through(node, &call, &token.bearer()).await else {
+            return;
+        };
+        let expected = calls
+            .oracle()
+            .with_registers(|all| all.callers().allows_since(applied, token.id, roles, &objects));
+        let status = response.status();
+        let is_allowed = ![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status);
+        if !probes::excused(NAME, expected.is_none()) && expected != Some(is_allowed) {
+            let roles =
+                calls.oracle().committed_state().auth.token(token.id).map(|token| token.roles.clone());
+            calls
+                .oracle()
+                .violated(NAME, format!("node {node} responds to {call:?} of {roles:?} with {response:?}"));
+        }
+    }
+}
+
+/// A call, the roles that allow it, and the objects that it names. Without a list of roles, any role does.
+fn generate(rng: &mut SmallRng) -> (Call, &'static [&'static str], Vec<Named<'static>>) {
+    const READERS: &[&str] = &["admin", "operator", "reader"];
+    let [own, other] = [(); 2].map(|()| ["auth", "auth-1", "other"][rng.random_range(0..3)]);
+    let read = |path: &str| Call::new(Method::GET, format!("/cluster/v1/{path}"));
+    let (key, value, object) = match rng.random_range(0..7) {
+        0 => return (read(&format!("variables/{own}-a")), READERS, vec![Named::Prefixed(own)]),
+        1 => return (read("settings"), READERS, vec![]),
+        2 | 3 => return (read(&format!("triggers/{own}-a/nightly")), &[], vec![Named::Prefixed(own)]),
+        4 => ("secrets", json!({ "KEY": format!("{other}/key") }), Named::Exact(other)),
+        5 => {
+            ("volumes", json!([{ "name": format!("{other}-data"), "path": "/data" }]), Named::Prefixed(other))
+        }
+        _ => ("routes", json!({ "hosts": [format!("{other}.example.com")] }), Named::Exact(other)),
+    };
+    let manifest = json!({
+        "process_guid": format!("{own}-web"), "domain": "default", "rootfs": "docker:///present",
+        "container": {}, "instances": 1, "ports": [80], key: value,
+    });
+    let plan = Call::new(Method::PUT, format!("/cluster/v1/lrps/{own}-web?plan=true"))
+        .with_body(manifest.to_string());
+    (plan, &["admin", "operator"], vec![Named::Prefixed(own), object])
+}
