@@ -29,6 +29,7 @@ mod resumed_after_drain;
 mod retries_are_used;
 mod sequences_retry;
 mod silent_cells;
+pub mod steps;
 mod system_lrps_follow_cells;
 mod timeouts_are_kept;
 mod trimmed_leave_nothing;

@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use capstan_invariants::steps::{
+    file::{File, MACHINES},
+    scenario::{Behaviour, NEVER, Outcome, Scenario, StartedTry},
+};
 use capstan_model::{
     blobs::BlobId,
     cluster::{labels::SetLabels, workers::WorkersCommand},
@@ -20,10 +24,6 @@ use capstan_model::{
 use capstan_types::cluster::PlannedJob;
 use serde_json::json;
 
-use super::{
-    file::{File, MACHINES},
-    scenario::{Behaviour, NEVER, Outcome, Scenario, StartedTry},
-};
 use crate::{
     log_invariants,
     steps_world::{World, request},

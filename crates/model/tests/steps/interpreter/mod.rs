@@ -6,20 +6,17 @@
 //! `CAPSTAN_PIPELINES` is the number of files, and `PROPTEST_RNG_SEED` chooses them.
 
 mod cluster;
-mod file;
-mod generator;
-mod reference;
-mod scenario;
 
 use std::collections::BTreeSet;
 
-use capstan_model::machine::versions;
-
-use self::{
-    cluster::Cluster,
-    reference::Memory,
+use capstan_invariants::steps::{
+    generator,
+    reference::{self, Memory},
     scenario::{Dice, Outcome, Scenario},
 };
+use capstan_model::machine::versions;
+
+use self::cluster::Cluster;
 
 /// A request and its retries.
 const ROUNDS: u8 = 4;

@@ -2,47 +2,47 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-pub(super) const MACHINES: [&str; 2] = ["m2", "m3"];
+pub const MACHINES: [&str; 2] = ["m2", "m3"];
 /// The default of the only arg, `a`.
-pub(super) const ARG: &str = "text";
+pub const ARG: &str = "text";
 
-pub(super) struct File {
-    pub(super) name: String,
-    pub(super) options: Options,
-    pub(super) steps: Vec<Step>,
-    pub(super) finally: Vec<Step>,
+pub struct File {
+    pub name: String,
+    pub options: Options,
+    pub steps: Vec<Step>,
+    pub finally: Vec<Step>,
 }
 
 /// The keys that files, groups and steps share.
 #[derive(Default)]
-pub(super) struct Options {
-    pub(super) timeout: Option<Duration>,
-    pub(super) has_workspace: bool,
-    pub(super) env: Option<(&'static str, Expression)>,
+pub struct Options {
+    pub timeout: Option<Duration>,
+    pub has_workspace: bool,
+    pub env: Option<(&'static str, Expression)>,
     /// `dir`, `image`, `network`, `services` and `where`.
-    pub(super) defaults: BTreeMap<&'static str, &'static str>,
-    pub(super) has_artifacts: bool,
-    pub(super) inputs: Vec<String>,
+    pub defaults: BTreeMap<&'static str, &'static str>,
+    pub has_artifacts: bool,
+    pub inputs: Vec<String>,
     /// YAML of keys that must not change the outcome.
-    pub(super) neutral: Vec<&'static str>,
+    pub neutral: Vec<&'static str>,
 }
 
-pub(super) struct Step {
-    pub(super) name: String,
-    pub(super) action: Action,
+pub struct Step {
+    pub name: String,
+    pub action: Action,
     /// The values that its action gets.
-    pub(super) reads: Vec<Expression>,
-    pub(super) needs: Option<Vec<String>>,
-    pub(super) condition: Option<Expression>,
-    pub(super) each: Option<Each>,
-    pub(super) retries: u32,
+    pub reads: Vec<Expression>,
+    pub needs: Option<Vec<String>>,
+    pub condition: Option<Expression>,
+    pub each: Option<Each>,
+    pub retries: u32,
     /// The first wait. It doubles, up to three times its length.
-    pub(super) wait: Option<Duration>,
-    pub(super) continues: bool,
-    pub(super) options: Options,
+    pub wait: Option<Duration>,
+    pub continues: bool,
+    pub options: Options,
 }
 
-pub(super) enum Action {
+pub enum Action {
     Run,
     Http,
     Build,
@@ -56,15 +56,15 @@ pub(super) enum Action {
     Request(Box<File>),
 }
 
-pub(super) struct Each {
+pub struct Each {
     /// `None` for `everywhere`.
-    pub(super) items: Option<Expression>,
-    pub(super) parallel: Option<usize>,
-    pub(super) fails_fast: bool,
+    pub items: Option<Expression>,
+    pub parallel: Option<usize>,
+    pub fails_fast: bool,
 }
 
 #[derive(Clone)]
-pub(super) enum Expression {
+pub enum Expression {
     Arg,
     ArgIs(&'static str),
     Item,
@@ -99,7 +99,7 @@ impl fmt::Display for Expression {
 
 impl File {
     /// By path, with the files of its `request` steps.
-    pub(super) fn texts(&self) -> BTreeMap<String, String> {
+    pub fn texts(&self) -> BTreeMap<String, String> {
         let mut lines = vec![format!("name: {}", self.name), format!("args: {{a: {ARG}}}")];
         lines.extend(self.options.lines());
         lines.extend(block("steps", self.steps.iter().flat_map(Step::lines)));
@@ -135,7 +135,7 @@ impl Options {
 }
 
 impl Step {
-    pub(super) fn with_inner(&self) -> Vec<&Self> {
+    pub fn with_inner(&self) -> Vec<&Self> {
         let inner = if let Action::Group(steps) = &self.action { &steps[..] } else { &[] };
         [self].into_iter().chain(inner.iter().flat_map(Self::with_inner)).collect()
     }

@@ -22,7 +22,7 @@ const PENDING: &str = "PENDING";
 
 /// What a retry of the request knows about a file, a step or an item.
 #[derive(Default)]
-pub(super) struct Memory {
+pub struct Memory {
     kept: Option<Ended>,
     steps: BTreeMap<String, Self>,
     items: Vec<(Value, Self)>,
@@ -61,7 +61,7 @@ struct Interpreter<'a> {
 }
 
 /// `None` if an item fails at the very moment at which another one would start. Either may come first.
-pub(super) fn run(file: &File, scenario: &Scenario, memory: &mut Memory) -> Option<Outcome> {
+pub fn run(file: &File, scenario: &Scenario, memory: &mut Memory) -> Option<Outcome> {
     let mut preview = preview_file(file, memory);
     let stop = scenario.stop.min(scenario.forced_stop);
     let context = Context { arg: ARG.to_owned(), pause: scenario.pause.clone(), stop, ..Context::default() };

@@ -8,7 +8,7 @@ use super::{
 };
 
 /// A calm file has neither timeouts nor approvals.
-pub(super) fn generate(dice: &mut Dice, is_calm: bool) -> File {
+pub fn generate(dice: &mut Dice, is_calm: bool) -> File {
     let (depth, width) = (dice.below(4), 1 + dice.below(3));
     Generator { dice, is_calm, width, count: 0 }.file(depth)
 }

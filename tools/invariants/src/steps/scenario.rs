@@ -6,82 +6,82 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(super) const NEVER: Duration = Duration::from_secs(1 << 32);
+pub const NEVER: Duration = Duration::from_secs(1 << 32);
 
 /// A seeded source of random numbers.
-pub(super) struct Dice(pub(super) u64);
+pub struct Dice(pub u64);
 
 impl Dice {
-    pub(super) fn below(&mut self, bound: u32) -> u32 {
+    pub fn below(&mut self, bound: u32) -> u32 {
         self.0 = xxh3_64_with_seed(&self.0.to_le_bytes(), 0);
         (self.0 % u64::from(bound)).try_into().unwrap()
     }
 
-    pub(super) fn percent(&mut self, chance: u32) -> bool {
+    pub fn percent(&mut self, chance: u32) -> bool {
         self.below(100) < chance
     }
 
-    pub(super) fn pick<T: Clone>(&mut self, all: &[T]) -> Option<T> {
+    pub fn pick<T: Clone>(&mut self, all: &[T]) -> Option<T> {
         all.get(self.below(u32::MAX) as usize % all.len().max(1)).cloned()
     }
 
-    pub(super) fn time(&mut self, secs_max: u32) -> Duration {
+    pub fn time(&mut self, secs_max: u32) -> Duration {
         Duration::new(self.below(secs_max).into(), self.below(1_000_000_000))
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Scenario {
+pub struct Scenario {
     seed: u64,
     failure_percent: u32,
-    pub(super) pause: Range<Duration>,
-    pub(super) stop: Duration,
-    pub(super) forced_stop: Duration,
+    pub pause: Range<Duration>,
+    pub stop: Duration,
+    pub forced_stop: Duration,
 }
 
 /// A try of a process, a job or an approval.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct StartedTry {
-    pub(super) at: Duration,
-    pub(super) step: String,
+pub struct StartedTry {
+    pub at: Duration,
+    pub step: String,
     /// The values of its expressions, as JSON.
-    pub(super) values: String,
+    pub values: String,
     /// Only of `run`: its variables, and options such as `dir`.
-    pub(super) environment: BTreeMap<String, String>,
+    pub environment: BTreeMap<String, String>,
 }
 
 /// What a program does, or the person who decides an approval.
-pub(super) struct Behaviour {
-    pub(super) takes: Duration,
-    pub(super) fails: bool,
+pub struct Behaviour {
+    pub takes: Duration,
+    pub fails: bool,
     /// The time from SIGTERM to its end.
-    pub(super) lingers: Duration,
+    pub lingers: Duration,
     /// Whether its result file says `COMPLETE` after SIGTERM.
-    pub(super) finishes_anyway: bool,
+    pub finishes_anyway: bool,
     /// Its output `v`, which it writes even if it fails.
-    pub(super) output: Vec<u32>,
+    pub output: Vec<u32>,
 }
 
 #[derive(PartialEq, Eq)]
-pub(super) struct Outcome {
+pub struct Outcome {
     /// Of the dry run or the retry: each row, and whether it is kept. Sorted, as the tries are.
-    pub(super) preview: Vec<(String, bool)>,
-    pub(super) tries: Vec<StartedTry>,
+    pub preview: Vec<(String, bool)>,
+    pub tries: Vec<StartedTry>,
     /// Those that a user downloads, sorted.
-    pub(super) artifacts: Vec<u64>,
-    pub(super) state: &'static str,
-    pub(super) ended_at: Duration,
+    pub artifacts: Vec<u64>,
+    pub state: &'static str,
+    pub ended_at: Duration,
 }
 
 impl Scenario {
-    pub(super) fn generate(dice: &mut Dice, is_calm: bool) -> Self {
+    pub fn generate(dice: &mut Dice, is_calm: bool) -> Self {
         let [pause, stop, forced_stop] =
             [45, 35, 10].map(|chance| if !is_calm && dice.percent(chance) { dice.time(200) } else { NEVER });
         let failure_percent = dice.pick(&[5, 20, 40]).unwrap();
         Self { seed: dice.0, failure_percent, pause: pause..pause + dice.time(400), stop, forced_stop }
     }
 
-    pub(super) fn behaviour(&self, started: &StartedTry) -> Behaviour {
+    pub fn behaviour(&self, started: &StartedTry) -> Behaviour {
         let mut dice = Dice(xxh3_64_with_seed(format!("{started:?}").as_bytes(), self.seed));
         let (secs_max, first) = (if dice.percent(5) { 1_200 } else { 60 }, dice.below(1_000));
         Behaviour {
@@ -96,13 +96,13 @@ impl Scenario {
 
 impl Behaviour {
     /// A number that stands for its files.
-    pub(super) fn artifact(&self) -> u64 {
+    pub fn artifact(&self) -> u64 {
         self.takes.subsec_nanos().into()
     }
 }
 
 impl Outcome {
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub fn lines(&self) -> Vec<String> {
         let tries = self.tries.iter().map(|StartedTry { at, step, values, environment }| {
             format!("  {at:.3?} {step} {values} {environment:?}")
         });
