@@ -58,6 +58,7 @@ mod sound_disks_read_true;
 mod sound_state;
 mod steps_get_their_resources;
 mod steps_get_what_was_sent;
+mod steps_match_reference;
 mod steps_see_their_inputs;
 mod steps_survive;
 mod stop_is_final;
@@ -217,6 +218,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<steps_get_what_was_sent::StepsGetWhatWasSent>::default(),
         Box::<artifacts_are_kept::ArtifactsAreKept>::default(),
         Box::<certificates_are_kept::CertificatesAreKept>::default(),
+        Box::<steps_match_reference::StepsMatchReference>::default(),
         Box::<steps_survive::StepsSurvive>::default(),
         Box::<locks_are_fair::LocksAreFair>::default(),
         Box::<locks_exclude::LocksExclude>::default(),

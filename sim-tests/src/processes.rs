@@ -52,6 +52,8 @@ pub struct Given {
     pub program: String,
     pub args: Vec<String>,
     pub env: BTreeMap<String, String>,
+    /// Its working directory, if its step names one.
+    pub dir: Option<String>,
     /// The path of its workspace.
     pub workspace: Option<String>,
     /// By step, the contents of its archives.

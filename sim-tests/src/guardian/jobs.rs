@@ -54,9 +54,10 @@ impl Guardian {
         let grace = spec.grace;
         let Post { node, processes, clock, scarcity, .. } = &self.post;
         let (spec, launch) = &launcher::unwrap(spec);
+        let given = launcher::given(spec, launch);
         let is_made = !self.rng.random_ratio(scarcity.load(Ordering::Relaxed), 1_000);
         let course = if is_made { program::course(spec) } else { Err(program::not_made(&mut self.rng)) };
-        let course = course.map(|course| launcher::surround(key, launch, course));
+        let course = course.map(|course| launcher::surround(key, launch, &given, course));
         let is_deaf = course.as_ref().is_ok_and(|course| course.is_deaf);
         let starting = self.rng.random_range(Duration::ZERO..START_MAX);
         let takes = starting + course.as_ref().map_or(Duration::ZERO, |course| course.runs + course.lingers);
@@ -75,7 +76,7 @@ impl Guardian {
             heeds: !is_deaf,
             grace,
             is_stopped: false,
-            given: launcher::given(spec, launch),
+            given,
         });
         let tried = (key.request, key.job, key.try_no);
         if spec.program == "chatty" && is_made {

@@ -2,15 +2,20 @@
 
 use std::sync::Arc;
 
+use capstan_guardian::protocol::End;
 use capstan_model::requests::json::JsonText;
 use capstan_node::work::{
     executor::{StartSpec, TryKey},
     helper::Subcommand,
     launch::{JobLaunch, LaunchRequest, StagedInput},
 };
+use serde_json::json;
 
 use super::program::Course;
-use crate::processes::{Given, output_of};
+use crate::{
+    processes::{Given, output_of},
+    steps_load::reference,
+};
 
 /// The process inside the launcher, and its surroundings. Other processes have none.
 pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
@@ -42,22 +47,30 @@ pub(super) fn given(spec: &StartSpec, launch: &JobLaunch) -> Arc<Given> {
         inputs: launch.inputs.iter().map(|input| (input.step.clone(), contents(input))).collect(),
         program: spec.program.clone(),
         args: spec.args.clone(),
-        env: launch.env.iter().cloned().collect(),
+        dir: launch.dir.clone(),
+        env: launch.env.iter().chain(&spec.env).cloned().collect(),
         workspace: launch.workspace.clone(),
         secrets: launch.secrets.variables.clone(),
     })
 }
 
 /// A step writes the output `out`, and prints up to three lines. It does so even if it fails, as a plugin may.
-pub(super) fn surround(key: TryKey, launch: &JobLaunch, mut course: Course) -> Course {
+pub(super) fn surround(key: TryKey, launch: &JobLaunch, given: &Given, mut course: Course) -> Course {
+    let behaviour = reference::observe(given).map(|(_, behaviour)| behaviour);
+    if let Some(behaviour) = &behaviour {
+        (course.runs, course.end) = (behaviour.takes / reference::SPEED, End::Exited(behaviour.fails.into()));
+    }
     if let Some(step) = &launch.step {
         let lines = "line\n".repeat((course.runs.as_millis() % 7 % 4) as usize);
         let (name, out) = match launch.build {
             Some(_) => ("image", super::images::built(key).0.to_string()),
             None => ("out", output_of(&(key.request, key.job, key.try_no))),
         };
-        let data =
-            step.job_data([(name.into(), JsonText::string(&out))].into(), lines.as_bytes(), &launch.masks());
+        let output = match behaviour {
+            Some(behaviour) => ("v".into(), JsonText::from(&json!(behaviour.output))),
+            None => (name.into(), JsonText::string(&out)),
+        };
+        let data = step.job_data([output].into(), lines.as_bytes(), &launch.masks());
         course.job_data = data.expect("these outputs are small");
     }
     // A careless process prints its secrets.

@@ -6,6 +6,7 @@ use capstan_guardian::{
     captured::STREAM_BYTES_MAX,
     protocol::{End, StartFailure, StartStep},
 };
+use capstan_invariants::steps::file::PROGRAM;
 use capstan_model::requests::json::{JsonMap, JsonText};
 use capstan_node::work::{
     executor::{ProcessKey, StartSpec},
@@ -61,6 +62,8 @@ pub(super) fn course(spec: &StartSpec) -> Result<Course, StartFailure> {
     let number = |at: usize| spec.args.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
     let is_deaf = match &*spec.program {
         "work" | "moody" | "killed" | "flood" | "chatty" | "daemon" => false,
+        // The launcher asks the reference interpreter what it does.
+        PROGRAM => false,
         "deaf" => true,
         "forbidden" => return Err(StartFailure { step: StartStep::Exec, errno: EACCES }),
         _ => return Err(StartFailure { step: StartStep::Exec, errno: ENOENT }),

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_invariants::{
     claims::{Claims, Try},
+    steps::file::PROGRAM,
     verdicts::judged,
 };
 use capstan_model::{
@@ -77,7 +78,7 @@ impl StepsSeeTheirInputs {
 
     fn check(&self, process: &Process) -> Result<(), String> {
         let request = process.key.request;
-        if self.claims.terms(request).frame.is_none() {
+        if self.claims.terms(request).frame.is_none() || process.given.program == PROGRAM {
             return Ok(());
         }
         for input in process.given.args.get(2..).unwrap_or_default().chunks_exact(2) {

@@ -4,6 +4,7 @@
 //! `workspaces_stay.rs`.
 
 mod file;
+pub(crate) mod reference;
 
 use std::sync::Arc;
 
@@ -34,7 +35,11 @@ pub(crate) async fn act(client: &mut PipelineClient) {
     }
     change_retention(client).await;
     let args = json!({ "flag": client.rng.random_bool(0.7) });
-    match client.rng.random_range(0..10) {
+    match client.rng.random_range(0..14) {
+        10.. if client.state().allows(versions::V5) => {
+            let files = [json!({ "path": "own.yaml", "text": reference::generate(&mut client.rng) })];
+            client.start("/cluster/v1/runs", &json!({ "spec": "own.yaml", "files": files })).await;
+        }
         0 => start_child_again(client).await,
         1..3 => {
             let kind = PUSHED[client.rng.random_range(0..PUSHED.len())];

@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 pub const MACHINES: [&str; 2] = ["m2", "m3"];
 /// The default of the only arg, `a`.
 pub const ARG: &str = "text";
+/// The program of each `run`. Its arguments are the values that its step reads, and the name of the step.
+pub const PROGRAM: &str = "x";
 
 pub struct File {
     pub name: String,
@@ -171,7 +173,7 @@ impl Step {
     fn action_lines(&self) -> Vec<String> {
         let values = self.reads.iter().map(as_json).collect::<Vec<_>>().join(";");
         vec![match &self.action {
-            Action::Run => format!("run: [x, \"<{values}>\"]"),
+            Action::Run => format!("run: [{PROGRAM}, \"<{values}>\", {}]", self.name),
             Action::Build => format!("build: {{args: {{A: \"<{values}>\"}}}}"),
             Action::Http => format!("http: {{url: 'http://x.example', body: \"<{values}>\"}}"),
             Action::Apply => format!("apply: {{name: web, annotation: \"<{values}>\"}}"),

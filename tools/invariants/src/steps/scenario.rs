@@ -34,6 +34,8 @@ impl Dice {
 pub struct Scenario {
     seed: u64,
     failure_percent: u32,
+    /// Whether a behaviour depends only on the step, its values and its item.
+    is_timeless: bool,
     pub pause: Range<Duration>,
     pub stop: Duration,
     pub forced_stop: Duration,
@@ -78,11 +80,34 @@ impl Scenario {
         let [pause, stop, forced_stop] =
             [45, 35, 10].map(|chance| if !is_calm && dice.percent(chance) { dice.time(200) } else { NEVER });
         let failure_percent = dice.pick(&[5, 20, 40]).unwrap();
-        Self { seed: dice.0, failure_percent, pause: pause..pause + dice.time(400), stop, forced_stop }
+        Self {
+            seed: dice.0,
+            failure_percent,
+            is_timeless: false,
+            pause: pause..pause + dice.time(400),
+            stop,
+            forced_stop,
+        }
+    }
+
+    /// For a cluster with latencies. No user interferes, and a try does the same whenever it starts.
+    pub fn timeless(seed: u64) -> Self {
+        Self {
+            seed,
+            failure_percent: 15,
+            is_timeless: true,
+            pause: NEVER..NEVER,
+            stop: NEVER,
+            forced_stop: NEVER,
+        }
     }
 
     pub fn behaviour(&self, started: &StartedTry) -> Behaviour {
-        let mut dice = Dice(xxh3_64_with_seed(format!("{started:?}").as_bytes(), self.seed));
+        let cause = match self.is_timeless {
+            true => format!("{:?}", (&started.step, &started.values, started.environment.get("item"))),
+            false => format!("{started:?}"),
+        };
+        let mut dice = Dice(xxh3_64_with_seed(cause.as_bytes(), self.seed));
         let (secs_max, first) = (if dice.percent(5) { 1_200 } else { 60 }, dice.below(1_000));
         Behaviour {
             takes: dice.time(secs_max),

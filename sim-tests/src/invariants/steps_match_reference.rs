@@ -1,0 +1,181 @@
+//! A request starts the processes that the reference interpreter derives from its file, with the same values and
+//! inputs, and ends in the same state. So do its retries.
+//!
+//! Takeovers, pauses, adoptions and the repeats of idempotent steps must change nothing. A request is excused only if it
+//! was stopped, or if a fault has cost it a try, its workspace or an artifact.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use capstan_guardian::protocol::End;
+use capstan_invariants::{
+    claims::{Claims, Try},
+    steps::{
+        reference::{self, Memory},
+        scenario::{Scenario, StartedTry},
+    },
+    verdicts::excused,
+};
+use capstan_model::{
+    blobs::BlobId,
+    ids::RequestId,
+    machine::state::State,
+    requests::{
+        command::TryEnd,
+        event::{AfterTry, WorkflowEvent},
+        placement::hosts::{Host, HostOf},
+    },
+};
+
+use super::Invariant;
+use crate::{
+    ledger::Committed,
+    oracle::Observation,
+    processes::{Process, artifact_of},
+    steps_load::reference::{file, observe, seed_of},
+};
+
+#[derive(Default)]
+pub(crate) struct StepsMatchReference {
+    claims: Claims,
+    /// By root request.
+    runs: BTreeMap<RequestId, Run>,
+    /// The number by which the reference knows each archive.
+    archives: BTreeMap<String, u64>,
+}
+
+#[derive(Default)]
+struct Run {
+    seed: u64,
+    /// The number of requests of this file before it.
+    retries: usize,
+    tries: BTreeMap<Try, StartedTry>,
+    /// Its own, and those of the requests before it.
+    artifacts: Vec<BlobId>,
+    workspaces: BTreeMap<RequestId, Host>,
+    is_disturbed: bool,
+}
+
+impl Invariant for StepsMatchReference {
+    fn name(&self) -> &'static str {
+        "a file runs as in the reference interpreter"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::Committed(committed) => {
+                for event in committed.workflow() {
+                    // Another invariant judges the claims.
+                    drop(self.claims.record(committed.index, event));
+                    self.record(committed, event)?;
+                }
+            }
+            Observation::ProcessStarted { process } => self.started(process),
+            Observation::ProcessEnded { process, end: Some(End::NotStarted(_)), .. } => {
+                self.runs.entry(self.root(process.key.request)).and_modify(|run| run.is_disturbed = true);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl StepsMatchReference {
+    fn root(&self, request: RequestId) -> RequestId {
+        self.claims.terms(request).parent.map_or(request, |parent| parent.root)
+    }
+
+    fn record(&mut self, committed: &Committed, event: &WorkflowEvent) -> Result<(), String> {
+        let root = self.root(event.request());
+        if let WorkflowEvent::RequestCreated { request, terms, .. } = event
+            && request.id == root
+            && let Some(seed) = seed_of(&request.request_type)
+        {
+            let retry = terms.retry_of.as_ref().map(|of| self.runs[&of.request].retry(&committed.after));
+            self.runs.insert(root, Run { seed, ..retry.unwrap_or_default() });
+        }
+        let Some(run) = self.runs.get_mut(&root) else { return Ok(()) };
+        run.is_disturbed |= run.workspaces.values().any(|host| is_lost(host, &committed.after));
+        match event {
+            WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host: Some(host) } => {
+                run.workspaces.insert(*request, *host);
+            }
+            WorkflowEvent::RequestEnded { request, .. } if *request != root => {
+                run.workspaces.remove(request);
+            }
+            WorkflowEvent::TryEnded(ended)
+                if matches!(ended.then, AfterTry::Resumed | AfterTry::RunAgain) =>
+            {
+                run.tries.remove(&self.claims.name(ended.request, ended.job, ended.try_no));
+            }
+            WorkflowEvent::TryEnded(ended) => {
+                run.artifacts.extend(ended.report.artifact.as_deref());
+                // Other invariants check that a lost or stopped try has a cause.
+                run.is_disturbed |=
+                    !matches!(ended.report.end, TryEnd::Complete | TryEnd::Failed) || ended.report.exit > 1;
+            }
+            WorkflowEvent::RequestStopped { .. }
+            | WorkflowEvent::RequestClosing { .. }
+            | WorkflowEvent::TryOverdue { .. } => run.is_disturbed = true,
+            WorkflowEvent::RequestEnded { state, error, .. } if !excused(run.is_disturbed) => {
+                return run
+                    .compare(state.name())
+                    .map_err(|found| format!("request {root} {found}; its error: {error:?}"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn started(&mut self, process: &Process) {
+        let Some((mut started, behaviour)) = observe(&process.given) else { return };
+        self.archives.insert(artifact_of(&process.tried()), behaviour.artifact());
+        for (step, archives) in &process.given.inputs {
+            let numbers: Vec<_> = archives.iter().filter_map(|archive| self.archives.get(archive)).collect();
+            started.environment.insert(format!("input {step}"), format!("{numbers:?}"));
+        }
+        // A machine that was frozen may start a try that the cluster has given up.
+        if self.claims.of(&process.tried()).is_some_and(|claim| claim.ended.is_none()) {
+            self.runs
+                .entry(self.root(process.key.request))
+                .and_modify(|run| _ = run.tries.insert(process.tried(), started));
+        }
+    }
+}
+
+impl Run {
+    fn retry(&self, state: &State) -> Self {
+        let is_disturbed =
+            self.is_disturbed || self.artifacts.iter().any(|blob| state.blobs.get(*blob).is_none());
+        Self { retries: self.retries + 1, artifacts: self.artifacts.clone(), is_disturbed, ..Self::default() }
+    }
+
+    fn compare(&self, state: &str) -> Result<(), String> {
+        let (file, scenario, mut memory) =
+            (file(self.seed), Scenario::timeless(self.seed), Memory::default());
+        let outcome = (0..=self.retries).fold(None, |_, _| reference::run(&file, &scenario, &mut memory));
+        let mut expected = outcome.expect("one item runs at a time, so none races with a failure");
+        expected.tries.iter_mut().for_each(|started| started.at = Duration::ZERO);
+        let mut further = Vec::new();
+        for started in self.tries.values() {
+            match expected.tries.iter().position(|other| other == started) {
+                Some(at) => drop(expected.tries.remove(at)),
+                None => further.push(started),
+            }
+        }
+        if expected.state == state && expected.tries.is_empty() && further.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "ends as {state} (expected: {}), lacks {:?}, and adds {further:?}",
+            expected.state, expected.tries
+        ))
+    }
+}
+
+/// Whether the machine of a workspace will not return to it.
+fn is_lost(host: &Host, state: &State) -> bool {
+    state.record(host.incarnation.node).is_none_or(|record| {
+        let stops = record.leaving && record.guardian.is_none_or(|guardian| !guardian.restarts);
+        stops || !host.survives && (record.leaving || record.lost || record.incarnation != host.incarnation)
+    })
+}
