@@ -8,6 +8,7 @@ use std::{
     cell::RefCell,
     fmt,
     path::PathBuf,
+    rc::Rc,
     sync::{Arc, Once},
     time::Duration,
 };
@@ -16,6 +17,7 @@ use capstan_raft_store::{runtime, witness};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{
     runtime::{Builder, RngSeed},
+    sync::Notify,
     task::LocalSet,
     time::Instant,
 };
@@ -108,6 +110,7 @@ const VIOLATIONS_SHOWN: usize = 3;
 
 thread_local! {
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+    static PANICKED: Rc<Notify> = Rc::default();
 }
 
 pub fn run(plan: &Plan) -> Report {
@@ -157,11 +160,11 @@ where
     };
     witness::set_witness(None);
     (report.counts, report.verdicts) = counting.end();
-    if escaped > 0 {
-        report.note("every task belongs to a node", format!("{escaped} tasks outlived all nodes"));
-    }
     for panic in PANICS.take().unwrap_or_default() {
         report.note("nothing panics", panic);
+    }
+    if escaped > 0 {
+        report.note("every task belongs to a node", format!("{escaped} tasks outlived all nodes"));
     }
     report
 }
@@ -220,15 +223,14 @@ where
         pipelines: Pipelines::new(world.clone(), plan.pipelines.clone(), plan.workers, plan.specs_seed),
     };
     let playing = participants.run_phases(rng, scenario);
-    if options.ends_at_violation {
-        tokio::select! {
-            // Without this, the choice would draw from the random numbers of the run.
-            biased;
-            () = oracle.first_violation() => {}
-            () = playing => {}
-        }
-    } else {
-        playing.await;
+    let panicked = PANICKED.with(Rc::clone);
+    tokio::select! {
+        // Without this, the choice would draw from the random numbers of the run.
+        biased;
+        // Later violations would only hide it.
+        () = panicked.notified() => {}
+        () = oracle.first_violation(), if options.ends_at_violation => {}
+        () = playing => {}
     }
 
     let history = workload.history();
@@ -268,6 +270,7 @@ fn catch_panics() {
                 Some(panics) => {
                     tracing::error!("{panic}");
                     panics.push(panic.to_string());
+                    PANICKED.with(|panicked| panicked.notify_waiters());
                     true
                 }
                 None => false,

@@ -16,7 +16,7 @@ use crate::{
     invariants,
     plan::{self, Area, Plan},
     probes::VerdictCounts,
-    run::{Report, run},
+    run::{Options, Report, run_as},
     tally::Tally,
 };
 
@@ -147,7 +147,10 @@ pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
                 };
                 running.lock().expect("nothing panics while holding it").insert(seed, Instant::now());
                 let before = cpu_time();
-                let report = run(&Plan::from_seed(seed));
+                let report = run_as(
+                    &Plan::from_seed(seed),
+                    &Options { ends_at_violation: true, ..Options::default() },
+                );
                 let cpu = cpu_time().saturating_sub(before);
                 running.lock().expect("nothing panics while holding it").remove(&seed);
                 if reports.send((report, cpu)).is_err() {

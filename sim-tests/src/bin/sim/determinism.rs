@@ -19,7 +19,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let mut among_others = BTreeMap::new();
     let summary = sweep(&args.seeds.sweep(), |report| {
         if !report.violations.is_empty() {
-            println!("{report}");
+            return println!("{report}");
         }
         among_others.insert(report.seed, report.trace.hash);
     });

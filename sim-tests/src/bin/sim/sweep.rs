@@ -79,7 +79,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         }
     });
     progress.finish_and_clear();
-    if let Some((seed, invariant)) = failed.first() {
+    if let Some((seed, invariant)) = failed.first().filter(|_| !args.shrink_for.is_zero()) {
         one::shrink_and_save(&Plan::from_seed(*seed), invariant, args.shrink_for, None)?;
     }
     println!("{}", tables::verdicts(&summary));
@@ -99,7 +99,7 @@ fn tell(report: &Report, told: usize) {
             report::failure(&Plan::from_seed(report.seed), &report::replay_of_seed(report.seed, None))
         );
     } else if let Some(first) = report.violations.first() {
-        println!("seed {}: violated: {}", report.seed, first.invariant);
+        println!("seed {}: violated: {}\n  {:.500}", report.seed, first.invariant, first.found);
     }
 }
 
