@@ -16,7 +16,7 @@ use capstan_invariants::{
     verdicts::excused,
 };
 use capstan_model::{
-    blobs::BlobId,
+    blobs::{BlobError, BlobId},
     ids::RequestId,
     machine::state::State,
     requests::{
@@ -52,6 +52,8 @@ struct Run {
     /// Its own, and those of the requests before it.
     artifacts: Vec<BlobId>,
     workspaces: BTreeMap<RequestId, Host>,
+    /// A line for each ended try, for the report.
+    ends: Vec<String>,
     is_disturbed: bool,
 }
 
@@ -95,6 +97,13 @@ impl StepsMatchReference {
         }
         let Some(run) = self.runs.get_mut(&root) else { return Ok(()) };
         run.is_disturbed |= run.workspaces.values().any(|host| is_lost(host, &committed.after));
+        if let WorkflowEvent::TryEnded(ended) = event {
+            let (name, report) = (&self.claims.spec(ended.request, ended.job).name, &ended.report);
+            run.ends.push(format!(
+                "{name} at {}: {:?}, then {:?} {}",
+                committed.index, report.end, ended.then, report.error
+            ));
+        }
         match event {
             WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host: Some(host) } => {
                 run.workspaces.insert(*request, *host);
@@ -110,16 +119,17 @@ impl StepsMatchReference {
             WorkflowEvent::TryEnded(ended) => {
                 run.artifacts.extend(ended.report.artifact.as_deref());
                 // Other invariants check that a lost or stopped try has a cause.
-                run.is_disturbed |=
-                    !matches!(ended.report.end, TryEnd::Complete | TryEnd::Failed) || ended.report.exit > 1;
+                run.is_disturbed |= !matches!(ended.report.end, TryEnd::Complete | TryEnd::Failed)
+                    || ended.report.exit > 1
+                    || is_outage(&ended.report.error);
             }
             WorkflowEvent::RequestStopped { .. }
             | WorkflowEvent::RequestClosing { .. }
             | WorkflowEvent::TryOverdue { .. } => run.is_disturbed = true,
-            WorkflowEvent::RequestEnded { state, error, .. } if !excused(run.is_disturbed) => {
+            WorkflowEvent::RequestEnded { state, .. } if !excused(run.is_disturbed) => {
                 return run
                     .compare(state.name())
-                    .map_err(|found| format!("request {root} {found}; its error: {error:?}"));
+                    .map_err(|found| format!("request {root} {found}\n{}", run.ends.join("\n")));
             }
             _ => {}
         }
@@ -166,8 +176,10 @@ impl Run {
             return Ok(());
         }
         Err(format!(
-            "ends as {state} (expected: {}), lacks {:?}, and adds {further:?}",
-            expected.state, expected.tries
+            "ends as {state} (expected: {}), lacks {:?}, and adds {further:?}\n{}",
+            expected.state,
+            expected.tries,
+            String::from_iter(file.texts().into_values())
         ))
     }
 }
@@ -178,4 +190,9 @@ fn is_lost(host: &Host, state: &State) -> bool {
         let stops = record.leaving && record.guardian.is_none_or(|guardian| !guardian.restarts);
         stops || !host.survives && (record.leaving || record.lost || record.incarnation != host.incarnation)
     })
+}
+
+/// Whether a step has failed because the blob store was unavailable for too long.
+fn is_outage(error: &str) -> bool {
+    error.contains(&BlobError::Unavailable(String::new()).to_string())
 }

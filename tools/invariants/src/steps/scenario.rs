@@ -108,7 +108,9 @@ impl Scenario {
             false => format!("{started:?}"),
         };
         let mut dice = Dice(xxh3_64_with_seed(cause.as_bytes(), self.seed));
-        let (secs_max, first) = (if dice.percent(5) { 1_200 } else { 60 }, dice.below(1_000));
+        // Long tries reach the default timeout of `finally`.
+        let is_long = dice.percent(5) && !self.is_timeless;
+        let (secs_max, first) = (if is_long { 1_200 } else { 60 }, dice.below(1_000));
         Behaviour {
             takes: dice.time(secs_max),
             fails: dice.percent(self.failure_percent),
