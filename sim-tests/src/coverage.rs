@@ -113,6 +113,7 @@ const OF_PIPELINES: &[&str] = &[
     "a step outlives the loss of its node",
     "a guardian kills a step at the end of its grace period",
     "a try is adopted",
+    "fault: kill-idle-host",
     "a try has ended before its adoption",
     "a workspace is adopted",
     "detached work expires",

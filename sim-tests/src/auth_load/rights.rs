@@ -27,7 +27,7 @@ impl AuthClient {
             .with_registers(|all| all.callers().allows_since(applied, token.id, roles, &objects));
         let status = response.status();
         let is_allowed = ![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status);
-        if !probes::excused(NAME, expected.is_none()) && expected != Some(is_allowed) {
+        if expected.inspect(|_| probes::judged(NAME)) == Some(!is_allowed) {
             let roles =
                 calls.oracle().committed_state().auth.token(token.id).map(|token| token.roles.clone());
             calls

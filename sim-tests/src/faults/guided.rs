@@ -46,6 +46,8 @@ pub enum GuidedFault {
     WrongClockMayLead(u64, i64),
     /// Kills the node with the process that will run for longest, and starts it again at once.
     KillRunner,
+    /// The same with a node that has a workspace, and runs no step.
+    KillIdleHost,
     /// All disks are slow. This many milliseconds after the next acknowledged write all machines lose their
     /// power. By then nodes have applied entries that are not yet on their own disks.
     PowerLossAfterAcknowledgement(u64),
@@ -186,6 +188,11 @@ impl GuidedFault {
                 strike.world.machines.strike(node, Loss::Process);
                 strike.world.boot_later(node, DOWN);
             }
+            Self::KillIdleHost => {
+                let Ok(node) = tokio::time::timeout(RUNNER_WITHIN, strike.idle_host()).await else { return };
+                strike.world.machines.strike(node, Loss::Process);
+                strike.world.boot_later(node, DOWN);
+            }
             Self::MuteUntilLost(target, over_ms) => mute_until_lost(strike, target, over_ms, true).await,
             Self::MuteUntilLostUnknowing(target, over_ms) => {
                 mute_until_lost(strike, target, over_ms, false).await;
@@ -237,6 +244,19 @@ impl Strike {
             let is_long = longest.as_ref().is_some_and(|(_, left)| *left >= least);
             if is_long || Instant::now() >= waits_until {
                 return longest.map(|(process, _)| process.node);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn idle_host(&self) -> Place {
+        loop {
+            let state = self.world.machines.oracle.committed_state();
+            let mut hosts = state.records().map(|record| record.incarnation);
+            if let Some(host) = hosts.find(|host| {
+                state.workspaces_of(*host).next().is_some() && state.placed_under(*host).next().is_none()
+            }) {
+                return host.node.0;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -29,8 +29,10 @@ pub(crate) enum Moment {
     Takeover,
     /// A snapshot is taken, sent or installed.
     Snapshot,
-    /// A machine loses its power between a truncation or a snapshot and the next flush.
-    Flush,
+    /// A node is killed between a truncation and the next sync.
+    Truncation,
+    /// A machine loses its power just after it has switched to a snapshot.
+    Install,
     /// A node confirms a read.
     Read,
     /// Nodes are drained while LRPs change.
@@ -87,7 +89,8 @@ impl Moment {
             Self::Decision => (&[killed, in_doubt, deafened, proposing, proposing], 6_000),
             Self::Takeover => (&[cut_off_runner, killed_runner, taking_over, next_leader, deposed], 9_000),
             Self::Snapshot => (&[snapshot, snapshot, at_snapshot, installing, damaged, powerless], 6_000),
-            Self::Flush => (&[truncating, switching], 12_000),
+            Self::Truncation => (&[truncating], 6_000),
+            Self::Install => (&[switching], 12_000),
             Self::Read => (&[of_reads], 9_000),
             Self::Drain => (&[drained, all_drained, without_room, for_moments, leaves, silent_cell], 8_000),
             Self::Pause => (&[retrying, killed_runner, killed], 5_000),
@@ -125,6 +128,8 @@ impl Moment {
                 &[
                     starting,
                     starting,
+                    killed_idle_host,
+                    killed_idle_host,
                     claiming,
                     killed_runner,
                     cut_off_runner,
@@ -209,6 +214,10 @@ fn powerless(_: &mut Draw) -> Fault {
 
 fn killed_runner(_: &mut Draw) -> Fault {
     Fault::Guided(GuidedFault::KillRunner)
+}
+
+fn killed_idle_host(_: &mut Draw) -> Fault {
+    Fault::Guided(GuidedFault::KillIdleHost)
 }
 
 fn cut_off_runner(_: &mut Draw) -> Fault {
@@ -298,8 +307,8 @@ fn silent_cell(draw: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::CellSilent(draw.target(), over_ms, draw.rng.random_bool(0.3)))
 }
 
-fn truncating(draw: &mut Draw) -> Fault {
-    Fault::Staged(StagedFault::TruncationOnSlowDisk(draw.rng.random_range(100..1_500)))
+fn truncating(_: &mut Draw) -> Fault {
+    Fault::Staged(StagedFault::TruncationAppliedUnsynced)
 }
 
 fn switching(draw: &mut Draw) -> Fault {

@@ -35,7 +35,7 @@ pub enum ReadFault {
     /// The leader acknowledges a write, but no follower learns of its commit. Syncs take up to this many
     /// milliseconds, so the next leader gets reads before its own first commit.
     ReadsBeforeFirstCommit(u64),
-    /// The leader loses only its Raft connections. So it can still ask voters who have elected another one.
+    /// The leader loses its connections for Raft and heartbeats. It can still ask voters who have elected another one.
     ReadsAtDeposedLeader,
     /// The messages of the leader to a follower take up to this many milliseconds longer. So writes are acknowledged
     /// while the follower waits for a read index.
@@ -55,8 +55,7 @@ impl ReadFault {
     pub(super) async fn carry_out(self, strike: Strike) {
         let (net, leader) = (&strike.world.machines.net, strike.resolve(Target::Leader));
         let followers: Vec<Place> = strike.others(leader).collect();
-        let muted: Vec<Rule> =
-            followers.iter().map(|to| Rule::CutChannel(leader, *to, Channel::Raft)).collect();
+
         match self {
             Self::ReadsBeforeFirstCommit(sync_ms) => {
                 strike.set_speeds(&disk::slow(sync_ms));
@@ -68,7 +67,10 @@ impl ReadFault {
                 strike.set_speeds(&DiskSpeed::default());
             }
             Self::ReadsAtDeposedLeader => {
-                net.begin(strike.number, [muted, strike.cut_to(leader, Channel::Raft)].concat());
+                let ways = followers.iter().flat_map(|follower| [(leader, *follower), (*follower, leader)]);
+                let cut =
+                    |(from, to)| [Channel::Raft, Channel::Heartbeat].map(|it| Rule::CutChannel(from, to, it));
+                net.begin(strike.number, ways.flat_map(cut).collect());
                 strike.write_and_read_often(strike.resolve(Target::Follower(0)), leader).await;
             }
             Self::ReadsAtLaggingFollower(which, lag_ms) => {
@@ -91,7 +93,7 @@ impl Strike {
     }
 
     /// Writes through one node. As soon as that is acknowledged, reads through others.
-    async fn write_and_read(&self, writer: Place, readers: &[Place]) {
+    pub(super) async fn write_and_read(&self, writer: Place, readers: &[Place]) {
         let machines = &self.world.machines;
         let index_at = async |node, request: http::request::Builder| {
             let request = request.body(Bytes::new()).expect("its parts are legal");

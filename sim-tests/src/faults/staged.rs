@@ -43,6 +43,8 @@ pub enum StagedFault {
     /// The same, but its disk becomes slow there. This many milliseconds later it loses its power, and no
     /// sync has the new entries yet.
     TruncationOnSlowDisk(u64),
+    /// The same, but it is killed at once. So its state keeps the effects of entries that were never synced.
+    TruncationAppliedUnsynced,
     /// A node is cut off until it needs a snapshot, and struck at this place while it installs it.
     InstallStruck(Target, Failpoint, Blow),
     /// A node is cut off until it needs a snapshot. Its pieces arrive damaged with this probability.
@@ -104,6 +106,7 @@ pub(super) const KINDS: &[Kind] = &[
         staged(StagedFault::InstallStruck(draw.target(), place, blow(draw)))
     }),
     Kind::new(|draw| staged(StagedFault::InstallOfDamaged(draw.target(), draw.rng.random_range(0.2..=1.0)))),
+    Kind::new(|_| staged(StagedFault::TruncationAppliedUnsynced)),
     Kind::new(|_| staged(StagedFault::LeaderDeafened)),
     Kind::new(|draw| staged(StagedFault::RefusedInDoubt(draw.target()))),
     Kind::new(|draw| staged(StagedFault::NewLifeUnacknowledged(draw.target()))),
@@ -165,8 +168,9 @@ impl StagedFault {
                 strike.ambush(truncation(), Some(leader), blow).await;
             }
             Self::TruncationOnSlowDisk(ms) => {
-                strike.slow_after_truncation(Duration::from_millis(ms)).await;
+                strike.slow_after_truncation(Duration::from_millis(ms), Loss::Power).await;
             }
+            Self::TruncationAppliedUnsynced => strike.slow_after_truncation(LOOK_EVERY, Loss::Process).await,
             Self::InstallStruck(target, place, blow) => {
                 let node = strike.resolve(target);
                 strike.send_away(node).await;
@@ -280,6 +284,9 @@ impl Strike {
     /// Cuts a leader off until another one leads. Meanwhile new entries are only in its own log.
     async fn depose(&self, leader: Place) {
         let timing = self.world.timing();
+        // All clients may be waiting for other nodes.
+        let strike = self.clone();
+        drop(tokio::task::spawn_local(async move { strike.write_and_read(leader, &[]).await }));
         self.under(self.isolate(leader), 3 * timing.election_max + self.lasts / 4).await;
     }
 
@@ -352,7 +359,7 @@ impl Strike {
         probes::lift(self.number);
     }
 
-    async fn slow_after_truncation(&self, after: Duration) {
+    async fn slow_after_truncation(&self, after: Duration, loss: Loss) {
         let leader = self.resolve(Target::Leader);
         let (sender, truncated) = oneshot::channel();
         let machines = Arc::downgrade(&self.world.machines);
@@ -368,7 +375,7 @@ impl Strike {
         probes::lay(self.number, Ambush { name, node: Some(leader), spares: 0, blow });
         if tokio::time::timeout(WAITS, truncated).await.is_ok() {
             tokio::time::sleep(after).await;
-            self.world.machines.strike(leader, Loss::Power);
+            self.world.machines.strike(leader, loss);
             self.world.boot_later(leader, DOWN);
         }
         probes::lift(self.number);

@@ -1,4 +1,5 @@
-//! R8: after a crash a node finds its synced log and vote, and at most a first part of the later writes.
+//! R8: after a crash a node finds its synced log and vote, and at most a first part of the later writes. Its
+//! state relies on no entry beyond the synced ones, even if others have survived.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,6 +27,8 @@ struct Written {
     /// The number of writes before each sync.
     syncs: BTreeMap<u64, usize>,
     is_open: bool,
+    /// The last entry that was certain to survive the last crash.
+    synced_end: Option<u64>,
     /// Whether the machine has lost its power since the log was last opened.
     lost_power: bool,
 }
@@ -94,6 +97,12 @@ impl Written {
                 let entries = rows.iter().map(entry).collect();
                 return self.opened(Log { vote: *vote, purged: *purged, entries });
             }
+            StorageChange::Opened { flushed, .. } if *flushed > self.synced_end => {
+                return Err(format!(
+                    "its state relies on entry {flushed:?}, but only {:?} was synced",
+                    self.synced_end
+                ));
+            }
             _ => return Ok(()),
         };
         self.pending.push_back(write);
@@ -114,6 +123,13 @@ impl Written {
         judged();
         let pending = std::mem::take(&mut self.pending);
         let mut expected = std::mem::take(&mut self.durable);
+        let truncations = pending.iter().filter_map(|write| match write {
+            Write::Truncate(last) => Some(last.map(|last| last.index)),
+            _ => None,
+        });
+        let durable_end = expected.entries.keys().next_back().copied();
+        let synced_end =
+            truncations.fold(durable_end, Option::min).max(found.purged.map(|purged| purged.index));
         let mut is_known = self.lost_power && expected == found;
         for (number, write) in pending.iter().enumerate() {
             expected.write(write);
@@ -122,7 +138,7 @@ impl Written {
         is_known |= pending.is_empty() && expected == found;
         let told =
             if is_known { Ok(()) } else { Err(told(&expected, &found, pending.len(), self.lost_power)) };
-        *self = Self { durable: found, is_open: true, ..Self::default() };
+        *self = Self { durable: found, is_open: true, synced_end, ..Self::default() };
         told
     }
 }

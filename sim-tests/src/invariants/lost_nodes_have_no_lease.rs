@@ -40,7 +40,8 @@ impl Invariant for LostNodesHaveNoLease {
             }
             Observation::Committed(committed) => committed.events.iter().try_for_each(|event| {
                 let Event::NodeLost { incarnation } = event else { return Ok(()) };
-                self.lost.insert(*incarnation);
+                // The removal of a drained node need not wait, because that has no work and gets none.
+                self.lost.extend((!committed.after.is_gone(incarnation.node)).then_some(*incarnation));
                 self.check(*incarnation)
             }),
             _ => Ok(()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use capstan_invariants::verdicts::excused;
+use capstan_raft_store::witness::StorageChange;
 
 use super::Invariant;
 use crate::oracle::Observation;
@@ -25,8 +26,11 @@ impl<I: Invariant> Invariant for OnSoundDisks<I> {
                 self.damaged.insert(*node);
                 Ok(())
             }
-            Observation::Stepped { node, .. } if self.damaged.contains(node) => {
-                excused(true);
+            Observation::Stepped { node, step, .. } if self.damaged.contains(node) => {
+                // Each start counts as one case.
+                if matches!(step, StorageChange::LogOpened { .. }) {
+                    excused(true);
+                }
                 Ok(())
             }
             _ => self.property.observe(observation),

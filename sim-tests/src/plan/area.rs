@@ -29,7 +29,7 @@ pub enum Area {
     Takeovers,
     /// Nodes fail while they take, send and install snapshots
     Snapshots,
-    /// Machines lose their power just before a flush
+    /// Nodes fail just before a flush
     Flushes,
     /// Nodes confirm reads during elections and delays
     Reads,
@@ -108,7 +108,7 @@ impl Area {
             Self::Approvals => about(Moment::Decision),
             Self::Takeovers => about(Moment::Takeover),
             Self::Snapshots => about(Moment::Snapshot),
-            Self::Flushes => about(Moment::Flush),
+            Self::Flushes => about(if seed.is_multiple_of(2) { Moment::Truncation } else { Moment::Install }),
             Self::Reads => about(Moment::Read),
             Self::Drains => about(Moment::Drain),
             Self::Pauses => about(Moment::Pause),

@@ -11,7 +11,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         0 | 1 => narrow::draw(seed, Moment::Members),
         2 => with_logs(workers::draw(seed)),
         3 => narrow::draw(seed, Moment::Backups),
-        _ => with_logs(swarm::draw(seed)),
+        _ => with_logs(swarm::draw_background(seed)),
     };
     Plan {
         blobs: BlobLoad { clients: 2, images: !seed.is_multiple_of(3) },

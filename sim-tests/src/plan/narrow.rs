@@ -141,7 +141,7 @@ fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
         log_kept: 64,
         ..Timing::default()
     };
-    if matches!(moment, Moment::Snapshot | Moment::Flush) {
+    if matches!(moment, Moment::Snapshot | Moment::Install) {
         timing.snapshot_every = Duration::from_millis(rng.random_range(1_500..5_000));
         timing.snapshot_bytes = 1 << rng.random_range(11..14);
         timing.log_kept = rng.random_range(0..4);
@@ -163,7 +163,7 @@ fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
 
 fn load(moment: Moment) -> Load {
     let (clients, think_ms) = match moment {
-        Moment::Flush | Moment::Snapshot | Moment::Clock => (3, 150),
+        Moment::Truncation | Moment::Install | Moment::Snapshot | Moment::Clock => (3, 150),
         Moment::Members | Moment::Growth | Moment::Versions | Moment::Backups => (2, 400),
         _ => (1, 1_000),
     };
@@ -176,7 +176,8 @@ fn requests(rng: &mut SmallRng, moment: Moment) -> RequestLoad {
         Moment::Lease | Moment::Takeover | Moment::Backups => (2, 2_000, 3_000, 0.5),
         Moment::Snapshot | Moment::Drain | Moment::Clock => (1, 3_000, 500, 0.1),
         Moment::Members | Moment::Growth | Moment::Versions => (1, 4_000, 2_000, 0.3),
-        Moment::Flush
+        Moment::Truncation
+        | Moment::Install
         | Moment::Read
         | Moment::Silence
         | Moment::Updates
@@ -205,7 +206,8 @@ fn control(moment: Moment) -> ControlLoad {
         Moment::Claim
         | Moment::Lease
         | Moment::Snapshot
-        | Moment::Flush
+        | Moment::Truncation
+        | Moment::Install
         | Moment::Read
         | Moment::Drain
         | Moment::Members

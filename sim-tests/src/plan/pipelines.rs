@@ -26,13 +26,14 @@ const PIPELINES: u64 = 0x919e;
 pub(super) fn draw(seed: u64, focus: Kind) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed ^ PIPELINES);
     let is_narrow = rng.random_bool(0.5);
-    let mut plan = if is_narrow { narrow::draw(seed, Moment::Pipeline) } else { swarm::draw(seed) };
+    let mut plan =
+        if is_narrow { narrow::draw(seed, Moment::Pipeline) } else { swarm::draw_background(seed) };
     let pipelines = PipelineLoad::draw(&mut rng, focus);
     let safety = plan.safety.max(Duration::from_secs(40));
     let safety = if pipelines.triggers > 1 { trigger_load::SAFETY } else { safety };
-    if pipelines.triggers > 1 {
-        // Busy clients of variables would take most of the CPU time of such a long run.
-        plan.load.think_max = plan.load.think_max.max(Duration::from_secs(1));
+    // Steps survive only with a guardian service, which every installed node has.
+    if focus == Kind::Steps && !seed.is_multiple_of(4) {
+        plan.restarts.services = u64::MAX;
     }
     let swarm = Swarm { seed: rng.random(), time: safety, nodes: plan.nodes, timing: plan.timing.clone() };
     let mut schedule = Vec::new();

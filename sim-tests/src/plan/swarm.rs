@@ -132,6 +132,13 @@ pub(super) fn draw(seed: u64) -> Plan {
     }
 }
 
+/// The same, as the background of another load. Busy clients of variables would take most of the CPU time.
+pub(super) fn draw_background(seed: u64) -> Plan {
+    let mut plan = draw(seed);
+    plan.load.think_max = Duration::from_secs(1);
+    plan
+}
+
 fn load(rng: &mut SmallRng) -> Load {
     Load {
         clients: rng.random_range(2..=6),

@@ -18,7 +18,7 @@ const VOLUMES: u64 = 0x701e;
 pub(super) fn draw(seed: u64) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed ^ VOLUMES);
     let plan = (!seed.is_multiple_of(3)).then(|| narrow::draw(seed, Moment::Volumes));
-    let plan = plan.or_else(|| Some(swarm::draw(seed)).filter(|plan| !plan.members.is_on()));
+    let plan = plan.or_else(|| Some(swarm::draw_background(seed)).filter(|plan| !plan.members.is_on()));
     let plan = plan.unwrap_or_else(|| narrow::draw(seed, Moment::Volumes));
     let think_max = Duration::from_millis(600 << rng.random_range(0..3));
     Plan {

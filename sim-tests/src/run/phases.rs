@@ -263,6 +263,9 @@ impl Participants<'_> {
         if plan.pipelines.secrets > 0 && !plan.is_faultless() {
             operators.spawn_local(secret_load::lose_keys(world.clone(), seed));
         }
+        if plan.volumes.clients > 0 {
+            operators.spawn_local(volume_load::move_spares(world.clone()));
+        }
         for number in 0..plan.volumes.clients {
             let seed = (plan.seed ^ VOLUMES).wrapping_add(number << 32);
             operators.spawn_local(volume_load::operate(world.clone(), plan.volumes, seed));

@@ -53,7 +53,7 @@ pub(super) fn long(rng: &mut SmallRng) -> String {
         let (ms, grace) = (rng.random_range(3_000..25_000), [0, 1, 1, 3, 8, 30][rng.random_range(0..6)]);
         let (retry, timeout) = (rng.random_range(0..2), rng.random_range(2..40));
         let grace =
-            format!("grace: {grace}s, env: {{SENT_GRACE: '{grace}'}}, idempotent: {}", rng.random_bool(0.3));
+            format!("grace: {grace}s, env: {{SENT_GRACE: '{grace}'}}, idempotent: {}", rng.random_bool(0.4));
         format!("{{run: [work, '{ms}', '0'], needs: [], {grace}, retry: {retry}, timeout: {timeout}s}}")
     });
     // The owner starts these itself, so a drain of the owner meets one.

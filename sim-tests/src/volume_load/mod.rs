@@ -13,8 +13,11 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
     ids::NodeId,
-    machine::{state::State, versions},
-    processes::{lrp::cell::cell_id, volumes},
+    machine::{command::Command, state::State, versions},
+    processes::{
+        lrp::cell::cell_id,
+        volumes::{self, VolumeCommand, VolumeName},
+    },
     requests::{job::Phase, request::LiveRequest},
 };
 use http::{Method, StatusCode};
@@ -26,7 +29,7 @@ use tokio::time::sleep;
 use self::{directories::DirectoryChange, manifests::Kind};
 use crate::{
     calls::{Answer, Call, Calls},
-    endpoint_lists,
+    console, endpoint_lists,
     net::Place,
     world::World,
 };
@@ -104,6 +107,28 @@ pub(crate) async fn operate(world: World, load: VolumeLoad, seed: u64) {
     }
 }
 
+/// Keeps an unused volume on each server, and tries to move it whenever its cell is unreachable.
+pub(crate) async fn move_spares(world: World) {
+    let machines = &world.machines;
+    loop {
+        sleep(LOOK_EVERY).await;
+        let state = machines.oracle.committed_state();
+        let Some(leader) = machines.leader().filter(|_| state.allows(versions::V4)) else { continue };
+        for node in machines.net.nodes().map(NodeId) {
+            let name: VolumeName = format!("spare-{node}").parse().expect("it is a name");
+            let is_reachable = state.lrps.cell_on(node).is_some_and(|cell| !cell.silent);
+            let command = match state.volumes.get(name.as_str()) {
+                None if is_reachable => VolumeCommand::Create { name, node },
+                Some(volume) if volume.node == node && !is_reachable => {
+                    VolumeCommand::Move { name, to: NodeId(leader) }
+                }
+                _ => continue,
+            };
+            console::propose(&world, leader, Command::Volume(command)).await;
+        }
+    }
+}
+
 impl VolumeClient {
     async fn act(&mut self, load: VolumeLoad) {
         let state = self.state();
@@ -112,10 +137,8 @@ impl VolumeClient {
         if state.volumes.get(volume).is_none() {
             return self.create(volume, load).await;
         }
-        let cell = state.volumes.get(volume).and_then(|volume| state.lrps.cell_on(volume.node));
+
         match self.rng.random_range(0..45) {
-            // Its processes may still write to the volume.
-            n if n < 15 && cell.is_none_or(|cell| cell.silent) => self.relocate(volume).await,
             _ if state.lrps.desired(guid).is_none() => self.apply(guid, kind, volume).await,
             0..8 => self.apply(guid, kind, volume).await,
             8..10 => {
