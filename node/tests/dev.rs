@@ -3,7 +3,6 @@
 use std::{
     net::{Ipv4Addr, TcpListener},
     path::Path,
-    process::Command,
     time::{Duration, Instant},
 };
 
@@ -14,7 +13,10 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::dev_cluster::{Dev, PATIENCE, ReadyNode, client, until};
+use crate::{
+    dev_cluster::{Dev, PATIENCE, ReadyNode, client, until},
+    harness,
+};
 
 fn is_alive(pid: i32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
@@ -150,7 +152,7 @@ fn a_taken_port_is_named_before_anything_is_written() {
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
     let directory = shared_tempdir();
-    let output = Command::new(env!("CARGO_BIN_EXE_capstan"))
+    let output = harness::capstan()
         .args(["dev", "--nodes", "1", "--base-port", &port.to_string(), "--data"])
         .arg(directory.path())
         .output()

@@ -19,7 +19,7 @@ use nix::{
     unistd::{Pid, geteuid},
 };
 
-use crate::ports::free_address;
+use crate::{harness, ports::free_address};
 
 /// The time limit of each wait, enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -240,7 +240,7 @@ async fn a_cluster_is_founded_with_one_flag_and_requires_tokens() {
     let data = DataDirectory::new();
     let (http, peer) = (free_address(), free_address());
     let start = |more: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_capstan"));
+        let mut command = harness::capstan();
         command.args(["server", "--http-listen", &http.to_string(), "--peer-listen", &peer.to_string()]);
         command.arg("--data").arg(data.path()).args(more).stdin(Stdio::piped()).stdout(Stdio::piped());
         Node { process: command.spawn().unwrap(), http }
@@ -329,8 +329,7 @@ async fn a_guardian_service_needs_a_data_directory() {
     let file = folder.path().join("file");
     std::fs::write(&file, "").unwrap();
     let run = |flags: &[&str]| {
-        let output =
-            Command::new(env!("CARGO_BIN_EXE_capstan")).arg("guardian").args(flags).output().unwrap();
+        let output = harness::capstan().arg("guardian").args(flags).output().unwrap();
         (output.status.code(), String::from_utf8(output.stderr).unwrap())
     };
     let (code, said) = run(&[]);
@@ -543,7 +542,7 @@ impl Machine {
 
     fn start(&self, more: &[&str]) -> Node {
         let log = std::fs::File::create(self.path("log")).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_capstan"));
+        let mut command = harness::capstan();
         command.args(["server", "--cell-enabled", "false", "--http-listen", &self.http.to_string()]);
         command.args(["--peer-listen", &self.peer.to_string()]).arg("--data").arg(self.path("data"));
         command.args(more).stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).stderr(log);

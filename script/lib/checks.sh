@@ -67,6 +67,9 @@ run_checks() {
   # shellcheck source=script/lib/build-env.sh
   source "$ROOT/script/lib/build-env.sh"
   restore_kept dev
+  # Downloads may need a proxy, but it cannot reach the servers of tests.
+  NO_PROXY=127.0.0.1,localhost,${NO_PROXY:-${no_proxy:-::1}}
+  export NO_PROXY no_proxy=$NO_PROXY
   [[ ! -t 1 ]] || export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-always}
   output=$(mktemp)
   # Tests and checks that cannot run add a line: their name, a tab, and the reason.

@@ -1,6 +1,9 @@
 # shellcheck shell=bash
 # Paths, messages, and calls of cargo. Source this file; do not run it.
 
+# With it, `cd` would search other directories, and print the one that it finds.
+unset CDPATH
+
 # The checkout. Scripts keep the caller's working directory, because their arguments may have relative paths.
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 

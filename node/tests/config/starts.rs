@@ -8,7 +8,10 @@ use capstan_node::config::{Config, Restoration, Start};
 use capstan_raft_store::{engine::RocksDisk, identity, peer::Joined};
 use clap::Parser;
 
-use crate::config::{Cli, NODE, TOKEN, with_voters};
+use crate::{
+    config::{Cli, NODE, TOKEN, with_voters},
+    harness,
+};
 
 /// Loads these flags alone.
 fn load_flags(flags: &[&str]) -> Result<Config, String> {
@@ -103,7 +106,7 @@ fn every_way_to_start_can_be_checked() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let check = |flags: &[&str]| {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_capstan"));
+        let mut command = harness::capstan();
         let output = command.args(["server", "--check", "--address", "10.0.0.11", "--data"]).arg(&data);
         let output = output.args(flags).output().unwrap();
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -135,7 +138,7 @@ fn a_check_reads_what_the_node_would_read() {
         ("--restore backups", 78, "has no backup"),
         ("--restore specs/a.yaml", 78, "it is not a backup"),
     ] {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_capstan"));
+        let mut command = harness::capstan();
         command
             .args(["server", "--check", "--address", "10.0.0.11", "--data", "data"])
             .args(flags.split(' '));
@@ -151,7 +154,7 @@ fn a_good_configuration_can_be_checked_without_starting_anything() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("capstan.toml");
     std::fs::write(&path, with_voters(NODE)).unwrap();
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_capstan"));
+    let mut command = harness::capstan();
     let output = command.args(["server", "--check", "--config"]).arg(&path).output().unwrap();
     assert!(output.status.success());
     assert_eq!(String::from_utf8_lossy(&output.stdout), "the configuration of node 1 is fine\n");

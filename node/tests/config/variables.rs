@@ -1,6 +1,9 @@
 //! Variables of the environment. They belong to a process, so each test starts the program.
 
-use crate::config::{Cli, NODE, with_voters};
+use crate::{
+    config::{Cli, NODE, with_voters},
+    harness,
+};
 
 #[test]
 fn the_environment_wins_over_the_file_and_flags_over_the_environment() {
@@ -8,7 +11,7 @@ fn the_environment_wins_over_the_file_and_flags_over_the_environment() {
     let path = directory.path().join("capstan.toml");
     std::fs::write(&path, with_voters(NODE)).unwrap();
     let check = |flags: &[&str]| {
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_capstan"))
+        let output = harness::capstan()
             .args(["server", "--check"])
             .args(flags)
             .env("CAPSTAN_CONFIG", &path)
@@ -33,7 +36,7 @@ fn checked(variables: &[(&str, &str)]) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("capstan.toml");
     std::fs::write(&path, with_voters(NODE)).unwrap();
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_capstan"));
+    let mut command = harness::capstan();
     command.args(["server", "--check", "--config"]).arg(&path).envs(variables.iter().copied());
     let output = command.output().unwrap();
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
@@ -60,7 +63,7 @@ fn a_variable_that_looks_like_a_setting_is_named_and_stops_no_node() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("capstan.toml");
     std::fs::write(&path, with_voters(NODE)).unwrap();
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_capstan"));
+    let mut command = harness::capstan();
     // The node gets as far as its data directory, which cannot be below a file.
     command.args(["server", "--config"]).arg(&path).arg("--data").arg(path.join("data"));
     let output = command.env("CAPSTAN_HTTP_LISTN", "1").output().unwrap();
@@ -72,7 +75,7 @@ fn a_variable_that_looks_like_a_setting_is_named_and_stops_no_node() {
 #[test]
 fn a_client_command_names_a_misspelt_variable_and_runs() {
     let directory = tempfile::tempdir().unwrap();
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_capstan"));
+    let mut command = harness::capstan();
     command.args(["spec", "lint"]).arg(directory.path()).env("CAPSTAN_ADR", "127.0.0.1:1");
     let output = command.output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);

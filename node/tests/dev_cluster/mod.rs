@@ -3,7 +3,7 @@
 use std::{
     net::{Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
     time::{Duration, Instant},
 };
 
@@ -13,6 +13,8 @@ use nix::{
     unistd::Pid,
 };
 use serde::Deserialize;
+
+use crate::harness;
 
 /// The time limit of each wait, enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -58,7 +60,7 @@ impl<'a> Dev<'a> {
         more: &[&str],
         variables: &[(&str, &str)],
     ) -> Self {
-        let process = Command::new(env!("CARGO_BIN_EXE_capstan"))
+        let process = harness::capstan()
             .args(["dev", "--nodes", &nodes.to_string(), "--base-port", &free_base_port(nodes).to_string()])
             .arg("--data")
             .arg(directory.join("data"))

@@ -23,12 +23,13 @@ use std::{
 
 use capstan_client::cluster::{ClusterStatus, Role};
 use capstan_model::machine::versions;
+use nix::sys::stat::{Mode, umask};
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 
 pub(crate) use self::{
     cables::Cables,
-    node::{Node, program, server, without_settings},
+    node::{Node, capstan, program, server, without_settings},
 };
 
 /// The time limit of each wait, enough for a busy machine.
@@ -38,6 +39,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 /// test is a process, and `.config/nextest.toml` limits their number.
 pub(crate) async fn take_turn() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::const_new(());
+    // Isolated work reads the files that tests write.
+    umask(Mode::from_bits_truncate(0o022));
     TURN.lock().await
 }
 

@@ -140,14 +140,15 @@ pub(super) fn path(config: &Path) -> String {
 }
 
 /// The program under test, without the settings in the environment of the test.
-pub(super) fn capstan() -> Command {
+pub(crate) fn capstan() -> Command {
     without_settings(&program())
 }
 
-/// A program without the settings in the environment of the test.
+/// A program without the settings and the proxies in the environment of the test.
 pub(crate) fn without_settings(program: &Path) -> Command {
     let mut command = Command::new(program);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CAPSTAN_")) {
+    let is_setting = |name: &str| name.starts_with("CAPSTAN_") || name.to_lowercase().ends_with("_proxy");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(&name.to_string_lossy())) {
         command.env_remove(name);
     }
     // Nor with the contexts of the developer.
