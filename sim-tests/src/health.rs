@@ -37,6 +37,7 @@ mod tests {
             events: vec![],
             tally: Tally { terms, ..Tally::default() },
             counts: Counts::new(),
+            verdicts: Default::default(),
             operations: 100,
             unknown,
             virtual_time: Duration::from_secs(secs),

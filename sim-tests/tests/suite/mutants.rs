@@ -50,3 +50,16 @@ fn every_bug_has_one_place_and_every_place_a_bug() {
     let unknown: Vec<_> = places.keys().filter(|name| mutants::find(name).is_err()).collect();
     assert_eq!(unknown, Vec::<&String>::new(), "these are planted and not in the table");
 }
+
+#[test]
+fn the_list_of_promises_names_files_and_bugs_that_exist() {
+    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let cells = include_str!("../../PROMISES.md").lines().flat_map(|row| row.split('|').skip(2));
+    let names: Vec<&str> =
+        cells.filter_map(|cell| cell.trim().strip_prefix('`')?.strip_suffix('`')).collect();
+    assert!(names.len() > 100, "{names:?}");
+    for name in names {
+        let is_file = ["src", ".."].iter().any(|base| here.join(base).join(name).exists());
+        assert!(is_file || mutants::find(name).is_ok(), "PROMISES.md names {name}");
+    }
+}
