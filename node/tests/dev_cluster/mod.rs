@@ -108,7 +108,7 @@ pub(crate) async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) ->
             return found;
         }
         assert!(start.elapsed() < PATIENCE, "waited too long for {what}");
-        crate::harness::back_off(start).await;
+        harness::back_off(start).await;
     }
 }
 
