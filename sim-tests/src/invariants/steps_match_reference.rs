@@ -18,11 +18,12 @@ use capstan_invariants::{
 use capstan_model::{
     blobs::{BlobError, BlobId},
     ids::RequestId,
-    machine::state::State,
+    machine::{command::Command, state::State},
     requests::{
         command::TryEnd,
         event::{AfterTry, WorkflowEvent},
         placement::hosts::{Host, HostOf},
+        steps::RUN,
     },
 };
 
@@ -118,8 +119,14 @@ impl StepsMatchReference {
             }
             WorkflowEvent::TryEnded(ended) => {
                 run.artifacts.extend(ended.report.artifact.as_deref());
+                let spec = self.claims.spec(ended.request, ended.job);
+                let is_reported = committed.commands.iter().any(|(command, reply)| {
+                    let Command::FinishTry(finish) = command else { return false };
+                    reply.is_ok() && (finish.id.request, finish.id.job) == (ended.request, spec.id)
+                });
                 // Other invariants check that a lost or stopped try has a cause.
                 run.is_disturbed |= !matches!(ended.report.end, TryEnd::Complete | TryEnd::Failed)
+                    || *spec.job_type == *RUN && !is_reported
                     || ended.report.exit > 1
                     || is_outage(&ended.report.error);
             }
