@@ -85,7 +85,7 @@ check_upgrade() {
   git -C "$ROOT" archive "$PREVIOUS_RELEASE" | tar --extract --directory "$old"
   cp "$binary" "$old/target/stage/"
   # shellcheck disable=SC2016 # for the shell that runs the scripts of that release
-  ROOT=$old PACKAGE_COMPRESSION=none bash -ec 'say() { :; }; source "$ROOT/script/lib/package.sh"
+  ROOT=$old PACKAGE_FOLDER=$old/target/package PACKAGE_COMPRESSION=none bash -ec 'say() { :; }; source "$ROOT/script/lib/package.sh"
     package_deb "$ROOT/target/stage"; package_containers_deb "$ROOT/target/stage"'
   CAPSTAN_PACKAGES=$old/target/package "$ROOT/script/cluster" "$ROOT/node/tests/installed/upgrade/run" "$old/target/package" "$PACKAGES"
 }
