@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{AuthClient, Known};
 use crate::{
     calls::{Answer, Call},
-    history::callers::Named,
+    history::callers::ObjectName,
     probes,
 };
 
@@ -38,19 +38,21 @@ impl AuthClient {
 }
 
 /// A call, the roles that allow it, and the objects that it names. Without a list of roles, any role does.
-fn generate(rng: &mut SmallRng) -> (Call, &'static [&'static str], Vec<Named<'static>>) {
+fn generate(rng: &mut SmallRng) -> (Call, &'static [&'static str], Vec<ObjectName<'static>>) {
     const READERS: &[&str] = &["admin", "operator", "reader"];
     let [own, other] = [(); 2].map(|()| ["auth", "auth-1", "other"][rng.random_range(0..3)]);
     let read = |path: &str| Call::new(Method::GET, format!("/cluster/v1/{path}"));
     let (key, value, object) = match rng.random_range(0..7) {
-        0 => return (read(&format!("variables/{own}-a")), READERS, vec![Named::Prefixed(own)]),
+        0 => return (read(&format!("variables/{own}-a")), READERS, vec![ObjectName::Prefixed(own)]),
         1 => return (read("settings"), READERS, vec![]),
-        2 | 3 => return (read(&format!("triggers/{own}-a/nightly")), &[], vec![Named::Prefixed(own)]),
-        4 => ("secrets", json!({ "KEY": format!("{other}/key") }), Named::Exact(other)),
-        5 => {
-            ("volumes", json!([{ "name": format!("{other}-data"), "path": "/data" }]), Named::Prefixed(other))
-        }
-        _ => ("routes", json!({ "hosts": [format!("{other}.example.com")] }), Named::Exact(other)),
+        2 | 3 => return (read(&format!("triggers/{own}-a/nightly")), &[], vec![ObjectName::Prefixed(own)]),
+        4 => ("secrets", json!({ "KEY": format!("{other}/key") }), ObjectName::Exact(other)),
+        5 => (
+            "volumes",
+            json!([{ "name": format!("{other}-data"), "path": "/data" }]),
+            ObjectName::Prefixed(other),
+        ),
+        _ => ("routes", json!({ "hosts": [format!("{other}.example.com")] }), ObjectName::Exact(other)),
     };
     let manifest = json!({
         "process_guid": format!("{own}-web"), "domain": "default", "rootfs": "docker:///present",
@@ -58,5 +60,5 @@ fn generate(rng: &mut SmallRng) -> (Call, &'static [&'static str], Vec<Named<'st
     });
     let plan = Call::new(Method::PUT, format!("/cluster/v1/lrps/{own}-web?plan=true"))
         .with_body(manifest.to_string());
-    (plan, &["admin", "operator"], vec![Named::Prefixed(own), object])
+    (plan, &["admin", "operator"], vec![ObjectName::Prefixed(own), object])
 }

@@ -57,7 +57,7 @@ pub(crate) struct Callers {
 
 /// An object, by the name of the project that it is meant for.
 #[derive(Clone, Copy)]
-pub(crate) enum Named<'a> {
+pub(crate) enum ObjectName<'a> {
     /// Its name begins with this one, so it belongs to the project with the longest match.
     Prefixed(&'a str),
     /// A secret or a host, which only this project can own.
@@ -128,7 +128,7 @@ impl Callers {
         };
         // Clients with scoped roles write only variables.
         let owner = if let Command::PutVariable { name, .. } = command {
-            self.owner(Named::Prefixed(name.as_str()))
+            self.owner(ObjectName::Prefixed(name.as_str()))
         } else {
             None
         };
@@ -157,7 +157,7 @@ impl Callers {
         applied: u64,
         token: TokenId,
         needs: &[&str],
-        objects: &[Named<'_>],
+        objects: &[ObjectName<'_>],
     ) -> Option<bool> {
         let bearer =
             self.tokens.get(&token).filter(|bearer| bearer.ends.is_none() && self.changed <= applied)?;
@@ -167,12 +167,12 @@ impl Callers {
         Some(self.roles_in(owner, &bearer.roles).iter().any(suffices))
     }
 
-    fn owner(&self, object: Named<'_>) -> Option<&str> {
+    fn owner(&self, object: ObjectName<'_>) -> Option<&str> {
         // A longer prefix sorts later.
         self.projects.iter().filter(|(_, exists)| **exists).map(|(project, _)| &**project).rfind(|project| {
             match object {
-                Named::Prefixed(name) => format!("{name}-").starts_with(&format!("{project}-")),
-                Named::Exact(name) => name == *project,
+                ObjectName::Prefixed(name) => format!("{name}-").starts_with(&format!("{project}-")),
+                ObjectName::Exact(name) => name == *project,
             }
         })
     }
