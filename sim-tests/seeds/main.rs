@@ -52,6 +52,7 @@ seeds! {
     volumes: Volumes,
     workers: Workers,
     blobs: Blobs,
+    scenarios: Scenarios,
 }
 
 #[test]

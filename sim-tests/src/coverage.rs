@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::{faults, probes::Counts};
+use crate::{faults, plan::Area, probes::Counts};
 
 /// Smaller sweeps may miss places.
 pub const JUDGED_FROM: u64 = 400;
@@ -86,6 +86,23 @@ impl Coverage {
             .filter(|(name, reached)| reached.times == 0 && is_due(name))
             .map(|(name, _)| name)
             .collect()
+    }
+
+    /// Those among them that only these areas reach, if enough of the seeds belong to them.
+    pub fn missed_in(&self, areas: &[Area], seeds: u64) -> Vec<&'static str> {
+        let pipelines = [Area::Steps, Area::Locks, Area::Secrets, Area::Triggers];
+        let groups: [(&[Area], u64, Vec<&str>); 4] = [
+            (&pipelines, 200, [OF_PIPELINES, faults::OF_PIPELINES].concat()),
+            (&[Area::Workers], 200, OF_WORKERS.iter().copied().chain(faults::names_of_workers()).collect()),
+            (&[Area::Volumes], 100, OF_VOLUMES.to_vec()),
+            (&[Area::Blobs], 100, OF_BLOBS.to_vec()),
+        ];
+        let share = |areas: &[Area]| areas.iter().map(|area| area.share() as u64).sum::<u64>();
+        let due = groups.into_iter().filter(|(own, seeds_min, _)| {
+            own.iter().all(|area| areas.contains(area)) && seeds * share(own) >= seeds_min * share(areas)
+        });
+        let missed = self.missed(seeds);
+        due.flat_map(|(_, _, places)| places).filter(|place| missed.contains(place)).collect()
     }
 
     /// The places that were reached and are not in the list below. Add them: otherwise no sweep would miss
@@ -510,3 +527,16 @@ const EXPECTED: &[&str] = &[
     "an update replaces an index that does not run",
     "an update returns to the good version",
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sweep_of_some_areas_must_reach_their_places_once_it_has_enough_of_their_seeds() {
+        let nothing = Coverage::default();
+        assert_eq!(nothing.missed_in(&[Area::Volumes], 100), OF_VOLUMES);
+        assert!(nothing.missed_in(&[Area::Volumes, Area::Mixed], 100).is_empty());
+        assert!(nothing.missed_in(&[Area::Steps], 1_000).is_empty());
+    }
+}

@@ -198,14 +198,25 @@ pub async fn carry_out(world: World, trace: Arc<Trace>, schedule: Vec<Planned>) 
     let mut under_way = JoinSet::new();
     for (number, planned) in (1..).zip(schedule) {
         tokio::time::sleep_until(start + planned.at).await;
-        let shown = serde_json::to_string(&planned.fault).expect("faults are serialisable");
-        trace.event(0, "fault", &[number], shown.as_bytes());
-        capstan_model::probes::reached(planned.fault.name());
-        let (world, trace) = (world.clone(), Arc::clone(&trace));
-        let strike = Strike { world, trace, number, lasts: planned.lasts };
-        under_way.spawn_local(one(strike, planned.fault));
+        under_way.spawn_local(begin(&world, &trace, number, planned));
     }
     under_way.join_all().await;
+}
+
+/// Records the start of a fault. The future carries it out. Each fault of a run needs a number of its own.
+pub(crate) fn begin(
+    world: &World,
+    trace: &Arc<Trace>,
+    number: u64,
+    planned: Planned,
+) -> impl Future<Output = ()> + use<> {
+    let shown = serde_json::to_string(&planned.fault).expect("faults are serialisable");
+    trace.event(0, "fault", &[number], shown.as_bytes());
+    capstan_model::probes::reached(planned.fault.name());
+    one(
+        Strike { world: world.clone(), trace: Arc::clone(trace), number, lasts: planned.lasts },
+        planned.fault,
+    )
 }
 
 async fn one(strike: Strike, fault: Fault) {

@@ -69,6 +69,8 @@ pub struct UnitProcess {
     pub owner: Owner,
     /// Its program with the arguments.
     pub program: Arc<str>,
+    /// Its user, directory, variables, secrets and mounts, as words such as `user=app`.
+    pub options: Arc<[String]>,
     /// Whether it is a health check.
     pub is_check: bool,
     /// Whether it accepts connections, so that its cell can check its health.
@@ -122,6 +124,10 @@ impl Instances {
         number
     }
 
+    pub(crate) fn checked(&self, unit: &Unit, is_healthy: bool) {
+        self.oracle.observe(&Observation::Checked { unit, is_healthy });
+    }
+
     /// Notes that a machine had no room for a process.
     pub(crate) fn refused(&self, unit: &Unit) {
         self.oracle.observe(&Observation::UnitRefused { unit });
@@ -147,6 +153,9 @@ impl Instances {
             ProcessEnd::Exited { status, .. } => i64::from(*status),
             ProcessEnd::Failed(_) => -1,
         };
+        if process.is_check {
+            self.checked(&process.unit, status == 0);
+        }
         let shown = format!("{status} by {by:?}");
         self.trace.event(process.node, "unit process ended", &[number], shown.as_bytes());
         self.oracle.observe(&Observation::UnitEnded { process: &process, by });

@@ -114,9 +114,20 @@ impl Invariant for OfLog {
     }
 }
 
-/// All invariants, ready for a new run.
-pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
+/// The invariants that hold whatever clients send.
+pub(crate) fn of_any_run() -> Vec<Box<dyn Invariant>> {
     of_nodes().into_iter().chain(of_log()).collect()
+}
+
+/// Those that rely on the names and arguments that the random loads use. Scenarios use others.
+pub(crate) fn of_loads() -> Vec<Box<dyn Invariant>> {
+    vec![
+        Box::<steps_see_their_inputs::StepsSeeTheirInputs>::default(),
+        Box::<secrets_stay_secret::SecretsStaySecret>::default(),
+        Box::<schedules_fire_once::SchedulesFireOnce>::default(),
+        Box::<ends_fire_once::EndsFireOnce>::default(),
+        Box::<wishes_are_done_once::WishesAreDoneOnce>::default(),
+    ]
 }
 
 /// The invariants for a cluster that was made of another one. Many others compare with the calls, the nodes
@@ -189,7 +200,6 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<last_copies_are_kept::LastCopiesAreKept>::default(),
         Box::<units_start_claimed::UnitsStartClaimed>::default(),
         Box::<cells_report_truly::CellsReportTruly>::default(),
-        Box::<wishes_are_done_once::WishesAreDoneOnce>::default(),
         Box::<events_in_order::EventsInOrder>::default(),
         Box::<no_event_is_missed::NoEventIsMissed>::default(),
         Box::<cursors_are_honoured::CursorsAreHonoured>::default(),
@@ -212,7 +222,6 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<old_programs_stop::OldProgramsStop>::default(),
         Box::<children_follow_parents::ChildrenFollowParents>::default(),
         Box::<finally_runs_once::FinallyRunsOnce>::default(),
-        Box::<steps_see_their_inputs::StepsSeeTheirInputs>::default(),
         Box::<workspaces_stay::WorkspacesStay>::default(),
         Box::<workspaces_are_adopted::WorkspacesAreAdopted>::default(),
         Box::<steps_get_what_was_sent::StepsGetWhatWasSent>::default(),
@@ -223,10 +232,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<locks_are_fair::LocksAreFair>::default(),
         Box::<locks_exclude::LocksExclude>::default(),
         Box::<orders_are_sparing::OrdersAreSparing>::default(),
-        Box::<secrets_stay_secret::SecretsStaySecret>::default(),
         Box::<sites_stay_online::SitesStayOnline>::default(),
-        Box::<schedules_fire_once::SchedulesFireOnce>::default(),
-        Box::<ends_fire_once::EndsFireOnce>::default(),
         Box::<steps_get_their_resources::StepsGetTheirResources>::default(),
         Box::<volumes_have_one_writer::VolumesHaveOneWriter>::default(),
         Box::<volumes_keep_their_data::VolumesKeepTheirData>::default(),

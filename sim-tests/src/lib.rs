@@ -55,6 +55,7 @@ pub mod restart_load;
 pub mod retention;
 pub mod rollout_load;
 pub mod run;
+mod scenario;
 mod secret_load;
 pub mod shrink;
 pub mod specs_load;

@@ -158,8 +158,12 @@ pub enum Observation<'a> {
     UnitContinued { process: &'a UnitProcess },
     /// A process of an instance or a task has ended.
     UnitEnded { process: &'a UnitProcess, by: EndedBy },
+    /// A health check has ended.
+    Checked { unit: &'a Unit, is_healthy: bool },
     /// A machine had no room for a process of this unit.
     UnitRefused { unit: &'a Unit },
+    /// The cluster has called the URL of a task that has ended.
+    CalledBack { url: &'a str, body: &'a str },
     /// A call about LRPs, domains or tasks has ended.
     LrpCalled(&'a Called),
     /// The directory of a volume has appeared on a machine, or has disappeared.
@@ -252,13 +256,14 @@ struct Inner {
     was_clock_off: bool,
     /// The number of auctions during the brake, as of the last entry.
     braked_auctions: u64,
-    /// Whether the cluster was made of another one. The models of responses and events know no such clusters.
-    is_made_anew: bool,
+    /// Whether the models of responses and events follow the log. They know only the calls of the random loads, and no
+    /// cluster that was made of another one.
+    has_models: bool,
 }
 
 impl Oracle {
     pub fn new(trace: Arc<Trace>) -> Arc<Self> {
-        Self::with(trace, invariants::all(), Ledger::default(), false)
+        Self::with(trace, invariants::of_any_run(), Ledger::default())
     }
 
     /// An oracle for a cluster that was made of another one. `old` has the entries of that one, and
@@ -270,19 +275,14 @@ impl Oracle {
     ) -> Result<Arc<Self>, Broken> {
         let before = old.last().map_or_else(State::default, |last| last.after.clone());
         let (ledger, founded) = Ledger::of_new_cluster(before, at, founding)?;
-        let oracle = Self::with(trace, invariants::of_new_cluster(), ledger, true);
+        let oracle = Self::with(trace, invariants::of_new_cluster(), ledger);
         for committed in old.iter().chain([&founded]) {
             oracle.observe(&Observation::Committed(committed));
         }
         Ok(oracle)
     }
 
-    fn with(
-        trace: Arc<Trace>,
-        invariants: Vec<Box<dyn Invariant>>,
-        ledger: Ledger,
-        is_made_anew: bool,
-    ) -> Arc<Self> {
+    fn with(trace: Arc<Trace>, invariants: Vec<Box<dyn Invariant>>, ledger: Ledger) -> Arc<Self> {
         let inner = Inner {
             invariants,
             alive: BTreeSet::new(),
@@ -298,7 +298,7 @@ impl Oracle {
             log: None,
             was_clock_off: false,
             braked_auctions: 0,
-            is_made_anew,
+            has_models: false,
         };
         Arc::new(Self {
             trace,
@@ -310,6 +310,18 @@ impl Oracle {
             commit: Notify::new(),
             violated: Notify::new(),
         })
+    }
+
+    /// Adds the checks of the random loads. Call this before the first entry.
+    pub(crate) fn expect_loads(&self) {
+        let inner = &mut *self.lock();
+        inner.invariants.extend(invariants::of_loads());
+        inner.has_models = true;
+    }
+
+    /// Adds an invariant, which gets all later observations.
+    pub(crate) fn add(&self, invariant: Box<dyn Invariant>) {
+        self.lock().invariants.push(invariant);
     }
 
     /// Adds the disk of a node, before its first write.
@@ -366,7 +378,7 @@ impl Oracle {
                 inner.states.insert(committed.index, committed.after.clone());
                 inner.counter.count(&mut inner.tally, committed);
                 inner.lifetimes.heed(committed);
-                if !inner.is_made_anew {
+                if inner.has_models {
                     inner.events.heed(committed);
                     if let Err((invariant, found)) = inner.registers.heed(committed) {
                         note(&mut inner.violations, &self.trace, invariant, found);

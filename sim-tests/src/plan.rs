@@ -35,6 +35,7 @@ use crate::{
     restart_load::RestartLoad,
     retention::RetentionLoad,
     rollout_load::RolloutLoad,
+    scenario,
     specs_load::SpecLoad,
     versions_load::VersionsLoad,
     volume_load::VolumeLoad,
@@ -113,6 +114,9 @@ pub struct Plan {
     /// The load of the clients that read long output.
     #[serde(default)]
     pub logs: LogLoad,
+    /// The name of a file in `scenarios/`, which runs before the healing.
+    #[serde(default)]
+    pub scenario: Option<String>,
     /// The seed of the random specs.
     pub specs_seed: u64,
     /// The periods of the nodes.
@@ -143,15 +147,19 @@ impl Plan {
         let text = fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
         let plan: Self = ron::from_str(&text).with_context(|| format!("{} is not a plan", path.display()))?;
         plan.timing.check().with_context(|| format!("the periods in {}", path.display()))?;
+        if let Some(file) = plan.scenario.as_deref().map(scenario::path) {
+            anyhow::ensure!(file.exists(), "{} needs the scenario {}", path.display(), file.display());
+        }
         Ok(plan)
     }
 
-    /// Whether it has no faults. Operators that stop nodes count as faults.
+    /// Whether it has no faults. Operators that stop nodes count as faults, and so do scenarios.
     pub(crate) fn is_faultless(&self) -> bool {
         let is_changing = self.members.is_on()
             || self.versions.is_on()
             || self.restarts.operators > 0
-            || self.workers.removes;
+            || self.workers.removes
+            || self.scenario.is_some();
         self.schedule.is_empty() && self.heal == Heal::All && self.buggify == Buggify::Off && !is_changing
     }
 

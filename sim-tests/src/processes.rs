@@ -57,7 +57,9 @@ pub struct Given {
     /// The path of its workspace.
     pub workspace: Option<String>,
     /// By step, the contents of its archives.
-    pub inputs: BTreeMap<Arc<str>, Vec<String>>,
+    pub inputs: Vec<(Arc<str>, Vec<String>)>,
+    /// Its image, mounts, files and limits, as words such as `image=alpine`.
+    pub options: Vec<String>,
     /// By environment variable.
     pub secrets: BTreeMap<Arc<str>, String>,
 }

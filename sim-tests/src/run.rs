@@ -180,7 +180,7 @@ where
     let mut rng = SmallRng::seed_from_u64(plan.seed ^ 0x5eed);
     let ground = Ground {
         nodes: plan.nodes,
-        are_members_changing: plan.members.is_on(),
+        are_members_changing: plan.members.is_on() || plan.scenario.is_some(),
         versions: plan.versions.clone(),
         budget: plan.budget,
         volumes: plan.volumes,
@@ -194,6 +194,9 @@ where
     };
     let world = World::new(rng.random(), ground, Arc::clone(&trace));
     let (net, oracle) = (Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle));
+    if plan.scenario.is_none() {
+        oracle.expect_loads();
+    }
     if plan.backups.is_on() {
         oracle.keep_log();
     }

@@ -160,7 +160,9 @@ pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
         });
     }
     drop(reports);
-    let all = invariants::all().into_iter().chain(invariants::of_new_cluster());
+    let all = [invariants::of_any_run(), invariants::of_loads(), invariants::of_new_cluster()]
+        .into_iter()
+        .flatten();
     let verdicts = all.map(|invariant| (invariant.name(), Verdicts::default())).collect();
     let mut summary = Summary { verdicts, ..Summary::default() };
     loop {

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     ops::Range,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
@@ -14,7 +14,7 @@ use std::{
 use capstan_container::request::{Bind, BindSource};
 use capstan_model::processes::{
     lrp::{
-        action::{Download, Upload},
+        action::{Download, EnvVar, Upload},
         actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
         bindings::Bindings,
         definition::Definition,
@@ -34,12 +34,13 @@ use capstan_node::work::{
         },
         ports::{self, HostPorts, PortLease},
     },
+    launch::SecretValues,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
-    images,
+    images, launcher,
     line::{Line, Message, Order},
     units::UnitStart,
 };
@@ -83,6 +84,7 @@ struct SimDriver {
     ports: PortLease,
     last_number: AtomicU32,
     contents: Contents,
+    secrets: OnceLock<SecretValues>,
 }
 
 /// The parts of a definition that a driver needs.
@@ -90,13 +92,17 @@ struct Contents {
     rootfs: Arc<str>,
     /// The command of the image.
     entrypoint: Vec<String>,
+    /// The variables and mounts of all its processes, as words.
+    options: Vec<String>,
     bindings: Option<Arc<Bindings>>,
 }
 
 impl Contents {
-    fn new(rootfs: &Arc<str>, sandbox: &Sandbox, bindings: Option<Arc<Bindings>>) -> Self {
+    fn new(rootfs: &Arc<str>, env: &[EnvVar], sandbox: &Sandbox, bindings: Option<Arc<Bindings>>) -> Self {
         let entrypoint = sandbox.container.as_ref().and_then(|container| container.entrypoint.clone());
-        Self { rootfs: Arc::clone(rootfs), entrypoint: entrypoint.unwrap_or_default(), bindings }
+        let mounts = sandbox.volumes.iter().map(|mount| launcher::mount(&mount.path, mount.read_only));
+        let options = env.iter().map(variable).chain(mounts).collect();
+        Self { rootfs: Arc::clone(rootfs), options, entrypoint: entrypoint.unwrap_or_default(), bindings }
     }
 }
 
@@ -134,7 +140,15 @@ impl SimDrivers {
             }
         };
         let (ports, last_number) = (held.ports, AtomicU32::new(held.last_number));
-        Ok(Arc::new(SimDriver { unit, guid, line: self.line.clone(), ports, last_number, contents }))
+        Ok(Arc::new(SimDriver {
+            unit,
+            guid,
+            line: self.line.clone(),
+            ports,
+            last_number,
+            contents,
+            secrets: OnceLock::new(),
+        }))
     }
 
     pub(crate) fn transfers(&self) -> SimTransfers {
@@ -183,7 +197,8 @@ impl Drivers for SimDrivers {
         definition: &Definition,
     ) -> Result<Driven, DriverError> {
         let unit = Unit::Instance { key: key.clone(), instance };
-        let contents = Contents::new(&definition.rootfs, &definition.sandbox, definition.bindings());
+        let contents =
+            Contents::new(&definition.rootfs, &definition.env, &definition.sandbox, definition.bindings());
         let driver = self.driver(unit, instance.instance_guid, &definition.ports, contents)?;
         let shown = driver
             .ports
@@ -211,7 +226,8 @@ impl Drivers for SimDrivers {
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, DriverError> {
         let unit = Unit::Task { guid: task.guid.clone(), created_at: task.created_at };
         let definition = &task.definition;
-        let contents = Contents::new(&definition.rootfs, &definition.sandbox, definition.bindings());
+        let contents =
+            Contents::new(&definition.rootfs, &definition.env, &definition.sandbox, definition.bindings());
         Ok(self.driver(unit, task.instance_guid(), &[], contents)?)
     }
 
@@ -240,6 +256,16 @@ impl Drivers for SimDrivers {
 }
 
 impl SimDriver {
+    fn options(&self, process: &Process) -> Arc<[String]> {
+        let mut options = vec![format!("user={} dir={}", process.user, process.dir)];
+        options.extend(process.env.iter().map(variable).chain(self.contents.options.clone()));
+        if let Some(secrets) = self.secrets.get() {
+            options.extend(secrets.variables.iter().map(|(name, value)| format!("{name}={value}")));
+            options.extend(launcher::secret_files(secrets));
+        }
+        options.into()
+    }
+
     fn order(&self, order: Order) {
         self.line.tell(Message::Unit(self.guid, order));
     }
@@ -254,7 +280,8 @@ impl SimDriver {
 }
 
 impl Driver for SimDriver {
-    fn open(&self, _: Secrets) -> BoxFuture<'_, Result<(), OpenError>> {
+    fn open(&self, secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>> {
+        self.secrets.get_or_init(|| secrets.for_launcher().unwrap_or_default());
         let ports = self.ports.ports().iter().map(|port| (port.container, port.host)).collect();
         self.order(Order::Open(self.unit.clone(), ports, self.contents.bindings.clone()));
         ready(Ok(())).boxed()
@@ -280,7 +307,7 @@ impl Driver for SimDriver {
         }
         let number = ProcessNo(self.last_number.fetch_add(1, Ordering::Relaxed) + 1);
         let (end, ended) = oneshot::channel();
-        let start = Box::new(UnitStart { number, process, end });
+        let start = Box::new(UnitStart { options: self.options(&process), number, process, end });
         let answered = self.ask(|answer| Order::Start(start, answer));
         async move {
             let executed = ready(answered.await.map_err(|_| DriverError::Process(lost()))??).boxed();
@@ -330,6 +357,10 @@ impl Driver for SimDriver {
         }
         .boxed()
     }
+}
+
+fn variable(variable: &EnvVar) -> String {
+    format!("{}={}", variable.name, variable.value)
 }
 
 fn lost() -> String {

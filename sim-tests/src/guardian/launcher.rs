@@ -7,7 +7,7 @@ use capstan_model::requests::json::JsonText;
 use capstan_node::work::{
     executor::{StartSpec, TryKey},
     helper::Subcommand,
-    launch::{JobLaunch, LaunchRequest, StagedInput},
+    launch::{JobLaunch, LaunchRequest, SecretValues, StagedInput},
 };
 use serde_json::json;
 
@@ -20,7 +20,7 @@ use crate::{
 /// The process inside the launcher, and its surroundings. Other processes have none.
 pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
     if !spec.args.starts_with(&Subcommand::Launch.args()) {
-        return (spec.clone(), JobLaunch::default());
+        return (without_shell(spec.clone()), JobLaunch::default());
     }
     let Ok(LaunchRequest::Job(mut launch)) = serde_json::from_slice(&spec.stdin) else {
         panic!("the node has sent no job")
@@ -36,14 +36,45 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
     } else if launch.build.is_some() {
         launch.command = ["work", "600", "0"].map(str::to_owned).into();
     }
+
     let args = launch.command.split_off(1);
-    (StartSpec { args, ..StartSpec::new(spec.key, launch.command.concat()) }, *launch)
+    (
+        without_shell(StartSpec {
+            args,
+            env: spec.env.clone(),
+            limits: spec.limits,
+            ..StartSpec::new(spec.key, launch.command.concat())
+        }),
+        *launch,
+    )
+}
+
+/// The simulated shell only splits its script into words.
+fn without_shell(mut spec: StartSpec) -> StartSpec {
+    if let ("bash" | "sh", [.., script, _name]) = (&*spec.program, &spec.args.clone()[..]) {
+        let mut words = script.split_whitespace().map(str::to_owned);
+        (spec.program, spec.args) = (words.next().unwrap_or_default(), words.collect());
+    }
+    spec
 }
 
 pub(super) fn given(spec: &StartSpec, launch: &JobLaunch) -> Arc<Given> {
     let contents =
         |input: &StagedInput| input.archives.iter().map(|path| path.display().to_string()).collect();
+    let mut options =
+        Vec::from_iter(launch.container.iter().map(|container| format!("image={}", container.image)));
+    options.extend(launch.files.iter().map(|(path, text)| format!("file:{path}={text}")));
+    options.extend(secret_files(&launch.secrets));
+    let mounts = launch.container.iter().flat_map(|container| &container.mounts).chain(&launch.volumes);
+    options.extend(mounts.map(|bind| mount(&bind.path, bind.read_only)));
+
+    options.extend(
+        spec.limits.resources.map(|limits| {
+            format!("memory_mb={} cpu_millis={}", limits.memory_bytes >> 20, limits.cpu_millis)
+        }),
+    );
     Arc::new(Given {
+        options,
         inputs: launch.inputs.iter().map(|input| (input.step.clone(), contents(input))).collect(),
         program: spec.program.clone(),
         args: spec.args.clone(),
@@ -54,7 +85,16 @@ pub(super) fn given(spec: &StartSpec, launch: &JobLaunch) -> Arc<Given> {
     })
 }
 
+pub(super) fn secret_files(secrets: &SecretValues) -> impl Iterator<Item = String> {
+    secrets.files.iter().map(|(name, value)| format!("secret:{name}={}", String::from_utf8_lossy(value)))
+}
+
+pub(super) fn mount(path: &str, is_read_only: bool) -> String {
+    format!("{}:{path}", if is_read_only { "ro" } else { "rw" })
+}
+
 /// A step writes the output `out`, and prints up to three lines. It does so even if it fails, as a plugin may.
+/// The variable `OUT` chooses the value.
 pub(super) fn surround(key: TryKey, launch: &JobLaunch, given: &Given, mut course: Course) -> Course {
     let behaviour = reference::observe(given).map(|(_, behaviour)| behaviour);
     if let Some(behaviour) = &behaviour {
@@ -64,7 +104,14 @@ pub(super) fn surround(key: TryKey, launch: &JobLaunch, given: &Given, mut cours
         let lines = "line\n".repeat((course.runs.as_millis() % 7 % 4) as usize);
         let (name, out) = match launch.build {
             Some(_) => ("image", super::images::built(key).0.to_string()),
-            None => ("out", output_of(&(key.request, key.job, key.try_no))),
+            None => (
+                "out",
+                given
+                    .env
+                    .get("OUT")
+                    .cloned()
+                    .unwrap_or_else(|| output_of(&(key.request, key.job, key.try_no))),
+            ),
         };
         let output = match behaviour {
             Some(behaviour) => ("v".into(), JsonText::from(&json!(behaviour.output))),

@@ -124,6 +124,7 @@ const AT_ONCE: Duration = Duration::from_millis(5);
 /// exits with 1 within MS milliseconds in the others. `quits` exits with 0 at once. `work MS STATUS` runs for
 /// MS milliseconds, and exits with STATUS. `deaf MS STATUS` does the same, but ignores SIGTERM. `check LATE
 /// SICK` fails LATE times before it succeeds, and then fails again after SICK successes, unless SICK is zero.
+/// `flaky MS` is a check that takes MS milliseconds, and fails every second time.
 /// `page LATE SICK` runs until SIGTERM. It accepts connections after LATE milliseconds, and for SICK
 /// milliseconds, or for ever if SICK is zero. `head` prints the content of a result file. Other programs do
 /// not exist.
@@ -146,6 +147,7 @@ pub(super) fn unit_course(process: &Process, driven: u128, checked: u32) -> Unit
         "crashy" => (millis(draw % number(0).max(1)), exited(1)),
         "quits" | "head" => (AT_ONCE, exited(0)),
         "work" | "deaf" => (millis(number(0)), exited(i32::try_from(number(1)).unwrap_or(1))),
+        "flaky" => (AT_ONCE + millis(number(0)), exited(i32::from(checked % 2 == 1))),
         "check" => (AT_ONCE, exited(i32::from(is_sick))),
         _ => (Duration::ZERO, ProcessEnd::Failed("no such program".to_owned())),
     };
@@ -154,5 +156,5 @@ pub(super) fn unit_course(process: &Process, driven: u128, checked: u32) -> Unit
         let (late, sick) = (millis(number(0)), millis(number(1)));
         late..late + if sick.is_zero() { FOR_EVER } else { sick }
     });
-    UnitCourse { runs, end, is_deaf, is_check: &*process.path == "check", listens }
+    UnitCourse { runs, end, is_deaf, is_check: matches!(&*process.path, "check" | "flaky"), listens }
 }

@@ -27,6 +27,7 @@ pub(super) struct UnitStart {
     /// The number of the process in its instance.
     pub(super) number: ProcessNo,
     pub(super) process: Process,
+    pub(super) options: Arc<[String]>,
     /// Receives the end.
     pub(super) end: oneshot::Sender<ProcessEnd>,
 }
@@ -116,7 +117,13 @@ impl Units {
             Order::Open(unit, ports, bindings) => self.open(post, owner, guid, unit, ports, bindings),
             Order::Start(start, to) => answer(to, self.start(post, rng, owner, guid, *start)),
             Order::Signal(number, signal) => self.signal(rng, (guid, number), signal),
-            Order::Check(to) => answer(to, self.listens(guid)),
+            Order::Check(to) => {
+                let listens = self.listens(guid);
+                if let Some(open) = self.open.get(&guid) {
+                    post.instances.checked(&open.unit, listens);
+                }
+                answer(to, listens);
+            }
             Order::Since(step, to) => answer(to, self.since(guid, step)),
             Order::End(gone) => self.end(rng, guid, gone),
         }
@@ -155,7 +162,7 @@ impl Units {
         guid: u128,
         start: UnitStart,
     ) -> Result<bool, DriverError> {
-        let UnitStart { number, process, end: told } = start;
+        let UnitStart { number, process, options, end: told } = start;
         let open = self.open.get_mut(&guid).ok_or(DriverError::Ended)?;
         open.last_number = open.last_number.max(number.0);
         let step = process.step.map(|step| step.0);
@@ -189,6 +196,7 @@ impl Units {
             node: post.node,
             owner,
             program: command_line(&process),
+            options,
             is_check,
             listens: listens.is_some(),
             may_stay: post.is_service && step.is_some(),

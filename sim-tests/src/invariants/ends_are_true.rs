@@ -42,6 +42,10 @@ impl Invariant for EndsAreTrue {
                     }
                     let Some(end) = self.ends.get(&key) else { continue };
                     let is_true = match end {
+                        // A step fails if the cluster cannot store its artifacts.
+                        Some(End::Exited(0)) if report.error.starts_with("artifacts:") => {
+                            report.end != TryEnd::Complete
+                        }
                         Some(End::Exited(0)) => report.exit == 0,
                         Some(End::Exited(code)) => report.exit == i64::from(*code),
                         Some(End::Signalled(number)) => report.exit == 128 + i64::from(*number),

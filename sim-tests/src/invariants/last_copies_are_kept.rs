@@ -1,9 +1,9 @@
 //! P3: the cluster starts another copy of an instance before an evacuating cell or an update gives up the
 //! last healthy one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_invariants::verdicts::judged;
+use capstan_invariants::verdicts::{excused, judged};
 use capstan_model::{
     ids::Incarnation,
     machine::{command::Command, event::Event, state::State},
@@ -18,6 +18,7 @@ use super::Invariant;
 use crate::{
     instances::{EndedBy, Unit},
     ledger::Committed,
+    net::Place,
     oracle::Observation,
 };
 
@@ -27,9 +28,11 @@ use crate::{
 pub(crate) struct LastCopiesAreKept {
     /// Recorded instances that no command has stopped.
     wanted: BTreeSet<u128>,
-    /// Instances with health checks, and those that could not start a process. Their cell may end them,
-    /// because they are unhealthy or incomplete.
-    may_fail: BTreeSet<u128>,
+    /// Instances that could not start a process.
+    incomplete: BTreeSet<u128>,
+    /// The successful health checks in a row of each instance that has checks, by machine. A node may miss one success,
+    /// because a timeout or a pause comes first.
+    successes: BTreeMap<Place, BTreeMap<u128, u32>>,
 }
 
 impl Invariant for LastCopiesAreKept {
@@ -43,18 +46,26 @@ impl Invariant for LastCopiesAreKept {
             Observation::UnitStarted { process } => {
                 let is_watched = process.is_check || process.listens;
                 if let (true, Unit::Instance { instance, .. }) = (is_watched, &process.unit) {
-                    self.may_fail.insert(instance.instance_guid);
+                    self.successes_of(instance);
                 }
                 Ok(())
             }
+            Observation::Checked { unit: Unit::Instance { instance, .. }, is_healthy } => {
+                let count = self.successes_of(instance);
+                *count = if *is_healthy { *count + 1 } else { 0 };
+                Ok(())
+            }
+            Observation::Paused { node } | Observation::Crashed { node, .. } => {
+                self.successes.entry(*node).or_default().values_mut().for_each(|count| *count = 0);
+                Ok(())
+            }
             Observation::UnitRefused { unit: Unit::Instance { instance, .. } } => {
-                self.may_fail.insert(instance.instance_guid);
+                self.incomplete.insert(instance.instance_guid);
                 Ok(())
             }
             Observation::UnitEnded { process, by: EndedBy::Cell } => match &process.unit {
                 Unit::Instance { instance, .. }
-                    if self.wanted.contains(&instance.instance_guid)
-                        && !self.may_fail.contains(&instance.instance_guid) =>
+                    if self.wanted.contains(&instance.instance_guid) && !excused(self.may_fail(instance)) =>
                 {
                     Err(format!("{process:?} was ended by its cell, and is wanted"))
                 }
@@ -66,6 +77,16 @@ impl Invariant for LastCopiesAreKept {
 }
 
 impl LastCopiesAreKept {
+    fn successes_of(&mut self, instance: &InstanceKey) -> &mut u32 {
+        self.successes.entry(instance.cell.node.0).or_default().entry(instance.instance_guid).or_default()
+    }
+
+    /// Whether its cell may regard it as incomplete or unhealthy.
+    fn may_fail(&self, InstanceKey { instance_guid, cell }: &InstanceKey) -> bool {
+        let successes = self.successes.get(&cell.node.0).and_then(|all| all.get(instance_guid));
+        self.incomplete.contains(instance_guid) || successes.is_some_and(|count| *count < 2)
+    }
+
     fn forget(&mut self, actual: &Actual) {
         if let Some(instance) = actual.instance() {
             self.wanted.remove(&instance.instance_guid);

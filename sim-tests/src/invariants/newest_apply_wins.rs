@@ -9,7 +9,9 @@ use capstan_model::{
         command::{Command, IdempotencyScope},
         event::Event,
     },
-    processes::lrp::{command::LrpCommand, event::LrpEvent, guid::ProcessGuid, rollout::UpdateStep},
+    processes::lrp::{
+        command::LrpCommand, definition::Definition, event::LrpEvent, guid::ProcessGuid, rollout::UpdateStep,
+    },
 };
 
 use super::Invariant;
@@ -87,7 +89,8 @@ fn leads_there(committed: &Committed, guid: &ProcessGuid, command: &LrpCommand) 
     let before = committed.before.lrps.rollout(guid.as_str()).filter(|_| !is_new);
     let is_right = match command {
         LrpCommand::Apply(apply) => version.is_some_and(|version| {
-            (&version.definition, &version.health) == (&apply.definition, &apply.health)
+            (with_sorted_env(&version.definition), &version.health)
+                == (with_sorted_env(&apply.definition), &apply.health)
         }),
         LrpCommand::Revert { to: Some(to), .. } => rollout.wanted == *to,
         // It returns to a version that exists, and creates none.
@@ -96,6 +99,12 @@ fn leads_there(committed: &Committed, guid: &ProcessGuid, command: &LrpCommand) 
     };
     judged();
     if is_right { Ok(()) } else { Err(format!("{rollout:?} follows {command:?}")) }
+}
+
+fn with_sorted_env(definition: &Definition) -> Definition {
+    let mut sorted = definition.clone();
+    sorted.env.sort_by(|one, other| one.name.cmp(&other.name));
+    sorted
 }
 
 /// Whether only callers and failures have led LRPs to other versions.

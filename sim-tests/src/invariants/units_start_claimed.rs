@@ -169,6 +169,7 @@ mod tests {
             node: 1,
             owner: Owner { incarnation_no: boot, incarnation },
             program: Arc::from(program),
+            options: Arc::default(),
             is_check: false,
             listens: false,
             may_stay: true,

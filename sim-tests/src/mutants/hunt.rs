@@ -46,6 +46,8 @@ pub struct Hunted {
     /// In real time.
     pub seconds: f64,
     pub catches: Vec<Catch>,
+    /// The seeds that also fail without the bug.
+    pub failing: Vec<u64>,
 }
 
 /// A seed that fails with a bug, and passes without it.
@@ -104,20 +106,20 @@ enum Step {
 
 fn hunt_one(hunt: &Hunt, mutant: Mutant, controls: &Controls, tell: impl Fn(u64)) -> Hunted {
     let start = Instant::now();
-    let (mut tried, mut catches) = (0, Vec::new());
+    let (mut tried, mut catches, mut failing) = (0, Vec::new(), Vec::new());
     for seed in plan::seeds(mutant.areas, hunt.from).take(hunt.count) {
         if catches.len() >= hunt.until_caught.max(1) {
             break;
         }
         tell(seed);
         tried += 1;
-        if let Some(invariant) = violated(Some(mutant), seed)
-            && controls.violated(seed).is_none()
-        {
-            catches.push(Catch { seed, tried, invariant });
+        match violated(Some(mutant), seed) {
+            Some(_) if controls.violated(seed).is_some() => failing.push(seed),
+            Some(invariant) => catches.push(Catch { seed, tried, invariant }),
+            None => {}
         }
     }
-    Hunted { name: mutant.name, tried, seconds: start.elapsed().as_secs_f64(), catches }
+    Hunted { name: mutant.name, tried, seconds: start.elapsed().as_secs_f64(), catches, failing }
 }
 
 /// The first property that a seed violates, if any. The run has its own thread, which is abandoned if it

@@ -5,13 +5,13 @@ use std::iter;
 use clap::ValueEnum;
 
 use super::{Plan, blobs, narrow, pipelines, swarm, volumes, workers};
-use crate::{faults::Moment, pipelines::Kind};
+use crate::{faults::Moment, pipelines::Kind, scenario};
 
 /// Any run of this many consecutive seeds has all areas. It is a prime, so that the seeds of one area have all
 /// the small remainders by which plans choose their variants.
-pub const ROUND: u64 = 53;
+pub const ROUND: u64 = 67;
 /// Consecutive seeds are this far apart in a round, so that a short sweep has many areas.
-const STRIDE: u64 = 20;
+const STRIDE: u64 = 26;
 
 /// What the clients and the faults of a plan concentrate on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, strum::Display)]
@@ -71,18 +71,20 @@ pub enum Area {
     Workers,
     /// The blob store, and the logs of tries
     Blobs,
+    /// The files in scenarios/, which demand the exact results and times of the manual
+    Scenarios,
 }
 
 impl Area {
     pub fn of(seed: u64) -> Self {
-        let position = (seed % ROUND * STRIDE % ROUND) as usize;
         let mut round = Self::value_variants().iter().flat_map(|area| iter::repeat_n(*area, area.share()));
-        round.nth(position).expect("the shares fill a round")
+        round.nth(position(seed)).expect("the shares fill a round")
     }
 
     /// Its number of seeds in each round.
-    fn share(self) -> usize {
+    pub(crate) fn share(self) -> usize {
         match self {
+            Self::Scenarios => scenario::NAMES.len(),
             Self::Mixed => 10,
             Self::Steps => 5,
             Self::Volumes | Self::Workers | Self::Blobs => 3,
@@ -129,8 +131,17 @@ impl Area {
             Self::Volumes => workers::add(volumes::draw(seed)),
             Self::Workers => workers::draw(seed),
             Self::Blobs => blobs::draw(seed),
+            Self::Scenarios => narrow::with_scenario(
+                about(Moment::Read),
+                scenario::NAMES[position(seed) % scenario::NAMES.len()],
+            ),
         }
     }
+}
+
+/// The place of a seed in its round. Those of one area are adjacent.
+fn position(seed: u64) -> usize {
+    (seed % ROUND * STRIDE % ROUND) as usize
 }
 
 /// The seeds of these areas in order, beginning at `from`. An empty list stands for all areas.

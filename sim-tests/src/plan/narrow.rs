@@ -101,6 +101,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         workers: WorkerLoad::default(),
         blobs: BlobLoad::default(),
         logs: LogLoad::default(),
+        scenario: None,
         specs_seed: rng.random(),
         timing,
         buggify: if is_calm || rng.random_bool(0.5) { Buggify::Off } else { Buggify::Seeded(rng.random()) },
@@ -126,6 +127,26 @@ pub(super) fn with_tokens(plan: Plan) -> Plan {
     Plan {
         auth: AuthLoad { clients: 3, think_max: Duration::from_millis(200) },
         specs: SpecLoad { is_seeded: true, ..SpecLoad::default() },
+        ..plan
+    }
+}
+
+/// Three servers and three workers, as the packages install them, with no clients but those of a scenario.
+pub(super) fn with_scenario(plan: Plan, name: &str) -> Plan {
+    let cells = CellLoad { zones: 2, memory_mb: 1_000, disk_mb: 1_000, containers: 60 };
+    Plan {
+        scenario: Some(name.to_owned()),
+        safety: Duration::ZERO,
+        schedule: Vec::new(),
+        buggify: Buggify::Off,
+        heal: Heal::All,
+        timing: Timing::default(),
+        load: Load { clients: 0, ..plan.load },
+        requests: RequestLoad { clients: 0, slots: 16, ..plan.requests },
+        lrps: LrpLoad { cells, ..LrpLoad::default() },
+        restarts: RestartLoad { services: u64::MAX, ..RestartLoad::default() },
+        volumes: VolumeLoad { are_images_uneven: true, ..VolumeLoad::default() },
+        workers: WorkerLoad { machines: 3, ..WorkerLoad::default() },
         ..plan
     }
 }

@@ -123,6 +123,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         workers: WorkerLoad::default(),
         blobs: BlobLoad::default(),
         logs: LogLoad::default(),
+        scenario: None,
         specs_seed: rng.random(),
         lrps: lrps(&mut rng, nodes),
         rollouts: RolloutLoad::draw(seed ^ ROLLOUTS),

@@ -8,7 +8,6 @@ use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{doctor, rest};
-use crate::trigger_load;
 use crate::{
     auth_load::{self, AuthClients},
     backup_load::Backups,
@@ -36,6 +35,7 @@ use crate::{
     world::{Machines, World},
 };
 use crate::{probes, secret_load};
+use crate::{scenario, trigger_load};
 
 /// A healed cluster must serve writes through every node within this time, and that of its elections and one
 /// step of a snapshot. A node needs it to start and to be admitted again.
@@ -107,7 +107,7 @@ impl Participants<'_> {
         let Self { plan, world, trace, workload, requests, lrps, specs, auth, readers, .. } = self;
         // Random numbers for the newer clients, so that they do not change the choices of others.
         let mut own = SmallRng::seed_from_u64(plan.seed ^ 0x10ad);
-        if plan.auth.clients > 0 {
+        if plan.auth.clients > 0 || plan.scenario.is_some() {
             auth.set_up(own.random()).await;
         }
         let mut clients: Vec<_> = (1..=plan.load.clients)
@@ -159,6 +159,9 @@ impl Participants<'_> {
         let operators = self.operate(own.random());
         let story = scenario(world.clone(), workload.clone());
         tokio::join!(tokio::time::sleep(plan.safety), story);
+        if let Some(name) = &plan.scenario {
+            scenario::run(name, world.clone(), Arc::clone(trace), plan.seed).await;
+        }
         nemesis.abort();
         drop(operators);
         // Its faults end only when it is dropped. One that wakes in this instant would outlast the healing.
@@ -221,6 +224,9 @@ impl Participants<'_> {
         rest::await_rest(world).await;
         doctor::examine(world).await;
         cleaning.abort();
+        if plan.scenario.is_some() {
+            return;
+        }
         judge(world, workload, requests);
         self.rollouts.judge();
         specs.judge();

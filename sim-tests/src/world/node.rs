@@ -67,7 +67,7 @@ use crate::{
     invariants::ready_nodes_replicate,
     log_load,
     net::{Job, Place, Services},
-    oracle::{self, Observation},
+    oracle::{self, Observation, Oracle},
     repeatable::Repeatable,
     secret_load::keys::SimKeyFile,
 };
@@ -210,7 +210,10 @@ impl NodeParts {
             clock: Arc::clone(&self.clock) as _,
             cell: Some(cell),
             issuer: Arc::new(SimIssuer(Arc::clone(&self.machines.oracle))),
-            callbacks: Arc::new(Owners { entropy: Arc::clone(&entropy) }),
+            callbacks: Arc::new(Owners {
+                entropy: Arc::clone(&entropy),
+                oracle: Arc::clone(&self.machines.oracle),
+            }),
             entropy: Arc::clone(&entropy) as _,
             owner_lost_after: self.ground.timing.owner_lost_after,
             kill: self.ground.timing.kill,
@@ -497,13 +500,19 @@ impl Authorities for RandomAuthorities {
     }
 }
 
-/// The receivers of callbacks. Some are busy, some are gone, and most accept the call.
+/// The receivers of callbacks. Some are busy, some are gone, and most accept the call. A URL may end with the status
+/// to respond with.
 struct Owners {
+    oracle: Arc<Oracle>,
     entropy: Arc<SimEntropy>,
 }
 
 impl Callbacks for Owners {
-    fn post(&self, _: &str, _: String) -> BoxFuture<'static, io::Result<u16>> {
+    fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>> {
+        self.oracle.observe(&Observation::CalledBack { url, body: &body });
+        if let Some(Ok(status)) = url.rsplit('/').next().map(str::parse) {
+            return Box::pin(std::future::ready(Ok(status)));
+        }
         let draw = self.entropy.u64();
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(draw % 200)).await;

@@ -5,11 +5,25 @@ use capstan_sim_tests::{
         self, Mutant, catches,
         hunt::{Controls, violated},
     },
-    plan::{Area, seeds},
+    plan::{Area, Plan, ROUND, seeds},
+    run::run,
 };
 
 /// A change of the code can change what a seed does. So this many others may stand in for a recorded one.
 const SUBSTITUTES_MAX: usize = 40;
+
+/// These bugs must be easy to catch: by so many of so many seeds.
+const RATES: [(&str, usize, usize); 9] = [
+    ("sync-never-durable", 3, 10),
+    ("read-index-skipped", 3, 10),
+    ("any-parent-suffices", 3, 10),
+    ("retry-off-by-one", 3, 10),
+    ("stopped-taken-for-complete", 3, 10),
+    ("retry-started-before-commit", 3, 10),
+    ("sequence-retry-off-by-one", 3, 10),
+    ("epoch-kept", 3, 10),
+    ("budget-ignored", 2, 4),
+];
 
 const STEPS: &[Area] = &[Area::Steps];
 const PIPELINES: &[Area] = &[Area::Locks, Area::Secrets, Area::Triggers];
@@ -45,7 +59,23 @@ fn blobs() {
 #[test]
 fn all_other_areas() {
     let tested = [STEPS, PIPELINES, VOLUMES, WORKERS, BLOBS].concat();
-    check_catches(&Controls::default(), |area| !tested.contains(&area));
+    let controls = Controls::default();
+    check_catches(&controls, |area| !tested.contains(&area));
+    for (name, times, seeds_max) in RATES {
+        let mutant = mutants::find(name).expect("it is in the table");
+        let catches =
+            |seed: &u64| violated(Some(mutant), *seed).is_some() && controls.violated(*seed).is_none();
+        let caught = seeds(mutant.areas, 1).take(seeds_max).filter(catches).take(times).count();
+        assert_eq!(caught, times, "{name} is caught by so many of {seeds_max} seeds");
+    }
+}
+
+#[test]
+fn scenarios() {
+    for seed in seeds(&[Area::Scenarios], 1).take_while(|seed| *seed <= ROUND) {
+        let report = run(&Plan::from_seed(seed));
+        assert!(report.violations.is_empty(), "{report}");
+    }
 }
 
 /// Runs the first seeds of some areas, and then their bugs. Many bugs are caught by these same seeds.

@@ -56,7 +56,7 @@ impl Secrets {
     }
 
     /// `None` if its processes need no launcher.
-    pub(super) fn for_launcher(&self) -> Option<SecretValues> {
+    pub fn for_launcher(&self) -> Option<SecretValues> {
         (self.are_lost || !self.values.is_empty()).then(|| self.values.clone())
     }
 

@@ -1,6 +1,6 @@
 //! The command `mutants`: planted bugs.
 
-use std::{fs, path::PathBuf};
+use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use anyhow::Context;
 use capstan_sim_tests::{
@@ -80,7 +80,11 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if args.record {
         catches::record(&hunted)?;
     }
-    Ok(hunted.iter().all(|one| !one.catches.is_empty()))
+    let failing: BTreeSet<_> = hunted.iter().flat_map(|one| &one.failing).collect();
+    if !failing.is_empty() {
+        println!("these seeds fail without any planted bug: {failing:?}");
+    }
+    Ok(failing.is_empty() && hunted.iter().all(|one| !one.catches.is_empty()))
 }
 
 impl Args {

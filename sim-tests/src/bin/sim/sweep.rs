@@ -112,7 +112,8 @@ fn tell_coverage(summary: &Summary, args: &Args) -> bool {
     let (mut missed, unexpected) = (coverage.missed(summary.seeds), coverage.unexpected());
     missed.extend(summary.verdicts.iter().filter(|(_, counted)| counted.judged == 0).map(|(name, _)| name));
     let is_judged = summary.seeds >= JUDGED_FROM && args.seeds.area.is_empty();
-    for name in missed.iter().filter(|_| is_judged) {
+    let due = if is_judged { missed.clone() } else { coverage.missed_in(&args.seeds.area, summary.seeds) };
+    for name in &due {
         println!("never reached: {name}");
     }
     for name in &unexpected {
@@ -124,7 +125,7 @@ fn tell_coverage(summary: &Summary, args: &Args) -> bool {
             missed.len()
         );
     }
-    unexpected.is_empty() && (missed.is_empty() || !is_judged)
+    unexpected.is_empty() && due.is_empty()
 }
 
 fn progress(count: u64) -> ProgressBar {

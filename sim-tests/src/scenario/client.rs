@@ -1,0 +1,289 @@
+//! Executes the statements of one case.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use bytes::Bytes;
+use capstan_client::spin_cycle::UtcTime;
+use capstan_model::{cluster::members::JoinToken, ids::RequestId};
+use capstan_node::net::worker::admission::Application;
+use capstan_raft_store::ports::Clock;
+use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
+use serde_json::{Value, json};
+use tokio::{
+    task::spawn_local,
+    time::{Instant, sleep},
+};
+
+use super::{
+    Cluster, MACHINES, http_call,
+    pattern::{self, Variables},
+    script::first_word,
+};
+use crate::{
+    faults::{self, Planned},
+    lrps::cleaner,
+    net::{Anonymous, Endpoint, Place},
+};
+
+const POLL_EVERY: Duration = Duration::from_millis(250);
+/// The wait for processes, unless the statement names a time.
+const STARTED_WITHIN: Duration = Duration::from_secs(3);
+/// `after` allows this much less and more than its time.
+const TOLERANCE: Duration = Duration::from_millis(1_200);
+/// The variables that each response sets, and their headers.
+const FROM_HEADERS: [(&str, &str); 3] =
+    [("etag", "etag"), ("next", "x-capstan-next"), ("index", "x-capstan-index")];
+
+pub(super) struct Client<'a> {
+    cluster: &'a Cluster,
+    /// The value of `$n`. The names of the LRPs, tasks and request types of this case contain it.
+    name: String,
+    rng: SmallRng,
+    variables: Variables,
+    headers: HeaderMap,
+    server: Option<Place>,
+    /// The number of processes that `started` has matched.
+    matched: usize,
+}
+
+impl<'a> Client<'a> {
+    pub(super) fn new(cluster: &'a Cluster, name: String, seed: u64) -> Self {
+        let (mut variables, rng) = (cluster.variables.borrow().clone(), SmallRng::seed_from_u64(seed));
+        variables.insert("n".to_owned(), name.clone());
+        Self { cluster, name, rng, variables, headers: HeaderMap::new(), server: None, matched: 0 }
+    }
+
+    pub(super) async fn execute(&mut self, statement: &str) -> anyhow::Result<()> {
+        let statement = pattern::substitute(statement, &self.variables)?;
+        let (word, rest) = first_word(&statement);
+        let (time, inner) = first_word(rest);
+        match (word, time.split_once("..")) {
+            ("in", _) => self.poll(Duration::ZERO, seconds(time)?, inner).await,
+            ("after", Some((earliest, latest))) => {
+                self.poll(seconds(earliest)?, seconds(latest)?, inner).await
+            }
+            ("after", None) => {
+                self.poll(seconds(time)?.saturating_sub(TOLERANCE), seconds(time)? + TOLERANCE, inner).await
+            }
+            ("for", _) => self.hold(seconds(time)?, inner).await,
+            ("started" | "running", _) => self.poll(Duration::ZERO, STARTED_WITHIN, &statement).await,
+            _ => self.attempt(&statement).await,
+        }
+    }
+
+    /// Leaves the cells to the next cases.
+    pub(super) async fn remove_lrps(&self) {
+        let world = &self.cluster.world;
+        let state = world.machines.oracle.committed_state();
+        for desired in state.lrps.all_desired().filter(|desired| desired.guid.as_str().contains(&self.name)) {
+            cleaner::call(world, Method::DELETE, &format!("/v1/desired_lrps/{}", desired.guid)).await;
+        }
+    }
+
+    async fn poll(&mut self, earliest: Duration, latest: Duration, statement: &str) -> anyhow::Result<()> {
+        let start = Instant::now();
+        while let Err(error) = self.attempt(statement).await {
+            ensure!(start.elapsed() < latest, "after {latest:?}: {error:#}");
+            sleep(POLL_EVERY).await;
+        }
+        ensure!(
+            (earliest..latest + TOLERANCE).contains(&start.elapsed()),
+            "it holds after {:?}",
+            start.elapsed()
+        );
+        Ok(())
+    }
+
+    async fn hold(&mut self, time: Duration, statement: &str) -> anyhow::Result<()> {
+        let start = Instant::now();
+        while start.elapsed() < time {
+            self.attempt(statement).await.with_context(|| format!("after {:?}", start.elapsed()))?;
+            sleep(POLL_EVERY).await;
+        }
+        Ok(())
+    }
+
+    async fn attempt(&mut self, statement: &str) -> anyhow::Result<()> {
+        let (action, expected) = statement.split_once(" -> ").unwrap_or((statement, ""));
+        let (word, rest) = first_word(action);
+        let (first, last) = first_word(rest);
+        match word {
+            "GET" | "PUT" | "POST" | "PATCH" | "DELETE" => {
+                self.call(word, first, &value(last)?, expected).await?;
+            }
+            "run" => {
+                let path = format!("{}.yaml", self.name);
+                let body = json!({ "spec": path, "files": [{ "path": path, "text": rest }] });
+                self.call("POST", "runs", &body, expected).await?;
+            }
+            "spec" => self.push(first, last, expected).await?,
+            "apply" => {
+                let (name, manifest) = self.manifest(rest, "process_guid")?;
+                self.call("PUT", &format!("lrps/{name}"), &manifest, expected).await?;
+            }
+            "desire" => {
+                self.call("POST", "/v1/desired_lrps", &self.manifest(rest, "process_guid")?.1, expected)
+                    .await?;
+            }
+            "task" => self.call("POST", "/v1/tasks", &self.manifest(rest, "task_guid")?.1, expected).await?,
+            "join" => ensure!(
+                self.join(&rest.parse()?).await == (expected != "refused"),
+                "the server decides otherwise"
+            ),
+            _ if !expected.is_empty() => bail!("`{word}` has no response"),
+            "started" => {
+                let started = self.cluster.processes.started(&self.name).split_off(self.matched);
+                ensure!(pattern::matches_processes(rest, &started), "{started:?}");
+                self.matched += started.len();
+            }
+            "running" => {
+                let running = self.cluster.processes.running(&self.name);
+                ensure!(pattern::matches_processes(rest, &running), "{running:?}");
+            }
+            "with" if rest.is_empty() => self.headers.clear(),
+            "with" => {
+                _ = self.headers.insert(first.trim_end_matches(':').parse::<HeaderName>()?, last.parse()?);
+            }
+            "via" => {
+                self.server = Some(
+                    MACHINES.iter().position(|name| *name == rest).context("no such machine")? as u64 + 1,
+                );
+            }
+            "let" => {
+                self.variables.insert(first.to_owned(), last.to_owned());
+                self.cluster.variables.borrow_mut().insert(first.to_owned(), last.to_owned());
+            }
+            "time" => {
+                let time = self.cluster.world.machines.machine(1).clock.wall().after(seconds(last)?);
+                self.variables
+                    .insert(first.to_owned(), pattern::plain(&json!(UtcTime::from_unix_nanos(time.0))));
+            }
+            "wait" => sleep(seconds(rest)?).await,
+            "fault" => self.inject(seconds(first)?, last)?,
+            _ => bail!("there is no statement `{word}`"),
+        }
+        Ok(())
+    }
+
+    /// `expected` is a status, a pattern, or both. Without a status the call must succeed.
+    async fn call(&mut self, method: &str, path: &str, body: &Value, expected: &str) -> anyhow::Result<()> {
+        let prefix = if path.starts_with('/') { "" } else { "/cluster/v1/" };
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{prefix}{path}"))
+            .body(Bytes::from(pattern::plain(body)))?;
+        *request.headers_mut() = self.headers.clone();
+        if self.headers.get(header::AUTHORIZATION).is_some_and(|token| token == "none") {
+            request.headers_mut().remove(header::AUTHORIZATION);
+            request.extensions_mut().insert(Anonymous);
+        }
+        let server = self.server.unwrap_or_else(|| self.rng.random_range(1..=2));
+        let (head, body) =
+            http_call::call(&self.cluster.world.machines.net, server, request).await?.into_parts();
+        for (variable, name) in FROM_HEADERS {
+            if let Some(value) = head.headers.get(name) {
+                self.variables.insert(variable.to_owned(), value.to_str()?.to_owned());
+            }
+        }
+        if let Some(id) = body["id"]
+            .as_str()
+            .filter(|id| head.status == StatusCode::CREATED && id.parse::<RequestId>().is_ok())
+        {
+            self.variables.insert("id".to_owned(), id.to_owned());
+        }
+        let (has_status, pattern) = match first_word(expected) {
+            (status, pattern) if status.parse::<StatusCode>().is_ok() => {
+                (head.status.as_str() == status, pattern)
+            }
+            _ => (head.status.is_success(), expected),
+        };
+        let has_body = pattern.is_empty() || pattern::matches(&value(pattern)?, &body, &mut self.variables);
+        ensure!(has_status && has_body, "{} {body}", head.status);
+        Ok(())
+    }
+
+    /// Adds or replaces one spec.
+    async fn push(&mut self, name: &str, text: &str, expected: &str) -> anyhow::Result<()> {
+        let mut specs = self.cluster.specs.lock().await;
+        let mut pushed = specs.clone();
+        pushed.insert(format!("{name}.yaml"), text.to_owned());
+        let files: Vec<Value> =
+            pushed.iter().map(|(path, text)| json!({ "path": path, "text": text })).collect();
+        let (condition, version) =
+            match self.cluster.world.machines.oracle.committed_state().specs.current_id() {
+                Some(current) => (header::IF_MATCH, format!("\"{current}\"")),
+                None => (header::IF_NONE_MATCH, "*".to_owned()),
+            };
+        self.headers.insert(&condition, version.parse()?);
+        self.call("PUT", "specs", &json!({ "files": files }), expected).await?;
+        self.headers.remove(condition);
+        if expected.is_empty() {
+            *specs = pushed;
+        }
+        Ok(())
+    }
+
+    /// Completes a manifest, and returns it with its name.
+    fn manifest(&self, text: &str, name_field: &str) -> anyhow::Result<(String, Value)> {
+        let Value::Object(mut fields) = value(text)? else { bail!("a manifest is a mapping") };
+        let name = fields.remove("name").map_or_else(|| self.name.clone(), |name| pattern::plain(&name));
+        fields.insert(name_field.to_owned(), name.clone().into());
+        fields.entry("domain").or_insert("default".into());
+        fields.entry("rootfs").or_insert("preloaded:sim".into());
+        if let Some(run) = fields.remove("run") {
+            fields.insert("action".to_owned(), json!({ "run": run }));
+        }
+        fields.values_mut().for_each(expand_commands);
+        Ok((name, fields.into()))
+    }
+
+    /// Whether a server admits a new worker. That machine never starts.
+    async fn join(&self, token: &JoinToken) -> bool {
+        let world = &self.cluster.world;
+        let Endpoint { key, newest, .. } = world.new_machine().setup().endpoint;
+        let (invitation, hash, name) = (token.id, token.hash(), self.name.as_str().into());
+        let application = Application { invitation, hash, key, name, newest, known_as: None };
+        world.machines.net.join_as_worker(&token.addresses[0], application).await.is_ok()
+    }
+
+    fn inject(&self, lasts: Duration, fault: &str) -> anyhow::Result<()> {
+        let targets = ["Node(1)", "Node(2)", "Node(3)", "Worker(0)", "Worker(1)", "Worker(2)"];
+        let fault = MACHINES
+            .iter()
+            .zip(targets)
+            .fold(fault.to_owned(), |text, (name, target)| text.replace(name, target));
+        let planned = Planned { at: Duration::ZERO, lasts, fault: ron::from_str(&fault)? };
+        let Cluster { world, trace, faults, .. } = self.cluster;
+        faults.set(faults.get() + 1);
+        spawn_local(faults::begin(world, trace, faults.get(), planned));
+        Ok(())
+    }
+}
+
+fn seconds(text: &str) -> anyhow::Result<Duration> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
+}
+
+/// Reads a mapping or a list as YAML. Anything else is a string.
+fn value(text: &str) -> anyhow::Result<Value> {
+    let options = serde_saphyr::options! { strict_booleans: true };
+    Ok(if text.starts_with(['{', '[']) {
+        serde_saphyr::from_str_with_options(text, options)?
+    } else {
+        text.into()
+    })
+}
+
+/// Turns each `run: PROGRAM ARG…` into Diego's action.
+fn expand_commands(value: &mut Value) {
+    if let Some((path, args)) = value["run"].as_str().map(first_word) {
+        value["run"] =
+            json!({ "path": path, "args": Vec::from_iter(args.split_whitespace()), "user": "app" });
+    } else if let Value::Object(fields) = value {
+        fields.values_mut().for_each(expand_commands);
+    } else if let Value::Array(elements) = value {
+        elements.iter_mut().for_each(expand_commands);
+    }
+}

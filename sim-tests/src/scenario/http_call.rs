@@ -1,0 +1,38 @@
+//! One API call of a scenario, also if its response is a stream.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use bytes::Bytes;
+use http::{Request, Response};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::net::{Item, Net, Opened, Place};
+
+/// Longer than the long polls of scenarios.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// A stream has sent what it has if it is silent for this long.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// A body that is not JSON becomes a string. That of a stream that is still open ends with `(open)`.
+pub(super) async fn call(net: &Net, node: Place, request: Request<Bytes>) -> anyhow::Result<Response<Value>> {
+    let response =
+        match net.open(node, request, PATIENCE).await.map_err(|_| anyhow!("node {node} does not respond"))? {
+            Opened::Whole(response) => response.map(Vec::from),
+            Opened::GoesOn(head, mut pieces) => {
+                let mut body = Vec::new();
+                let end = loop {
+                    match timeout(SILENCE, pieces.next()).await {
+                        Ok(Item::Piece(piece)) => body.extend_from_slice(&piece),
+                        Ok(Item::End) => break "",
+                        Ok(Item::Broken) => break "(broken)",
+                        Err(_) => break "(open)",
+                    }
+                };
+                head.map(|_| [&body, end.as_bytes()].concat())
+            }
+        };
+    Ok(response
+        .map(|body| serde_json::from_slice(&body).unwrap_or_else(|_| String::from_utf8_lossy(&body).into())))
+}
