@@ -1,13 +1,18 @@
 //! The freshness of reads.
 
+use std::time::Duration;
+
 use capstan_model::{cluster::settings::ReadConsistency, machine::state::State};
 use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
+use tokio::time::timeout;
 
 use crate::http::{
     error::{ApiError, InputError},
     headers, query,
     request::Head,
 };
+
+const CATCH_UP_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Freshness {
@@ -26,6 +31,15 @@ impl Freshness {
                 .map_err(|()| query::refused("consistency", &text, "is neither linearizable nor stale"))
         });
         Ok(Self { consistency: consistency.transpose()?, at_least: headers::wanted_index(head.headers)? })
+    }
+}
+
+/// The newest view if a leader confirms it soon, and otherwise that of this node. It keeps a lagging node from refusing
+/// a call, in checks that must also work without a leader.
+pub(crate) async fn newest_or_local(cluster: &ClusterHandle) -> View {
+    match timeout(CATCH_UP_MAX, cluster.read(Consistency::Linearizable)).await {
+        Ok(Ok(newest)) => newest,
+        Ok(Err(_)) | Err(_) => cluster.view(),
     }
 }
 

@@ -10,7 +10,7 @@ use http::{
     HeaderValue,
     header::{Entry, WWW_AUTHENTICATE},
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::{CallerName, is_access_logged};
 use crate::{
@@ -23,6 +23,7 @@ use crate::{
             permission::{self, Permission},
             scoped::{Scoped, check_path},
         },
+        read,
     },
     http::{
         browsers::{self, HostNames},
@@ -41,8 +42,6 @@ use crate::{
     ui::{self, Ui},
 };
 
-/// Routes that respond without a leader wait this long for the newest tokens and roles, before they deny a caller.
-const LOCAL_RECHECK_MAX: Duration = Duration::from_millis(500);
 /// The most calls that a node serves at a time. More than its command queue holds, because most calls wait
 /// for a commit.
 const CALLS_MAX: usize = 16_384;
@@ -170,15 +169,10 @@ impl Pipeline {
         let identity = match checked {
             // This node may not have applied a new token or role, so the newest state decides.
             Err(error) if error.may_be_out_of_date() && found.is_ok() => {
-                let read = self.cluster().read(Consistency::Linearizable);
                 let newest = if found.as_ref().is_ok_and(|found| found.route.work == Work::Local) {
-                    timeout(LOCAL_RECHECK_MAX, read)
-                        .await
-                        .ok()
-                        .and_then(Result::ok)
-                        .unwrap_or_else(|| self.cluster().view())
+                    read::newest_or_local(self.cluster()).await
                 } else {
-                    read.await?
+                    self.cluster().read(Consistency::Linearizable).await?
                 };
                 sometimes!("a denied caller is checked against the newest state");
                 self.check_caller(&newest, surface, permission, scoped, head)

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::plan;
 use crate::{
-    context::{Context, auth},
+    context::{Context, auth, read},
     http::{
         error::{ApiError, InputError, requests::Refusal},
         query,
@@ -24,7 +24,7 @@ pub(crate) async fn dry_run(api: &Context, head: &Head<'_>, body: &[u8]) -> Resu
         None => return Err(InputError::from(Refusal::NotADryRun).into()),
     }
     let (kind, args) = create::type_and_args(head, body)?;
-    let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
+    let in_use = api.specs_in_use(read::newest_or_local(&api.parts.cluster).await.state()).await?;
     auth::requests::may_start(api, head, &in_use.specs, &kind)?;
     let built = create::build_in_time(&api.parts, in_use, (&kind, &args), Instant::now()).await?;
     Ok(response::json(StatusCode::OK, &plan::of_built(&built)))

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::{super::specs::invalid_specs, location};
 use crate::{
-    context::{Context, auth, specs_in_use::Versioned},
+    context::{Context, auth, read, specs_in_use::Versioned},
     http::{
         error::{ApiError, ArchiveError, CreateError, InputError},
         headers, json_body,
@@ -109,7 +109,7 @@ async fn allow_children(api: &Context, head: &Head<'_>, built: &mut Built) -> Re
     let Some(frame) = built.terms.frame.as_ref().filter(|frame| frame.all_steps().any(needs_rights)) else {
         return Ok(());
     };
-    let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
+    let in_use = api.specs_in_use(read::newest_or_local(&api.parts.cluster).await.state()).await?;
     let own = (&*built.request_type, built.terms.project.as_deref());
     if let Some((step, request_type)) =
         auth::requests::may_start_children(api, head, &in_use.specs, frame, own)?

@@ -15,6 +15,7 @@ use capstan_model::{
         build::graph::{BuildError, BuildProgress, Builder, Built},
         json::{JsonMap, JsonText},
         spec::Specs,
+        spec_store::SpecsId,
         trace::TraceParent,
     },
     sometimes,
@@ -28,7 +29,7 @@ use capstan_raft_store::{
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    context::{Context, Parts, auth, ports::JobTypes, specs_in_use::Versioned},
+    context::{Context, Parts, auth, ports::JobTypes, read, specs_in_use::Versioned},
     http::{
         error::{ApiError, CreateError, InputError, closed::Closed},
         request::Head,
@@ -84,8 +85,15 @@ pub(crate) async fn build_and_store(
     let mut drawn = None;
     loop {
         let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
-        let acl = auth::requests::may_start(api, head, &in_use.specs, kind)?;
-        let mut built = build_in_time(&api.parts, in_use, (kind, args), started).await?;
+        let version = in_use.version;
+        let allowed = auth::requests::may_start(api, head, &in_use.specs, kind);
+        let built = async {
+            Ok::<_, ApiError>((allowed?, build_in_time(&api.parts, in_use, (kind, args), started).await?))
+        };
+        let (acl, mut built) = match built.await {
+            Err(_) if Box::pin(rebuilds.is_due_after_refusal(api, version)).await => continue,
+            built => built?,
+        };
         built.terms.not_before = not_before;
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed());
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
@@ -129,6 +137,13 @@ impl Rebuilds {
         sometimes!("a request is built again, because other specs are in use", is_due);
         self.0 += u32::from(is_due);
         is_due
+    }
+
+    /// Whether this node has refused a request by specs that a push had already replaced.
+    async fn is_due_after_refusal(&mut self, api: &Context, used: Option<SpecsId>) -> bool {
+        self.0 += 1;
+        self.0 <= REBUILDS_MAX
+            && read::newest_or_local(&api.parts.cluster).await.state().specs.current_id() != used
     }
 }
 
