@@ -40,6 +40,7 @@ mod log_time_is_true;
 mod logs_survive;
 mod lost_nodes_have_no_lease;
 pub(crate) mod memberships;
+mod new_clusters_keep_data;
 mod newest_apply_wins;
 mod no_event_is_missed;
 mod nodes_return;
@@ -156,6 +157,7 @@ pub(crate) fn of_new_cluster() -> Vec<Box<dyn Invariant>> {
         Box::<kept_units_continue::KeptUnitsContinue>::default(),
         Box::<updates_end::UpdatesEnd>::default(),
         Box::<held_runs_nothing::HeldRunsNothing>::default(),
+        Box::<new_clusters_keep_data::NewClustersKeepData>::default(),
         Box::<children_follow_parents::ChildrenFollowParents>::default(),
         Box::<finally_runs_once::FinallyRunsOnce>::default(),
         Box::<locks_are_fair::LocksAreFair>::default(),

@@ -133,6 +133,10 @@ impl NewLife {
         }
         tokio::time::sleep(Duration::from_millis(rng.random_range(2_000..8_000))).await;
         if is_held {
+            if !self.world.machines.oracle.committed_state().triggers.is_empty() {
+                // A schedule becomes due meanwhile.
+                tokio::time::sleep(Duration::from_secs(60)).await;
+            }
             self.demand(&Call::new(Method::POST, "/cluster/v1/release"), rng).await?;
             sometimes!("a restored cluster is released");
         }

@@ -1,11 +1,12 @@
 //! A cluster that was restored from a backup runs nothing before an operator releases it.
 
 use capstan_invariants::verdicts::judged;
+use capstan_model::{machine::event::Event, requests::triggers::TriggerEvent};
 
 use super::Invariant;
 use crate::oracle::Observation;
 
-/// While a cluster is held, no node can be given work, and no process starts.
+/// While a cluster is held, no node can be given work, no trigger fires, and no process starts.
 #[derive(Default)]
 pub(crate) struct HeldRunsNothing {
     is_held: bool,
@@ -20,6 +21,10 @@ impl Invariant for HeldRunsNothing {
         match observation {
             Observation::Committed(committed) => {
                 self.is_held = committed.after.is_held();
+                let is_fired = |event: &&Event| matches!(event, Event::Trigger(TriggerEvent::Fired { .. }));
+                if let Some(fired) = committed.events.iter().find(is_fired).filter(|_| self.is_held) {
+                    return Err(format!("index {} has {fired:?}", committed.index));
+                }
                 let mut records = committed.after.records().filter(|_| self.is_held).inspect(|_| judged());
                 match records.find(|record| record.is_available()) {
                     Some(record) => Err(format!("index {} gives work to {record:?}", committed.index)),

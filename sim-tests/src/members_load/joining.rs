@@ -29,7 +29,7 @@ enum Mishap {
 }
 
 /// Lets a new machine join, and starts it as a node. Returns whether it has joined.
-pub(super) async fn join(world: &World, rng: &mut SmallRng, token: &JoinToken, mishap_odds: f64) -> bool {
+pub(crate) async fn join(world: &World, rng: &mut SmallRng, token: &JoinToken, mishap_odds: f64) -> bool {
     let machine = world.new_machine();
     for _ in 0..ATTEMPTS_MAX {
         if let Some(joined) = ask(world, rng, token, &machine.setup().endpoint).await {

@@ -9,7 +9,7 @@
 //! `invariants/` check the results.
 
 mod caretaker;
-mod joining;
+pub(crate) mod joining;
 mod settling;
 
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, time::Duration};

@@ -132,10 +132,12 @@ pub(super) fn with_tokens(plan: Plan) -> Plan {
 }
 
 /// Three servers and three workers, as the packages install them, with no clients but those of a scenario.
+/// At the end one of its backups becomes a new cluster.
 pub(super) fn with_scenario(plan: Plan, name: &str) -> Plan {
     let cells = CellLoad { zones: 2, memory_mb: 1_000, disk_mb: 1_000, containers: 60 };
     Plan {
         scenario: Some(name.to_owned()),
+        backups: BackupLoad { clients: 1, think_max: Duration::from_secs(30), is_one_recovered: false },
         safety: Duration::ZERO,
         schedule: Vec::new(),
         buggify: Buggify::Off,

@@ -224,15 +224,14 @@ impl Participants<'_> {
         rest::await_rest(world).await;
         doctor::examine(world).await;
         cleaning.abort();
-        if plan.scenario.is_some() {
-            return;
+        if plan.scenario.is_none() {
+            judge(world, workload, requests);
+            self.rollouts.judge();
+            specs.judge();
+            auth.judge();
+            readers.judge();
+            self.pipelines.calls.judge();
         }
-        judge(world, workload, requests);
-        self.rollouts.judge();
-        specs.judge();
-        auth.judge();
-        readers.judge();
-        self.pipelines.calls.judge();
         if plan.backups.is_on() && world.machines.oracle.violations().is_empty() {
             let seed = plan.seed ^ NEW_CLUSTERS;
             self.backups.begin_anew(&plan.backups, seed, &workload.history(), self.elections()).await;

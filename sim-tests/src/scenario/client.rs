@@ -8,6 +8,7 @@ use capstan_client::spin_cycle::UtcTime;
 use capstan_model::{cluster::members::JoinToken, ids::RequestId};
 use capstan_node::net::worker::admission::Application;
 use capstan_raft_store::ports::Clock;
+use capstan_testing::provider;
 use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::{Value, json};
@@ -24,6 +25,7 @@ use super::{
 use crate::{
     faults::{self, Planned},
     lrps::cleaner,
+    members_load::joining,
     net::{Anonymous, Endpoint, Place},
 };
 
@@ -52,6 +54,7 @@ impl<'a> Client<'a> {
     pub(super) fn new(cluster: &'a Cluster, name: String, seed: u64) -> Self {
         let (mut variables, rng) = (cluster.variables.borrow().clone(), SmallRng::seed_from_u64(seed));
         variables.insert("n".to_owned(), name.clone());
+        variables.insert("issuer".to_owned(), provider::URL.to_owned());
         Self { cluster, name, rng, variables, headers: HeaderMap::new(), server: None, matched: 0 }
     }
 
@@ -160,6 +163,7 @@ impl<'a> Client<'a> {
                 self.variables
                     .insert(first.to_owned(), pattern::plain(&json!(UtcTime::from_unix_nanos(time.0))));
             }
+            "sign" => _ = self.variables.insert("jwt".to_owned(), provider::id_token(0, &value(rest)?)),
             "wait" => sleep(seconds(rest)?).await,
             "fault" => self.inject(seconds(first)?, last)?,
             _ => bail!("there is no statement `{word}`"),
@@ -239,9 +243,12 @@ impl<'a> Client<'a> {
         Ok((name, fields.into()))
     }
 
-    /// Whether a server admits a new worker. That machine never starts.
-    async fn join(&self, token: &JoinToken) -> bool {
+    /// Whether the cluster admits a new machine. A server then starts, but a worker does not.
+    async fn join(&mut self, token: &JoinToken) -> bool {
         let world = &self.cluster.world;
+        if !token.is_worker {
+            return joining::join(world, &mut self.rng, token, 0.0).await;
+        }
         let Endpoint { key, newest, .. } = world.new_machine().setup().endpoint;
         let (invitation, hash, name) = (token.id, token.hash(), self.name.as_str().into());
         let application = Application { invitation, hash, key, name, newest, known_as: None };

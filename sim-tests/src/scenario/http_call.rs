@@ -6,24 +6,22 @@ use anyhow::anyhow;
 use bytes::Bytes;
 use http::{Request, Response};
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::net::{Item, Net, Opened, Place};
 
-/// Longer than the long polls of scenarios.
+/// The longest wait for a response, and for the end of a stream.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// A stream has sent what it has if it is silent for this long.
-const SILENCE: Duration = Duration::from_secs(3);
 
-/// A body that is not JSON becomes a string. That of a stream that is still open ends with `(open)`.
+/// A body that is not JSON becomes a string. That of an unfinished stream ends with `(open)` or `(broken)`.
 pub(super) async fn call(net: &Net, node: Place, request: Request<Bytes>) -> anyhow::Result<Response<Value>> {
     let response =
         match net.open(node, request, PATIENCE).await.map_err(|_| anyhow!("node {node} does not respond"))? {
             Opened::Whole(response) => response.map(Vec::from),
             Opened::GoesOn(head, mut pieces) => {
-                let mut body = Vec::new();
+                let (mut body, deadline) = (Vec::new(), Instant::now() + PATIENCE);
                 let end = loop {
-                    match timeout(SILENCE, pieces.next()).await {
+                    match timeout_at(deadline, pieces.next()).await {
                         Ok(Item::Piece(piece)) => body.extend_from_slice(&piece),
                         Ok(Item::End) => break "",
                         Ok(Item::Broken) => break "(broken)",

@@ -131,5 +131,5 @@ impl Observer {
 }
 
 fn machine(node: u64) -> &'static str {
-    MACHINES[node as usize - 1]
+    MACHINES.get(node as usize - 1).unwrap_or(&"new")
 }

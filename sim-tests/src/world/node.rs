@@ -501,7 +501,7 @@ impl Authorities for RandomAuthorities {
 }
 
 /// The receivers of callbacks. Some are busy, some are gone, and most accept the call. A URL may end with the status
-/// to respond with.
+/// to respond with, or with 0 for no response.
 struct Owners {
     oracle: Arc<Oracle>,
     entropy: Arc<SimEntropy>,
@@ -511,7 +511,11 @@ impl Callbacks for Owners {
     fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>> {
         self.oracle.observe(&Observation::CalledBack { url, body: &body });
         if let Some(Ok(status)) = url.rsplit('/').next().map(str::parse) {
-            return Box::pin(std::future::ready(Ok(status)));
+            return Box::pin(std::future::ready(if status == 0 {
+                Err(io::Error::other("nobody is there"))
+            } else {
+                Ok(status)
+            }));
         }
         let draw = self.entropy.u64();
         Box::pin(async move {
