@@ -16,7 +16,7 @@ use capstan_client::{IDEMPOTENCY_HEADER, INDEX_HEADER};
 use capstan_model::auth::{Credential, token::TokenId};
 use futures::future::join_all;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use rand::{RngExt, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
 
 use crate::{
     history::registers::Executed,
@@ -99,6 +99,8 @@ pub(crate) struct Calls {
     count: Rc<Cell<u64>>,
     /// The highest log index in any response.
     seen: Rc<Cell<u64>>,
+    /// The nodes to call. An empty list stands for all.
+    pub(crate) through: Vec<Place>,
 }
 
 impl Call {
@@ -139,7 +141,15 @@ impl Call {
 impl Calls {
     /// `kind` must differ from that of other clients.
     pub(crate) fn new(net: Arc<Net>, oracle: Arc<Oracle>, kind: &'static str) -> Self {
-        Self { net, oracle, kind, told: Rc::default(), count: Rc::default(), seen: Rc::default() }
+        Self {
+            net,
+            oracle,
+            kind,
+            told: Rc::default(),
+            count: Rc::default(),
+            seen: Rc::default(),
+            through: Vec::new(),
+        }
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -156,7 +166,7 @@ impl Calls {
     }
 
     pub(crate) fn any_node(&self, rng: &mut SmallRng) -> Place {
-        self.net.any(rng)
+        self.through.choose(rng).copied().unwrap_or_else(|| self.net.any(rng))
     }
 
     /// Reads once, through any node.

@@ -151,7 +151,7 @@ pub(crate) struct Guardian {
     letters: mpsc::UnboundedReceiver<Letter>,
     has_power: Arc<AtomicBool>,
     still: watch::Receiver<bool>,
-    /// The incarnation that is connected, counted over all nodes.
+    /// The incarnation that is connected, counted over all nodes; 0 for none.
     incarnation_no: u64,
     /// The same one, once it has begun.
     owner: Option<Owner>,
@@ -330,6 +330,8 @@ impl Guardian {
                     }
                 }
                 (self.owner, self.begins) = (None, None);
+                // A node that dies at a failpoint runs on until its next wait, but must have no effect.
+                self.incarnation_no = 0;
             }
         }
     }

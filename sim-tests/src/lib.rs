@@ -6,7 +6,7 @@
 //! requests ([`retention`]) and pages of the web UI ([`pages_load`]). In some runs operators change the nodes
 //! ([`members_load`]) or their programs ([`versions_load`]), restart them ([`restart_load`]), or save backups
 //! ([`backup_load`]). Other runs have [`pipelines`], volumes and images ([`volume_load`]), or workers
-//! ([`worker_load`]). Then it heals the cluster, which must make progress.
+//! ([`worker_load`]), or follow a file in `scenarios/`. Then it heals the cluster, which must make progress.
 //!
 //! The [`oracle`] checks all [`invariants`] meanwhile. It sees the committed log ([`ledger`]) and all
 //! [`processes`]. At the end the run judges the [`history`] of the clients. [`mutants`] are planted bugs,

@@ -133,10 +133,7 @@ impl NewLife {
         }
         tokio::time::sleep(Duration::from_millis(rng.random_range(2_000..8_000))).await;
         if is_held {
-            if !self.world.machines.oracle.committed_state().triggers.is_empty() {
-                // A schedule becomes due meanwhile.
-                tokio::time::sleep(Duration::from_secs(60)).await;
-            }
+            self.await_schedules(rng).await?;
             self.demand(&Call::new(Method::POST, "/cluster/v1/release"), rng).await?;
             sometimes!("a restored cluster is released");
         }
@@ -153,6 +150,18 @@ impl NewLife {
         trigger_load::settle(&mut Pipelines::idle(self.world.clone()).client(rng.random())).await;
         settle(&self.world).await;
         sometimes!("a new cluster completes the work of the old one");
+        Ok(())
+    }
+
+    /// Resumes all triggers, and waits until a schedule is due.
+    async fn await_schedules(&self, rng: &mut SmallRng) -> Result<(), Broken> {
+        let triggers = self.world.machines.oracle.committed_state().triggers;
+        for (name, _) in triggers.iter().filter(|(_, trigger)| trigger.paused.is_some()) {
+            self.demand(&Call::new(Method::POST, format!("/cluster/v1/triggers/{name}/resume")), rng).await?;
+        }
+        if !triggers.is_empty() {
+            tokio::time::sleep(Duration::from_secs(60)).await;
+        }
         Ok(())
     }
 

@@ -87,9 +87,11 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
         let has_left = |node: &NodeId| matches!(state.members.get(*node), Some(Member::Removed(removed)) if removed.by.is_empty());
         for node in before.members.present().map(|(node, _)| node).filter(has_left) {
             // It may have reported the loss of a copy since the last poll.
-let mut states = (before.index()..state.index()).filter_map(|index| oracle.state_at(index));
-let last = states.rfind(|state| matches!(state.members.get(node), Some(Member::Present(_)))).unwrap_or_else(|| before.clone());
-for (id, blob) in held(&last, node).filter_map(|id| Some((id, state.blobs.get(id)?))) {
+            let mut states = (before.index()..state.index()).filter_map(|index| oracle.state_at(index));
+            let last = states
+                .rfind(|state| matches!(state.members.get(node), Some(Member::Present(_))))
+                .unwrap_or_else(|| before.clone());
+            for (id, blob) in held(&last, node).filter_map(|id| Some((id, state.blobs.get(id)?))) {
                 sometimes!("a server with blobs leaves");
                 let holds = |voter: Place| voter != node.0 && held_at.contains_key(&(voter, id));
                 if blob.is_committed && !voters.iter().any(|voters| is_majority(voters, holds)) {

@@ -64,6 +64,8 @@ pub(crate) async fn operate(world: World, seed: u64) {
 /// Call it once all requests have ended.
 pub(crate) async fn settle(world: &World, seed: u64) {
     let (machines, mut client) = (&world.machines, Pipelines::idle(world.clone()).client(seed));
+    // A server with damaged data may stay down.
+    client.shared.calls.through = world.serving();
     for node in [world.serving(), machines.workers()].concat() {
         for (tried, _) in logs_on(world, [node]) {
             let (start, logs) = (Instant::now(), Arc::clone(&machines.machine(node).logs));
