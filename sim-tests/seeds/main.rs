@@ -1,12 +1,12 @@
-//! One seed of each area, for the quick set. `script/test sim` runs more, and hunts for planted bugs.
+//! One short seed of each area, for the quick set. `script/test sim` runs more, and hunts for planted bugs.
 
 use capstan_sim_tests::{
-    plan::{Area, Plan, seeds},
+    plan::{Area, Plan},
     run::run,
 };
 
 macro_rules! seeds {
-    ($($kind:ident: $area:ident,)*) => {
+    ($($kind:ident: $area:ident $seed:literal,)*) => {
         /// Fails to compile if an area has no test.
         const _: fn(Area) = |($(Area::$area)|*)| {};
 
@@ -15,8 +15,8 @@ macro_rules! seeds {
             $(
                 #[test]
                 fn $kind() {
-                    let seed = seeds(&[Area::$area], 1).next().expect("each area has seeds");
-                    let report = run(&Plan::from_seed(seed));
+                    assert_eq!(Area::of($seed), Area::$area);
+                    let report = run(&Plan::from_seed($seed));
                     assert!(report.violations.is_empty(), "{report}");
                 }
             )*
@@ -25,34 +25,34 @@ macro_rules! seeds {
 }
 
 seeds! {
-    mixed: Mixed,
-    claims: Claims,
-    leases: Leases,
-    approvals: Approvals,
-    takeovers: Takeovers,
-    snapshots: Snapshots,
-    flushes: Flushes,
-    reads: Reads,
-    drains: Drains,
-    pauses: Pauses,
-    clocks: Clocks,
-    budget: Budget,
-    access: Access,
-    members: Members,
-    votes: Votes,
-    growth: Growth,
-    versions: Versions,
-    backups: Backups,
-    restarts: Restarts,
-    updates: Updates,
-    steps: Steps,
-    locks: Locks,
-    secrets: Secrets,
-    triggers: Triggers,
-    volumes: Volumes,
-    workers: Workers,
-    blobs: Blobs,
-    scenarios: Scenarios,
+    mixed: Mixed 8,
+    claims: Claims 21,
+    leases: Leases 3,
+    approvals: Approvals 34,
+    takeovers: Takeovers 16,
+    snapshots: Snapshots 65,
+    flushes: Flushes 47,
+    reads: Reads 29,
+    drains: Drains 11,
+    pauses: Pauses 42,
+    clocks: Clocks 24,
+    budget: Budget 6,
+    access: Access 55,
+    members: Members 19,
+    votes: Votes 1,
+    growth: Growth 50,
+    versions: Versions 32,
+    backups: Backups 14,
+    restarts: Restarts 27,
+    updates: Updates 9,
+    steps: Steps 89,
+    locks: Locks 84,
+    secrets: Secrets 66,
+    triggers: Triggers 97,
+    volumes: Volumes 43,
+    workers: Workers 7,
+    blobs: Blobs 69,
+    scenarios: Scenarios 46,
 }
 
 #[test]

@@ -11,34 +11,37 @@ use crate::{faults, plan::Area, probes::Counts};
 
 /// Smaller sweeps may miss places.
 pub const JUDGED_FROM: u64 = 400;
-/// Only sweeps of this size must reach the rare places: fewer than one seed in 150 does.
+/// Only sweeps of this size must reach the rare places: about one seed in a hundred does, or fewer.
 const RARE_JUDGED_FROM: u64 = 5_000;
 const RARE: &[&str] = &[
-    "an index returns to the good version after the loss of its old copy",
-    "a caller has lost a permission when the command is applied",
     "an incarnation reports just before it is declared lost",
-    "a silent cell reports before its instances are replaced",
     "a stale read misses the end of a request",
-    "an evacuating copy crashes",
     "install: not adopted",
     "install: not live",
-    "purge: not written",
-    "truncation: not durable",
-    "a machine loses its power while it notes its node id",
-    "a node loses its vote because it was silent",
     "a removed node asks for votes",
-    "a removed node does not learn that, and is switched off",
     "the answer to a machine that has joined is lost",
     "a damaged state is replaced by the snapshot of another node",
     "a new cluster was complete when its disk failed",
     "a node runs on a state that is damaged in part",
     "a snapshot is taken for a node with a damaged state",
-    "a guardian ends the instances of a node that stays away",
-    "a restart gives a node no more time",
     "a silent cell announces a restart",
     "a disk is rolled back",
-    "a part fails because no machine matches",
     "a worker needs a token to find its servers",
+    "a child starts after a stop of its parent",
+    "a gateway refuses a foreign image",
+    "a node does not start, because its guardian cannot",
+    "a plan foresees an instance without a cell",
+    "a reader misses a part of a log",
+    "a schedule has missed several due times",
+    "a schedule is fired that is not due",
+    "an idempotency key may be forgotten during a run",
+    "an old program stops, because the cluster has a version that it does not know",
+    "an old version of the specs is dropped",
+    "fault: all-move-before-votes",
+    "install: not switched to",
+    "one node is the only link between two halves",
+    "restart: away, not left",
+    "takeover: committed",
 ];
 
 /// How often a sweep reached a place.
@@ -172,7 +175,6 @@ const OF_VOLUMES: &[&str] = &[
     "a volume moves with its data",
     "the copy of a volume is interrupted",
     "a failed import leaves no volume",
-    "an index leaves its volume because of labels",
     "an instance waits for the end of one with its volume or its port",
     "the directory of a used volume is missing",
     "the usual address of an index is taken",
@@ -399,6 +401,7 @@ const EXPECTED: &[&str] = &[
     "an evacuating copy goes when another one runs",
     "an evacuating copy outlives its cell's drain",
     "an index finds no cell",
+    "an index leaves its volume because of labels",
     "an index is stopped that runs nowhere",
     "an instance cannot start a process",
     "an instance ends by itself just before its stop",

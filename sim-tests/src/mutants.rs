@@ -366,13 +366,17 @@ const TABLE: &[Group] = &[
         ("hold-ignored", "A held cluster runs jobs, instances and tasks."),
         ("history-floor-forgotten", "A stream of the old cluster resumes in the new one."),
     ]),
+    // Moments that the random loads seldom reach
+    (&[Area::Scenarios], &[
+        ("retry-keeps-no-artifacts", "The artifacts of a request expire while its retry is live."),
+        ("failed-renewal-drops-certificate", "A host loses its certificate when a renewal fails."),
+    ]),
     // Steps, and their child requests
     (&[Area::Steps], &[
         ("child-started-twice", "A try that has a child request gets another one."),
         ("stop-misses-child", "The stop of a request does not reach its children."),
         ("finally-lost-at-takeover", "After a takeover, a failure or a stop skips the steps of finally."),
         ("artifact-of-failed-step-lost", "Later steps do not get the artifacts of a step that has failed."),
-        ("retry-keeps-no-artifacts", "The artifacts of a request expire while its retry is live."),
         ("output-of-failed-try", "Later steps see the outputs of a try that did not complete."),
         ("workspace-continued-elsewhere", "After the loss of a workspace, its steps continue in an empty one."),
         ("any-guardian-adopts", "After a reboot, a node adopts the steps that its new guardian does not know."),
@@ -400,7 +404,6 @@ const TABLE: &[Group] = &[
     (&[Area::Secrets], &[
         ("sealed-with-dropped-key", "A value is accepted with a key that a rotation has replaced."),
         ("orders-do-not-back-off", "The wait after a failed order of a certificate does not grow."),
-        ("failed-renewal-drops-certificate", "A host loses its certificate when a renewal fails."),
         ("drain-stops-proxy", "A drain stops the proxy of the ingress, as it does other system instances."),
         ("revert-keeps-new-hosts", "The hosts of a failed update stay after its revert."),
     ]),

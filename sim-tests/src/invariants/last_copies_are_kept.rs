@@ -95,7 +95,7 @@ impl LastCopiesAreKept {
 
     fn heed(&mut self, committed: &Committed) -> Result<(), String> {
         let mut given_up = Vec::new();
-        for event in &committed.events {
+        for (at, event) in committed.events.iter().enumerate() {
             let Event::Lrp(event) = event else { continue };
             match event {
                 LrpEvent::ActualCreated { actual, .. } => self.wanted.extend(guid(actual)),
@@ -103,12 +103,12 @@ impl LastCopiesAreKept {
                     self.wanted.extend(guid(after));
                     if before.instance() != after.instance() {
                         self.forget(before);
-                        given_up.extend(healthy(before).map(|instance| (key, instance)));
+                        given_up.extend(healthy(before).map(|instance| (at, key, instance)));
                     }
                 }
                 LrpEvent::ActualRemoved { key, actual, .. } => {
                     self.forget(actual);
-                    given_up.extend(healthy(actual).map(|instance| (key, instance)));
+                    given_up.extend(healthy(actual).map(|instance| (at, key, instance)));
                 }
                 LrpEvent::StopAsked { key, presence, .. } => {
                     let group = committed.after.lrps.group(key);
@@ -130,12 +130,14 @@ impl LastCopiesAreKept {
                 self.forget(actual);
             }
         }
-        for (key, instance) in given_up {
+        for (at, key, instance) in given_up {
             judged();
             if let Some(actual) = record_of(&committed.after, key, instance) {
                 // It has another record of its index now.
                 self.wanted.extend(guid(actual));
-            } else if !may_go(committed, key, instance) {
+            } else if !may_go(committed, key, instance)
+                && !other_ends_later(&committed.events[at..], key, instance)
+            {
                 return Err(format!(
                     "at {} {instance:?} of {key} is given up: {:?}",
                     committed.index, committed.events
@@ -169,6 +171,17 @@ fn record_of<'a>(state: &'a State, key: &ActualKey, instance: InstanceKey) -> Op
         actual.instance().is_some_and(|other| other.instance_guid == instance.instance_guid)
     };
     state.lrps.group(key)?.records().map(|(_, actual)| &**actual).find(is_it)
+}
+
+/// Whether another copy was healthy before these events of an entry, which end it.
+fn other_ends_later(events: &[Event], key: &ActualKey, gone: InstanceKey) -> bool {
+    events.iter().any(|event| match event {
+        Event::Lrp(
+            LrpEvent::ActualChanged { key: of, before, .. }
+            | LrpEvent::ActualRemoved { key: of, actual: before, .. },
+        ) => of == key && healthy(before).is_some_and(|other| other.instance_guid != gone.instance_guid),
+        _ => false,
+    })
 }
 
 /// Whether the instance is reported gone, its cell is gone, or another instance of its index has become

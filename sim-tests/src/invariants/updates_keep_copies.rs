@@ -126,7 +126,10 @@ fn retired(committed: &Committed, key: &ActualKey, old: &Actual) -> Option<Strin
     let (former, new) = (before.group(key)?.instance.as_ref()?, after.group(key)?.instance.as_ref()?);
     let is_same = new.instance().is_some_and(|instance| instance.instance_guid == gone.instance_guid);
     let is_moved = [old, &**former, &**new].iter().any(|actual| !is_undisturbed(committed, actual));
-    if is_reported || is_same || is_moved {
+    // A new copy on the same cell needs the data of the old one.
+    let makes_way = new.instance().is_some_and(|instance| instance.cell.node == gone.cell.node)
+        && old.bindings.as_ref().is_some_and(|bindings| bindings.has_local_data());
+    if is_reported || is_same || is_moved || makes_way {
         return None;
     }
     judged();

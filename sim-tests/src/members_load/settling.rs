@@ -3,14 +3,14 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
-    cluster::members::{Member, Role, plan::RaftMembers},
+    cluster::members::{Member, MembersCommand, Role, plan::RaftMembers},
     ids::NodeId,
-    machine::state::State,
+    machine::{command::Command, state::State},
 };
 use tokio::{task::JoinSet, time::Instant};
 
 use super::caretaker;
-use crate::{net::Place, world::World};
+use crate::{console, net::Place, world::World};
 
 /// No change of voters lasts longer, beside the election of a leader.
 const CHANGED_WITHIN: Duration = Duration::from_secs(10);
@@ -32,6 +32,7 @@ pub(crate) async fn settle(world: &World, elections: Duration) {
         for node in without_machine(world, &state) {
             caretaker::remove_lost(world, node).await;
         }
+        keep_one_candidate(world, &state).await;
         let leader = world.machines.leader().and_then(|leader| world.machines.handle(leader));
         let raft = leader.map(|leader| leader.raft_members());
         let found = match &raft {
@@ -55,6 +56,18 @@ pub(crate) async fn settle(world: &World, elections: Duration) {
             return oracle.violated("a healed cluster gets the voters that it should have", found);
         }
         tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Lets a learner vote if no other member may. Operators may have counted on members that never started.
+async fn keep_one_candidate(world: &World, state: &State) {
+    let with_role =
+        |role| state.members.present().find(|(_, member)| member.role == role).map(|(node, _)| node);
+    if let (None, Some(node), Some(leader)) =
+        (with_role(Role::Any), with_role(Role::Learner), world.machines.leader())
+    {
+        let command = MembersCommand::SetRole { node, role: Role::Any, seen: None, lose_volumes: false };
+        console::propose(world, leader, Command::Members(command)).await;
     }
 }
 

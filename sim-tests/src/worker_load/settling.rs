@@ -100,8 +100,10 @@ async fn revoke(world: &World, node: NodeId) {
 /// ten minutes.
 pub(crate) async fn stop_unmatched(world: World) {
     loop {
-        // A new cluster lists the workers of the old one, but has none of their machines.
-        let (state, machines) = (world.machines.oracle.committed_state(), world.machines.all());
+        // A new cluster lists the workers of the old one, but has none of their machines. A server with damaged data
+        // may stay down.
+        let (state, machines) =
+            (world.machines.oracle.committed_state(), [world.serving(), world.machines.workers()].concat());
         for live in state.requests.iter() {
             let mut awaited = live.chain().places().filter_map(|job| live.awaited_host(job));
             if awaited.any(|needs| state.matching(&needs.selector).all(|node| !machines.contains(&node.0)))
