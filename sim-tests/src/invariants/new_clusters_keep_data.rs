@@ -25,15 +25,13 @@ impl Invariant for NewClustersKeepData {
     }
 }
 
-fn stored(state: &State) -> [String; 5] {
+fn stored(state: &State) -> [String; 6] {
     let lrps = state.lrps.all_desired().filter(|desired| !desired.is_system());
     let workers =
         state.workers.iter().map(|(node, worker)| (node, worker.is_revoked, state.labels.get(node)));
     [
-        format!(
-            "{:?}",
-            (&state.settings, state.auth.policy(), state.specs.current_id(), state.variables.len())
-        ),
+        format!("{:?}", (&state.settings, state.auth.policy(), state.specs.current_id())),
+        format!("{:?}", Vec::from_iter(state.variables.iter())),
         format!("{:?}", (&state.secrets, &state.certificates)),
         format!("{:?}", Vec::from_iter(lrps.map(|desired| (&desired.definition, &desired.changeable)))),
         format!("{:?}", Vec::from_iter(state.volumes.iter().map(|(name, volume)| (name, volume.node)))),

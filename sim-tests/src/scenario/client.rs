@@ -12,10 +12,7 @@ use capstan_testing::provider;
 use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::{Value, json};
-use tokio::{
-    task::spawn_local,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use super::{
     Cluster, MACHINES, http_call,
@@ -100,6 +97,7 @@ impl<'a> Client<'a> {
     }
 
     async fn hold(&mut self, time: Duration, statement: &str) -> anyhow::Result<()> {
+        ensure!(!time.is_zero(), "`for` needs a time above 0");
         let start = Instant::now();
         while start.elapsed() < time {
             self.attempt(statement).await.with_context(|| format!("after {:?}", start.elapsed()))?;
@@ -114,6 +112,11 @@ impl<'a> Client<'a> {
         let (first, last) = first_word(rest);
         match word {
             "GET" | "PUT" | "POST" | "PATCH" | "DELETE" => {
+                let is_body = last.starts_with(['{', '[']) || !last.contains([' ', ';', '>']);
+                ensure!(
+                    last.is_empty() || is_body && !matches!(word, "GET" | "DELETE"),
+                    "`{last}` is no body of this call"
+                );
                 self.call(word, first, &value(last)?, expected).await?;
             }
             "run" => {
@@ -131,11 +134,12 @@ impl<'a> Client<'a> {
                     .await?;
             }
             "task" => self.call("POST", "/v1/tasks", &self.manifest(rest, "task_guid")?.1, expected).await?,
-            "join" => ensure!(
+            "join" if matches!(expected, "" | "refused") => ensure!(
                 self.join(&rest.parse()?).await == (expected != "refused"),
                 "the server decides otherwise"
             ),
-            _ if !expected.is_empty() => bail!("`{word}` has no response"),
+            _ if !expected.is_empty() => bail!("`{word}` has no such response"),
+            "started" | "running" if rest.is_empty() => bail!("name the processes, or write `nothing`"),
             "started" => {
                 let started = self.cluster.processes.started(&self.name).split_off(self.matched);
                 ensure!(pattern::matches_processes(rest, &started), "{started:?}");
@@ -166,7 +170,7 @@ impl<'a> Client<'a> {
             "sign" => _ = self.variables.insert("jwt".to_owned(), provider::id_token(0, &value(rest)?)),
             "wait" => sleep(seconds(rest)?).await,
             "fault" => self.inject(seconds(first)?, last)?,
-            _ => bail!("there is no statement `{word}`"),
+            _ => bail!("there is no such statement"),
         }
         Ok(())
     }
@@ -223,7 +227,7 @@ impl<'a> Client<'a> {
         self.headers.insert(&condition, version.parse()?);
         self.call("PUT", "specs", &json!({ "files": files }), expected).await?;
         self.headers.remove(condition);
-        if expected.is_empty() {
+        if !expected.starts_with(['4', '5']) {
             *specs = pushed;
         }
         Ok(())
@@ -263,8 +267,8 @@ impl<'a> Client<'a> {
             .fold(fault.to_owned(), |text, (name, target)| text.replace(name, target));
         let planned = Planned { at: Duration::ZERO, lasts, fault: ron::from_str(&fault)? };
         let Cluster { world, trace, faults, .. } = self.cluster;
-        faults.set(faults.get() + 1);
-        spawn_local(faults::begin(world, trace, faults.get(), planned));
+        let number = faults.borrow().len() as u64 + 1;
+        faults.borrow_mut().spawn_local(faults::begin(world, trace, number, planned));
         Ok(())
     }
 }

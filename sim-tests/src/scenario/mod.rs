@@ -11,7 +11,7 @@ mod process_log;
 mod script;
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::RefCell,
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
@@ -21,7 +21,7 @@ use std::{
 
 use futures::future::join_all;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use tokio::{sync::Mutex, time::sleep};
+use tokio::{sync::Mutex, task::JoinSet, time::sleep};
 
 use self::{client::Client, pattern::Variables, process_log::ProcessLog, script::Case};
 use crate::{probes, trace::Trace, world::World};
@@ -57,8 +57,8 @@ struct Cluster {
     processes: ProcessLog,
     /// The pushed specs by path. A push replaces all of them.
     specs: Mutex<BTreeMap<String, String>>,
-    /// The number of faults so far.
-    faults: Cell<u64>,
+    /// All faults so far. They end with the scenario at the latest.
+    faults: RefCell<JoinSet<()>>,
     /// Those that `let` has set. Later cases begin with them.
     variables: RefCell<Variables>,
 }
@@ -75,13 +75,23 @@ pub(crate) async fn run(name: &str, world: World, trace: Arc<Trace>, seed: u64) 
         trace,
         processes: ProcessLog::default(),
         specs: Mutex::default(),
-        faults: Cell::default(),
+        faults: RefCell::default(),
         variables: RefCell::default(),
     };
     cluster.world.machines.oracle.add(cluster.processes.observer());
     let mut rng = SmallRng::seed_from_u64(seed);
     for (name, text) in [("setup", SETUP), (name, &text)] {
-        for part in script::parse(text) {
+        let parts = match script::parse(text) {
+            Ok(parts) => parts,
+            Err(error) => {
+                return cluster
+                    .world
+                    .machines
+                    .oracle
+                    .violated("a scenario is valid", format!("{name}.txt: {error}"));
+            }
+        };
+        for part in parts {
             join_all(
                 part.iter()
                     .zip(0..)
@@ -107,5 +117,22 @@ impl Cluster {
             }
         }
         client.remove_lrps().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_file_has_a_seed() {
+        for entry in fs::read_dir(path("steps").with_file_name("")).expect("the directory exists") {
+            let file = entry.expect("it can be read").path();
+            assert!(
+                file.ends_with("README.md") || NAMES.map(path).contains(&file),
+                "NAMES lacks {}",
+                file.display()
+            );
+        }
     }
 }

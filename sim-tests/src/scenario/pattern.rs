@@ -41,7 +41,7 @@ pub(super) fn matches(pattern: &Value, found: &Value, variables: &mut Variables)
             !found.is_null()
         }
         (Value::String(words), _) if words.starts_with(['+', '-']) => {
-            has_words(words, |word| plain(found).contains(word))
+            !found.is_null() && has_words(words, |word| plain(found).contains(word))
         }
         _ => plain(pattern) == plain(found),
     }
@@ -87,9 +87,13 @@ mod tests {
         let (body, mut variables) = (json!({ "id": 7, "jobs": ["build", "test"] }), Variables::new());
         assert!(matches(&json!({ "id": "=id", "jobs": "+test -ship" }), &body, &mut variables));
         assert_eq!(substitute("$id/${{ x }}", &variables).expect("it has a value"), "7/${{ x }}");
-        for wrong in
-            [json!({ "id": 8 }), json!({ "jobs": ["build"] }), json!({ "user": "=user" }), json!("-test")]
-        {
+        for wrong in [
+            json!({ "id": 8 }),
+            json!({ "jobs": ["build"] }),
+            json!({ "user": "=user" }),
+            json!({ "jbos": "-ship" }),
+            json!("-test"),
+        ] {
             assert!(!matches(&wrong, &body, &mut variables), "{wrong}");
         }
     }

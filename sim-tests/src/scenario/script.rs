@@ -1,5 +1,7 @@
 //! Splits a scenario into parts, cases and statements, and expands their short forms.
 
+use anyhow::{bail, ensure};
+
 /// Each short form with its statements. `%` stands for the rest of its line.
 const SHORT_FORMS: &[(&str, &[&str])] = &[
     ("start", &["POST /api/v1/requests {type: $n, args: {%}}"]),
@@ -28,7 +30,7 @@ pub(super) struct Case {
 }
 
 /// Returns the cases of each part.
-pub(super) fn parse(text: &str) -> Vec<Vec<Case>> {
+pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Vec<Case>>> {
     let (mut parts, mut cases) = (Vec::new(), Vec::<Case>::new());
     for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.is_empty()) {
         if text == "---" {
@@ -41,7 +43,7 @@ pub(super) fn parse(text: &str) -> Vec<Vec<Case>> {
             });
         } else {
             let Some(Case { statements, .. }) = cases.last_mut() else {
-                panic!("line {line} needs a promise above it")
+                bail!("line {line} needs a promise above it")
             };
             match statements.last_mut().filter(|_| text.starts_with(' ')) {
                 Some((_, continued)) => continued.push_str(text),
@@ -52,13 +54,20 @@ pub(super) fn parse(text: &str) -> Vec<Vec<Case>> {
         }
     }
     parts.push(cases);
-    parts
+    ensure!(parts.iter().all(|cases| !cases.is_empty()), "each part needs a case");
+    match parts.iter().flatten().find(|case| case.statements.is_empty()) {
+        Some(case) => bail!("the case in line {} has no statement", case.line),
+        None => Ok(parts),
+    }
 }
 
 fn expand(statement: &str) -> Vec<String> {
     let (action, expected) = statement.split_at(statement.find(" -> ").unwrap_or(statement.len()));
     let (word, rest) = first_word(action);
-    let Some((_, [before @ .., last])) = SHORT_FORMS.iter().find(|(short, _)| *short == word) else {
+    let Some((_, [before @ .., last])) = SHORT_FORMS
+        .iter()
+        .find(|(short, long)| *short == word && (rest.is_empty() || long.concat().contains('%')))
+    else {
         return vec![statement.to_owned()];
     };
     before.iter().map(|long| long.replace('%', rest)).chain([last.replace('%', rest) + expected]).collect()
@@ -68,4 +77,22 @@ fn expand(statement: &str) -> Vec<String> {
 pub(super) fn first_word(text: &str) -> (&str, &str) {
     let (word, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
     (word, rest.trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_or_a_case_that_checks_nothing_is_an_error() {
+        for text in ["", "wait 1", "# A promise.", "# A promise.\nwait 1\n---"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_short_form_drops_no_argument() {
+        assert_eq!(expand("stop -> 401"), ["PUT /api/v1/requests/$id/stop -> 401"]);
+        assert_eq!(expand("stop other"), ["stop other"]);
+    }
 }
