@@ -113,6 +113,14 @@ pub(super) async fn live(
 
 impl NewLife {
     async fn run(&self, old: &OldCluster<'_>, is_held: bool, rng: &mut SmallRng) -> Result<(), Broken> {
+        // A scenario may have lowered this limit just before the backup.
+        if self.world.machines.oracle.committed_state().settings.variables_max() == 1 {
+            self.demand(
+                &Call::new(Method::PUT, "/cluster/v1/settings/variables_max").with_body("1000".to_owned()),
+                rng,
+            )
+            .await?;
+        }
         let put = Call::new(Method::PUT, "/cluster/v1/variables/new-cluster").with_body("x".to_owned());
         self.demand(&put, rng).await?;
         self.is_apart(old)?;

@@ -13,6 +13,8 @@ use http::{Method, Request};
 use super::FAULTY;
 use crate::{rollout_load::waits, world::World};
 
+/// The log GUID of the LRPs of scenarios. In a restored cluster, no case is left to remove them.
+pub(crate) const OF_SCENARIO: &str = "scenario";
 /// The pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The cleaner waits this long for a response.
@@ -25,7 +27,7 @@ pub(crate) async fn clean(world: World) {
     loop {
         let state = world.machines.oracle.committed_state();
         for desired in state.lrps.all_desired() {
-            if is_restless(&state, desired) {
+            if is_restless(&state, desired) || *desired.definition.log_guid == *OF_SCENARIO {
                 call(&world, Method::DELETE, &format!("/v1/desired_lrps/{}", desired.guid)).await;
             } else if waits(&state, desired) {
                 call(&world, Method::POST, &format!("/cluster/v1/lrps/{}/promote", desired.guid)).await;

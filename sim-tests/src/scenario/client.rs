@@ -238,6 +238,7 @@ impl<'a> Client<'a> {
         let Value::Object(mut fields) = value(text)? else { bail!("a manifest is a mapping") };
         let name = fields.remove("name").map_or_else(|| self.name.clone(), |name| pattern::plain(&name));
         fields.insert(name_field.to_owned(), name.clone().into());
+        fields.entry("log_guid").or_insert(cleaner::OF_SCENARIO.into());
         fields.entry("domain").or_insert("default".into());
         fields.entry("rootfs").or_insert("preloaded:sim".into());
         if let Some(run) = fields.remove("run") {
