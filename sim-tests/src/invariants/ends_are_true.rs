@@ -44,7 +44,7 @@ impl Invariant for EndsAreTrue {
                     let is_true = match end {
                         // A step fails if the cluster cannot store its artifacts.
                         Some(End::Exited(0)) if report.error.starts_with("artifacts:") => {
-                            report.end != TryEnd::Complete
+                            report.end != TryEnd::Complete && matches!(report.exit, 0 | 1)
                         }
                         Some(End::Exited(0)) => report.exit == 0,
                         Some(End::Exited(code)) => report.exit == i64::from(*code),

@@ -73,7 +73,7 @@ fn expand(statement: &str) -> Vec<String> {
     before.iter().map(|long| long.replace('%', rest)).chain([last.replace('%', rest) + expected]).collect()
 }
 
-/// The first word of a text, and the rest.
+/// The first word of a string, and the rest.
 pub(super) fn first_word(text: &str) -> (&str, &str) {
     let (word, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
     (word, rest.trim())

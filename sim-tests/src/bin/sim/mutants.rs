@@ -81,8 +81,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         catches::record(&hunted)?;
     }
     let failing: BTreeSet<_> = hunted.iter().flat_map(|one| &one.failing).collect();
-    if !failing.is_empty() {
-        println!("these seeds fail without any planted bug: {failing:?}");
+    for seed in &failing {
+        println!("seed {seed} also fails without a planted bug: run script/sim --seed {seed}");
     }
     Ok(failing.is_empty() && hunted.iter().all(|one| !one.catches.is_empty()))
 }
