@@ -1,0 +1,233 @@
+//! `sequences FIRST_SEED COUNT LENGTH`: runs sequences on the engine of `tools/compose/compare`, which sets the variables.
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
+
+use std::{
+    collections::BTreeMap,
+    env, fs, io,
+    path::Path,
+    process::{Command, ExitCode, Stdio},
+    thread,
+    time::{Duration, Instant},
+};
+
+use capstan_sequences::{Action, Call, Engine, PATHS, PROJECTS, Verb, View};
+
+const MACHINES: [&str; 2] = ["m1", "m2"];
+const PATIENCE: Duration = Duration::from_secs(120);
+/// About a tenth of an `up`.
+const TENTH: Duration = Duration::from_millis(100);
+
+/// The command line of Capstan or Docker.
+struct Programs {
+    is_docker: bool,
+    /// 0.4.0 lacks `--replace-data`.
+    knows_replace: bool,
+}
+
+/// Runs a script in which `$COMPOSE` is the compose command, and `$CAPSTAN` the program.
+fn shell(script: &str) -> Command {
+    let mut command = Command::new("bash");
+    command.args(["-euo", "pipefail", "-c", script]).current_dir("/").stdin(Stdio::null());
+    command
+}
+
+fn output(script: &str) -> io::Result<String> {
+    let ended = shell(script).output()?;
+    let [out, err] = [ended.stdout, ended.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    if ended.status.success() { Ok(out) } else { Err(io::Error::other(format!("{script}: {out}{err}"))) }
+}
+
+fn retried(script: &str) -> io::Result<String> {
+    let began = Instant::now();
+    loop {
+        match output(script) {
+            Err(_) if began.elapsed() < PATIENCE => thread::sleep(TENTH),
+            ended => return ended,
+        }
+    }
+}
+
+fn label(machine: usize) -> String {
+    format!(
+        "$CAPSTAN node label {} tier=on; $CAPSTAN node label {} tier=off",
+        MACHINES[machine],
+        MACHINES[1 - machine]
+    )
+}
+
+impl Programs {
+    fn line(&self, call: &Call) -> String {
+        let flag = |is_set: bool, flag| if is_set && !self.is_docker { flag } else { "" };
+        let words = match &call.verb {
+            Verb::Up { yes, replace_data } => format!(
+                "up -d --wait --wait-timeout 90 {} {}",
+                flag(*yes, "--yes"),
+                flag(*replace_data && self.knows_replace, "--replace-data")
+            ),
+            Verb::Run { service, path, line } => {
+                format!("run --rm -T {service} sh -c '{}'", appending(path, line))
+            }
+            Verb::Restart => "restart".to_owned(),
+            Verb::Rollback => "rollback".to_owned(),
+            Verb::Down { volumes } => {
+                format!("down {} {}", if *volumes { "--volumes" } else { "" }, flag(true, "--yes"))
+            }
+        };
+        format!("exec $COMPOSE {} {words}", if call.has_profile { "--profile extra" } else { "" })
+    }
+
+    fn compose(&self, calls: &[Call]) -> io::Result<bool> {
+        let (mut children, mut has_succeeded) = (Vec::new(), true);
+        for call in calls {
+            eprintln!("{}: {}", call.dir.display(), self.line(call));
+            let mut child = shell(&self.line(call)).current_dir(&call.dir).stdout(Stdio::null()).spawn()?;
+            if self.is_docker {
+                // It leaves half-renamed containers behind otherwise.
+                child.wait()?;
+            } else if let Some(tenths) = call.killed_at {
+                thread::sleep(TENTH * tenths as u32);
+                child.kill()?;
+            }
+            children.push(child);
+        }
+        for mut child in children {
+            has_succeeded &= child.wait()?.success();
+        }
+        Ok(has_succeeded)
+    }
+
+    /// Waits until each LRP has completed its update, and has its instances and no others.
+    fn settle() -> io::Result<String> {
+        retried(
+            r#"get() { curl -fsS -H "Authorization: Bearer $(<"$CAPSTAN_TOKEN_FILE")" "127.0.0.1:8641/$1"; }
+            get v1/tasks | jq -e 'all(.state == "COMPLETED")'
+            for guid in $({ get v1/desired_lrps; get v1/actual_lrps; } | jq -rs 'add | map(.process_guid) | unique[]'); do
+              get cluster/v1/lrps/$guid/explain
+            done | jq -ces 'map(del(.one_more)) | ., all(.desired.instances == (.records | length)
+              and (.update.stage == "complete" or .records == []) and all(.records[]; .state == "RUNNING" and (.evacuating | not)))'"#,
+        )
+    }
+
+    /// Removes all that an earlier sequence has left.
+    fn reset(&self) -> io::Result<String> {
+        if self.is_docker {
+            return output(
+                "docker ps -aq | xargs -r docker rm -f; docker volume ls -q | xargs -r docker volume rm",
+            );
+        }
+        let down = PROJECTS.map(|project| format!("$COMPOSE -p {project} down")).join("; ");
+        output(&format!("{down}; {}", label(0)))?;
+        output(
+            "$CAPSTAN volume ls -o json | jq -r '.[] | select(.state != \"removing\").name' | xargs -rn1 $CAPSTAN volume rm --yes",
+        )?;
+        retried(&format!("$CAPSTAN volume ls -o json | jq -e '. == []'; {down}"))
+    }
+}
+
+fn appending(path: &str, line: &str) -> String {
+    format!("mkdir -p $(dirname {path}) && echo {line} >>{path}")
+}
+
+impl Engine for Programs {
+    fn perform(&mut self, action: &Action) -> io::Result<bool> {
+        let stopped = |project: &str, script: String| {
+            format!("names=$($COMPOSE -p {project} ps -o json | jq -r '.[] | select(.state == \"healthy\").service')
+                $COMPOSE -p {project} stop $names; {script}; $COMPOSE -p {project} start $names")
+        };
+        let script = match action {
+            Action::Compose(calls) => {
+                let has_succeeded = self.compose(calls)?;
+                return if self.is_docker {
+                    Ok(has_succeeded)
+                } else {
+                    Self::settle().map(|_| has_succeeded)
+                };
+            }
+            _ if self.is_docker => return Ok(false),
+            Action::Import(project, service) => format!(
+                "$CAPSTAN volume ls | grep '^{project}-dir-dir ' || exit 0
+                $COMPOSE -p {project} exec -T {service} tar -cC /a . >~/a.tar; {}",
+                stopped(project, format!("$CAPSTAN volume import --yes {project}-dir-dir ~/a.tar"))
+            ),
+            Action::Move(project, machine) => stopped(
+                project,
+                format!(
+                    r#"$CAPSTAN volume ls -o json | jq -r '.[] | select(any(.lrps[]; test("^{project}-(db|web)$"))).name' |
+                    sed '/\.0\./d' | xargs -r $CAPSTAN volume move --copy --cell {}"#,
+                    MACHINES[*machine]
+                ),
+            ),
+            Action::Label(machine) => label(*machine),
+            Action::Drain(machine) => format!(
+                "{}; $CAPSTAN node drain --wait --wait-max 2m {1}; $CAPSTAN node undrain {1}",
+                label(1 - machine),
+                MACHINES[*machine]
+            ),
+        };
+        output(&script).and_then(|_| Self::settle()).map(|_| true)
+    }
+
+    fn views(&mut self, project: &str) -> io::Result<BTreeMap<String, View>> {
+        let list = if self.is_docker {
+            "--services --status running"
+        } else {
+            "-o json | jq -r '.[] | select(.state == \"healthy\").service'"
+        };
+        let mut views = BTreeMap::new();
+        for service in output(&format!("$COMPOSE -p {project} ps {list}"))?.split_whitespace() {
+            let script =
+                format!("echo $SPEC; cat /run/secrets/key; echo; grep -s . {} || true", PATHS.join(" "));
+            let text = retried(&format!("$COMPOSE -p {project} exec -T {service} sh -c '{script}'"))?;
+            let mut lines = text.lines();
+            let [spec, secret] = [(); 2].map(|()| lines.next().unwrap_or_default().to_owned());
+            let mut view = View { spec, secret, ..View::default() };
+            for (path, line) in lines.filter_map(|line| line.split_once(':')) {
+                view.files.entry(path.to_owned()).or_default().extend([line, "\n"]);
+            }
+            views.insert(service.to_owned(), view);
+        }
+        Ok(views)
+    }
+
+    fn append(&mut self, project: &str, service: &str, lines: &[(&str, String)]) -> io::Result<()> {
+        let script = Vec::from_iter(lines.iter().map(|(path, line)| appending(path, line))).join(" && ");
+        output(&format!("$COMPOSE -p {project} exec -T {service} sh -c '{script}'")).map(drop)
+    }
+
+    fn is_docker(&self) -> bool {
+        self.is_docker
+    }
+}
+
+fn run() -> Result<(), Box<dyn std::error::Error>> {
+    let numbers = env::args().skip(1).map(|word| word.parse()).collect::<Result<Vec<u64>, _>>()?;
+    let [first, count, length] = numbers[..] else { return Err("expected FIRST_SEED COUNT LENGTH".into()) };
+    let knows_replace = output("$COMPOSE up --help")?.contains("--replace-data");
+    let (mut programs, mut failed) =
+        (Programs { is_docker: env::var_os("DOCKER_HOST").is_some(), knows_replace }, Vec::new());
+    let (image, mut found) = (env::var("REGISTRY")? + "/web", 0);
+    for seed in first..first + count {
+        let top = Path::new(&env::var("HOME")?).join(seed.to_string());
+        programs.reset()?;
+        match capstan_sequences::run(seed, length.try_into()?, &image, &top, &mut programs) {
+            Ok(count) => found += count,
+            Err(error) => {
+                println!("{error}");
+                failed.push(seed);
+            }
+        }
+        fs::remove_dir_all(top)?;
+    }
+    println!("{count} sequences of {length} actions have found {found} marks; failed seeds: {failed:?}");
+    if failed.is_empty() && found > 0 { Ok(()) } else { Err("the sequences have failed".into()) }
+}
+
+fn main() -> ExitCode {
+    run().map_or_else(
+        |error| {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}

@@ -1,0 +1,251 @@
+//! The rules for data, written from the manual. It knows compose files, but nothing of volumes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io, mem,
+};
+
+use crate::{
+    Action, Call, Dice, Engine, PATHS, PROJECTS, Verb, View,
+    checkout::{Checkout, Location, Source, locate},
+};
+
+#[derive(Default)]
+pub(crate) struct Oracle {
+    projects: BTreeMap<&'static str, Project>,
+    is_docker: bool,
+    pub(crate) found: usize,
+}
+
+#[derive(Default)]
+struct Project {
+    marks: BTreeMap<Location, Vec<String>>,
+    running: BTreeMap<String, View>,
+    /// The last `spec` of each service, also after `down`.
+    specs: BTreeMap<String, String>,
+    /// The values that an `up` has brought.
+    secrets: BTreeSet<String>,
+}
+
+/// What an action may do to a project.
+#[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
+struct Licence {
+    deploys: bool,
+    hides: bool,
+    replaces: bool,
+    drains: bool,
+    /// It may have changed only some services, or have changed them twice.
+    is_partial: bool,
+    /// The services that a successful `up` has selected.
+    current: Vec<&'static str>,
+}
+
+fn demand(holds: bool, otherwise: impl FnOnce() -> String) -> io::Result<()> {
+    if holds { Ok(()) } else { Err(io::Error::other(otherwise())) }
+}
+
+fn locations<'a>(
+    service: &'a str,
+    spec: &'a str,
+) -> impl Iterator<Item = (&'static str, Location, bool)> + 'a {
+    PATHS
+        .into_iter()
+        .filter_map(move |path| locate(service, spec, path).map(|(at, writes)| (path, at, writes)))
+}
+
+impl Oracle {
+    pub(crate) fn new(is_docker: bool) -> Self {
+        Self { is_docker, projects: PROJECTS.map(|name| (name, Project::default())).into(), found: 0 }
+    }
+
+    pub(crate) fn is_deployed(&self, project: &str) -> bool {
+        !self.projects[project].running.is_empty()
+    }
+
+    /// A service that has all of `./dir` at `/a`.
+    pub(crate) fn whole_directory(&self, project: &str) -> Option<String> {
+        let has_all = |spec: &str| spec.split(' ').any(|item| item == "./dir:/a") && !spec.contains("/a/sub");
+        self.projects[project]
+            .running
+            .iter()
+            .find(|(_, view)| has_all(&view.spec))
+            .map(|(name, _)| name.clone())
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let all = self.projects.iter().flat_map(|(name, it)| {
+            it.running.iter().map(move |(service, view)| format!("{name}/{service}: {}", view.spec))
+        });
+        Vec::from_iter(all).join("; ")
+    }
+
+    pub(crate) fn check(
+        &mut self,
+        action: &Action,
+        has_succeeded: bool,
+        checkouts: &[Checkout],
+        engine: &mut dyn Engine,
+    ) -> io::Result<()> {
+        let calls = if let Action::Compose(calls) = action { &calls[..] } else { &[] };
+        for (name, project) in &mut self.projects {
+            let before = mem::replace(&mut project.running, engine.views(name)?);
+            let (drains, is_partial) =
+                (matches!(action, Action::Drain(_)), !has_succeeded || calls.len() > 1);
+            let mut licence = Licence { drains, is_partial, ..Licence::default() };
+            for call in calls.iter().filter(|call| call.project == *name) {
+                for checkout in checkouts.iter().filter(|it| it.dir == call.dir) {
+                    project.note(call, checkout, self.is_docker, &mut licence);
+                }
+            }
+            let checked = project
+                .check_services(&before, &licence)
+                .and_then(|()| project.check_sight(&licence))
+                .and_then(|()| project.check_marks(&licence));
+            self.found += checked.map_err(|error| io::Error::other(format!("in {name}, {error}")))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn write_marks(
+        &mut self,
+        step: usize,
+        dice: &mut Dice,
+        engine: &mut dyn Engine,
+    ) -> io::Result<()> {
+        for (name, project) in &mut self.projects {
+            for (service, view) in &project.running {
+                let mut lines = Vec::new();
+                for (path, location, _) in
+                    locations(service, &view.spec).filter(|(.., writes)| *writes && dice.below(3) == 0)
+                {
+                    let line = format!("{name}-{service}-{step}{path}");
+                    project.marks.entry(location).or_default().push(line.clone());
+                    lines.push((path, line));
+                }
+                if !lines.is_empty() {
+                    engine.append(name, service, &lines)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Project {
+    /// Grants what a command may do, and forgets the marks that it may delete.
+    fn note(&mut self, call: &Call, checkout: &Checkout, is_docker: bool, licence: &mut Licence) {
+        let selected = Vec::from_iter(
+            ["db", "web", "cache"].into_iter().filter(|it| call.has_profile || *it != checkout.optional),
+        );
+        match &call.verb {
+            Verb::Up { yes, replace_data } => {
+                (licence.deploys, licence.hides, licence.replaces) =
+                    (true, *yes || is_docker, *replace_data && !is_docker);
+                self.secrets.insert(checkout.secret.to_string());
+                if !licence.is_partial {
+                    licence.current = selected;
+                }
+            }
+            Verb::Run { service, path, line } => {
+                // Docker recreates the dependencies.
+                (licence.deploys, licence.hides) = (is_docker, is_docker);
+                self.secrets.extend(is_docker.then(|| checkout.secret.to_string()));
+                if let Some((location, _)) =
+                    locate(service, &checkout.spec(service), path).filter(|_| !licence.is_partial)
+                {
+                    self.marks.entry(location).or_default().push(line.clone());
+                }
+            }
+            Verb::Restart => {}
+            Verb::Rollback => licence.deploys = true,
+            Verb::Down { volumes } => {
+                licence.deploys = true;
+                let mounted = |service: &&str| {
+                    Vec::from_iter(locations(service, &checkout.spec(service)).map(|(_, at, _)| at.source))
+                };
+                let deleted = Vec::from_iter(selected.iter().filter(|_| *volumes).flat_map(mounted));
+                self.marks.retain(|at, _| match &at.source {
+                    Source::Directory => true,
+                    Source::Instance(service) => {
+                        *volumes && !selected.contains(&&**service) || self.running.contains_key(service)
+                    }
+                    Source::Anonymous(service, _) if is_docker => self.running.contains_key(service),
+                    source => !deleted.contains(source),
+                });
+            }
+        }
+    }
+
+    /// Only `up`, `rollback` and `down` change what runs, and only `up` changes a secret.
+    fn check_services(&self, before: &BTreeMap<String, View>, licence: &Licence) -> io::Result<()> {
+        for (service, old) in before {
+            let new = self.running.get(service);
+            demand(licence.deploys || new.is_some_and(|new| new.spec == old.spec), || {
+                format!("{service} was replaced or stopped")
+            })?;
+            demand(
+                new.is_none_or(|new| new.secret == old.secret || self.secrets.contains(&new.secret)),
+                || format!("{service} has a secret that no up has brought"),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// A service loses sight of marks only with consent, or if it leaves them to another one.
+    fn check_sight(&mut self, licence: &Licence) -> io::Result<()> {
+        for (service, view) in &self.running {
+            let old = self.specs.insert(service.clone(), view.spec.clone()).unwrap_or_default();
+            for (path, location, writes) in locations(service, &old) {
+                let sees = |(name, view): (&String, &View)| {
+                    PATHS
+                        .iter()
+                        .chain(&["/a/sub/g", "/a/sub/sub/f"])
+                        .any(|path| locate(name, &view.spec, path).is_some_and(|(at, _)| at == location))
+                };
+                if writes
+                    && self.marks.get(&location).is_some_and(|marks| !marks.is_empty())
+                    && !sees((service, view))
+                {
+                    let is_shared = matches!(location.source, Source::Named(_) | Source::Directory);
+                    let is_left = is_shared
+                        && locate(service, &view.spec, path).is_none()
+                        && (licence.is_partial || self.running.iter().any(sees));
+                    demand(licence.hides || is_left, || {
+                        format!("{service} no longer sees {location:?}, without consent")
+                    })?;
+                    if !is_shared {
+                        self.marks.remove(&location);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Each service has all marks of the files that it mounts. Returns their number.
+    fn check_marks(&mut self, licence: &Licence) -> io::Result<usize> {
+        let mut found = 0;
+        for (service, view) in &self.running {
+            // A reader has a copy of a directory until an `up` finds a writer for it.
+            for (path, location, _) in locations(service, &view.spec)
+                .filter(|(.., writes)| *writes || licence.current.contains(&&**service))
+            {
+                let Some(marks) = self.marks.get_mut(&location) else { continue };
+                let has = |mark: &String| {
+                    view.files.get(path).is_some_and(|text| text.lines().any(|line| line == mark))
+                };
+                let is_local = location.source == Source::Directory || path == "/conf";
+                let is_own = matches!(location.source, Source::Instance(_));
+                if licence.replaces && is_local || is_own && (licence.drains || licence.hides) {
+                    marks.retain(has);
+                }
+                for mark in &*marks {
+                    demand(has(mark), || format!("{service} lacks the mark {mark} at {path}: {view:?}"))?;
+                }
+                found += marks.len();
+            }
+        }
+        Ok(found)
+    }
+}
