@@ -422,6 +422,7 @@ const TABLE: &[Group] = &[
         ("empty-volume-made", "A cell replaces the missing directory of a used volume by an empty one."),
         ("volume-leaves-unreachable-cell", "A volume moves away from an unreachable cell."),
         ("partial-import-used", "A volume gets the data of an interrupted copy."),
+        ("own-volume-not-awaited", "A single instance leaves its own volume as soon as its node is away."),
         ("step-ignores-pin", "A step starts on a machine without its volume."),
         ("step-is-no-user", "A volume is moved or removed while a step mounts it."),
         ("step-memory-not-counted", "A machine starts more steps than its memory holds."),

@@ -7,6 +7,7 @@ pub(crate) mod backup;
 pub(crate) mod bundle;
 pub(crate) mod cells;
 pub(crate) mod certificates;
+pub(crate) mod compose;
 pub(crate) mod endpoints;
 pub(crate) mod error;
 pub(crate) mod events;

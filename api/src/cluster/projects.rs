@@ -33,6 +33,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
             let mut entry = ProjectEntry::default();
             (entry.name, entry.allow_host) = (name.to_string(), project.allow_host);
             entry.hosts = project.hosts.iter().map(ToString::to_string).collect();
+            entry.sources = project.sources.iter().map(ToString::to_string).collect();
             list.projects.push(entry);
         }
     }
@@ -50,8 +51,8 @@ pub(crate) async fn update(
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    let ProjectUpdate { allow_host, add_hosts, remove_hosts, .. } = json_body::read(body)?;
-    let action = ProjectAction::Update { allow_host, add_hosts, remove_hosts };
+    let ProjectUpdate { allow_host, add_hosts, remove_hosts, sources, .. } = json_body::read(body)?;
+    let action = ProjectAction::Update { allow_host, add_hosts, remove_hosts, sources };
     change(api, head, body, &decode_segment(name)?, action).await
 }
 

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_model::{
     cluster::labels::Selector,
     ids::{Incarnation, NodeId},
-    machine::{state::State, versions::V4},
+    machine::{
+        state::State,
+        versions::{self, V4},
+    },
     requests::request::LiveRequest,
 };
 use capstan_types::cluster::{Machine, MachineKind, MachineList, MachineState};
@@ -111,6 +114,11 @@ pub(crate) fn to_wire(state: &State, node: NodeId) -> Option<Machine> {
     let cell = state.lrps.cell_on(node).map(|cell| cell.incarnation);
     let tasks = cell.map_or(0, |cell| state.tasks.count_on(cell).into());
     state.is_known(node).then(|| Machine {
+        known_version: state
+            .workers
+            .get(node)
+            .map(|worker| worker.newest)
+            .filter(|newest| *newest < versions::NEWEST),
         id: node.0,
         name: state.name(node).to_string(),
         kind: kind(state, node),

@@ -62,7 +62,7 @@ pub(crate) fn users(state: &State, specs: &Specs) -> BTreeMap<SecretName, Vec<St
         task.definition.secret_refs().names().for_each(|name| add(name, format!("task {}", task.guid)));
     }
     for sequence in specs.sequences() {
-        for name in sequence.secrets() {
+        for name in sequence.secrets().into_iter().chain(&sequence.deployed_secrets()) {
             add(name, user_of(sequence));
         }
     }

@@ -63,6 +63,23 @@ pub fn lost_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, &Volume
     state.volumes.iter().filter(|(_, volume)| state.is_gone(volume.node))
 }
 
+/// The volumes that single instances have left, each with a description. Those of removed nodes count as lost instead.
+pub(crate) fn left_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, String)> {
+    let left =
+        state.volumes.iter().filter(|(_, it)| it.was_left && !it.is_removing && !state.is_gone(it.node));
+    left.filter_map(|(name, volume)| {
+        let key = volumes::instance::owner(name.as_str()).filter(|key| state.lrps.is_desired(key))?;
+        Some((
+            name,
+            format!(
+                "{} has moved away from {}, and started empty",
+                key.guid,
+                state.names().cell(volume.node)
+            ),
+        ))
+    })
+}
+
 /// The LRPs with an instance that is pinned to a cell that takes no work, each with the reason.
 pub fn stranded_lrps(state: &State) -> BTreeMap<&ProcessGuid, String> {
     let placed = state.lrps.closed_cells().flat_map(|cell| state.lrps.pinned_to(cell.node));

@@ -26,6 +26,7 @@ macro_rules! serve {
 
 mod certificates;
 mod cluster;
+mod compose;
 mod endpoints;
 mod exec;
 mod filter;
@@ -152,6 +153,7 @@ const APIS: &[&[Route]] = &[
     updates::ROUTES,
     images::ROUTES,
     volumes::ROUTES,
+    compose::ROUTES,
     projects::ROUTES,
     exec::ROUTES,
     endpoints::ROUTES,

@@ -26,6 +26,7 @@ const TITLES: [&str; APIS.len() + 1] = [
     "Versions of processes",
     "Images",
     "Volumes",
+    "Compose projects",
     "Projects",
     "Commands in instances",
     "Healthy endpoints",

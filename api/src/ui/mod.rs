@@ -12,6 +12,7 @@
 mod access;
 mod around;
 mod cluster;
+mod compose;
 mod csp;
 pub(crate) mod error;
 mod events;

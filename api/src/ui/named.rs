@@ -50,7 +50,11 @@ pub(super) fn volumes(reading: &Reading) -> Page {
     volumes::page(&Named { name, first: shown.collect(), more })
 }
 
-fn select<T>(reading: &Reading, all: impl Iterator<Item = T>, name_of: impl Fn(&T) -> &str) -> Named<T> {
+pub(super) fn select<T>(
+    reading: &Reading,
+    all: impl Iterator<Item = T>,
+    name_of: impl Fn(&T) -> &str,
+) -> Named<T> {
     let name = query::first(&reading.query, "name").unwrap_or_default().trim().to_owned();
     let mut found = all.filter(|object| name_of(object).contains(&name)).fuse();
     let (first, more) = (found.by_ref().take(ROWS_MAX).collect(), found.count());

@@ -14,8 +14,8 @@ use capstan_model::{
 use capstan_ui::page::{Page, Section};
 
 use super::{
-    Reading, access, cluster, events, manifest, named, node, now, process, processes, request, requests,
-    specs, start, tasks, variables,
+    Reading, access, cluster, compose, events, manifest, named, node, now, process, processes, request,
+    requests, specs, start, tasks, variables,
 };
 use crate::{
     context::auth::scoped::check_object,
@@ -42,6 +42,8 @@ pub(super) enum Screen {
     Start(String),
     Processes,
     Process(String),
+    ComposeProjects,
+    ComposeProject(String),
     Tasks,
     Task(String),
     Cluster,
@@ -74,6 +76,8 @@ impl Screen {
             ("start", Some(request_type)) => Self::Start(request_type),
             ("processes", None) => Self::Processes,
             ("processes", Some(guid)) => Self::Process(guid),
+            ("compose", None) => Self::ComposeProjects,
+            ("compose", Some(name)) => Self::ComposeProject(name),
             ("tasks", None) => Self::Tasks,
             ("tasks", Some(guid)) => Self::Task(guid),
             ("cluster", None) => Self::Cluster,
@@ -96,7 +100,9 @@ impl Screen {
             Self::Requests | Self::Request(_) | Self::Start(_) => Section::Requests,
             Self::Processes | Self::Process(_) => Section::Processes,
             Self::Cluster | Self::Node(_) => Section::Cluster,
-            Self::Tasks
+            Self::ComposeProjects
+            | Self::ComposeProject(_)
+            | Self::Tasks
             | Self::Task(_)
             | Self::Events
             | Self::Specs
@@ -117,6 +123,8 @@ impl Screen {
             Self::Now
             | Self::Processes
             | Self::Process(_)
+            | Self::ComposeProjects
+            | Self::ComposeProject(_)
             | Self::Tasks
             | Self::Task(_)
             | Self::Cluster
@@ -144,6 +152,8 @@ impl Screen {
             | Self::Start(_)
             | Self::Processes
             | Self::Process(_)
+            | Self::ComposeProjects
+            | Self::ComposeProject(_)
             | Self::Tasks
             | Self::Task(_)
             | Self::Events
@@ -190,6 +200,7 @@ impl Screen {
             Self::Processes | Self::Process(_) => lrps(),
             Self::Tasks | Self::Task(_) => !now.tasks.is_unchanged(&before.tasks),
             Self::Cluster | Self::Node(_) => nodes() || lrps(),
+            Self::ComposeProjects | Self::ComposeProject(_) => !now.compose.is_unchanged(&before.compose),
             Self::Events => now.history != before.history,
             Self::Start(_) | Self::Specs => now.specs != before.specs,
             Self::Variables => {
@@ -216,6 +227,8 @@ impl Screen {
             // The state of a last request and the users of a secret or a volume: most entries may change
             // them, and few do.
             Self::Triggers | Self::Secrets | Self::Volumes => Some(NODES_EVERY),
+            // Comparing releases with LRPs costs too much for every change of an instance.
+            Self::ComposeProjects | Self::ComposeProject(_) => Some(NODES_EVERY),
             Self::Requests
             | Self::Start(_)
             | Self::Tasks
@@ -240,6 +253,7 @@ pub(super) async fn read(reading: &Reading, screen: &Screen) -> Result<Page, Api
     let object = match screen {
         Screen::Request(id) => Some((ObjectKind::Request, id)),
         Screen::Process(guid) => Some((ObjectKind::Lrp, guid)),
+        Screen::ComposeProject(name) => Some((ObjectKind::Domain, name)),
         Screen::Task(guid) => Some((ObjectKind::Task, guid)),
         _ => None,
     };
@@ -254,6 +268,8 @@ pub(super) async fn read(reading: &Reading, screen: &Screen) -> Result<Page, Api
         Screen::Processes => processes::page(reading).await,
         Screen::Process(guid) if query::has(&reading.query, "manifest") => manifest::page(reading, guid),
         Screen::Process(guid) => process::page(reading, guid).await,
+        Screen::ComposeProjects => Ok(compose::list(reading)),
+        Screen::ComposeProject(name) => compose::one(reading, name).await,
         Screen::Tasks => tasks::list(reading),
         Screen::Task(guid) => tasks::one(reading, guid).await,
         Screen::Cluster => cluster::page(reading).await,

@@ -8,6 +8,7 @@ use capstan_model::{
         lrp::{actual::ActualKey, guid::Guid},
         task::{Phase, Task},
     },
+    time::Timestamp,
 };
 use capstan_types::receptor::{OutputLine, TaskState};
 use capstan_ui::{
@@ -58,9 +59,9 @@ pub(super) async fn one(reading: &Reading, guid: &str) -> Result<Page, ApiError>
     let (task, key) = (state.tasks.get(guid), ActualKey::new(&parsed, ReadOutput::TASK_INDEX));
     let output = match task.map(|task| (task, task.cell())) {
         Some((_, None)) => Ok(Vec::new()),
-        Some((task, Some(cell))) => {
-            newest(&reading.api, task, cell.node, key).await.map_err(|error| error.message(&state.names()))
-        }
+        Some((task, Some(cell))) => newest(&reading.api, task.created_at, cell.node, key)
+            .await
+            .map_err(|error| error.message(&state.names())),
         None => {
             let lines =
                 instance_output::last_lines(&reading.api, &reading.view, &key, None, LINES_MAX).await?;
@@ -79,15 +80,15 @@ pub(super) async fn one(reading: &Reading, guid: &str) -> Result<Page, ApiError>
 }
 
 /// The last lines of a task, the oldest first.
-async fn newest(
+pub(super) async fn newest(
     api: &Context,
-    task: &Task,
+    since: Timestamp,
     node: NodeId,
     key: ActualKey,
 ) -> Result<Vec<OutputLine>, OutputError> {
     let last = OutputFrom::Lines { since: None, tail: Some(LINES_MAX as u64) };
     // An earlier task with this guid may have written to the same files.
-    let from = of_version::not_before(Some(task.created_at), last);
+    let from = of_version::not_before(Some(since), last);
     let (mut selection, mut lines) =
         (ReadOutput { key, from, stream: None, grep: None, version: None }, Vec::new());
     loop {

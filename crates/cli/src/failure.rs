@@ -2,7 +2,8 @@
 
 use std::{io, process::ExitCode};
 
-use capstan_client::{AddressError, CallError};
+use capstan_client::{AddressError, CallError, words::after_refusal};
+use capstan_compose::Error as ComposeError;
 
 use crate::{
     console::{Console, Shade},
@@ -120,6 +121,19 @@ impl From<CallError> for Failure {
     }
 }
 
+impl From<ComposeError> for Failure {
+    fn from(error: ComposeError) -> Self {
+        let exit = match error {
+            ComposeError::Call(error) => return error.into(),
+            ComposeError::Io(error) => return error.into(),
+            ComposeError::TimedOut { .. } => Exit::Unknown,
+            ComposeError::Unconfirmed(_) | ComposeError::NoCommand => Exit::Usage,
+            _ => Exit::Refused,
+        };
+        Self::new(exit, error.to_string(), error.next_step())
+    }
+}
+
 impl From<AddressError> for Failure {
     fn from(error: AddressError) -> Self {
         let next = match &error {
@@ -165,26 +179,6 @@ pub(crate) fn reworded(mut error: CallError, text: String) -> CallError {
         *message = text;
     }
     error
-}
-
-/// The next step after a refusal that any call may get.
-fn after_refusal(code: Option<&str>) -> Option<&'static str> {
-    match code? {
-        "version_held" | "no_authority" => Some("capstan cluster finalize"),
-        "not_released" => Some("capstan cluster release, once you have stopped what must not run again"),
-        "too_many" => Some("delete those that you no longer need; docs/reference/limits.md lists the limits"),
-        "invalid_route" => Some("correct the hosts or the port; capstan ingress ls lists the hosts in use"),
-        "image_in_use" | "blob_quota" => Some("capstan image ls shows the images and their users"),
-        "no_such_project" | "project_exists" => Some("capstan project ls"),
-        "sign_in_rejected" => Some("sign in again, or ask an admin to compare this with capstan auth show"),
-        "no_such_issuer" => Some("capstan auth show, as an admin"),
-        "state_full" => Some("capstan cluster doctor"),
-        "no_such_route" => {
-            Some("install this version of capstan on all nodes: the called one does not know the call")
-        }
-        "artifact_gone" => Some("start a new request to build it again"),
-        _ => None,
-    }
 }
 
 fn with_sources(error: &CallError) -> String {

@@ -67,13 +67,11 @@ mod volume;
 use std::{process::ExitCode, time::Duration};
 
 pub use completion::{COMPLETE_ARGUMENT, complete};
-pub use compose::{ComposeStep, ComposeStepError, convert_compose_files};
 use console::Console;
 use context::Store;
 pub use context::current_context;
 pub use failure::EXIT_CODES;
 use failure::Failure;
-pub use image::is_image_archive;
 pub use options::CallOptions;
 use ports::SpecTools;
 pub use reference::{ReferenceCommand, commands_page, help_and_default};

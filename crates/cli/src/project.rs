@@ -1,10 +1,6 @@
 //! `capstan project`: name prefixes to which roles can be scoped.
 
-use capstan_client::{
-    Client,
-    cluster::{ProjectCreate, ProjectEffect, ProjectEntry, ProjectUpdate},
-};
-use capstan_model::auth::projects::{Project, Projects};
+use capstan_client::cluster::{ProjectCreate, ProjectEffect, ProjectEntry, ProjectUpdate};
 
 use crate::{
     confirm::{self, Consent},
@@ -22,7 +18,7 @@ use crate::{
 pub enum ProjectCommand {
     /// Create a project; asks first if it takes over objects, or gives rights to tokens
     Create(Create),
-    /// Change the host names or the host access of a project
+    /// Change the host names, the host access or the sources of a project
     Set(Set),
     /// List projects
     Ls,
@@ -69,6 +65,9 @@ pub struct Set {
     /// Host names that it may no longer deploy; existing routes stay
     #[arg(long, group = "change", value_name = "HOST", value_delimiter = ',')]
     remove_host: Vec<String>,
+    /// All projects whose images it may run, and whose requests its triggers may follow; '' for none
+    #[arg(long, group = "change", value_name = "PROJECT", value_delimiter = ',')]
+    sources: Option<Vec<String>>,
 }
 
 pub(crate) async fn run(
@@ -88,9 +87,10 @@ pub(crate) async fn run(
             }
             ("created", name, client.create_project(&create, false).await?)
         }
-        ProjectCommand::Set(Set { name, allow_host, add_host, remove_host }) => {
+        ProjectCommand::Set(Set { name, allow_host, add_host, remove_host, sources }) => {
             let mut update = ProjectUpdate::default();
             (update.allow_host, update.add_hosts, update.remove_hosts) = (allow_host, add_host, remove_host);
+            update.sources = sources.map(|all| all.into_iter().filter(|name| !name.is_empty()).collect());
             let effect = client.update_project(&name, &update).await?;
             note_handovers(&effect, console)?;
             ("changed", name, effect)
@@ -108,14 +108,6 @@ pub(crate) async fn run(
         Output::Table => console.line(format!("{verb} project {name}"))?,
     }
     Ok(())
-}
-
-/// The projects that the caller may read, without their settings. Nodes of 0.3.0 have none.
-pub(crate) async fn names(client: &Client) -> Result<Projects, Failure> {
-    match client.projects().await {
-        Err(error) if error.is_not_found() => Ok(Projects::default()),
-        listed => Ok(listed?.into_iter().map(|entry| (entry.name.into(), Project::default())).collect()),
-    }
 }
 
 /// Returns whether the change affects anything.
@@ -169,7 +161,11 @@ fn show(
     })?;
     match options.output {
         Output::Json => console.json(project)?,
-        Output::Table => console.line(facts(COLUMNS.into_iter().zip(values(project))))?,
+        Output::Table => {
+            let sources =
+                (!project.sources.is_empty()).then(|| ("SOURCES", escape::line(&project.sources.join(","))));
+            console.line(facts(COLUMNS.into_iter().zip(values(project)).chain(sources)))?;
+        }
     }
     Ok(())
 }

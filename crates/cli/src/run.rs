@@ -116,6 +116,7 @@ pub(crate) async fn run(
         Some(node) => local_client(&mut **node, sequence).await?,
         None => run.scope.client(options).await?,
     };
+    run.scope.warn_of_rights(linted.built(), &client, console).await?;
     // From here on, ctrl-C must not leave a request behind.
     let mut interrupts = signal(SignalKind::interrupt())?;
     let mut terminations = signal(SignalKind::terminate())?;

@@ -7,18 +7,19 @@
 #![warn(missing_docs)]
 
 mod http;
+pub mod last_lines;
 
 pub use capstan_types::{
     Container, Extended, Extras, File, IDEMPOTENCY_HEADER, INDEX_HEADER, Image, Mount, NEXT_HEADER, Network,
-    PathOptions, Selector, TIME_ZONE_PATHS, Ulimit, attention, cluster, doctor, input, legacy, receptor,
-    short, spin_cycle, words,
+    OneOff, PathOptions, Selector, TIME_ZONE_PATHS, Ulimit, VolumeComparison, attention, cluster, doctor,
+    input, legacy, receptor, short, spin_cycle, words,
 };
 #[cfg(feature = "fuzzing")]
 pub use http::fuzzing;
 pub use http::{
     AddressError, ArtifactStream, AuditQuery, BackupStream, Ca, CallError, Client, ClientOptions, Connection,
     Consistency, EndpointQuery, EventQuery, EventStream, ExportStream, InvalidToken, JobOutputQuery,
-    JobOutputStream, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, MachineQuery, Notice,
+    JobOutputStream, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, MachineQuery, Notice, Poller,
     Precondition, PushError, ReadOptions, Ready, RequestPage, Stream, Tried, Variable, VariableQuery,
     Written, is_on_this_machine,
 };

@@ -109,6 +109,9 @@ pub struct Launch {
     pub dir: PathBuf,
     /// The default host name.
     pub name: String,
+    /// The guid of its LRP or task.
+    #[serde(default)]
+    pub guid: String,
     pub container: Container,
     /// `cpu_millis` is set only if the cell cannot enforce it. The node has checked `devices`.
     pub extras: Extras,
@@ -216,6 +219,9 @@ pub struct Membership {
     /// The files of its further networks.
     #[serde(default)]
     pub further: Vec<PathBuf>,
+    /// All these files again, if a name has only the members of the first network that knows it, as in Docker.
+    #[serde(default)]
+    pub ranked: Vec<PathBuf>,
 }
 
 impl Membership {

@@ -539,7 +539,15 @@ fn stored_bytes_of_projects_are_as_shipped() {
     let hosts = || vec!["a.test".to_owned()];
     let changes = [
         ("shop", ProjectAction::Create { allow_host: false, hosts: hosts() }),
-        ("shop", ProjectAction::Update { allow_host: Some(true), add_hosts: hosts(), remove_hosts: hosts() }),
+        (
+            "shop",
+            ProjectAction::Update {
+                allow_host: Some(true),
+                add_hosts: hosts(),
+                remove_hosts: hosts(),
+                sources: None,
+            },
+        ),
         ("blog", ProjectAction::Create { allow_host: false, hosts: vec![] }),
         ("blog", ProjectAction::Remove),
     ];

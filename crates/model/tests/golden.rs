@@ -24,7 +24,7 @@ use capstan_model::{
         rejection::Rejection,
         reply::CommandOutput,
     },
-    processes::lrp::tag::ModificationTag,
+    processes::{compose::ComposeRefusal, lrp::tag::ModificationTag},
     requests::{
         ArgTerm, Indexed,
         archive::{Beside, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs},
@@ -122,6 +122,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::SetImpaired { .. }
         | Command::Secrets(_)
         | Command::Certificates(_)
+        | Command::PutCompose(_)
         | Command::Trigger(_)
         | Command::Volume(_)
         | Command::Workers(_)
@@ -354,7 +355,8 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::InvalidRoute { .. } => Rejection::Blobs(BlobError::NoSuchImage(text())),
         Rejection::Blobs(_) => Rejection::NoSuchProject { name: "shop".into() },
         Rejection::NoSuchProject { .. } => Rejection::ProjectExists { name: "shop".into() },
-        Rejection::ProjectExists { .. } => return None,
+        Rejection::ProjectExists { .. } => ComposeRefusal::Rollback { to: 300, reason: text() }.into(),
+        Rejection::Compose(_) => return None,
     })
 }
 
@@ -382,7 +384,8 @@ fn setting_after(setting: &Setting) -> Option<Setting> {
         Setting::PlainHttp(_) => Some(Setting::ArtifactDays(300)),
         Setting::ArtifactDays(_) => Some(Setting::BlobQuotaMb(300)),
         Setting::BlobQuotaMb(_) => Some(Setting::UnusedImageMinutes(300)),
-        Setting::UnusedImageMinutes(_) => None,
+        Setting::UnusedImageMinutes(_) => Some(Setting::InstanceVolumeMinutes(300)),
+        Setting::InstanceVolumeMinutes(_) => None,
     }
 }
 

@@ -9,7 +9,7 @@ pub enum Section {
     Requests,
     Processes,
     Cluster,
-    /// Tasks, events, specs, triggers, variables, secrets, volumes and access.
+    /// Compose projects, tasks, events, specs, triggers, variables, secrets, volumes and access.
     More,
 }
 

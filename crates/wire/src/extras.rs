@@ -76,6 +76,45 @@ pub struct Extras {
     /// Further groups of the container's processes, by name or id.
     #[serde(skip_serializing_if = "is_default")]
     pub group_add: Vec<String>,
+    /// Marks a container that `capstan compose` runs beside the services. It needs cluster version 6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub one_off: Option<OneOff>,
+}
+
+/// A container that copies its `files` only into volumes that no program has written to.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct OneOff {
+    /// Paths below a mount that show the files of the image instead. Changes to them end with the container.
+    pub unmounted: Vec<String>,
+    /// Runs no program and copies nothing, but prints a line of JSON that compares each volume with the `files`.
+    pub compare: bool,
+    /// With `compare`: lets the next start with the same `files` overwrite the changes of programs. By the path of
+    /// a volume, it has the path of an empty one, which first gets a copy.
+    pub replace: BTreeMap<String, String>,
+}
+
+/// A line of the output of [`OneOff::compare`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct VolumeComparison {
+    /// The path of the mount.
+    pub path: String,
+    /// Whether it has anything but unchanged copies of `files`.
+    pub is_written: bool,
+    /// The first files that both the manifest and a program have changed or created, by path in the container.
+    pub conflicts: Vec<String>,
+    /// The first files that the manifest no longer has, and that stay.
+    pub surplus: Vec<String>,
+}
+
+impl VolumeComparison {
+    /// Begins the line in the standard error of an instance that has started without its new `files`.
+    pub const NOT_COPIED: &str = "warning: copied no local files";
 }
 
 /// The options of one path in a container.

@@ -45,7 +45,7 @@ pub use self::{
     },
     container::{Container, File, Mount, Network, Ulimit},
     egress::{EgressRule, IcmpInfo, PortRange},
-    extras::{Extended, Extras, PathOptions, TIME_ZONE_PATHS},
+    extras::{Extended, Extras, OneOff, PathOptions, TIME_ZONE_PATHS, VolumeComparison},
     image::{IMAGE_SCHEME, Image, InvalidImage},
     image_config::{ImageConfig, ImageHealth},
     lrp::{DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, ModificationTag, Routes},

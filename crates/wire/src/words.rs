@@ -3,6 +3,7 @@
 
 pub use crate::legacy::copied;
 pub mod differences;
+pub mod escape;
 pub mod events;
 pub mod service_output;
 pub mod version;
@@ -11,10 +12,20 @@ use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use serde_json::Value;
 
-use crate::spin_cycle::UtcTime;
+use crate::{Image, cluster::ImagePull, spin_cycle::UtcTime};
 
 /// The start of the line that a cell adds to the output when a process has exited, as those of Diego do.
 pub const EXIT_LINE: &str = "Exit status ";
+
+/// The next step when an instance finds no cell beside its old copy.
+pub const MORE_ROOM: &str = "set order: stop-first under update, which needs no extra room, or add a cell";
+/// The same for an instance without an old copy.
+pub const ROOM: &str = "capstan cell ls shows the room of the cells";
+/// The same if no cell has the labels.
+pub const LABELS: &str = "capstan node ls shows the labels of the machines";
+/// The same for a system LRP.
+pub const AWAITS_MACHINE: &str =
+    "capstan node ls shows the labels of the machines; an instance starts as soon as a cell matches";
 
 /// The name of a machine, or else its node id or cell id. Commands accept the result.
 pub fn machine(id: impl Display, name: Option<&str>) -> String {
@@ -41,6 +52,26 @@ pub fn count(count: u64, noun: &str) -> String {
         _ => (noun, "s"),
     };
     format!("{} {stem}{ending}", number(count))
+}
+
+/// The failure of a system LRP without a machine.
+pub fn runs_nowhere(guid: &str, reason: &str) -> String {
+    format!("{guid} is stored, but runs nowhere: {reason}")
+}
+
+/// As in `version 8 (1.8.2)`.
+pub fn version(number: u32, label: Option<&str>) -> String {
+    let label = label.map(|label| format!(" ({})", escape::line(label))).unwrap_or_default();
+    format!("version {number}{label}")
+}
+
+/// The crashes of an instance, as in `web/0 has crashed 3 times in a row: Exited with status 1`.
+pub fn crashes(guid: &str, index: u32, count: u32, reason: &str) -> String {
+    let reason = if reason.is_empty() { "without an error" } else { reason };
+    match count {
+        1 => format!("{guid}/{index} has failed: {reason}"),
+        count => format!("{guid}/{index} has crashed {count} times in a row: {reason}"),
+    }
 }
 
 /// The labels of a machine: `gpu=a100,rack=r7 (reserved)`.
@@ -122,6 +153,46 @@ fn second(moment: UtcTime) -> String {
     let text = moment.to_string();
     let whole = text.split(['.', 'Z']).next().unwrap_or_default();
     format!("{} UTC", whole.replace('T', " "))
+}
+
+/// The next step after a refusal that any call may get, by its code.
+pub fn after_refusal(code: Option<&str>) -> Option<&'static str> {
+    match code? {
+        "version_held" | "no_authority" => Some("capstan cluster finalize"),
+        "not_released" => Some("capstan cluster release, once you have stopped what must not run again"),
+        "too_many" => Some("delete those that you no longer need; docs/reference/limits.md lists the limits"),
+        "invalid_route" => Some("correct the hosts or the port; capstan ingress ls lists the hosts in use"),
+        "image_in_use" | "blob_quota" => Some("capstan image ls shows the images and their users"),
+        "no_such_compose_project" => Some("capstan compose ls"),
+        "no_such_project" | "project_exists" => Some("capstan project ls"),
+        "sign_in_rejected" => Some("sign in again, or ask an admin to compare this with capstan auth show"),
+        "no_such_issuer" => Some("capstan auth show, as an admin"),
+        "state_full" => Some("capstan cluster doctor"),
+        "no_such_route" => {
+            Some("install this version of capstan on all nodes: the called one does not know the call")
+        }
+        "artifact_gone" => Some("start a new request to build it again"),
+        _ => None,
+    }
+}
+
+/// The pull that an instance waits for, with the reason if it fails.
+pub fn pull(pull: &ImagePull) -> String {
+    let image = pull
+        .image
+        .parse()
+        .map_or_else(|_| pull.image.clone(), |image: Image| image.without_digest().to_string());
+    let error = pull.error.as_ref().map(|error| format!("; the cell retries after an error: {error}"));
+    format!("waits for the pull of {image}{}", error.unwrap_or_default())
+}
+
+/// The same, but with the cell's newest report if all is well.
+pub fn pull_progress(running: &ImagePull) -> String {
+    if running.error.is_some() || running.progress.is_empty() {
+        return pull(running);
+    }
+    let name = running.image.split('@').next().unwrap_or_default();
+    format!("waits for its image: {}", running.progress.replace(&running.image, name))
 }
 
 #[cfg(test)]

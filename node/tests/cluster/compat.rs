@@ -60,6 +60,7 @@ const VERSIONS: [(u32, &[Table]); 5] = [
         ],
     ),
     (5, &[Table::Blob, Table::Image, Table::Ingress, Table::Certificate]),
+    (6, &[Table::Compose]),
 ];
 /// The directory of the worker, from version 4 on.
 pub(crate) const WORKER: &str = "worker";

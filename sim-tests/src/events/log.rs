@@ -10,7 +10,7 @@ use capstan_model::{
     history::EventId,
     ids::{Incarnation, NodeId, RequestId, TryNo},
     machine::event::Event,
-    processes::{lrp::event::LrpEvent, task::TaskEvent},
+    processes::{lrp::event::LrpEvent, task::TaskEvent, volumes::VolumeEvent},
     requests::{
         build::chain::JobPlace, command::CreateRequest, event::WorkflowEvent, triggers::TriggerEvent,
     },
@@ -21,6 +21,10 @@ use serde_json::{Value, json};
 
 use super::TailPlace;
 use crate::{ledger::Committed, net::Place};
+
+/// Stands for the kind of the stream `/v1/events`, which has only the events that Diego knows.
+pub(super) const OF_DIEGO: &str = "diego";
+const VOLUME_LEFT: &str = "lrp_volume_left";
 
 /// An event that streams must have.
 #[derive(Debug, Clone, PartialEq)]
@@ -62,7 +66,9 @@ impl Told {
 
     /// Whether a stream of these kinds has it. No kinds mean all.
     fn is_of(&self, kinds: &[&str]) -> bool {
-        kinds.is_empty() || kinds.contains(&self.kind)
+        kinds.is_empty()
+            || kinds.contains(&self.kind)
+            || kinds == [OF_DIEGO] && self.kind == "lrp" && self.name != VOLUME_LEFT
     }
 
     /// Whether a received event is this one.
@@ -86,7 +92,10 @@ impl EventLog {
                 let below = usize::try_from(*below).expect("what is counted fits");
                 self.floors.insert(index, below);
             }
-            let Some((kind, name, mut data)) = self.news(event) else { continue };
+            let Some((kind, name, mut data)) = of_left_volume(event, committed).or_else(|| self.news(event))
+            else {
+                continue;
+            };
             if let Some(data) = data.as_object_mut() {
                 data.insert("at".to_owned(), at.clone());
             }
@@ -202,6 +211,7 @@ impl EventLog {
             }
             Event::Secrets(_)
             | Event::Certificate(_)
+            | Event::Compose(_)
             | Event::Trigger(_)
             | Event::Volume(_)
             | Event::Blob(_)
@@ -301,6 +311,12 @@ fn of_task(event: &TaskEvent) -> Option<News> {
     };
     let data = json!({ "task_guid": task.guid.to_string(), "domain": &*task.definition.domain });
     Some(("task", name, data))
+}
+
+fn of_left_volume(event: &Event, committed: &Committed) -> Option<News> {
+    let Event::Volume(VolumeEvent { name, now: Some(now) }) = event else { return None };
+    let was_attached = committed.before.volumes.get(name.as_str()).is_some_and(|before| before.is_attached);
+    (now.was_left && was_attached).then(|| ("lrp", VOLUME_LEFT, json!({ "volume": name.as_str() })))
 }
 
 fn of_lrp(event: &LrpEvent) -> Option<News> {

@@ -51,7 +51,7 @@ impl Tailer {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_slow = rng.random_bool(load.slow_odds);
         let (path, kinds) = match rng.random_range(0..8) {
-            0 => ("/v1/events".to_owned(), vec!["lrp"]),
+            0 => ("/v1/events".to_owned(), vec![super::log::OF_DIEGO]),
             1..5 => ("/cluster/v1/events".to_owned(), Vec::new()),
             _ => {
                 let count = rng.random_range(1..=2);

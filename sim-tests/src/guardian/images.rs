@@ -23,6 +23,7 @@ impl Containers for SimContainers {
 
     fn of_job(&self, image: &JobImage, name: String) -> Launch {
         Launch {
+            guid: String::new(),
             store: Store {
                 dir: PathBuf::new(),
                 bytes_max: 0,

@@ -466,6 +466,7 @@ fn right(command: &Command) -> Option<&'static str> {
         Command::StopRequest(_) | Command::PauseRequest(_) | Command::ResumeRequest(_) => "requests:stop",
         Command::PushSpecs(_) | Command::RevertSpecs(_) => "specs:write",
         Command::Secrets(_) => "secrets:write",
+        Command::PutCompose(_) => "lrps:write",
         Command::Certificates(command) if matches!(**command, CertificateCommand::Retry { .. }) => {
             "lrps:write"
         }

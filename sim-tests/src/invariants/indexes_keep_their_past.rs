@@ -1,13 +1,15 @@
-//! An index keeps its own volume while that cell is open and has the labels for it, and never gets an earlier one back.
+//! An index keeps its own volume while that cell is open, and never gets an earlier one back. Once it has used the volume,
+//! labels move it only if its manifest asks for others, and a single instance also waits for a node that is away.
 //! An index that runs once starts no process after it has lost its cell as an idle one.
 
 use std::collections::BTreeSet;
 
-use capstan_invariants::{may_run, verdicts::judged};
+use capstan_invariants::{has_data_on, may_run, verdicts::judged};
 use capstan_model::{
+    ids::NodeId,
     machine::{event::Event, state::State},
     processes::{
-        lrp::{crash::Restarts, event::LrpEvent},
+        lrp::{actual::ActualKey, crash::Restarts, event::LrpEvent},
         volumes::{VolumeEvent, VolumeName, instance},
     },
     sometimes,
@@ -66,7 +68,29 @@ fn may_be_attached(name: &VolumeName, before: &State, after: &State) -> bool {
             let is_closed = state.lrps.cell_on(old.node).is_none_or(|cell| cell.evacuating);
             let is_excluded = placed.is_some_and(|actual| !may_run(state, &key, actual, old.node));
             sometimes!("an index leaves its volume because of labels", is_excluded && !is_closed);
-            is_closed || is_excluded
+            match has_data_on(before, &key, old.node) {
+                true => {
+                    is_closed && !is_awaited(state, &key, old.node)
+                        || is_excluded && has_other_selectors(state, &key)
+                }
+                false => is_closed || is_excluded,
+            }
         })
     })
+}
+
+fn has_other_selectors(state: &State, key: &ActualKey) -> bool {
+    let mut selectors = state.lrps.versions_of(&key.guid).map(|(_, version)| version.definition.selector());
+    selectors.next().is_some_and(|first| selectors.any(|other| other != first))
+}
+
+/// Whether the only instance of an LRP must still wait for a node.
+fn is_awaited(state: &State, key: &ActualKey, node: NodeId) -> bool {
+    let Some((record, wait)) = state.record(node).zip(state.settings.instance_volume_wait()) else {
+        return false;
+    };
+    state.lrps.desired(key.guid.as_str()).is_some_and(|lrp| lrp.instances() == 1)
+        && !(record.draining || state.is_leaving(node) || state.is_gone(node))
+        && (!record.lost
+            || record.lost_at.is_some_and(|at| u128::from(state.log_time().0 - at.0) < wait.as_nanos()))
 }

@@ -11,10 +11,9 @@ use capstan_model::{
         command::Command,
         event::Event,
         rows::{RowChange, Table},
-        versions::{FIRST, MEMBERS, UPDATES, V4, V5},
+        versions::{FIRST, MEMBERS, UPDATES, V4, V5, V6},
     },
-    processes::lrp::command::LrpCommand,
-    processes::volumes::VolumeCommand,
+    processes::{lrp::command::LrpCommand, volumes::VolumeCommand},
 };
 
 use super::Invariant;
@@ -55,6 +54,7 @@ const LATER_TABLES: &[(Table, u32)] = &[
     (Table::Image, V5),
     (Table::Ingress, V5),
     (Table::Certificate, V5),
+    (Table::Compose, V6),
 ];
 
 /// A cluster begins at the first version. Its version changes only in an entry without commands, and no
@@ -138,6 +138,8 @@ fn since(command: &Command) -> u32 {
         Command::Members(_)
         | Command::Release
         | Command::Auth(AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_)) => MEMBERS,
+        Command::PutCompose(_) => V6,
+        Command::SetSetting(setting) if setting.name() == "instance_volume_minutes" => V6,
         Command::SetSetting(setting)
             if matches!(setting.name(), "artifact_days" | "blob_quota_mb" | "unused_image_minutes") =>
         {

@@ -109,6 +109,7 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
     let output = capstan(program, pull.invocation()).stderr(Stdio::inherit()).output()?;
     let pulled: Pulled = serde_json::from_slice(&output.stdout).context("the pull has failed")?;
     let launch = Launch {
+        guid: String::new(),
         store,
         image: format!("{}@{}", image.split_once('@').map_or(image, |(name, _)| name), pulled.digest),
         dir: dir.join("container"),

@@ -1,16 +1,17 @@
 //! Instances and tasks go only to machines that match their selector, and within `per_cell`. An instance leaves a
-//! machine that no longer matches.
+//! machine that no longer matches, unless it has data there.
 
 use capstan_model::{
     cluster::labels::Selector,
     ids::{Incarnation, NodeId},
-    machine::{event::Event, state::State},
+    machine::{event::Event, state::State, versions},
     processes::{
         lrp::{
             actual::{Actual, ActualKey, Phase},
             event::LrpEvent,
         },
         task::{self, TaskEvent},
+        volumes::instance,
     },
 };
 
@@ -40,7 +41,8 @@ impl Invariant for LabelsAreKept {
                                     || other.actual.version == after.version
                                     || was_there(committed, other.actual, other.key)
                             });
-                            may_run(state, key, after, instance.cell.node)
+                            (may_run(state, key, after, instance.cell.node)
+                                || has_data_on(state, key, instance.cell.node))
                                 && (!is_alone || has_place(state, key, after, instance.cell))
                         }
                         _ => true,
@@ -60,7 +62,9 @@ impl Invariant for LabelsAreKept {
                     });
                     let mut free =
                         here.filter(|(_, actual)| actual.stopping().is_none() && !actual.is_pinned());
-                    free.all(|(key, actual)| may_run(state, key, actual, *node))
+                    free.all(|(key, actual)| {
+                        may_run(state, key, actual, *node) || has_data_on(state, key, *node)
+                    })
                 }),
                 _ => true,
             };
@@ -92,6 +96,13 @@ pub fn may_run(state: &State, key: &ActualKey, actual: &Actual, node: NodeId) ->
     }
     let program = state.lrps.program(&key.guid, actual.version);
     program.is_none_or(|program| matches(state, node, &program.definition.sandbox.selector))
+}
+
+/// Whether an index has used its own volume on this node, in a cluster version in which that holds it there.
+pub fn has_data_on(state: &State, key: &ActualKey, node: NodeId) -> bool {
+    state.version() >= versions::V6
+        && state.lrps.desired(key.guid.as_str()).is_some_and(|lrp| !lrp.is_system())
+        && instance::attached(&state.volumes, key).is_some_and(|(_, own)| own.node == node && own.was_used)
 }
 
 /// Whether a cell has fewer other indexes of the LRP than `per_cell` allows.

@@ -53,11 +53,12 @@ use capstan_model::{
             cell::{Cell, Used},
         },
         task,
+        volumes::instance,
     },
     requests::event::WorkflowEvent,
 };
 
-pub use self::labels_are_kept::may_run;
+pub use self::labels_are_kept::{has_data_on, may_run};
 
 pub trait Invariant: Send {
     /// The rule, as a sentence.
@@ -178,13 +179,15 @@ pub fn used(state: &State, cell: &Cell) -> Used {
 /// Whether the labels, pins and fixed ports of a waiting record allow a cell. Reads every record.
 pub fn is_allowed(state: &State, key: &ActualKey, actual: &Actual, cell: &Cell) -> bool {
     let node = cell.incarnation.node;
-    if !may_run(state, key, actual, node) || !labels_are_kept::has_place(state, key, actual, cell.incarnation)
+    let program = state.lrps.program(&key.guid, actual.version).filter(|_| !actual.is_pinned());
+    let home = program.and_then(|program| instance::home(state, key, &program.definition));
+    if !home.map_or_else(|| may_run(state, key, actual, node), |home| home == node)
+        || !labels_are_kept::has_place(state, key, actual, cell.incarnation)
     {
         return false;
     }
     let Some(bindings) = &actual.bindings else { return true };
-    let own = capstan_model::processes::volumes::instance::attached(&state.volumes, key)
-        .filter(|_| bindings.has_own_volume);
+    let own = instance::attached(&state.volumes, key).filter(|_| bindings.has_own_volume);
     let is_open = |home| {
         state.lrps.cell_on(home).is_some_and(|cell| !cell.evacuating) && may_run(state, key, actual, home)
     };

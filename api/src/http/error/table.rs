@@ -7,6 +7,7 @@
 use capstan_model::{
     blobs::BlobError,
     machine::rejection::Rejection,
+    processes::compose::ComposeRefusal,
     requests::build::{
         graph::{self, BuildError},
         request_retry::Refused,
@@ -225,6 +226,13 @@ impl ApiError {
                 Rejection::NotAuthenticated(_) => UNAUTHENTICATED,
                 Rejection::Denied(_) => DENIED,
                 Rejection::NoSuchToken { .. } => (S::NOT_FOUND, "no_such_token"),
+                Rejection::Compose(refusal) => match refusal {
+                    ComposeRefusal::NoSuchProject(_) => (S::NOT_FOUND, "no_such_compose_project"),
+                    ComposeRefusal::Changed(_) => (S::PRECONDITION_FAILED, "compose_changed"),
+                    ComposeRefusal::Invalid => INVALID_BODY,
+                    ComposeRefusal::VolumeTaken { .. } => (S::CONFLICT, "volume_taken"),
+                    ComposeRefusal::Rollback { .. } => (S::CONFLICT, "cannot_roll_back"),
+                },
                 Rejection::NoSuchProject { .. } => (S::NOT_FOUND, "no_such_project"),
                 Rejection::ProjectExists { .. } => (S::CONFLICT, "project_exists"),
                 Rejection::TokenExists { .. } => (S::CONFLICT, "token_exists"),

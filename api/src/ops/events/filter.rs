@@ -96,7 +96,7 @@ impl Kinds {
             PublicEvent::Trigger(_) => "trigger",
             PublicEvent::Secret(_) => "secret",
             PublicEvent::Lrp(LrpEvent::Updated(_)) => "lrp_update",
-            PublicEvent::Lrp(_) => "lrp",
+            PublicEvent::VolumeLeft(_) | PublicEvent::Lrp(_) => "lrp",
         };
         ALL_EVENT_KINDS.iter().zip(self.0).any(|(known, wanted)| wanted && *known == kind)
     }
@@ -112,7 +112,9 @@ pub(crate) fn is_visible(view: &View, visible: &Visible, event: &PublicEvent) ->
         PublicEvent::Trigger(TriggerNews::Missed { trigger, .. }) => {
             visible.has(ObjectKind::Trigger, trigger)
         }
-        PublicEvent::Lrp(_) => process_of(event).is_some_and(|guid| visible.has(ObjectKind::Lrp, guid)),
+        PublicEvent::VolumeLeft(_) | PublicEvent::Lrp(_) => {
+            process_of(event).is_some_and(|guid| visible.has(ObjectKind::Lrp, guid))
+        }
         PublicEvent::Task(
             TaskNews::Created(task) | TaskNews::Changed { task, .. } | TaskNews::Removed(task),
         ) => visible.has(ObjectKind::Task, task.guid.as_str()),
@@ -148,13 +150,18 @@ fn request_of(event: &PublicEvent) -> Option<RequestId> {
         | PublicEvent::Node(_)
         | PublicEvent::Variable(_)
         | PublicEvent::Task(_)
+        | PublicEvent::VolumeLeft(_)
         | PublicEvent::Lrp(_) => None,
     }
 }
 
 /// The guid of the LRP that an event is about.
 fn process_of(event: &PublicEvent) -> Option<&str> {
-    let PublicEvent::Lrp(event) = event else { return None };
+    let event = match event {
+        PublicEvent::Lrp(event) => event,
+        PublicEvent::VolumeLeft(news) => return Some(news.guid.as_str()),
+        _ => return None,
+    };
     let guid = match event {
         LrpEvent::DesiredCreated(desired)
         | LrpEvent::DesiredChanged { after: desired, .. }
@@ -190,6 +197,7 @@ fn host(actual: &Actual) -> Option<NodeId> {
 pub(super) fn node_of(event: &PublicEvent) -> Option<NodeId> {
     match event {
         PublicEvent::Node(news) => Some(news.incarnation.node),
+        PublicEvent::VolumeLeft(news) => Some(news.node),
         PublicEvent::Request(RequestNews::Owned { owner, .. }) => Some(*owner),
         PublicEvent::Task(TaskNews::Changed { cell, .. }) => *cell,
         PublicEvent::Lrp(LrpEvent::ActualCreated { actual, .. } | LrpEvent::ActualRemoved { actual, .. }) => {

@@ -15,7 +15,7 @@ use capstan_model::{
 use capstan_types::{
     cluster::{
         JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, RequestEvent, SecretEvent,
-        TaskEvent, TriggerEvent, VariableEvent,
+        TaskEvent, TriggerEvent, VariableEvent, VolumeLeftEvent,
     },
     spin_cycle::UtcTime,
 };
@@ -42,6 +42,12 @@ pub(crate) fn to_wire(recorded: &Recorded) -> Option<Frame> {
         PublicEvent::Variable(news) => of_variable(at, news),
         PublicEvent::Task(news) => of_task(at, news),
         PublicEvent::Trigger(news) => of_trigger(at, news),
+        PublicEvent::VolumeLeft(news) => {
+            let mut event = VolumeLeftEvent::default();
+            (event.at, event.process_guid) = (Some(at), news.guid.to_string());
+            (event.volume, event.cell_id) = (news.volume.to_string(), cell_id(news.node));
+            frame("lrp_volume_left", &event)
+        }
         PublicEvent::Secret(SecretNews { name, revision }) => {
             frame("secret_changed", &SecretEvent { at, name: name.to_string(), revision: *revision })
         }

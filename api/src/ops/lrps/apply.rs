@@ -53,7 +53,7 @@ pub(crate) fn command(
 
 /// The author of a version. A job names its request. The caller stays in the string, because any caller can
 /// name any request.
-fn author(api: &Context, head: &Head<'_>) -> Result<Arc<str>, InputError> {
+pub(crate) fn author(api: &Context, head: &Head<'_>) -> Result<Arc<str>, InputError> {
     let caller = head.caller().name;
     let Some(request) = request_of(head)? else { return Ok(caller) };
     let view = api.parts.cluster.view();

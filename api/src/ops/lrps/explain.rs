@@ -29,7 +29,7 @@ use futures::future::join;
 use super::{pulls, usage, versions};
 use crate::{
     context::Context,
-    http::times::unix_nanos,
+    http::times::{unix_nanos, utc},
     ops::{
         cells::isolation,
         ingress,
@@ -44,6 +44,8 @@ const VERDICTS_MAX: usize = 100;
 /// Adds what only the cells know: the resources that the instances use now, and the pulls that they wait for.
 /// Asks only the first cells that run these indices.
 pub(crate) async fn add_reports(api: &Context, explanation: &mut LrpExplanation, indices: Range<u32>) {
+    let has_crashed = explanation.records.iter().any(|record| record.crash_count > 0);
+    explanation.now = has_crashed.then(|| utc(api.parts.clock.wall()));
     let guid = &explanation.process_guid;
     let records = explanation.records.iter().filter(|record| indices.contains(&record.index));
     let nodes = machines::called(records.filter_map(|record| parse_cell_id(record.cell_id.as_ref()?)));
@@ -76,6 +78,7 @@ pub(crate) fn explained(state: &State, guid: &ProcessGuid) -> Option<LrpExplanat
         one_more: desired.filter(|desired| !desired.is_system()).map(|desired| one_more(state, desired)),
         update: desired.and_then(|desired| versions::update(state, desired)),
         routes: desired.map(|desired| ingress::routes_of(state, desired)).unwrap_or_default(),
+        now: None,
         only_http: desired.map(|desired| only_http(desired)).unwrap_or_default(),
     })
 }

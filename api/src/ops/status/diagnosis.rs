@@ -64,6 +64,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
             volumes::lost_volumes(state)
                 .map(|(name, volume)| (name, format!("it was on {}", cell_id(volume.node)))),
         ),
+        left_volumes: counted(volumes::left_volumes(state)),
         missed_schedules: counted(state.triggers.missing().map(|(name, missed)| (name, &missed.reason))),
         failing_certificates: host_certificates(state)
             .into_iter()
@@ -182,6 +183,7 @@ mod tests {
             leaving: false,
             state_bytes_max: None,
             is_impaired: false,
+            lost_at: None,
             guardian: None,
         };
         (NodeId(id), Arc::new(record))

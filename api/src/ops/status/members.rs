@@ -142,6 +142,7 @@ mod tests {
             leaving: false,
             state_bytes_max: None,
             is_impaired: false,
+            lost_at: None,
             guardian: None,
         }
     }

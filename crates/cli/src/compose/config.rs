@@ -2,18 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use capstan_compose::{Selection, files};
 use serde_json::{Value as Json, json};
 
-use super::{
-    convert,
-    finding::Findings,
-    load::{Node, Selection, Value},
-};
-use crate::{
-    console::Console,
-    failure::{Exit, Failure},
-    options::Output,
-};
+use super::Reporter;
+use crate::{console::Console, failure::Failure, options::Output};
 
 #[derive(Debug, clap::Args)]
 #[group(multiple = false)]
@@ -41,17 +34,7 @@ pub(super) fn run(
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let findings = Findings::default();
-    let mut loader = super::local_loader(selection, &findings)?;
-    let loaded =
-        loader.load(selection).map(|document| (convert::project(&loader, &document, false), document));
-    findings.report(console)?;
-    let (project, document) = loaded.ok_or(Failure::Shown(Exit::Refused))?;
-    let mut file = as_json(&document.root);
-    file["name"] = json!(project.name);
-    if let Some(services) = file["services"].as_object_mut() {
-        services.retain(|name, _| !project.inactive.contains(name));
-    }
+    let file = files::merged(selection, &mut Reporter::new(console))?;
     let entries = |key: &str| file[key].as_object().into_iter().flatten();
     let names: BTreeSet<&str> = match config {
         ShowConfig { quiet: true, .. } => return Ok(()),
@@ -70,16 +53,6 @@ pub(super) fn run(
         Output::Table => names.iter().try_for_each(|name| console.line(name))?,
     }
     Ok(())
-}
-
-/// Doubles each `$`, so that the result is a compose file again.
-fn as_json(node: &Node) -> Json {
-    match &node.value {
-        Value::Null => Json::Null,
-        Value::Text(text) => text.replace('$', "$$").into(),
-        Value::List(items) => items.iter().map(as_json).collect(),
-        Value::Mapping(entries) => entries.iter().map(|entry| (&*entry.name, as_json(entry))).collect(),
-    }
 }
 
 /// What follows a key. JSON is YAML, so only mappings and lists need lines of their own.

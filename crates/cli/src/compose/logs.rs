@@ -6,17 +6,25 @@ use capstan_client::{
     CallError, Client, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream,
     cluster::{LrpOutputRecord, LrpVersions},
     receptor::OutputLine,
+    spin_cycle::UtcTime,
 };
+use capstan_compose::{deployed, record};
+use capstan_model::processes::compose::guid_of;
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde_json::{Value, json};
 
-use super::deployed;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    lrp::logs::all::{show_labelled, show_notice},
+    lrp::logs::{
+        all::{show_labelled, show_notice},
+        shown_text,
+    },
     options::{CallOptions, Output},
-    text::escape,
+    text::{
+        escape,
+        when::{self, When},
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -27,13 +35,32 @@ pub(super) struct Logs {
     /// Follow the output until ctrl-C, or until all services are gone
     #[arg(short, long)]
     follow: bool,
-    /// Maximum number of lines of each instance, counted from the end
-    #[arg(short = 'n', long, value_name = "LINES")]
-    tail: Option<u64>,
+    /// Maximum number of lines of each instance, counted from the end, or all
+    #[arg(short = 'n', long, value_name = "LINES", value_parser = parse_tail)]
+    tail: Option<Tail>,
+    /// Only lines since this time, such as 10m or 2027-01-02T13:00:00Z
+    #[arg(long, value_name = "WHEN", value_parser = when::parse)]
+    since: Option<When>,
+    /// Show the time of each line
+    #[arg(short, long)]
+    timestamps: bool,
+    /// Use no colours
+    #[arg(long)]
+    no_color: bool,
+    /// Leave out the names of the services
+    #[arg(long)]
+    no_log_prefix: bool,
     /// Compose file; before logs, -f names one too
     // It replaces the global flag of this id, whose short form means `--follow` here. `Selection` gets its values.
     #[arg(id = "files", long = "file", value_name = "FILE")]
     _files: Vec<PathBuf>,
+}
+
+/// `None` stands for all lines.
+type Tail = Option<u64>;
+
+fn parse_tail(text: &str) -> Result<Tail, &'static str> {
+    (text != "all").then(|| text.parse().map_err(|_| "it must be a number, or all")).transpose()
 }
 
 /// An LRP or a task.
@@ -41,6 +68,8 @@ struct Writer {
     service: String,
     guid: String,
     is_task: bool,
+    /// The time of the first line to show.
+    since: Option<UtcTime>,
     /// Whether its lines have the index after the name of the service.
     has_several: bool,
     /// The versions of an LRP, at the start of the command.
@@ -65,7 +94,9 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let writers = writers(&client, project, &logs.services).await?;
+    console.terminal.out_colour &= !logs.no_color;
+    let since = logs.since.map(|since| since.from((console.now)()));
+    let writers = writers(&client, project, &logs.services, since).await?;
     let mut width = writers.iter().map(|writer| writer.label(Some(0)).len()).max().unwrap_or(0);
     let (mut reads, mut outcome) = (FuturesUnordered::new(), Ok(()));
     // Without `--follow`, the lines of one service stay together.
@@ -78,7 +109,7 @@ pub(super) async fn run(
                     match received {
                         Received::Line(fields, index) => {
                             width = width.max(writer.label(index).len());
-                            show(writer, fields, index, width, options.output, console)?;
+                            show(writer, fields, index, width, logs, options.output, console)?;
                         }
                         Received::Notice(notice) => {
                             if let Some(missing) = show_notice(&notice, &writer.guid, console)?
@@ -137,7 +168,12 @@ impl Writer {
     }
 }
 
-async fn writers(client: &Client, project: &str, wanted: &[String]) -> Result<Vec<Writer>, Failure> {
+async fn writers(
+    client: &Client,
+    project: &str,
+    wanted: &[String],
+    since: Option<UtcTime>,
+) -> Result<Vec<Writer>, Failure> {
     let mut writers = Vec::new();
     for deployed::DeployedLrp { marker, lrp, .. } in deployed::lrps(client, project).await? {
         let has_several = lrp.instances != 1;
@@ -145,6 +181,7 @@ async fn writers(client: &Client, project: &str, wanted: &[String]) -> Result<Ve
             service: marker.service,
             guid: lrp.process_guid,
             is_task: false,
+            since,
             has_several,
             versions: None,
         });
@@ -154,9 +191,17 @@ async fn writers(client: &Client, project: &str, wanted: &[String]) -> Result<Ve
             service,
             guid: task.manifest.task_guid,
             is_task: true,
+            since,
             has_several: false,
             versions: None,
         });
+    }
+    // The cluster forgets a task soon, but its cell keeps the output, also that of earlier runs.
+    for (service, run) in record::read(client, project).await?.record.tasks {
+        if writers.iter().all(|writer| writer.service != service) {
+            let (guid, since) = (guid_of(project, &service), since.max(run.output_since));
+            writers.push(Writer { service, guid, is_task: true, since, has_several: false, versions: None });
+        }
     }
     let missing = wanted.iter().find(|name| writers.iter().all(|writer| writer.service != **name));
     if missing.is_some() || writers.is_empty() {
@@ -182,16 +227,16 @@ async fn receive<'a>(
     logs: &Logs,
     opened: Option<Opened>,
 ) -> (&'a Writer, Result<Option<(Received, Opened)>, CallError>) {
-    let Logs { follow, tail, .. } = *logs;
+    let (follow, tail, since) = (logs.follow, logs.tail.flatten(), writer.since);
     let read = async {
         let mut opened = match opened {
             Some(opened) => opened,
             None if writer.is_task => {
-                let query = LogQuery { follow, tail, ..LogQuery::default() };
+                let query = LogQuery { follow, tail, since, ..LogQuery::default() };
                 Opened::Task(Box::new(client.task_logs(&writer.guid, query).await?))
             }
             None => {
-                let query = LrpOutputQuery { follow, tail, ..LrpOutputQuery::default() };
+                let query = LrpOutputQuery { follow, tail, since, ..LrpOutputQuery::default() };
                 Opened::Lrp(Box::new(client.lrp_output(&writer.guid, query).await?))
             }
         };
@@ -221,6 +266,7 @@ fn show(
     mut fields: Value,
     index: Option<u32>,
     width: usize,
+    logs: &Logs,
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
@@ -231,6 +277,10 @@ fn show(
         return Ok(console.line(fields)?);
     }
     let mark = fields["version_outcome"].as_str().map(|it| format!("[version {} {it}] ", fields["version"]));
-    let text = mark.unwrap_or_default() + fields["text"].as_str().unwrap_or_default();
+    let time = fields["at"].as_str().filter(|_| logs.timestamps).map(|at| format!("{at} "));
+    let text = String::from_iter(time.into_iter().chain(mark)) + fields["text"].as_str().unwrap_or_default();
+    if logs.no_log_prefix {
+        return Ok(console.line(shown_text(&text, console))?);
+    }
     show_labelled(&writer.label(index), width, &text, console)
 }

@@ -1,38 +1,22 @@
-//! `capstan compose exec` and `run`. The container of `run` is an idle LRP in which `capstan exec` runs the
-//! command, because a task has neither input nor a terminal.
+//! `capstan compose exec` and `run`.
 
-use std::{env, slice, time::Duration};
+use std::{env, slice};
 
-use capstan_client::{
-    Client,
-    cluster::{Health, OwnMembers, StopRules},
-    receptor::EnvironmentVariable,
+use capstan_compose::{
+    Error, Selection, deployed,
+    one_off::{OneOffContainer, RunOptions},
+    split_words,
 };
-use capstan_model::processes::volumes::instance;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{
-    convert::{Service, VolumeKind, split_words},
-    deployed::{self, Marker},
-    down,
-    due::Activity,
-    images::BuildWishes,
-    load::Selection,
-    plan::Wishes,
-    up::{self, Patience},
-    watch::activity,
-};
+use super::{Reporter, images::BuildArgs, up::Patience};
 use crate::{
     confirm::Consent,
     console::Console,
     exec::Exec,
     failure::{Exit, Failure},
-    lrp::wait::{self, Goal, Wait},
     options::CallOptions,
 };
-
-/// The path of catatonit in a container with `init`. With `-P` it only waits, so the image needs no `sleep`.
-const INIT: &str = "/dev/init";
 
 #[derive(Debug, clap::Args)]
 struct Invocation {
@@ -70,6 +54,9 @@ pub(super) struct ExecInService {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RunOnce {
+    /// Take the service from the cluster, not from the file; the default with -p and without a file
+    #[arg(long, conflicts_with = "build")]
+    deployed: bool,
     /// Do not start the services that it depends on
     #[arg(long)]
     no_deps: bool,
@@ -86,7 +73,7 @@ pub(super) struct RunOnce {
     #[arg(long = "rm")]
     _rm: bool,
     #[command(flatten)]
-    images: BuildWishes,
+    images: BuildArgs,
     #[command(flatten)]
     patience: Patience,
     #[command(flatten)]
@@ -123,10 +110,6 @@ impl Invocation {
     }
 }
 
-fn no_command() -> Failure {
-    Failure::new(Exit::Usage, "there is no command to run", "add one after the name of the service")
-}
-
 pub(super) async fn exec(
     args: &ExecInService,
     project: &str,
@@ -134,11 +117,11 @@ pub(super) async fn exec(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let ExecInService { index, invocation } = args;
-    invocation.command().first().ok_or_else(no_command)?;
+    invocation.command().first().ok_or(Error::NoCommand)?;
     let deployed =
         deployed::named(&options.client()?, project, slice::from_ref(&invocation.words[0])).await?.remove(0);
     let records = options.client()?.explain_lrp(&deployed.lrp.process_guid).await?.records;
-    if activity(&records) != Activity::Runs {
+    if !deployed::is_running(&records) {
         let text = format!("{} is not running", deployed.marker.service);
         return Err(Failure::new(Exit::Refused, text, format!("capstan compose -p {project} start")));
     }
@@ -154,130 +137,42 @@ pub(super) async fn exec(
 }
 
 pub(super) async fn run(
-    args: &RunOnce,
+    args: RunOnce,
     selection: &Selection,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, name, wait_max) = (options.client()?, &args.invocation.words[0], args.patience.limit());
-    let wishes = Wishes {
-        services: vec![name.clone()],
+    let (client, invocation) = (options.client()?, &args.invocation);
+    let wanted = RunOptions {
+        service: invocation.words[0].clone(),
+        command: invocation.command().to_vec(),
+        entrypoint: args.entrypoint.map(Vec::from),
+        env: invocation.variables().map(|(name, value)| (name.to_owned(), value)).collect(),
+        user: invocation.user.clone(),
+        workdir: invocation.workdir.clone(),
+        deployed: args.deployed,
         no_deps: args.no_deps,
-        only_prepares: true,
-        images: args.images,
-        ..Wishes::default()
+        service_ports: args.service_ports,
+        images: args.images.into(),
+        wait_max: args.patience.limit(),
     };
-    let plan = up::execute(&wishes, wait_max, args.consent, selection, &client, console).await?;
-    let mut service = args.one_off(plan.project.service(name)?.clone());
-    // As in Docker, these belong to the containers of the service.
-    let is_anonymous =
-        |name: &str| plan.project.volumes.get(name).is_some_and(|it| it.kind == VolumeKind::Anonymous);
-    let own = Vec::from_iter(service.manifest.lrp.volumes.extract_if(.., |mount| is_anonymous(&mount.name)));
-    let own = Vec::from_iter(own.into_iter().map(|mount| mount.path));
-    service.manifest.extras.paths.retain(|path, _| !own.contains(path));
-    let guid = &service.guid().to_owned();
+    let reporter = &mut Reporter::with_consent(console, args.consent);
+    let mut container = OneOffContainer::prepare(&wanted, selection, &client, reporter).await?;
+    let guid = &container.guid().to_owned();
     if args.detach {
-        client.create_extended_task(&service.task()).await?;
+        container.detach(reporter).await?;
         return Ok(console.line(guid)?);
     }
-    let command = take_command(&mut service, &client).await?;
-    service.manifest.extras.image_volumes = service.manifest.extras.like_docker.then_some(own);
-    let ended = match start(&service, wait_max, &client, console).await {
-        Ok(()) => crate::exec::run(args.invocation.exec(guid, None, command), options, console).await,
-        failed => failed,
-    };
-    let removed = remove(guid, wait_max, &client, console).await;
-    ended.and(removed.map_err(|failure| failure.suggesting(format!("capstan lrp rm {guid}"))))
-}
-
-async fn remove(
-    guid: &str,
-    wait_max: Duration,
-    client: &Client,
-    console: &mut Console,
-) -> Result<(), Failure> {
-    down::unless_gone(client.remove_lrp(guid).await)?;
-    for volume in client.volumes().await? {
-        if instance::owner(&volume.name).is_some_and(|owner| owner.guid.as_str() == guid) {
-            wait::until(Goal::Gone, client, guid, Wait { no_wait: false, wait_max }, console).await?;
-            if let Err(error) = down::unless_gone(client.remove_volume(&volume.name).await) {
-                console.note(&format!("warning: the volume {} stays: {error}", volume.name))?;
-            }
-        }
-    }
-    Ok(())
-}
-
-impl RunOnce {
-    /// The service under a new name, which no caller of the service reaches.
-    fn one_off(&self, mut service: Service) -> Service {
-        let (suffix, invocation) = (format!("-run-{:08x}", rand::random::<u32>()), &self.invocation);
-        service.manifest.own = OwnMembers::default();
-        let (lrp, extras) = (&mut service.manifest.base.lrp, &mut service.manifest.extras);
-        extras.image_volumes = None;
-        lrp.routes.clear();
-        lrp.process_guid.push_str(&suffix);
-        lrp.annotation =
-            Marker { service: format!("{}{suffix}", service.name), one_off: true, ..Marker::default() }
-                .annotation();
-        lrp.network.iter_mut().chain(&mut extras.networks).for_each(|network| network.names.clear());
-        if let Some(selector) = lrp.everywhere.take() {
-            lrp.selector = selector;
-        }
-        if !self.service_ports {
-            (lrp.ports, lrp.publish) = (Vec::new(), Vec::new());
-        }
-        for (name, value) in invocation.variables() {
-            lrp.env.retain(|variable| variable.name != name);
-            lrp.env.push(EnvironmentVariable { name: name.to_owned(), value });
-        }
-        let container = lrp.container.get_or_insert_default();
-        container.hostname.clear();
-        container.user = invocation.user.as_ref().unwrap_or(&container.user).clone();
-        container.dir = invocation.workdir.as_ref().unwrap_or(&container.dir).clone();
-        if let Some(entrypoint) = &self.entrypoint {
-            (container.entrypoint, container.args) = (Some(entrypoint.to_vec()), None);
-        }
-        if !invocation.command().is_empty() {
-            container.args = Some(invocation.command().to_vec());
-        }
-        service
-    }
-}
-
-/// Returns what the container would run, and makes it idle instead.
-async fn take_command(service: &mut Service, client: &Client) -> Result<Vec<String>, Failure> {
-    let manifest = &mut service.manifest;
-    let image = client.plan_extended_lrp(manifest, None).await?.image;
-    let init = |flag| Some([INIT, flag].map(str::to_owned).to_vec());
-    manifest.own.health = Some(Health { command: init("-V"), ..Health::default() });
-    manifest.own.stop = Some(StopRules { after: Some("0s".to_owned()), within: Some("1s".to_owned()) });
-    let container = manifest.lrp.container.get_or_insert_default();
-    let command = match (container.entrypoint.take(), container.args.take(), image) {
-        (Some(entrypoint), args, _) => [entrypoint, args.unwrap_or_default()].concat(),
-        (None, args, Some(image)) => [image.entrypoint, args.unwrap_or(image.cmd)].concat(),
-        (None, _, None) => {
-            let text = "run can read the entrypoint of an image only from cluster version 5 on";
-            return Err(Failure::new(Exit::Refused, text, "add --entrypoint or --detach"));
-        }
-    };
-    (container.init, container.entrypoint) = (true, init("-P"));
-    if command.is_empty() { Err(no_command()) } else { Ok(command) }
-}
-
-/// Also returns after a signal, so that the caller removes the LRP.
-async fn start(
-    service: &Service,
-    wait_max: Duration,
-    client: &Client,
-    console: &mut Console,
-) -> Result<(), Failure> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    client.apply_extended_lrp(&service.manifest, None, None).await?;
-    let wait = Wait { no_wait: false, wait_max };
-    tokio::select! {
-        runs = wait::until(Goal::Running, client, service.guid(), wait, console) => runs.map(drop),
+    let started = tokio::select! {
+        started = container.start(reporter) => started.map_err(Failure::from),
         _ = interrupt.recv() => Err(Failure::Shown(Exit::Code(130))),
         _ = terminate.recv() => Err(Failure::Shown(Exit::Code(143))),
-    }
+    };
+    let ended =
+        async { crate::exec::run(invocation.exec(guid, None, started?), options, console).await }.await;
+    ended.and(container.remove(&mut Reporter::new(console)).await.map_err(|error| match error {
+        Error::Call(error) => Failure::from(error).suggesting(format!("capstan lrp rm {guid}")),
+        other => other.into(),
+    }))
 }

@@ -1,38 +1,44 @@
-//! `capstan compose ps`.
+//! `capstan compose ps` and `port`.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::{collections::BTreeSet, net::IpAddr, slice};
 
 use capstan_client::{
-    Client,
-    cluster::{IngressRoute, LrpExplanation},
-    receptor::{ActualLrp, ActualLrpState, Rollout, Task},
+    Client, Image,
+    cluster::{ComposeTask, IngressRoute, LrpExplanation},
+    receptor::{ActualLrp, ActualLrpState, DesiredLrpCreate, Rollout, Task},
 };
-use capstan_model::processes::lrp::publish::Publish;
+use capstan_compose::{
+    deployed::{self, DeployedLrp},
+    record,
+};
+use capstan_model::processes::{compose::guid_of, lrp::publish::Publish};
 use serde::Serialize;
+use serde_json::json;
 
-use super::deployed::{self, DeployedLrp};
 use crate::{
     console::{Console, Shade},
-    failure::Failure,
+    failure::{Exit, Failure},
     ingress,
     lrp::words::image,
     machines::CellNames,
     options::{CallOptions, Output},
-    text::table::{Cell, Table},
+    text::{
+        escape,
+        table::{Cell, Table},
+    },
 };
 
 #[derive(Debug, Serialize)]
-struct ServiceStatus {
-    service: String,
+pub(super) struct ServiceStatus {
+    pub(super) service: String,
     guid: String,
     state: String,
     #[serde(skip)]
     shade: Shade,
+    #[serde(skip)]
+    has_ended: bool,
     cells: BTreeSet<String>,
-    rootfs: String,
+    pub(super) rootfs: String,
     /// Each is `ADDRESS:HOST_PORT->PORT`. They are in the order of the cells.
     ports: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -52,6 +58,26 @@ pub(super) struct Ps {
     /// Accepted as in Docker; the list always has stopped services
     #[arg(short = 'a', long = "all")]
     _all: bool,
+    /// Print only the names of the services
+    #[arg(long = "services", conflicts_with = "quiet")]
+    only_names: bool,
+    /// With json, print one object on each line, with Docker's fields too
+    #[arg(long, value_parser = ["table", "json"], conflicts_with_all = ["quiet", "only_names"])]
+    format: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Port {
+    /// Name of the service
+    service: String,
+    /// Port in the container
+    port: u16,
+    /// Number of the instance, from 1 as in Docker [default: the first healthy one]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    index: Option<u32>,
+    /// Protocol of the port
+    #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp"])]
+    protocol: String,
 }
 
 pub(super) async fn run(project: &str, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
@@ -65,16 +91,16 @@ pub(super) async fn list(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let mut services = statuses(&client, project).await?;
-    if let Some(name) = ps.services.iter().find(|name| services.iter().all(|it| it.service != **name)) {
-        return Err(deployed::no_service(project, name));
-    }
-    services.retain(|it| ps.services.is_empty() || ps.services.contains(&it.service));
+    let services = statuses(&client, project, &ps.services).await?;
     for service in &services {
         ingress::note_problems(&service.routes, &client, console).await?;
     }
     if options.output == Output::Json {
         return Ok(console.json(&services)?);
+    } else if ps.format.as_deref() == Some("json") {
+        return Ok(services.iter().try_for_each(|it| console.line(it.like_docker(project)))?);
+    } else if ps.only_names {
+        return Ok(services.iter().try_for_each(|it| console.line(escape::line(&it.service)))?);
     } else if ps.quiet {
         return Ok(services.iter().try_for_each(|it| console.line(&it.guid))?);
     }
@@ -84,27 +110,91 @@ pub(super) async fn list(
     show_table(services, &client, console).await
 }
 
-/// Shows the services, and returns the URLs of each.
-pub(super) async fn urls(
+pub(super) async fn port(
+    args: &Port,
     project: &str,
-    client: &Client,
+    options: &CallOptions,
     console: &mut Console,
-) -> Result<BTreeMap<String, Vec<String>>, Failure> {
-    let services = statuses(client, project).await?;
-    for service in &services {
-        ingress::note_problems(&service.routes, client, console).await?;
-    }
-    let urls = services.iter().map(|it| (it.service.clone(), it.urls.clone())).collect();
-    show_table(services, client, console).await.map(|()| urls)
+) -> Result<(), Failure> {
+    let (client, Port { service, port, index, protocol }) = (options.client()?, args);
+    let lrp = deployed::named(&client, project, slice::from_ref(service)).await?.remove(0).lrp;
+    let instances = client.instances_of(&lrp.process_guid).await?;
+    let chosen = instances.iter().filter(|it| index.is_none_or(|number| it.index + 1 == number));
+    let found = chosen
+        .flat_map(|it| open_ports(&lrp, it))
+        .find(|(_, own, is_udp)| own == port && *is_udp == (protocol == "udp"));
+    let (address, ..) = found.ok_or_else(|| {
+        let text = format!("no such healthy instance of {service} publishes the port {port}/{protocol}");
+        Failure::new(Exit::Refused, text, format!("capstan compose -p {project} ps"))
+    })?;
+    Ok(if options.output == Output::Json { console.json(&address) } else { console.line(address) }?)
 }
 
-async fn statuses(client: &Client, project: &str) -> Result<Vec<ServiceStatus>, Failure> {
+/// The address of each port of a healthy instance, its number in the container, and whether it is for UDP.
+fn open_ports(lrp: &DesiredLrpCreate, instance: &ActualLrp) -> Vec<(String, u16, bool)> {
+    let address = |address: Option<IpAddr>, port: u16| {
+        let address = address.filter(|address| !address.is_unspecified());
+        let host = address.map_or_else(|| instance.address.clone(), |address| address.to_string());
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    };
+    let fixed = lrp
+        .publish
+        .iter()
+        .filter_map(|port| port.parse::<Publish>().ok())
+        .map(|it| (address(it.address, it.host_port), it.port, it.is_udp));
+    let mapped = instance.ports.iter().map(|it| (address(None, it.host_port), it.container_port, false));
+    fixed.chain(mapped).filter(|_| instance.state == ActualLrpState::Running).collect()
+}
+
+impl ServiceStatus {
+    /// Adds the fields that scripts read from `docker compose ps --format json`.
+    fn like_docker(&self, project: &str) -> serde_json::Value {
+        let (mut all, image) =
+            (json!(self), Image::from_rootfs(&self.rootfs).and_then(Result::ok).map(|it| it.to_string()));
+        let (state, health) = match self.shade {
+            _ if self.has_ended => ("exited", ""),
+            Shade::Good => ("running", "healthy"),
+            Shade::Bad => ("restarting", "unhealthy"),
+            _ if self.cells.is_empty() => ("created", ""),
+            _ => ("running", "starting"),
+        };
+        let names = [
+            ("Name", &*self.guid),
+            ("Project", project),
+            ("Service", &self.service),
+            ("Image", &image.unwrap_or_default()),
+        ];
+        for (key, value) in
+            names.into_iter().chain([("State", state), ("Health", health), ("Status", &self.state)])
+        {
+            all[key] = value.into();
+        }
+        all
+    }
+}
+
+/// Those of the `wanted` services, or of all.
+pub(super) async fn statuses(
+    client: &Client,
+    project: &str,
+    wanted: &[String],
+) -> Result<Vec<ServiceStatus>, Failure> {
     let actual = client.actual_lrps(Some(project)).await?;
     let mut services = Vec::new();
     for deployed in deployed::lrps(client, project).await? {
         services.push(of_lrp(deployed, &actual, client).await?);
     }
     services.extend(deployed::tasks(client, project).await?.into_iter().map(of_task));
+    for (service, run) in record::read(client, project).await?.record.tasks {
+        if services.iter().all(|it| it.service != service) {
+            let guid = guid_of(project, &service);
+            services.push(of_run(service, guid, run, true));
+        }
+    }
+    if let Some(name) = wanted.iter().find(|name| services.iter().all(|it| it.service != **name)) {
+        return Err(deployed::no_service(project, name).into());
+    }
+    services.retain(|it| wanted.is_empty() || wanted.contains(&it.service));
     services.sort_by(|one, other| one.service.cmp(&other.service));
     Ok(services)
 }
@@ -144,16 +234,16 @@ async fn of_lrp(
         actual.iter().filter(|instance| instance.process_guid == lrp.process_guid).cloned().collect();
     instances.sort_by(|one, other| one.cell_id.cmp(&other.cell_id));
     let rollout = Rollout::of_lrp(&lrp, &instances);
-    let LrpExplanation { records, routes, .. } = client.explain_lrp(&lrp.process_guid).await?;
+    let LrpExplanation { records, routes, now, .. } = client.explain_lrp(&lrp.process_guid).await?;
     let (state, shade) = match rollout {
         Rollout { wanted: 0, leaving: 0, .. } => ("stopped".to_owned(), Shade::Dim),
         _ if rollout.is_done() && records.iter().all(|record| record.idle) => {
             ("exited 0".to_owned(), Shade::Plain)
         }
-        _ if !records.is_empty() && records.iter().all(super::watch::has_given_up) => {
+        _ if !records.is_empty() && records.iter().all(deployed::has_given_up) => {
             (format!("failed: {}", records[0].crash_reason), Shade::Bad)
         }
-        _ if let Some(record) = records.iter().find(|record| super::watch::has_just_restarted(record)) => {
+        _ if let Some(record) = records.iter().find(|record| record.has_just_restarted(now)) => {
             (format!("has just restarted after: {}", record.crash_reason), Shade::Busy)
         }
         Rollout { wanted: 1, .. } if rollout.is_done() => ("healthy".to_owned(), Shade::Good),
@@ -165,30 +255,17 @@ async fn of_lrp(
         Some(waiting) => format!("{state} ({})", waiting.placement_error),
         None => state,
     };
-    let mut ports = Vec::new();
-    for instance in instances.iter().filter(|instance| instance.state == ActualLrpState::Running) {
-        let shown = |address: Option<IpAddr>, host_port: u16, port: u16, protocol: &str| {
-            let address = address.filter(|address| !address.is_unspecified());
-            let address = address.map_or_else(|| instance.address.clone(), |address| address.to_string());
-            let address = if address.contains(':') { format!("[{address}]") } else { address };
-            format!("{address}:{host_port}->{port}{protocol}")
-        };
-        for fixed in lrp.publish.iter().filter_map(|port| port.parse::<Publish>().ok()) {
-            ports.push(shown(
-                fixed.address,
-                fixed.host_port,
-                fixed.port,
-                if fixed.is_udp { "/udp" } else { "" },
-            ));
-        }
-        ports.extend(instance.ports.iter().map(|port| shown(None, port.host_port, port.container_port, "")));
-    }
+    let ports = instances.iter().flat_map(|instance| open_ports(&lrp, instance));
+    let ports = ports
+        .map(|(address, port, is_udp)| format!("{address}->{port}{}", if is_udp { "/udp" } else { "" }))
+        .collect();
     let cells =
         instances.into_iter().map(|instance| instance.cell_id).filter(|cell| !cell.is_empty()).collect();
     Ok(ServiceStatus {
         service: marker.service,
         guid: lrp.process_guid,
         state,
+        has_ended: !deployed::is_running(&records),
         shade,
         cells,
         rootfs: lrp.rootfs,
@@ -199,23 +276,20 @@ async fn of_lrp(
 }
 
 fn of_task((service, task): (String, Task)) -> ServiceStatus {
-    let (state, shade) = match (deployed::has_ended(&task), task.failed) {
-        (true, true) => (format!("failed: {}", task.failure_reason), Shade::Bad),
-        (true, false) => ("exited 0".to_owned(), Shade::Plain),
-        (false, _) if task.cell_id.is_empty() => ("waits for a cell".to_owned(), Shade::Busy),
-        (false, _) => ("running".to_owned(), Shade::Busy),
+    let (has_ended, mut run) = (deployed::has_ended(&task), ComposeTask::default());
+    (run.rootfs, run.cell_id, run.failure) =
+        (task.manifest.rootfs, task.cell_id, task.failed.then_some(task.failure_reason));
+    of_run(service, task.manifest.task_guid, run, has_ended)
+}
+
+fn of_run(service: String, guid: String, run: ComposeTask, has_ended: bool) -> ServiceStatus {
+    let (state, shade) = match run.failure {
+        Some(reason) => (format!("failed: {reason}"), Shade::Bad),
+        None if has_ended => ("exited 0".to_owned(), Shade::Plain),
+        None if run.cell_id.is_empty() => ("waits for a cell".to_owned(), Shade::Busy),
+        None => ("running".to_owned(), Shade::Busy),
     };
-    let cells = [task.cell_id].into_iter().filter(|cell| !cell.is_empty()).collect();
-    let (guid, rootfs) = (task.manifest.task_guid, task.manifest.rootfs);
-    ServiceStatus {
-        service,
-        guid,
-        state,
-        shade,
-        cells,
-        rootfs,
-        ports: Vec::new(),
-        urls: Vec::new(),
-        routes: Vec::new(),
-    }
+    let cells = [run.cell_id].into_iter().filter(|cell| !cell.is_empty()).collect();
+    let (ports, urls, routes) = Default::default();
+    ServiceStatus { service, guid, state, shade, has_ended, cells, rootfs: run.rootfs, ports, urls, routes }
 }

@@ -87,7 +87,7 @@ impl Enable {
             let (applied, _) = client.apply_extended_lrp(&manifest, None, None).await?;
             let wait = Wait { no_wait: false, wait_max: self.wait_max };
             settle::until_settled(client, &applied, wait, console).await?;
-            settle::check_system_cells(client, PROXY).await?;
+
             Ok::<_, Failure>(secret)
         };
         match started.await {

@@ -6,7 +6,10 @@ use capstan_client::{
     Client,
     cluster::{LrpPlan, PlacementErrorKind},
     legacy,
-    words::differences::{self, Difference},
+    words::{
+        LABELS, MORE_ROOM, ROOM,
+        differences::{self, Difference},
+    },
 };
 use capstan_model::processes::lrp::{
     rollout::{Order, Rules},
@@ -16,7 +19,7 @@ use capstan_model::processes::lrp::{
 use super::{
     desire::note_not_enforced,
     given::{Given, GivenLrp},
-    settle::{LABELS, MORE_ROOM, ROOM, wait_and_show},
+    settle::wait_and_show,
     wait::Wait,
     words,
 };

@@ -5,10 +5,7 @@ use std::path::PathBuf;
 use capstan_client::{input::search::quoted, receptor::Routes};
 use capstan_model::requests::spec::nearest;
 
-use super::{
-    settle::check_system_cells,
-    wait::{self, Goal, Wait},
-};
+use super::wait::{self, Goal, Wait};
 use crate::{
     console::Console,
     failure::Failure,
@@ -46,9 +43,7 @@ pub(super) async fn run(
     })?;
     note_not_enforced(&not_enforced, console)?;
     ingress::note_routes(&client, guid, &create.routes, console).await?;
-    if create.everywhere.is_some() && !args.wait.no_wait {
-        check_system_cells(&client, guid).await?;
-    }
+
     wait_and_show(guid, "desired", args.wait, options, console).await
 }
 

@@ -141,7 +141,7 @@ pub(crate) fn show_line(
 }
 
 /// A terminal gets no control characters.
-fn shown_text(text: &str, console: &Console) -> String {
+pub(crate) fn shown_text(text: &str, console: &Console) -> String {
     if console.terminal.out { escape::line(text) } else { text.to_owned() }
 }
 

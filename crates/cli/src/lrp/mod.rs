@@ -9,7 +9,6 @@ mod given;
 mod history;
 mod instances;
 mod kill;
-pub(crate) mod last_lines;
 pub(crate) mod logs;
 mod ls;
 pub(crate) mod progress;

@@ -1,19 +1,15 @@
 //! The progress of a wait: a bar on a terminal, and otherwise a line for each change.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use indicatif::ProgressBar;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{
     console::Console,
     failure::Failure,
     text::{bar::bar, escape, time::duration},
 };
-
-/// The pause between two looks doubles from the first value to the second.
-const LOOK_AGAIN_MIN: Duration = Duration::from_millis(50);
-const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
@@ -22,7 +18,6 @@ pub(crate) struct Progress {
     shown: Option<String>,
     silent: bool,
     said: BTreeSet<String>,
-    pause: Duration,
 }
 
 /// The part of the work that is done, for the bar.
@@ -41,12 +36,7 @@ impl Progress {
             shown: None,
             silent: false,
             said: BTreeSet::new(),
-            pause: LOOK_AGAIN_MIN,
         }
-    }
-
-    pub(crate) fn has_begun(&self) -> bool {
-        self.shown.is_some()
     }
 
     /// The newest state in words.
@@ -90,16 +80,10 @@ impl Progress {
         self.said.insert(line);
         Ok(())
     }
+}
 
-    /// Waits until the next look.
-    pub(crate) async fn pause(&mut self) {
-        sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(LOOK_AGAIN_MAX);
-    }
-
-    pub(crate) fn clear(&self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
-        }
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.bar.iter().for_each(ProgressBar::finish_and_clear);
     }
 }

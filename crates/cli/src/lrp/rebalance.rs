@@ -1,7 +1,7 @@
 //! `capstan lrp rebalance [NAME]`: spreads instances over the cells again, in rounds.
 
 use capstan_client::{
-    Client,
+    Client, Poller,
     cluster::{InstanceMove, Rebalanced},
     words,
 };
@@ -73,32 +73,25 @@ async fn until_moved(
     wait: Wait,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (mut progress, mut done) = (Progress::new(console), 0);
-    let followed = async {
-        while let Some(InstanceMove { process_guid, .. }) = moves.get(done) {
-            let [count, of] = [done, moves.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
-            progress.show(format!("{count} of {of} moved"), &Done { count, of, doing: "moving" }, console)?;
-            // The old instance stands for its index until the new one is healthy.
-            match client.instances_of(process_guid).await.map_err(Failure::from) {
-                Ok(instances) if instances.iter().all(|instance| !instance.evacuating) => {
-                    done +=
-                        moves[done..].iter().take_while(|next| next.process_guid == *process_guid).count();
-                    continue;
-                }
-                Ok(_) => {}
-                Err(failure) if failure.is_unavailable() => progress.show_silence(console)?,
-                Err(failure) => return Err(failure),
+    let (mut poller, mut progress, mut done) = (Poller::new(wait.wait_max), Progress::new(console), 0);
+    while let Some(InstanceMove { process_guid: guid, .. }) = moves.get(done) {
+        let [count, of] = [done, moves.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+        progress.show(format!("{count} of {of} moved"), &Done { count, of, doing: "moving" }, console)?;
+        // The old instance stands for its index until the new one is healthy.
+        match poller.read(client.instances_of(guid)).await? {
+            Some(instances) if instances.iter().all(|instance| !instance.evacuating) => {
+                done += moves[done..].iter().take_while(|next| next.process_guid == *guid).count();
+                continue;
             }
-            progress.pause().await;
+            Some(_) => {}
+            None => progress.show_silence(console)?,
         }
-        Ok(())
-    };
-    let ended = tokio::time::timeout(wait.wait_max, followed).await;
-    progress.clear();
-    ended.unwrap_or_else(|_| {
-        let (waited, guid) = (humantime::format_duration(wait.wait_max), &moves[done].process_guid);
-        let message =
-            format!("{guid}: a new instance is not healthy after {waited}; the old one keeps running");
-        Err(Failure::new(Exit::Unknown, message, format!("capstan lrp explain {guid}")))
-    })
+        if !poller.tick().await {
+            let waited = humantime::format_duration(wait.wait_max);
+            let message =
+                format!("{guid}: a new instance is not healthy after {waited}; the old one keeps running");
+            return Err(Failure::new(Exit::Unknown, message, format!("capstan lrp explain {guid}")));
+        }
+    }
+    Ok(())
 }

@@ -1,22 +1,17 @@
 //! Waits until an update is complete or waits for a promotion, and shows the result.
 
-use std::time::Duration;
-
 use capstan_client::{
-    CallError, Client,
-    cluster::{
-        Course, ExplainedRecord, LrpApplied, LrpUpdate, PlacementErrorKind, UpdateFailure, UpdateStage,
-    },
+    CallError, Client, Poller,
+    cluster::{Course, Deployment, ExplainedRecord, LrpApplied, LrpUpdate, UpdateStage},
     receptor::ActualLrpState,
+    words::pull_progress,
 };
 use serde_json::json;
-use tokio::time::Instant;
 
 use super::{
     instances::moment,
-    last_lines,
     progress::{Done, Progress},
-    wait::{Wait, check_crashes},
+    wait::Wait,
     words,
 };
 use crate::{
@@ -29,18 +24,7 @@ use crate::{
     },
 };
 
-/// The next step when an instance finds no cell beside its old copy.
-pub(super) const MORE_ROOM: &str =
-    "set order: stop-first under update, which needs no extra room, or add a cell";
-/// The same for an instance without an old copy.
-pub(super) const ROOM: &str = "capstan cell ls shows the room of the cells";
-/// The same if no cell has the labels.
-pub(super) const LABELS: &str = "capstan node ls shows the labels of the machines";
-
 const STAYS_HEALTHY: &str = "all instances run; they must stay healthy for update.healthy_for";
-
-/// Asking for pulls involves every cell of the LRP, so a wait does it less often than it polls the update.
-const PULLS_EVERY: Duration = Duration::from_secs(3);
 
 /// Waits for the end of an update that a call has begun, unless `--no-wait` was given, and shows it.
 pub(super) async fn wait_and_show(
@@ -53,11 +37,7 @@ pub(super) async fn wait_and_show(
     let update = if wait.no_wait {
         client.lrp_versions(guid, Some(1)).await.map_err(|error| about_update(error, guid))?.update
     } else {
-        let update = until_settled(&client, applied, wait, console).await?;
-        if update.instances == 0 {
-            check_system_cells(&client, guid).await?;
-        }
-        update
+        until_settled(&client, applied, wait, console).await?
     };
     let LrpApplied { version, created, .. } = *applied;
     match options.output {
@@ -91,20 +71,6 @@ pub(super) async fn wait_and_show(
     Ok(())
 }
 
-/// Fails if a system LRP has no cell, as the wait for any other LRP does whose instances find none.
-pub(crate) async fn check_system_cells(client: &Client, guid: &str) -> Result<(), Failure> {
-    let desired = client.explain_lrp(guid).await?.desired;
-    let Some(desired) = desired.filter(|desired| desired.everywhere && desired.instances == 0) else {
-        return Ok(());
-    };
-    let reason = desired.unmatched.unwrap_or_else(|| "no matching machine has an open cell".to_owned());
-    Err(Failure::new(
-        Exit::Refused,
-        format!("{guid} is stored, but runs nowhere: {}", escape::line(&reason)),
-        format!("{LABELS}; an instance starts as soon as a cell matches"),
-    ))
-}
-
 /// Suggests the next step after a refused change of an update.
 pub(crate) fn about_update(error: CallError, guid: &str) -> Failure {
     let next = match error.code() {
@@ -125,120 +91,41 @@ pub(crate) async fn until_settled(
     wait: Wait,
     console: &mut Console,
 ) -> Result<LrpUpdate, Failure> {
-    let (guid, mut progress) = (&applied.process_guid, Progress::new(console));
-    let followed = follow(client, applied, &mut progress, console);
-    let ended = tokio::time::timeout(wait.wait_max, followed).await;
-    progress.clear();
-    ended.unwrap_or_else(|_| {
-        let (waited, reached) = (humantime::format_duration(wait.wait_max), progress.reached());
-        Err(Failure::new(
-            Exit::Unknown,
-            format!("{guid}: timed out after {waited} with {reached}; the cluster continues"),
-            format!("capstan lrp explain {guid}"),
-        ))
-    })
-}
-
-/// Looks at the update until it has ended or waits. After the first response, errors of an unavailable cluster
-/// do not end this, because they may come from a failover.
-async fn follow(
-    client: &Client,
-    applied: &LrpApplied,
-    progress: &mut Progress,
-    console: &mut Console,
-) -> Result<LrpUpdate, Failure> {
     let (guid, version) = (&applied.process_guid, applied.version);
-    let mut pulls_asked = Instant::now();
-    loop {
-        match poll(client, guid, version).await {
-            Ok(update) if is_settled(&update, version) => return Ok(update),
-            Ok(update) => {
-                let done = Done { count: update.updated, of: update.instances, doing: "updating" };
-                progress.show(update.to_string(), &done, console)?;
-                if !update.waits_for.is_empty() {
-                    progress.say_once(update.waits_for, console)?;
-                } else if update.stage == UpdateStage::Rolling && update.updated >= update.instances.max(1) {
-                    progress.say_once(STAYS_HEALTHY.to_owned(), console)?;
-                }
-                if pulls_asked.elapsed() >= PULLS_EVERY {
-                    for line in pulls(client, guid).await {
-                        progress.say_once(line, console)?;
-                    }
-                    pulls_asked = Instant::now();
-                }
-            }
-            Err(failure) if progress.has_begun() && failure.is_unavailable() => {
-                progress.show_silence(console)?;
-            }
-            Err(failure) => return Err(failure),
+    let (mut poller, mut progress) = (Poller::new(wait.wait_max), Progress::new(console));
+    while poller.tick().await {
+        let read = poller.read(client.deployment(guid, version)).await;
+        let Some(deployment) = read.map_err(|error| about_update(error, guid))? else {
+            progress.show_silence(console)?;
+            continue;
+        };
+        if let Some(text) = client.describe_failure(&deployment, guid, version).await {
+            return Err(Failure::new(Exit::Refused, text, deployment.next_step(guid, version)));
         }
-        progress.pause().await;
-    }
-}
-
-/// The pulls that instances wait for. They only explain the wait, so an error does not end it.
-pub(crate) async fn pulls(client: &Client, guid: &str) -> Vec<String> {
-    let records = client.explain_lrp(guid).await.map(|explained| explained.records).unwrap_or_default();
-    let line = |record: &ExplainedRecord| {
-        Some(format!("{guid}/{} {}", record.index, words::pull_progress(record.pull.as_ref()?)))
-    };
-    records.iter().filter_map(line).collect()
-}
-
-/// Reads the update. Fails if the version has failed or was replaced, or if an instance has crashed too
-/// often.
-pub(crate) async fn poll(client: &Client, guid: &str, version: u32) -> Result<LrpUpdate, Failure> {
-    let found = client.lrp_versions(guid, Some(1)).await;
-    let update = found.map_err(|error| about_update(error, guid))?.update;
-    if is_settled(&update, version) {
-        return Ok(update);
-    }
-    match update.course_of(version) {
-        Course::Failed { reason } => return Err(failed(client, guid, version, &update, reason).await),
-        Course::Replaced => {
-            let message = format!("{guid}: version {} has replaced version {version}", update.version);
-            return Err(Failure::new(Exit::Refused, message, format!("capstan lrp history {guid}")));
+        let Deployment { update, records, has_succeeded, .. } = deployment;
+        if has_succeeded || update.course_of(version) == Course::Waits {
+            return Ok(update);
         }
-        // After crashes, the cluster returns to the good version by itself.
-        Course::Runs if update.good.is_some() => {}
-        Course::Runs | Course::Waits | Course::Complete => {
-            check_crashes(client, &client.instances_of(guid).await?).await?;
+        progress.show(
+            update.to_string(),
+            &Done { count: update.updated, of: update.instances, doing: "updating" },
+            console,
+        )?;
+        if !update.waits_for.is_empty() {
+            progress.say_once(update.waits_for, console)?;
+        } else if update.stage == UpdateStage::Rolling && update.updated >= update.instances.max(1) {
+            progress.say_once(STAYS_HEALTHY.to_owned(), console)?;
+        }
+        for (index, pull) in records.iter().filter_map(|record| Some((record.index, record.pull.as_ref()?))) {
+            progress.say_once(format!("{guid}/{index} {}", pull_progress(pull)), console)?;
         }
     }
-    Ok(update)
-}
-
-/// A complete update stays complete when an instance crashes later, or when a caller adds one. This wait
-/// includes such instances.
-pub(crate) fn is_settled(update: &LrpUpdate, version: u32) -> bool {
-    match update.course_of(version) {
-        Course::Waits => true,
-        Course::Complete => update.updated >= update.instances,
-        Course::Runs | Course::Failed { .. } | Course::Replaced => false,
-    }
-}
-
-async fn failed(client: &Client, guid: &str, version: u32, update: &LrpUpdate, reason: &str) -> Failure {
-    let now = words::version(update.version, update.label.as_deref());
-    let mut message = if update.version == version {
-        format!("{guid}: {now} has failed, and its instances stay: {reason}")
-    } else {
-        format!("{guid} is back at {now}: {reason}")
-    };
-    let next = match update.cause(guid, version) {
-        Some(UpdateFailure { placement: Some(error), beside_old_copy, .. }) => match error.kind {
-            PlacementErrorKind::Labels => LABELS.to_owned(),
-            _ if beside_old_copy => MORE_ROOM.to_owned(),
-            _ => ROOM.to_owned(),
-        },
-        Some(UpdateFailure { index, .. }) => {
-            let output = client.instance_logs(guid, index, last_lines::query(Some(version)));
-            last_lines::append(&mut message, output).await;
-            format!("capstan lrp logs {guid} --index {index} --version {version}")
-        }
-        None => format!("capstan lrp history {guid}"),
-    };
-    Failure::new(Exit::Refused, message, next)
+    let (waited, reached) = (humantime::format_duration(wait.wait_max), progress.reached());
+    Err(Failure::new(
+        Exit::Unknown,
+        format!("{guid}: timed out after {waited} with {reached}; the cluster continues"),
+        format!("capstan lrp explain {guid}"),
+    ))
 }
 
 /// `None` if the instance is not healthy.

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use capstan_client::{
-    Client,
+    CallError, Client, Poller, last_lines,
     receptor::{ActualLrp, ActualLrpState, DesiredLrpCreate, Rollout},
+    words,
 };
 
 use super::{
-    about_desired, last_lines,
+    about_desired,
     progress::{Done, Progress},
 };
 use crate::{
@@ -43,72 +44,58 @@ pub(crate) async fn until(
     wait: Wait,
     console: &mut Console,
 ) -> Result<Rollout, Failure> {
-    let mut progress = Progress::new(console);
-    let followed = tokio::time::timeout(wait.wait_max, follow(goal, client, guid, &mut progress, console));
-    let ended = followed.await;
-    progress.clear();
-    ended.unwrap_or_else(|_| {
-        let (waited, reached) = (humantime::format_duration(wait.wait_max), progress.reached());
-        Err(Failure::new(
-            Exit::Unknown,
-            format!("{guid}: timed out after {waited} with {reached}; the cluster keeps trying"),
-            format!("capstan lrp explain {guid}"),
-        ))
-    })
+    let (mut poller, mut progress) = (Poller::new(wait.wait_max), Progress::new(console));
+    while poller.tick().await {
+        let read = poller.read(poll(goal, client, guid)).await.map_err(about_desired(guid))?;
+        let Some((lrp, instances)) = read else {
+            progress.show_silence(console)?;
+            continue;
+        };
+        let rollout = Rollout::of_lrp(&lrp, &instances);
+        if rollout.is_done() {
+            let Some(text) = client.runs_nowhere(&lrp).await? else { return Ok(rollout) };
+            return Err(Failure::new(Exit::Refused, text, words::AWAITS_MACHINE));
+        } else if goal == Goal::Running {
+            check_crashes(client, &instances).await?;
+        }
+        let doing = if rollout.leaving > 0 { "stopping" } else { "starting" };
+        progress.show(
+            rollout.to_string(),
+            &Done { count: rollout.running, of: rollout.wanted, doing },
+            console,
+        )?;
+        for ActualLrp { index, placement_error, .. } in
+            instances.iter().filter(|it| !it.placement_error.is_empty())
+        {
+            progress.say_once(format!("index {index} finds no cell: {placement_error}"), console)?;
+        }
+    }
+    let (waited, reached) = (humantime::format_duration(wait.wait_max), progress.reached());
+    Err(Failure::new(
+        Exit::Unknown,
+        format!("{guid}: timed out after {waited} with {reached}; the cluster keeps trying"),
+        format!("capstan lrp explain {guid}"),
+    ))
 }
 
-/// Looks at the LRP until the goal is reached. After the first response, errors of an unavailable cluster do
-/// not end the wait, because they may come from a failover.
-async fn follow(
+async fn poll(
     goal: Goal,
     client: &Client,
     guid: &str,
-    progress: &mut Progress,
-    console: &mut Console,
-) -> Result<Rollout, Failure> {
-    loop {
-        match poll(goal, client, guid).await {
-            Ok((rollout, _)) if rollout.is_done() => return Ok(rollout),
-            Ok((rollout, instances)) => {
-                if goal == Goal::Running {
-                    check_crashes(client, &instances).await?;
-                }
-                let doing = if rollout.leaving > 0 { "stopping" } else { "starting" };
-                let done = Done { count: rollout.running, of: rollout.wanted, doing };
-                progress.show(rollout.to_string(), &done, console)?;
-                for instance in instances.iter().filter(|instance| !instance.placement_error.is_empty()) {
-                    let (index, error) = (instance.index, &instance.placement_error);
-                    progress.say_once(format!("index {index} finds no cell: {error}"), console)?;
-                }
-            }
-            Err(failure) if progress.has_begun() && failure.is_unavailable() => {
-                progress.show_silence(console)?;
-            }
-            Err(failure) => return Err(failure),
-        }
-        progress.pause().await;
-    }
-}
-
-async fn poll(goal: Goal, client: &Client, guid: &str) -> Result<(Rollout, Vec<ActualLrp>), Failure> {
+) -> Result<(DesiredLrpCreate, Vec<ActualLrp>), CallError> {
     let lrp = match goal {
-        Goal::Running => client.desired_lrp(guid).await.map_err(about_desired(guid))?.manifest,
+        Goal::Running => client.desired_lrp(guid).await?.manifest,
         Goal::Gone => DesiredLrpCreate::default(),
     };
-    let instances = client.instances_of(guid).await?;
-    Ok((Rollout::of_lrp(&lrp, &instances), instances))
+    Ok((lrp, client.instances_of(guid).await?))
 }
 
 /// Fails if the restart of an instance waits, because it has crashed too often.
-pub(crate) async fn check_crashes(client: &Client, instances: &[ActualLrp]) -> Result<(), Failure> {
+async fn check_crashes(client: &Client, instances: &[ActualLrp]) -> Result<(), Failure> {
     let crashed = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed);
     let Some(crashed) = crashed else { return Ok(()) };
     let (guid, index) = (&crashed.process_guid, crashed.index);
-    let why = if crashed.crash_reason.is_empty() { "without an error" } else { &crashed.crash_reason };
-    let mut message = match crashed.crash_count {
-        1 => format!("{guid}/{index} has failed: {why}"),
-        count => format!("{guid}/{index} has crashed {count} times in a row: {why}"),
-    };
+    let mut message = words::crashes(guid, index, crashed.crash_count, &crashed.crash_reason);
     last_lines::append(&mut message, client.instance_logs(guid, index, last_lines::query(None))).await;
     Err(Failure::new(Exit::Refused, message, format!("capstan lrp logs {guid} --index {index}")))
 }

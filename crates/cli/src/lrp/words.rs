@@ -2,14 +2,16 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+pub(super) use capstan_client::words::version;
 use capstan_client::{
     Image, Mount, Selector,
     cluster::{
-        CellVerdict, ExplainedDesire, ExplainedRecord, ImagePull, InstanceUse, LrpExplanation, LrpUpdate,
-        OneMore, Unlimited, UpdateStage, Verdict,
+        CellVerdict, ExplainedDesire, ExplainedRecord, InstanceUse, LrpExplanation, LrpUpdate, OneMore,
+        Unlimited, UpdateStage, Verdict,
     },
     receptor::ActualLrpState,
     spin_cycle::UtcTime,
+    words::pull,
 };
 
 use super::instances::moment;
@@ -73,12 +75,6 @@ pub(super) fn cell_with(selector: &Selector) -> String {
     if selector.is_empty() { "cell that is not reserved".to_owned() } else { format!("cell with {selector}") }
 }
 
-/// As in `version 8 (1.8.2)`.
-pub(super) fn version(number: u32, label: Option<&str>) -> String {
-    let label = label.map(|label| format!(" ({})", escape::line(label))).unwrap_or_default();
-    format!("version {number}{label}")
-}
-
 /// As in `postgres:16 (sha256:4f1d0c9a77b2)`; `None` if the root file system is no image.
 pub(crate) fn image(rootfs: &str) -> Option<String> {
     let image = Image::from_rootfs(rootfs)?.ok()?;
@@ -94,25 +90,6 @@ pub(crate) fn root(rootfs: &str) -> (&'static str, String) {
 pub(super) fn mount(mount: &Mount) -> String {
     let read_only = if mount.read_only { " (read-only)" } else { "" };
     format!("{}{} at {}{read_only}", mount.name, mount.host, mount.path)
-}
-
-/// The pull that an instance waits for, with the reason if it fails.
-fn pull(pull: &ImagePull) -> String {
-    let image = pull
-        .image
-        .parse()
-        .map_or_else(|_| pull.image.clone(), |image: Image| image.without_digest().to_string());
-    let error = pull.error.as_ref().map(|error| format!("; the cell retries after an error: {error}"));
-    format!("waits for the pull of {image}{}", error.unwrap_or_default())
-}
-
-/// The same, but with the cell's newest report if all is well.
-pub(crate) fn pull_progress(running: &ImagePull) -> String {
-    if running.error.is_some() || running.progress.is_empty() {
-        return pull(running);
-    }
-    let name = running.image.split('@').next().unwrap_or_default();
-    format!("waits for its image: {}", running.progress.replace(&running.image, name))
 }
 
 /// `names` are those that DNS cannot express.

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use capstan_client::cluster::LabelsChange;
+use capstan_client::{
+    Client,
+    cluster::{LabelsChange, Machine, VolumeState},
+};
+use capstan_model::processes::{lrp::cell::parse_cell_id, volumes::instance};
 
 use super::about_node;
 use crate::{
@@ -41,6 +45,9 @@ pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Cons
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &label.node).await?;
     let machine = client.label_node(node.id, &change).await.map_err(about_node)?;
+    if !change.labels.is_empty() {
+        note_staying(&client, &machine, &change.labels, console).await?;
+    }
     if options.output == Output::Json {
         return Ok(console.json(&machine)?);
     }
@@ -54,6 +61,35 @@ pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Cons
     let labels = if labels.is_empty() { "no labels".to_owned() } else { labels.join(" ") };
     let reserved = if machine.reserved { ", and is reserved" } else { "" };
     Ok(console.line(escape::line(&format!("node {} has {labels}{reserved}", machine.name)))?)
+}
+
+/// Names the instances that no longer match the machine, but have data there.
+async fn note_staying(
+    client: &Client,
+    machine: &Machine,
+    changed: &BTreeMap<String, Option<String>>,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    // The labels have changed, whatever these calls return.
+    let volumes = client.volumes().await.unwrap_or_default();
+    for volume in volumes.iter().filter(|it| {
+        it.state == VolumeState::Used && parse_cell_id(&it.cell).is_some_and(|node| node.0 == machine.id)
+    }) {
+        let Some(guid) = volume.lrps.first().filter(|_| instance::owner(&volume.name).is_some()) else {
+            continue;
+        };
+        let Ok(lrp) = client.desired_lrp(guid).await else { continue };
+        if lrp.manifest.selector.0.iter().any(|(key, values)| {
+            changed.get(key).is_some_and(|value| value.iter().all(|it| !values.contains(it)))
+        }) {
+            let (name, node) = (&volume.name, &machine.name);
+            console.note(&escape::line(&format!(
+                "warning: {guid} no longer matches {node}, which has its volume {name}; from cluster version 6 on \
+                 it stays there, until a drain or capstan volume move"
+            )))?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn key_value(text: &str) -> Result<(String, String), String> {

@@ -1,10 +1,14 @@
 //! The flag `--project` of commands about specs.
 
 use capstan_client::Client;
+use capstan_compose::ownership;
+use capstan_model::{auth::projects::ObjectKind, requests::spec::Sequence};
 
 use crate::{
+    console::Console,
     failure::{Exit, Failure},
     options::CallOptions,
+    text::escape,
 };
 
 #[derive(Debug, clap::Args)]
@@ -15,6 +19,44 @@ pub(crate) struct InProject {
 }
 
 impl InProject {
+    /// Warns of the `compose` steps that deploy the files of a project with the rights of the whole cluster.
+    pub(crate) async fn warn_of_rights(
+        &self,
+        sequences: impl Iterator<Item = &Sequence>,
+        client: &Client,
+        console: &mut Console,
+    ) -> Result<(), Failure> {
+        let steps = sequences.flat_map(|it| &it.frame).flat_map(|frame| frame.all_steps());
+        let targets = Vec::from_iter(
+            steps
+                .filter(|step| step.compose_arg("run").is_none())
+                .filter_map(|step| Some((step.output_name(), step.compose_arg("project")?))),
+        );
+        if self.project.is_some() || targets.is_empty() {
+            return Ok(());
+        }
+        let projects = ownership::projects(client).await?;
+        for (step, target) in targets {
+            let project = match target
+                .render(&Default::default())
+                .ok()
+                .and_then(|name| serde_json::from_str::<String>(name.as_str()).ok())
+            {
+                Some(name) => projects
+                    .owner(&ObjectKind::Domain.named(&name))
+                    .map(|owner| format!("the project {owner}")),
+                None => (!projects.is_empty()).then(|| "any project".to_owned()),
+            };
+            if let Some(project) = project {
+                console.note(&escape::line(&format!(
+                    "warning: step {step} deploys to {project} with the rights of the cluster, so its compose file \
+                     can use all secrets and volumes; --project holds a pipeline to one project"
+                )))?;
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) async fn client(&self, options: &CallOptions) -> Result<Client, Failure> {
         let Some(project) = &self.project else { return options.client() };
         let client = options.client()?;

@@ -67,6 +67,7 @@ pub(super) async fn run(
     }
     let files: Files = read.into_iter().filter_map(|(path, text)| Some((path, text.ok()?))).collect();
     let client = push.scope.client(options).await?;
+    push.scope.warn_of_rights(linted.built(), &client, console).await?;
     let current = cluster::current(&client).await?;
     let expected = current.as_ref().map(|current| current.version.version.clone());
     let before = current.map(|current| cluster::files(current.files)).unwrap_or_default();

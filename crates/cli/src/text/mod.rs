@@ -2,14 +2,13 @@
 
 pub(crate) mod arg;
 pub(crate) mod bar;
-pub(crate) mod escape;
 pub(crate) mod facts;
 pub(crate) mod table;
 
 // The web UI and the findings of the doctor use the same words.
 pub(crate) use capstan_client::{
     input::{search::quoted, when},
-    words::{self as time, version},
+    words::{self as time, escape, version},
 };
 
 /// A path as one word of a command that users may paste.

@@ -10,7 +10,6 @@ use crate::{
     failure::{Exit, Failure},
     login,
     options::{CallOptions, Output},
-    project,
     text::{escape, facts},
 };
 
@@ -39,7 +38,7 @@ pub(super) async fn run(create: Create, options: &CallOptions, console: &mut Con
     let client = options.client()?;
     let mut policy = AuthPolicy::default();
     if roles.iter().any(|role| role.contains('@')) {
-        policy.projects = project::names(&client).await?;
+        policy.projects = capstan_compose::ownership::projects(&client).await?;
     }
     let warnings = role_warnings(&policy, &roles.iter().map(|role| role.as_str().into()).collect::<Vec<_>>());
     let created = client.create_token(&TokenCreate { name, roles, expires_in_seconds }).await?;

@@ -1,6 +1,7 @@
 //! `capstan volume export`, `import` and `move`.
 
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{self, Read},
     os::fd::AsFd,
@@ -11,6 +12,8 @@ use capstan_client::{
     Client,
     cluster::{VolumeEntry, VolumeState, VolumeTransferKind, VolumeTransferStart},
 };
+use capstan_compose::deployed::own_volumes;
+use capstan_model::processes::volumes::instance;
 use capstan_os::{Draft, volume_archive};
 
 use super::{
@@ -131,7 +134,10 @@ pub(super) async fn relocate(
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let Move { names, cell, copy, empty } = wish;
+    let Move { mut names, cell, copy, empty } = wish;
+    if copy {
+        names.extend(companions(client, &names).await?);
+    }
     let start = |kind| start(kind, Some(cell.clone()));
     for name in &names {
         if !copy && !empty {
@@ -163,6 +169,20 @@ pub(super) async fn relocate(
         warn_of_other_cells(&moved, client, console).await?;
     }
     Ok(())
+}
+
+/// The own volumes of the instances that have to follow these volumes, and would otherwise leave their data behind.
+async fn companions(client: &Client, names: &[String]) -> Result<Vec<String>, Failure> {
+    let all = client.volumes().await?;
+    let named = all.iter().filter(|it| names.contains(&it.name) && instance::owner(&it.name).is_none());
+    let mut found = BTreeSet::new();
+    for guid in named.flat_map(|volume| &volume.lrps) {
+        let lrp = client.desired_lrp(guid).await?;
+        found.extend(
+            own_volumes(&lrp.manifest, &lrp.extras, &all).into_iter().map(|volume| volume.name.clone()),
+        );
+    }
+    Ok(found.into_iter().filter(|name| !names.contains(name)).collect())
 }
 
 /// Names the LRPs that cannot follow a volume, because their manifests name a cell.

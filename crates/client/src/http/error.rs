@@ -127,6 +127,17 @@ impl CallError {
         self.status() == Some(404)
     }
 
+    /// Whether no node could serve the call, as during a failover. Nothing happened, and it may be repeated.
+    pub fn is_unavailable(&self) -> bool {
+        matches!(
+            self,
+            Self::Unreachable { .. }
+                | Self::Timeout { .. }
+                | Self::Broken { .. }
+                | Self::Refused { status: 429 | 503 | 507, .. }
+        )
+    }
+
     /// Whether the write may have happened in spite of the error.
     pub fn may_have_happened(&self) -> bool {
         matches!(self, Self::UnknownOutcome { .. })

@@ -8,7 +8,7 @@ use std::{
 };
 
 use capstan_os::path_of;
-use capstan_types::PathOptions;
+use capstan_types::{PathOptions, VolumeComparison};
 use rustix::{fs::OFlags, mount::mount_bind_recursive};
 
 use super::{
@@ -18,12 +18,12 @@ use super::{
 };
 use crate::{
     enter::Identity,
-    failure::Context,
+    failure::{Context, report},
     network,
     request::{Bind, BindSource, FileContent, Launch},
     tools,
     userns::CONTAINER_ROOT,
-    volume::{self, Seed},
+    volume::{self, Seed, local_files::Offer},
 };
 
 /// A file or directory of the bundle, and its place in the container.
@@ -42,6 +42,8 @@ struct Bundle<'a> {
     trees: Vec<(&'a str, PathBuf)>,
     /// The directory for what is too large for memory.
     disk: PathBuf,
+    /// The files that keep all others from being copied into volumes.
+    conflicts: Vec<String>,
 }
 
 /// Fills the volumes, and stages all sources. Of two with the same path, the later one counts.
@@ -53,7 +55,15 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
         owner: (CONTAINER_ROOT, CONTAINER_ROOT),
         trees: Vec::new(),
         disk: plan.changes(),
+        conflicts: launch.conflicts()?,
     };
+    if !bundle.conflicts.is_empty() {
+        report(format_args!(
+            "{}, because a program has also changed {}",
+            VolumeComparison::NOT_COPIED,
+            bundle.conflicts.join(", ")
+        ));
+    }
     for (path, text) in network::files(launch) {
         bundle.write(path, text.as_bytes(), 0o644, launch.container.read_only)?;
     }
@@ -70,6 +80,12 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
     }
     for mount in &launch.mounts {
         bundle.mount(mount)?;
+    }
+    for path in launch.unmounted() {
+        bundle.create_in_root(Path::new(path))?;
+        if let Some(of_image) = open_in_root(&File::open(ROOT)?, path, OFlags::PATH)? {
+            bundle.bind(&path_of(&of_image), path, false)?;
+        }
     }
     for (path, device) in &launch.extras.devices {
         let staged = bundle.bind(Path::new(device), path, false)?;
@@ -95,11 +111,11 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
 }
 
 impl Launch {
-    fn options(&self, path: &str) -> PathOptions {
+    pub(super) fn options(&self, path: &str) -> PathOptions {
         self.extras.paths.get(path).cloned().unwrap_or_default()
     }
 
-    fn tmpfs_paths(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn tmpfs_paths(&self) -> impl Iterator<Item = &str> {
         self.container.tmpfs.iter().filter_map(|tmpfs| tmpfs.split(':').next())
     }
 
@@ -111,7 +127,7 @@ impl Launch {
     }
 
     /// The mount of the volume that a file is copied into, and the path below it.
-    fn volume_of<'a>(&self, file: &'a FileContent) -> Option<(&str, &'a Path)> {
+    pub(super) fn volume_of<'a>(&self, file: &'a FileContent) -> Option<(&str, &'a Path)> {
         let is_volume =
             |top| self.mounts.iter().any(|it| it.path == top && matches!(it.source, BindSource::Volume(_)));
         self.holder(file.path.as_ref())
@@ -119,7 +135,7 @@ impl Launch {
     }
 
     /// The directories to create in the mount at `top`: their paths, and the parts below it.
-    fn directories(&self, top: &str) -> impl Iterator<Item = (&str, &Path)> {
+    pub(super) fn directories(&self, top: &str) -> impl Iterator<Item = (&str, &Path)> {
         let all = self.extras.paths.iter().filter(|(_, options)| options.directory);
         all.filter_map(move |(path, _)| {
             Some((&**path, self.holder(path.as_ref()).filter(|it| it.0 == top)?.1))
@@ -143,7 +159,10 @@ impl<'a> Bundle<'a> {
             BindSource::Shared(dir) => drop(self.bind(dir, path, *read_only)?),
             BindSource::Owned(dir) => {
                 shared::give(dir, self.owner).cannot(format_args!("give {path} to the container's user"))?;
-                self.create_parents(path).cannot(format_args!("create the directories above {path}"))?;
+                Path::new(path)
+                    .parent()
+                    .map_or(Ok(()), |parent| self.create_in_root(parent))
+                    .cannot(format_args!("create the directories above {path}"))?;
                 self.bind(dir, path, *read_only)?;
             }
             BindSource::CopyOf(_) => {}
@@ -151,10 +170,10 @@ impl<'a> Bundle<'a> {
         Ok(())
     }
 
-    /// crun would give them to root, and the user could add nothing to `~/.cache`.
-    fn create_parents(&self, path: &str) -> io::Result<()> {
+    /// Creates a directory and those above it. crun would give them to root, and the user could add nothing to `~/.cache`.
+    fn create_in_root(&self, path: &Path) -> io::Result<()> {
         let root = File::open(ROOT)?;
-        for dir in Vec::from_iter(Path::new(path).ancestors().skip(1)).into_iter().rev() {
+        for dir in Vec::from_iter(path.ancestors()).into_iter().rev() {
             let Some((above, name)) = dir.parent().zip(dir.file_name()) else { continue };
             let Some(above) = open_in_root(&root, &above.to_string_lossy(), OFlags::PATH)? else { break };
             let new = path_of(&above).join(name);
@@ -171,8 +190,12 @@ impl<'a> Bundle<'a> {
         let subpath = Path::new(&options.subpath);
         let in_image = open_in_root(&File::open(ROOT)?, &mount.path, OFlags::PATH)?;
         let in_image = in_image.map(|dir| fs::read_link(path_of(&dir))).transpose()?;
+        // A local directory belongs to the user who runs in it. Only root can use one with the owner from the image.
+        let is_of_user = launch.extras.like_docker && options.nocopy && self.owner.0 != CONTAINER_ROOT;
         let seed = Seed {
-            source: in_image.as_deref().filter(|source| source.is_dir() && options.uid.is_none()),
+            source: in_image
+                .as_deref()
+                .filter(|source| source.is_dir() && options.uid.is_none() && !is_of_user),
             user: self.owner_of(&options),
             read_only: mount.read_only,
             options: &options,
@@ -186,21 +209,9 @@ impl<'a> Bundle<'a> {
         } else {
             Seed { source: None, read_only, options: &of_top, ..seed }
         };
-        let files = Vec::from_iter(launch.files.iter().filter_map(|file| {
-            let (_, rest) = launch.volume_of(file).filter(|(top, _)| *top == mount.path)?;
-            let path: PathBuf = subpath.join(rest).components().collect();
-            Some(FileContent { path: path.to_string_lossy().into_owned(), ..file.clone() })
-        }));
         let fill = || {
             top.apply(dir, dir)?;
-            for (path, rest) in launch.directories(&mount.path) {
-                volume::open_below(
-                    dir,
-                    &subpath.join(rest),
-                    launch.options(path).permissions().unwrap_or(0o755),
-                )?;
-            }
-            volume::copy_files(dir, &files)?;
+            launch.offer(mount).map_or(Ok(()), |offer| self.copy(&offer))?;
             volume::open_below(dir, subpath, 0o755)
         };
         let opened = fill().map_err(|error| access::explain(error, dir, self.owner))?;
@@ -211,6 +222,25 @@ impl<'a> Bundle<'a> {
             chown(&staged, Some(seed.user.0), Some(seed.user.1))?;
         }
         access::warn(&staged, dir, self.owner, mount.read_only);
+        Ok(())
+    }
+
+    fn copy(&self, offer: &Offer) -> io::Result<()> {
+        if !self.launch.extras.like_docker || offer.files.is_empty() {
+            for (path, mode) in offer.directories.iter().filter(|_| self.conflicts.is_empty()) {
+                volume::open_below(&offer.volume, path, *mode)?;
+            }
+            return volume::copy_files(&offer.volume, &offer.files);
+        }
+        // A new mount of a single file cannot start without it.
+        let is_new = offer.volume.join(&offer.subpath).symlink_metadata().is_err();
+        if (self.conflicts.is_empty() || is_new) && !offer.open()?.copy()? {
+            report(format_args!(
+                "{} to {}, because a program has written there",
+                VolumeComparison::NOT_COPIED,
+                offer.path
+            ));
+        }
         Ok(())
     }
 

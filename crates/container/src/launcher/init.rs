@@ -17,7 +17,7 @@ use nix::{
 };
 
 use super::{
-    Plan, bundle, crun, filter_cache, mounts, oci, process::Template, signals, supervisor::Supervisor,
+    Plan, bundle, crun, filter_cache, mounts, oci, offers, process::Template, signals, supervisor::Supervisor,
 };
 use crate::{
     channel::{receive, receive_fd},
@@ -44,6 +44,9 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     let descriptors = (0..network::descriptors(&plan.launch)).map(|_| receive_fd(&channel));
     let descriptors = descriptors.collect::<io::Result<_>>()?;
 
+    if plan.launch.only_compares() {
+        return offers::compare(&plan).map(|()| 0);
+    }
     let template = Template::new(&plan.launch)?;
     let identity = template.identify(&mounts::mount_root(&plan)?, "", "")?;
     let binds = bundle::prepare(&plan, &identity)?;

@@ -12,6 +12,7 @@ mod filter_cache;
 mod init;
 mod mounts;
 mod oci;
+mod offers;
 mod packed;
 mod process;
 mod program;
@@ -90,7 +91,9 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
     let image =
         image::acquire(&launch.store, &launch.image).map_err(|error| io::Error::other(error.to_string()))?;
     for path in image.config.volumes.iter().filter(|_| !launch.is_of_job) {
-        if !launch.mounts.iter().any(|mount| Path::new(path).starts_with(&mount.path)) {
+        if !launch.only_compares()
+            && !launch.mounts.iter().any(|mount| Path::new(path).starts_with(&mount.path))
+        {
             report(format_args!(
                 "warning: the image keeps data in {path}, which is lost without a volume there"
             ));
@@ -133,6 +136,7 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
         image: String::new(),
         dir,
         name: "trial".into(),
+        guid: String::new(),
         container: Container::default(),
         extras: Default::default(),
         idle: true,
@@ -166,7 +170,11 @@ impl Plan {
                 field.clone_from(default);
             }
         }
-        let command = if launch.idle { vec![INIT.into(), "-P".into()] } else { command(container, image)? };
+        let command = if launch.idle || launch.only_compares() {
+            vec![INIT.into(), "-P".into()]
+        } else {
+            command(&launch.container, image)?
+        };
 
         let of_image = image.env.iter().filter_map(|variable| variable.split_once('='));
         launch.env.splice(..0, of_image.map(|(name, value)| (name.to_owned(), value.to_owned())));

@@ -15,6 +15,8 @@ pub(super) struct Names {
     range: AddressRange,
     own: Ipv4Addr,
     own_names: Vec<String>,
+    /// Whether a name of one network hides the same name of later ones.
+    is_ranked: bool,
     doors: BTreeMap<String, Vec<Door>>,
     instances: BTreeMap<Ipv4Addr, Instance>,
     given: BTreeMap<Ipv4Addr, Meaning>,
@@ -33,15 +35,29 @@ struct Meaning {
 }
 
 impl Names {
-    pub(super) fn new(range: AddressRange, own: Ipv4Addr, own_names: Vec<String>) -> Self {
+    pub(super) fn new(range: AddressRange, own: Ipv4Addr, own_names: Vec<String>, is_ranked: bool) -> Self {
         let (doors, instances, given, behind_doors) = Default::default();
-        Self { range, own, own_names, doors, instances, given, behind_doors, has_news: false, turn: 0 }
+        Self {
+            range,
+            own,
+            own_names,
+            is_ranked,
+            doors,
+            instances,
+            given,
+            behind_doors,
+            has_news: false,
+            turn: 0,
+        }
     }
 
     /// Replaces the members by those of these networks.
     pub(super) fn load(&mut self, files: impl Iterator<Item = NetworkFile>) {
         (self.doors, self.instances) = Default::default();
-        for NetworkFile::V1 { names, instances } in files {
+        for NetworkFile::V1 { mut names, mut instances } in files {
+            let is_visible = |name: &String| !self.is_ranked || !self.doors.contains_key(name);
+            names.retain(|name, _| is_visible(name));
+            instances.iter_mut().for_each(|instance| instance.names.retain(is_visible));
             for (name, doors) in names {
                 self.doors.entry(name.to_ascii_lowercase()).or_default().extend(doors);
             }

@@ -47,6 +47,7 @@ impl PrivateNetwork {
             door,
             address: Some(address),
             further: Vec::new(),
+            ranked: Vec::new(),
         };
         match &mut guest.network {
             Some(other) => other.further.push(file.clone()),

@@ -77,9 +77,19 @@ impl Router {
         neighbours: Neighbours,
     ) -> io::Result<Arc<Self>> {
         let state = Mutex::new(State {
-            routes: Routes::new(Names::new(inside.range, inside.address, membership.names.clone())),
+            routes: Routes::new(Names::new(
+                inside.range,
+                inside.address,
+                membership.names.clone(),
+                !membership.ranked.is_empty(),
+            )),
             rules: Rules::default(),
-            files: membership.files().map(|path| (path.clone(), None)).collect(),
+            files: membership
+                .ranked
+                .iter()
+                .chain(membership.files().filter(|path| !membership.ranked.contains(path)))
+                .map(|path| (path.clone(), None))
+                .collect(),
             tunnels: BTreeMap::new(),
             dialing: BTreeSet::new(),
             waiting: Vec::new(),

@@ -39,7 +39,7 @@ fn load(routes: &mut Routes, instances: &[(u8, u8, bool)], is_listed: bool) {
 }
 
 fn routes_of(name: &str) -> Routes {
-    Routes::new(Names::new(AddressRange::default(), address(9), vec![name.into()]))
+    Routes::new(Names::new(AddressRange::default(), address(9), vec![name.into()], true))
 }
 
 fn flow(remote: Ipv4Addr, port: u16) -> Flow {
@@ -167,4 +167,17 @@ fn a_name_keeps_its_address_until_another_needs_it() {
     let first_port = |_| names.doors_at(Ipv4Addr::new(172, 17, 1, 8)).unwrap()[0].port;
     assert_eq!((0..8).map(first_port).collect::<BTreeSet<_>>().len(), 2);
     assert_eq!(names.doors_at(address(9)), None);
+}
+
+#[test]
+fn a_name_of_the_first_network_hides_that_of_another_project() {
+    let file =
+        |number| NetworkFile::V1 { names: [("db".into(), vec![door(number)])].into(), instances: vec![] };
+    for (is_ranked, count) in [(true, 1), (false, 2)] {
+        let mut names = Names::new(AddressRange::default(), address(9), Vec::new(), is_ranked);
+        names.load([file(1), file(2)].into_iter());
+        let found = names.resolve("db")[0];
+        let doors = names.doors_at(found).unwrap();
+        assert!(doors.len() == count && doors.contains(&door(1)), "{doors:?}");
+    }
 }

@@ -26,7 +26,10 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags, openat
 use serde::{Deserialize, Serialize};
 
 pub use self::{owners::Owners, unpack::unpack};
-use crate::{failure::Context, volume::record_of};
+use crate::{
+    failure::Context,
+    volume::{record_after_import, record_of},
+};
 
 /// Begins the comment.
 const MARK: &[u8] = b"capstan volume ";
@@ -59,17 +62,17 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
     // Only root could read more through a symlink than the user who made it.
     let top = open(CWD, if owners.is_root { path.clone() } else { path.join(".") }, OFlags::DIRECTORY);
     let top = top.cannot(format_args!("open {}", path.display()))?;
+    let mut record = Vec::new();
+    match open(CWD, record_of(&volume), OFlags::RDONLY) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        opened => _ = opened?.read_to_end(&mut record)?,
+    }
     if staged.is_none() {
-        let mut record = Vec::new();
-        match open(CWD, record_of(path), OFlags::RDONLY) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            opened => _ = opened?.read_to_end(&mut record)?,
-        }
         let mut output =
             BufWriter::with_capacity(1 << 18, File::from(io::stdout().as_fd().try_clone_to_owned()?));
         return pack::pack(&top, &record, owners, &mut output);
     }
-    let record = unpack(&mut io::stdin(), &top, owners, is_for_host)?;
+    let record = record_after_import(&unpack(&mut io::stdin(), &top, owners, is_for_host)?, &record);
     let mut file = open(CWD, record_of(path), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
     file.write_all(&record)?;
     fchown(&file, Some(owners.of_record(top.metadata()?.uid())), None)?;

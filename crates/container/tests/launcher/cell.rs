@@ -90,6 +90,7 @@ impl Cell {
             extras: Default::default(),
             idle: script.is_empty(),
             is_of_job: false,
+            guid: String::new(),
             env: vec![],
             inherit: vec![],
             mounts: vec![],

@@ -53,6 +53,7 @@ fn launch(cell: &Cell, instance: &Instance, networks: &[&str]) -> Launch {
         names: instance.names.clone(),
         door: Some(instance.door),
         address: Some(instance.address),
+        ranked: Vec::new(),
         further: networks[1..].iter().map(|network| cell.at(network)).collect(),
     });
     launch

@@ -133,6 +133,7 @@ fn members_without_addresses_call_each_other_by_name_and_strangers_are_refused()
             names: vec![name.into()],
             door: Some(door),
             address: None,
+            ranked: Vec::new(),
             further: vec![],
         }),
         cluster_dns: Some((node, "capstan".into())),

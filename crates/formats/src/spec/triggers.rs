@@ -141,7 +141,7 @@ fn after(reader: &mut Reader, tree: &Tree, state: Option<&Tree>, args: &Data) ->
         );
         return None;
     };
-    if kind == "request" && name != "*" {
+    if kind == "request" && name != "*" && !name.contains('@') {
         reader.mentions.awaited.push(Text { value: name.to_owned(), at: tree.at });
     }
     let states = state.map(|state| reader.texts(state, "state")).unwrap_or_default();

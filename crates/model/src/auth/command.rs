@@ -67,6 +67,14 @@ impl AuthCommand {
             Self::CreateToken(_) | Self::RevokeToken { .. } | Self::ChangePolicy(_) | Self::DropExpired => {
                 versions::FIRST
             }
+            Self::ChangeProject(change)
+                if matches!(
+                    change.action,
+                    super::projects::ProjectAction::Update { sources: Some(_), .. }
+                ) =>
+            {
+                versions::V6
+            }
             Self::ChangeProject(_) | Self::RecordDenial(_) | Self::SetIssuers(_) | Self::Exchange(_) => {
                 versions::V5
             }

@@ -172,7 +172,7 @@ impl Operation {
             Command::Trigger(
                 TriggerCommand::Fire(_) | TriggerCommand::Pause { .. } | TriggerCommand::Resume { .. },
             ) => Self::Start,
-            Command::Volume(VolumeCommand::Create { .. }) => Self::WriteLrps,
+            Command::Volume(VolumeCommand::Create { .. }) | Command::PutCompose(_) => Self::WriteLrps,
             Command::Volume(VolumeCommand::BeginTransfer { kind, .. }) => match kind {
                 TransferKind::Export
                 | TransferKind::LiveExport

@@ -9,6 +9,7 @@ use capstan_types::Image;
 
 use super::{BlobError, ImageId};
 use crate::{
+    auth::projects::ObjectKind,
     ids,
     machine::{command::Command, encoding, state::State, versions},
     processes::{
@@ -48,7 +49,12 @@ fn hashes_of(live: &LiveRequest) -> BTreeSet<[u8; 32]> {
 /// The images that have users, with the first of those. It reads all work of the cluster.
 pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
     let mut users = BTreeMap::<ImageId, Vec<String>>::new();
-    let mut add = |image: &ImageId, user: String| {
+    let projects = &state.auth.policy().projects;
+    let mut add = |image: &ImageId, project: Option<&str>, user: String| {
+        // A source learns nothing about the work of the projects that run its images.
+        let owner = projects.owner(&ObjectKind::Image.named(&*image.name));
+        let reader = project.filter(|project| owner.is_some_and(|owner| projects.has_source(project, owner)));
+        let user = reader.map_or(user, |project| format!("project {project}"));
         let named = users.entry(image.clone()).or_default();
         if named.len() < USERS_NAMED && named.last() != Some(&user) {
             named.push(user);
@@ -59,12 +65,20 @@ pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
         for image in
             versions.chain([&lrp.definition]).flat_map(|it| named_by(&it.rootfs, &it.sandbox)).flatten()
         {
-            add(&image, format!("lrp {}", lrp.guid));
+            add(
+                &image,
+                projects.owner(&ObjectKind::Lrp.named(lrp.guid.as_str())),
+                format!("lrp {}", lrp.guid),
+            );
         }
     }
     for task in state.tasks.iter().filter(|task| task.completed().is_none()) {
         for image in named_by(&task.definition.rootfs, &task.definition.sandbox).iter().flatten() {
-            add(image, format!("task {}", task.guid));
+            add(
+                image,
+                projects.owner(&ObjectKind::Task.named(task.guid.as_str())),
+                format!("task {}", task.guid),
+            );
         }
     }
     let mut by_hash = BTreeMap::<[u8; 32], Vec<&ImageId>>::new();
@@ -73,14 +87,14 @@ pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
     }
     for live in state.requests.iter().filter(|_| !mutant!("used-image-removed")) {
         for image in hashes_of(live).iter().filter_map(|hash| by_hash.get(hash)).flatten() {
-            add(image, format!("request {}", live.root()));
+            add(image, live.terms.project.as_deref(), format!("request {}", live.root()));
         }
     }
     for (path, text) in state.specs.current().into_iter().flat_map(|version| state.specs.files(version)) {
         let (project, path) = split_path(path);
         let of_project = project.map(|project| format!(" of {project}")).unwrap_or_default();
         for image in hashes_in(text.as_bytes()).filter_map(|hash| by_hash.get(&hash)).flatten() {
-            add(image, format!("spec {path}{of_project}"));
+            add(image, project, format!("spec {path}{of_project}"));
         }
     }
     users

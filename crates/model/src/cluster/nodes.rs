@@ -19,6 +19,7 @@ use crate::{
         versions,
     },
     requests::placement::adoption::NodeGuardian,
+    time::Timestamp,
 };
 
 /// Every server that ever joined, by id.
@@ -55,6 +56,9 @@ pub struct NodeRecord {
     /// `None` unless its guardian is a service; kept across restarts.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub guardian: Option<NodeGuardian>,
+    /// When this incarnation was declared lost. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub lost_at: Option<Timestamp>,
 }
 
 impl NodeRecord {
@@ -191,7 +195,8 @@ fn newest_record(state: &State, incarnation: Incarnation) -> Result<Option<&Node
 }
 
 pub(crate) fn evolve_lost(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
-    change(state, incarnation.node, sink, |record| record.lost = true);
+    let at = state.allows(versions::V6).then(|| state.log_time());
+    change(state, incarnation.node, sink, |record| (record.lost, record.lost_at) = (true, at));
 }
 
 pub(crate) fn evolve_leaving(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
@@ -252,6 +257,7 @@ pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut R
         draining: drains_joining(state, joined.node()) || known.is_some_and(|known| known.draining),
         state_bytes_max: known.and_then(|known| known.state_bytes_max),
         is_impaired: known.is_some_and(|known| known.is_impaired),
+        lost_at: None,
         guardian: guardian.map(|known| NodeGuardian { restarts: false, ..known }),
     };
     if mutant!("leave-kept-over-restart") {

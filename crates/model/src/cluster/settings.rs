@@ -194,6 +194,8 @@ settings! {
     blob_quota_mb: BlobQuotaMb(u32) = 10_240, Bounds::Numbers(0..=100_000_000);
     /// Minutes for which an image stays in the blob store after its last push or use
     unused_image_minutes: UnusedImageMinutes(u32) = 4_320, Bounds::Numbers(1..=5_256_000);
+    /// Minutes for which a single instance waits for the machine with its own volume, before it starts empty elsewhere
+    instance_volume_minutes: InstanceVolumeMinutes(u32) = 5, Bounds::Numbers(0..=5_256_000);
 }
 
 /// Hours and days are counted in log time.
@@ -260,6 +262,11 @@ impl Settings {
         Duration::from_secs(60) * self.unused_image_minutes
     }
 
+    /// `None` if an instance does not wait for the machine with its own volume.
+    pub fn instance_volume_wait(&self) -> Option<Duration> {
+        (self.instance_volume_minutes > 0).then(|| MINUTE * self.instance_volume_minutes)
+    }
+
     pub fn blob_quota_bytes(&self) -> u64 {
         crate::blobs::MIB * u64::from(self.blob_quota_mb)
     }
@@ -322,6 +329,7 @@ impl Setting {
             | Self::ForgetAfterHours(_)
             | Self::PlainHttp(_) => versions::MEMBERS,
             Self::ArtifactDays(_) | Self::BlobQuotaMb(_) | Self::UnusedImageMinutes(_) => versions::V5,
+            Self::InstanceVolumeMinutes(_) => versions::V6,
         }
     }
 

@@ -90,7 +90,10 @@ fn command_for(event: &PublicEvent) -> Option<Command> {
             }
             None => SecretsCommand::Delete { name: name.clone() },
         }),
-        PublicEvent::Request(_) | PublicEvent::Job(_) | PublicEvent::Trigger(_) => return None,
+        PublicEvent::Request(_)
+        | PublicEvent::Job(_)
+        | PublicEvent::Trigger(_)
+        | PublicEvent::VolumeLeft(_) => return None,
     })
 }
 

@@ -25,7 +25,7 @@ pub use self::{
     find::{EventPlace, FoundEvents, find_events, first_since, range_of_request},
     public::{
         JobNews, JobTry, NodeNews, NodeStep, PublicEvent, RequestNews, SecretNews, TaskHead, TaskNews,
-        TaskState, TriggerNews, VariableNews,
+        TaskState, TriggerNews, VariableNews, VolumeLeft,
     },
     read::{Recorded, events_from, first_after},
     trim::{TRIMMED_MAX, trim_below},

@@ -10,6 +10,7 @@ use crate::{
     processes::{
         lrp::{event::LrpEvent, guid::Guid},
         task::{Phase, Task, TaskEvent},
+        volumes::{VolumeName, instance},
     },
     requests::{
         build::chain::JobPlace,
@@ -33,6 +34,15 @@ pub enum PublicEvent {
     Variable(VariableNews),
     Trigger(TriggerNews),
     Secret(SecretNews),
+    VolumeLeft(VolumeLeft),
+}
+
+/// The only instance of an LRP has moved, and starts without the data in its own volume. Since version 6.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeLeft {
+    pub guid: Guid,
+    pub volume: VolumeName,
+    pub node: NodeId,
 }
 
 /// An event of a task. A released variant must never change; new ones go at the end.
@@ -217,12 +227,16 @@ impl PublicEvent {
                 Self::Secret(SecretNews { name: name.clone(), revision: Some(secret.revision) })
             }
             Event::Secrets(SecretsEvent::Deleted { name }) => Self::Secret(SecretNews { name: name.clone(), revision: None }),
+            Event::Volume(event) => {
+                let guid = instance::left_by(state, event)?.guid;
+                Self::VolumeLeft(VolumeLeft { guid, volume: event.name.clone(), node: event.now?.node })
+            }
             Event::Lrp(_)
             | Event::Trigger(_)
             | Event::Certificate(_)
+            | Event::Compose(_)
             | Event::Secrets(_)
-            | Event::Volume(_)
-| Event::Blob(_)
+            | Event::Blob(_)
             | Event::ClusterFounded(_)
             | Event::BudgetReported { .. } | Event::NodeImpaired { .. }
             | Event::GuardianChanged { .. }

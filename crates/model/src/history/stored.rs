@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    SecretNews, TriggerNews,
+    SecretNews, TriggerNews, VolumeLeft,
     public::{JobNews, NodeNews, PublicEvent, RequestNews, TaskNews, VariableNews},
 };
 use crate::processes::lrp::{
@@ -46,6 +46,7 @@ pub(super) enum StoredEvent {
     },
     Trigger(TriggerNews),
     Secret(SecretNews),
+    VolumeLeft(VolumeLeft),
 }
 
 /// The parts of a desired LRP that most changes leave as they are.
@@ -72,6 +73,7 @@ impl From<PublicEvent> for StoredEvent {
             PublicEvent::Variable(news) => Self::Variable(news),
             PublicEvent::Trigger(news) => Self::Trigger(news),
             PublicEvent::Secret(news) => Self::Secret(news),
+            PublicEvent::VolumeLeft(news) => Self::VolumeLeft(news),
         }
     }
 }
@@ -172,6 +174,7 @@ impl From<StoredEvent> for PublicEvent {
             StoredEvent::Variable(news) => return Self::Variable(news),
             StoredEvent::Trigger(news) => return Self::Trigger(news),
             StoredEvent::Secret(news) => return Self::Secret(news),
+            StoredEvent::VolumeLeft(news) => return Self::VolumeLeft(news),
         })
     }
 }

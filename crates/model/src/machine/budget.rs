@@ -14,7 +14,9 @@ use crate::{
     certificates::CertificateCommand,
     cluster::{labels::MachineNames, workers::WorkersCommand},
     ids::{NodeId, RequestId},
-    machine::{command::Command, event::Event, rejection::Rejection, rows::Table, state::State, versions},
+    machine::{
+        command::Command, encoding, event::Event, rejection::Rejection, rows::Table, state::State, versions,
+    },
     processes::{
         lrp::{command::LrpCommand, definition::Changeable, event::LrpEvent},
         task::command::TaskCommand,
@@ -34,6 +36,8 @@ const SHARE: u64 = 4;
 const BUDGET_BYTES_MIN: u64 = 16 * MIB;
 /// So much job data fits even into a full State, since a job takes about as much by itself.
 const SMALL_DATA_BYTES: u64 = 1024;
+/// The record of a compose project may grow to this size even in a full State.
+const SMALL_RECORD_BYTES: usize = 16 * 1024;
 /// The live children of one root, however large the budget is.
 const CHILDREN_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The memory of a row in the maps and indexes of State, beside its content.
@@ -243,6 +247,11 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
             matches!(&**command, CertificateCommand::Begin { host, .. } if state.certificates.issued(host).is_none())
         }
         Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
+        // A rollback and a `down` must still work, and add little.
+        Command::PutCompose(put) => {
+            let stored = state.compose.get(&put.project).map_or(0, |record| encoding::encode(record).len());
+            encoding::encode(&put.record).len() > stored.max(SMALL_RECORD_BYTES)
+        }
         // A blob outlives its request.
         Command::Blobs(BlobCommand::Reserve { blob }) => state.blobs.get(*blob).is_none(),
         Command::Blobs(BlobCommand::DeclareImage(new)) => state.blobs.image(&new.id).is_err(),

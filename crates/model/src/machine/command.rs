@@ -19,7 +19,9 @@ use crate::{
     },
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId, RequestId, VariableName},
     machine::{encoding, versions},
-    processes::{lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand},
+    processes::{
+        compose::PutCompose, lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand,
+    },
     requests::{
         archive::TrimRequests,
         command::{
@@ -160,6 +162,7 @@ pub enum Command {
     Blobs(BlobCommand),
     Adoption(AdoptionCommand),
     Certificates(Box<CertificateCommand>),
+    PutCompose(PutCompose),
 }
 
 /// A condition that a variable must meet for a write.
@@ -388,6 +391,7 @@ impl Command {
             | Self::RevertSpecs(_)
             | Self::Secrets(_)
             | Self::Certificates(_)
+            | Self::PutCompose(_)
             | Self::Release => false,
             Self::Trigger(command) => command.has_natural_key(),
             Self::Blobs(command) => !command.is_of_user(),
@@ -451,6 +455,7 @@ impl Command {
             }
             Self::Release => versions::MEMBERS,
             Self::Certificates(_) => versions::V5,
+            Self::PutCompose(_) => versions::V6,
             Self::Trigger(command) => command.since(),
             Self::ReportBudget { .. }
             | Self::StartChild(_)

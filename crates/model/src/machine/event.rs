@@ -17,7 +17,7 @@ use crate::{
     },
     ids::{Incarnation, NodeId, VariableName},
     machine::command::NodeJoined,
-    processes::{lrp::event::LrpEvent, task::TaskEvent, volumes::VolumeEvent},
+    processes::{compose::ComposeEvent, lrp::event::LrpEvent, task::TaskEvent, volumes::VolumeEvent},
     requests::{
         archive::TrimRequests,
         event::WorkflowEvent,
@@ -115,6 +115,7 @@ pub enum Event {
     Certificate(CertificateEvent),
     Trigger(TriggerEvent),
     Volume(VolumeEvent),
+    Compose(ComposeEvent),
     Blob(BlobEvent),
     /// A worker was admitted, changed, or forgotten (`None`). The events of nodes change its record.
     WorkerChanged {

@@ -11,6 +11,7 @@ use crate::{
     ids::{DiskId, Epoch, Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
     machine::budget::Overrun,
     processes::{
+        compose::ComposeRefusal,
         lrp::{
             guid::{Guid, ProcessGuid},
             tag::ModificationTag,
@@ -352,6 +353,8 @@ pub enum Rejection {
     NoSuchProject { name: Arc<str> },
     #[error("project {name} exists already: change it with capstan project set")]
     ProjectExists { name: Arc<str> },
+    #[error(transparent)]
+    Compose(#[from] ComposeRefusal),
 }
 
 impl Rejection {

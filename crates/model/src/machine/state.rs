@@ -32,6 +32,7 @@ use crate::{
         versions,
     },
     processes::{
+        compose::ComposeRecords,
         lrp::{Lrps, cell::Used},
         task::{Task, Tasks},
         volumes::Volumes,
@@ -83,6 +84,7 @@ pub struct State {
     pub certificates: Certificates,
     pub triggers: Triggers,
     pub volumes: Volumes,
+    pub compose: ComposeRecords,
     pub blobs: Blobs,
     /// The range of public events that are kept as rows.
     pub history: History,
@@ -331,6 +333,7 @@ impl State {
             }
             Table::Image => self.blobs.load_image(key, value)?,
             Table::Blob => self.blobs.load_row(key, value)?,
+            Table::Compose => self.compose.load_row(key, value)?,
             Table::Volume => self.volumes.load_row(key, value)?,
             Table::Worker | Table::HighestWorker => self.workers.load_row(table, key, value)?,
             Table::Labels => self.labels.load_row(key, value)?,
@@ -396,6 +399,7 @@ impl State {
             Event::Certificate(event) => self.certificates.evolve(event, &mut self.secrets, sink),
             Event::Trigger(event) => self.triggers.evolve(event, sink),
             Event::Blob(event) => self.blobs.evolve(event, sink),
+            Event::Compose(event) => self.compose.evolve(event, sink),
             Event::Volume(event) => self.volumes.evolve(event, sink),
             Event::Lrp(event) => {
                 self.lrps.evolve(event, sink);
@@ -448,6 +452,7 @@ impl State {
         self.triggers.dump(sink);
         self.volumes.dump(sink);
         self.blobs.dump(sink);
+        self.compose.dump(sink);
         History::default().replace_with(&self.history, sink);
         Archive::default().replace_with(&self.archive, sink);
     }

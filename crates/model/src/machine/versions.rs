@@ -22,8 +22,10 @@ pub const UPDATES: u32 = 3;
 pub const V4: u32 = 4;
 /// Blobs, stored images, the ingress, certificates, projects, issuers, and steps that outlive a restart of their node.
 pub const V5: u32 = 5;
+/// The records of compose projects, the sources of projects, and instances that stay with their own volumes.
+pub const V6: u32 = 6;
 /// The newest version that this binary knows.
-pub const NEWEST: u32 = V5;
+pub const NEWEST: u32 = V6;
 
 /// The time for which all nodes must have known a version before the leader raises the cluster to it. Until
 /// then each node can go back to its older program.

@@ -93,7 +93,7 @@ impl Known {
         match event {
             PublicEvent::Lrp(event) => self.learn_of_lrp(event),
             PublicEvent::Task(news) => self.learn_of_task(news),
-            PublicEvent::Trigger(_) | PublicEvent::Secret(_) => {}
+            PublicEvent::Trigger(_) | PublicEvent::Secret(_) | PublicEvent::VolumeLeft(_) => {}
             PublicEvent::Request(news) => self.learn_of_request(news),
             PublicEvent::Job(JobNews::Started(job)) => {
                 assert!(self.running.insert((job.request, job.job, job.try_no)), "{job:?}");

@@ -84,6 +84,7 @@ impl Runner {
             let users: Vec<&str> = lrps.iter().chain(&tasks).map(Guid::as_str).collect();
             let volume = format!("{volume:?}")
                 .replace(", is_attached: false", "")
+                .replace(", was_left: false", "")
                 .replace(", is_imported: false", "")
                 .replace(", transfer: None", "");
             writeln!(text, "{name}: {volume}, users {users:?}").unwrap();

@@ -190,7 +190,12 @@ fn the_host_needs_a_permission_also_in_a_child_and_a_retry() {
             change(
                 &mut world,
                 "shop",
-                ProjectAction::Update { allow_host: Some(is_allowed), add_hosts, remove_hosts },
+                ProjectAction::Update {
+                    allow_host: Some(is_allowed),
+                    add_hosts,
+                    remove_hosts,
+                    sources: None,
+                },
             );
             let finished = archive::finished_for_retry(&world.rows(), request(number - 1)).unwrap().unwrap();
             world.apply(finished.retry().unwrap().into_command(request(number), "".into())).unwrap();

@@ -14,7 +14,8 @@ const SECTIONS: [(Section, &str, &str, &str); 4] = [
 ];
 
 /// The pages of [`Section::More`].
-const MORE: [(&str, &str); 8] = [
+const MORE: [(&str, &str); 9] = [
+    ("/ui/compose", "Compose"),
     ("/ui/tasks", "Tasks"),
     ("/ui/events", "Events"),
     ("/ui/specs", "Specs"),

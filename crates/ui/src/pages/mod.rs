@@ -4,6 +4,7 @@ pub mod access;
 mod amounts;
 mod approval;
 pub mod cluster;
+pub mod compose;
 pub mod crash;
 pub mod events;
 pub mod graph;

@@ -43,7 +43,7 @@ pub fn page(shown: &Named<VolumeEntry>) -> Page {
     })
 }
 
-fn state(state: VolumeState) -> Markup {
+pub(super) fn state(state: VolumeState) -> Markup {
     match state {
         VolumeState::New => badge(Look::Idle, "never mounted"),
         VolumeState::Used => badge(Look::Good, "has data"),

@@ -70,6 +70,9 @@ pub struct Diagnosis {
     /// Volumes on removed nodes; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_volumes: Option<Waiting>,
+    /// The volumes that single instances have left when they moved; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_volumes: Option<Waiting>,
     /// Requests with jobs that wait because no available machine matches; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unmatched_requests: Option<Waiting>,

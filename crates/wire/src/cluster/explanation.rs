@@ -29,6 +29,9 @@ pub struct LrpExplanation {
     /// Its routes in the ingress; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<super::IngressRoute>,
+    /// The time of the node that responds, to compare with `since`; absent unless an instance has crashed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub now: Option<crate::spin_cycle::UtcTime>,
 }
 
 /// The requirements of an LRP.

@@ -41,6 +41,9 @@ pub struct Machine {
     pub instances: u64,
     /// The number of its tasks.
     pub tasks: u64,
+    /// The newest cluster version that a worker knows; absent unless it runs an earlier release than this server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_version: Option<u32>,
 }
 
 /// The kind of a machine.

@@ -5,7 +5,9 @@ mod auth;
 mod causes;
 mod cells;
 mod certificates;
+mod compose;
 mod course;
+mod deployment;
 mod diagnosis;
 mod endpoints;
 mod events;
@@ -41,7 +43,13 @@ pub use auth::{
 pub use causes::{CrashCause, PlacementError, PlacementErrorKind, UpdateFailure};
 pub use cells::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited};
 pub use certificates::{CertificateIssuer, HostCertificate, IngressConfig};
+pub use compose::{
+    ComposeBuild, ComposeList, ComposeMount, ComposeProject, ComposeRecord, ComposeRelease, ComposeRollback,
+    ComposeService, ComposeTask, ComposeVolume, ComposeVolumeKind, ReleaseResult, ReleasedService,
+    RollbackPlan,
+};
 pub use course::Course;
+pub use deployment::{Deployment, DeploymentFailure};
 pub use diagnosis::{
     AlarmStatus, BackupStatus, BlobStoreStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode,
     ImagePull, StateBudget, Waiting,
@@ -96,8 +104,8 @@ pub use updates::{
 pub use usage::{UsageHistory, UsageSample};
 pub use variables::{VariableEntry, VariableList, VariablePut};
 pub use volumes::{
-    VolumeEntry, VolumeList, VolumeLocation, VolumeState, VolumeTransferKind, VolumeTransferStart,
-    VolumeTransferStarted,
+    VolumeEntry, VolumeLeftEvent, VolumeList, VolumeLocation, VolumeState, VolumeTransferKind,
+    VolumeTransferStart, VolumeTransferStarted,
 };
 
 pub use crate::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names};

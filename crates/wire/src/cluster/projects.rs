@@ -24,6 +24,9 @@ pub struct ProjectEntry {
     pub allow_host: bool,
     /// The host names that it may route. `*.example.com` matches subdomains at any depth.
     pub hosts: Vec<String>,
+    /// The projects whose images it may run, and whose requests its triggers may follow; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<String>,
 }
 
 /// The body of `POST /cluster/v1/projects`.
@@ -52,6 +55,9 @@ pub struct ProjectUpdate {
     pub add_hosts: Vec<String>,
     /// Host names that the project has.
     pub remove_hosts: Vec<String>,
+    /// Replaces the projects whose images it may run, and whose requests its triggers may follow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sources: Option<Vec<String>>,
 }
 
 /// The effect of a change of a project.

@@ -1,8 +1,9 @@
 //! Versions of LRPs and their updates.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::{PlacementError, UpdateFailure};
 use crate::{Extended, Extras, LrpManifest, spin_cycle::UtcTime};
@@ -116,7 +117,8 @@ pub struct FailedVersion {
 
 /// A version of an LRP.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "LrpVersion"))]
+#[serde(remote = "Self")]
 pub struct LrpVersion {
     /// Its number.
     pub version: u32,
@@ -130,7 +132,7 @@ pub struct LrpVersion {
     pub running: u32,
     /// The manifest, with the present values of the fields that do not belong to a version.
     pub manifest: LrpManifest,
-    /// The further fields of `manifest`. Add them to it before you apply it.
+    /// The further fields of `manifest`. In JSON, that has them too.
     #[serde(default, skip_serializing_if = "Extras::is_empty")]
     pub extras: Extras,
 }
@@ -144,7 +146,8 @@ impl LrpVersion {
 
 /// The response to `PUT /cluster/v1/lrps/{process_guid}?plan`: the effect that the manifest would have now.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "LrpPlan"))]
+#[serde(remote = "Self")]
 pub struct LrpPlan {
     /// The guid of the LRP.
     pub process_guid: String,
@@ -156,10 +159,10 @@ pub struct LrpPlan {
     pub before: Option<LrpManifest>,
     /// The manifest afterwards.
     pub after: LrpManifest,
-    /// The further fields of `before`. Add them to it before you apply it.
+    /// The further fields of `before`. In JSON, that has them too.
     #[serde(default, skip_serializing_if = "Extras::is_empty")]
     pub before_extras: Extras,
-    /// The further fields of `after`. Add them to it before you apply it.
+    /// The further fields of `after`. In JSON, that has them too.
     #[serde(default, skip_serializing_if = "Extras::is_empty")]
     pub after_extras: Extras,
     /// The configuration of the image, if the node had to read it for `image_volumes`.
@@ -197,6 +200,36 @@ impl LrpPlan {
         Extended::new(self.after.clone(), self.after_extras.clone())
     }
 }
+
+/// Makes the manifests of a type whole in JSON, so that a script can change one and apply it again.
+macro_rules! with_whole_manifests {
+    ($type:ident: $($field:literal = $whole:ident if $extras:ident),+) => {
+        impl Serialize for $type {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                if $(self.$extras.is_empty())&&+ {
+                    return Self::serialize(self, serializer);
+                }
+                let whole = || -> serde_json::Result<_> {
+                    let mut json = Vec::new();
+                    Self::serialize(self, &mut serde_json::Serializer::new(&mut json))?;
+                    let mut fields: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(&json)?;
+                    $(fields.insert($field.to_owned(), to_raw_value(&self.$whole())?);)+
+                    Ok(fields)
+                };
+                whole().map_err(serde::ser::Error::custom)?.serialize(serializer)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $type {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                Self::deserialize(deserializer)
+            }
+        }
+    };
+}
+
+with_whole_manifests!(LrpVersion: "manifest" = extended if extras);
+with_whole_manifests!(LrpPlan: "before" = extended_before if before_extras, "after" = extended_after if after_extras);
 
 /// A part of the configuration of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -141,3 +141,19 @@ pub struct VolumeTransferStarted {
     /// The session whose input is a tar archive.
     pub receiver: Option<String>,
 }
+
+/// The data of `lrp_volume_left`: a single instance has moved, and starts without the data in its own volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct VolumeLeftEvent {
+    /// When it moved.
+    pub at: Option<crate::spin_cycle::UtcTime>,
+    /// The guid of its LRP.
+    pub process_guid: String,
+    /// The volume, which stays until somebody removes it.
+    pub volume: String,
+    /// The cell that has the volume.
+    pub cell_id: String,
+}

@@ -25,6 +25,14 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         ));
         Finding::new(Problem::LostVolume, problem, reason(lost), next)
     });
+    let left = facts.left_volumes.as_ref().map(|left| {
+        let problem =
+            format!("{} data that its instance no longer sees", number(left, "volume has", "volumes have"));
+        let next = NextStep::run(format!("capstan volume rm {}", left.example)).after(format!(
+"to bring it back, run capstan volume export {} FILE, stop the instance, and import the file into its \
+             new volume; then, or to give up the data", left.example));
+        Finding::new(Problem::LostVolume, problem, reason(left), next)
+    });
     let stranded = facts.stranded_lrps.as_ref().map(|stranded| {
         let problem =
             format!("{} pinned to a cell that takes no work", number(stranded, "LRP is", "LRPs are"));
@@ -39,7 +47,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
                     set cell.images = true, and restart it";
         Finding::new(Problem::UnplacedInstances, problem, reason(waiting), next)
     });
-    volumes.into_iter().chain(stranded).chain(imageless).chain(pulls).collect()
+    volumes.into_iter().chain(left).chain(stranded).chain(imageless).chain(pulls).collect()
 }
 
 fn failing_pull(node: u64, pull: &ImagePull, seen: &Observations<'_>) -> Option<Finding> {

@@ -98,7 +98,7 @@ pub enum Problem {
     MissedSchedule,
     /// An LRP is pinned to a cell that is unreachable, lost or drained.
     StrandedLrp,
-    /// The node of a volume was removed.
+    /// The node of a volume was removed, or an instance has moved without its volume.
     LostVolume,
     /// A cell has failed to pull an image for minutes.
     PullFails,

@@ -12,7 +12,7 @@ use super::differences::{self, Difference};
 use crate::{
     cluster::{
         JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, PastEvent, RequestEvent,
-        SecretEvent, TaskEvent, TriggerEvent, VariableEvent,
+        SecretEvent, TaskEvent, TriggerEvent, VariableEvent, VolumeLeftEvent,
     },
     receptor::{
         self, ActualLrp, ActualLrpChange, ActualLrpEvent, ActualLrpState, DesiredLrpChange, DesiredLrpCreate,
@@ -91,11 +91,17 @@ pub enum Part {
 
 type Told = (Effect, Vec<Part>);
 
+fn volume_left(VolumeLeftEvent { process_guid: guid, volume, cell_id, .. }: VolumeLeftEvent) -> Option<Told> {
+    let text = Part::Text(format!(" has moved without its data, which is in the volume {volume} on "));
+    Some((Effect::Bad, vec![Part::Process { guid, index: None }, text, Part::Cell(cell_id)]))
+}
+
 impl Sentence {
     /// `data` is the JSON of the event. The sentence about an event of a later version is only its name.
     pub fn of(name: &str, data: &str) -> Self {
         let (kind, news) = name.split_once('_').unwrap_or((name, ""));
         let told = match kind {
+            "lrp" if news == "volume_left" => read(data, volume_left),
             "request" => read(data, |event| request(news, event)),
             "job" => read(data, |event| job(news, event)),
             "node" => read(data, |event: NodeEvent| node(news, event.id)),

@@ -116,6 +116,7 @@ impl Images {
             container: Container::default(),
             idle: false,
             is_of_job: false,
+            guid: String::new(),
             env: Vec::new(),
             inherit: Vec::new(),
             mounts: Vec::new(),
@@ -137,6 +138,7 @@ impl Images {
             names: Vec::new(),
             door: None,
             address,
+            ranked: Vec::new(),
             further: Vec::new(),
         }
     }

@@ -1,11 +1,11 @@
-//! The two jobs of a `compose` step. Each is a process of this binary, which calls the compose code of the CLI.
+//! The two jobs of a `compose` step. Each is a process of this binary, which calls `capstan-compose`.
 //!
 //! The second one has the user and the token of its server. So nothing of the step may reach its environment or its
 //! working directory: it gets both as data.
 
-use std::{borrow::Cow, env, fs, mem, path::PathBuf, process::ExitCode};
+use std::{borrow::Cow, env, fs, io, mem, path::PathBuf, process::ExitCode};
 
-use capstan_cli::ComposeStep;
+use capstan_compose::ComposeStep;
 use capstan_formats::spec::JobSignature;
 use capstan_model::{
     machine::state::State,
@@ -44,7 +44,8 @@ struct Input {
 impl JobType for ComposeJob {
     fn describe(&self) -> Description {
         let name = if matches!(self, Self::Files) { COMPOSE_FILES } else { COMPOSE_UP };
-        Description { name: Cow::Borrowed(name), idempotent: true }
+        // A step that deploys marks its jobs as idempotent. One with `run` does not.
+        Description { name: Cow::Borrowed(name), idempotent: false }
     }
 
     fn signature(&self) -> BoxFuture<'static, JobSignature> {
@@ -102,8 +103,13 @@ fn run(input: &Input) -> Result<(), Box<dyn std::error::Error>> {
     let (step, top) = (ComposeStep::parse(&input.step)?, env::current_dir()?);
     // It is in the scratch directory.
     let outputs = PathBuf::from(env::var_os(OUTPUT).ok_or("only a compose step can use this job type")?);
-    let Some(surface) = &input.surface else { return Ok(step.pack(&top, &outputs.with_file_name(PACKED))?) };
-    let urls = step.deploy(&top, &surface.client()?)?;
+    let Some(surface) = &input.surface else {
+        return Ok(step.pack(&top, &outputs.with_file_name(PACKED), &mut io::stderr())?);
+    };
+    if step.is_run() {
+        return Ok(step.run(&surface.client()?, &mut io::stdout())?);
+    }
+    let urls = step.deploy(&top, &surface.client()?, &mut io::stderr())?;
     let first = urls.values().flatten().next().map_or("", String::as_str);
     Ok(fs::write(outputs, format!("url:={}\nurls:={}\n", json!(first), json!(urls)))?)
 }

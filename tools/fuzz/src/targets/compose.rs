@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use capstan_cli::convert_compose_files;
+use capstan_compose::files::convert_compose_files;
 
 use crate::{Seed, Target, Verdict};
 

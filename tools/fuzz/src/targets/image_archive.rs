@@ -8,7 +8,7 @@ use crate::{Seed, Target, Verdict};
 pub(crate) const TARGET: Target = Target { name: "image_archive", run, seeds };
 
 fn run(input: &[u8]) -> Verdict {
-    if capstan_cli::is_image_archive(input) { Verdict::Understood } else { Verdict::Refused }
+    if capstan_compose::image::is_image_archive(input) { Verdict::Understood } else { Verdict::Refused }
 }
 
 fn seeds() -> Vec<Seed> {

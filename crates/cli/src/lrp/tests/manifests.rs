@@ -23,7 +23,10 @@ fn planned(call: &'static str, guid: &str) -> Reply {
 }
 
 fn versions(call: &'static str, update: &Value, versions: &[Value]) -> Reply {
-    ok(call, json!({"process_guid": "web", "update": update, "versions": versions}).to_string())
+    ok(
+        call,
+        json!({"process_guid": "web", "update": update, "versions": versions, "records": []}).to_string(),
+    )
 }
 
 fn refused(call: &'static str, status: &'static str, code: &str) -> Reply {
@@ -40,7 +43,7 @@ async fn apply_two(about_web: Vec<Reply>) -> Ran {
             "PUT /cluster/v1/lrps/db HTTP",
             json!({"process_guid": "db", "version": 1, "created": true}).to_string(),
         ),
-        versions("GET /cluster/v1/lrps/db/versions", &complete, &[]),
+        versions("GET /cluster/v1/lrps/db/explain", &complete, &[]),
     ];
     replies.extend(about_web);
     run_with_input(TWO, Terminal::default(), &node(replies).await, &["lrp", "apply", "-"]).await
@@ -201,6 +204,6 @@ async fn a_route_that_looks_like_names_gets_a_warning() {
 fn a_wait_shows_how_far_a_pull_is() {
     let image = format!("web:1@sha256:{}", "4f".repeat(32));
     let pull = json!({"image": image, "since": "2026-11-20T14:16:00Z", "progress": format!("pulling {image}: 7 MiB")});
-    let shown = crate::lrp::words::pull_progress(&serde_json::from_value(pull).unwrap());
+    let shown = capstan_client::words::pull_progress(&serde_json::from_value(pull).unwrap());
     assert_eq!(shown, "waits for its image: pulling web:1: 7 MiB");
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{actual, explained, instances, record, update};
+use super::{explained, record, update};
 use crate::{
     console::Terminal,
     failure::Exit,
@@ -13,7 +13,7 @@ const MANIFEST: &str =
     "process_guid: web\ndomain: d\ninstances: 2\naction:\n  run: {path: a, user: u}\nstop:\n  after: 5\n";
 const APPLY: &str = "PUT /cluster/v1/lrps/web HTTP";
 const PLAN: &str = "PUT /cluster/v1/lrps/web?plan=true ";
-const LOOK: &str = "GET /cluster/v1/lrps/web/versions?limit=1 ";
+const LOOK: &str = "GET /cluster/v1/lrps/web/";
 
 fn applied(call: &'static str, version: u32) -> Reply {
     let body = json!({"process_guid": "web", "version": version, "created": true}).to_string();
@@ -24,9 +24,9 @@ fn refused(call: &'static str, status: &'static str, code: &str, message: &str) 
     Reply { call, status, body: json!({"code": code, "message": message}).to_string() }
 }
 
-/// A look at the update.
+/// A look at the update, by `explain` or by `versions`.
 fn seen(update: Value) -> Reply {
-    ok(LOOK, json!({"process_guid": "web", "update": update, "versions": []}).to_string())
+    ok(LOOK, json!({"process_guid": "web", "update": update, "versions": [], "records": []}).to_string())
 }
 
 fn failed(mut update: Value, version: u32, reason: &str) -> Value {
@@ -106,9 +106,12 @@ async fn a_failed_version_ends_the_wait_once_the_lrp_is_back() {
 async fn the_first_version_fails_with_its_third_crash() {
     let mut first = update(1, "rolling", 0);
     first["good"] = Value::Null;
-    let crashed = instances(&[actual(0, "CRASHED")]);
+    let mut crashed = record(0, "CRASHED", None);
+    (crashed["version"], crashed["crash_count"], crashed["crash_reason"]) =
+        (json!(1), json!(3), json!("Exited with status 1"));
+    let crashed = ok(LOOK, json!({"process_guid": "web", "update": first, "records": [crashed]}).to_string());
     let output = output("/index/0/logs?tail=10 ");
-    let ran = with_manifest(vec![applied(APPLY, 1), seen(first), crashed, output], &["apply", "-"]).await;
+    let ran = with_manifest(vec![applied(APPLY, 1), crashed, output], &["apply", "-"]).await;
     let expected = "\
 error: web/0 has crashed 3 times in a row: Exited with status 1
   | no config\\u{7}

@@ -37,6 +37,21 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
+    /// As [`Self::update_lrp`], but the status is 412 if the LRP has changed since it was read.
+    pub async fn update_unchanged_lrp(
+        &self,
+        read: &DesiredLrp,
+        update: &DesiredLrpUpdate,
+    ) -> Result<(), CallError> {
+        let mut call = self.keyed(Method::PUT, desired(&read.manifest.process_guid)?).with_json(update);
+        let tag = format!("\"{}/{}\"", read.modification_tag.epoch, read.modification_tag.index);
+        call.headers.insert(
+            header::IF_MATCH,
+            HeaderValue::try_from(&tag).map_err(|_| CallError::InvalidName { name: tag })?,
+        );
+        self.call(&call).await.map(drop)
+    }
+
     /// Removes an LRP. Its instances stop in the background.
     pub async fn remove_lrp(&self, guid: &str) -> Result<(), CallError> {
         self.call(&self.keyed(Method::DELETE, desired(guid)?)).await.map(drop)

@@ -14,8 +14,21 @@ use crate::{
 pub(super) const COMPOSE_RECIPE: &str = "write compose: {project: NAME, file: FILE}";
 
 /// The keys of `compose`.
-pub const COMPOSE_KEYS: [&str; 8] =
-    ["project", "file", "env_file", "profiles", "services", "images", "pull", "remove_orphans"];
+pub const COMPOSE_KEYS: [&str; 13] = [
+    "project",
+    "file",
+    "env_file",
+    "profiles",
+    "services",
+    "images",
+    "pull",
+    "remove_orphans",
+    "atomic",
+    "message",
+    "hide_data",
+    "replace_data",
+    "run",
+];
 const HABITS: [(&[&str], &str); 3] = [
     (&["name", "project_name"], "write 'project'"),
     (&["env", "secrets", "dir", "timeout"], "put it beside 'compose'"),
@@ -36,15 +49,27 @@ impl StepsReader<'_> {
             }
             _ => {}
         }
+        if let Some(run) = fields.get("run") {
+            if !matches!(&run.value, Value::List(words) if !words.is_empty()) {
+                self.reader.unexpected(run, "run", "a list: [SERVICE, PROGRAM, ARG, …]");
+            }
+            for key in fields.keys().filter(|key| !matches!(&*key.value, "project" | "run")) {
+                self.reader.fail(
+                    Rule::P1,
+                    key.at,
+                    format!("'{}' has no effect beside 'run', which deploys nothing; remove it", key.value),
+                );
+            }
+        }
         let mut args = Vec::new();
         for key in COMPOSE_KEYS {
             let Some(tree) = fields.get(key) else { continue };
             let value = match (key, &tree.value) {
-                ("pull" | "remove_orphans", _) => {
+                ("pull" | "remove_orphans" | "atomic" | "hide_data" | "replace_data", _) => {
                     Data::Literal(JsonText::from(&serde_json::json!(self.reader.flag(Some(tree), key))))
                 }
                 ("images", _) => self.service_images(tree, visible),
-                (_, Value::List(list)) if key != "project" => Data::List(
+                (_, Value::List(list)) if !matches!(key, "project" | "message") => Data::List(
                     list.iter().map(|tree| Data::Text(self.template(tree, key, visible))).collect(),
                 ),
                 _ => Data::Text(self.template(tree, key, visible)),

@@ -236,6 +236,11 @@ impl StepsReader<'_> {
         let has_secrets = is_group || is_process && !job_type.starts_with("lrp/");
         for key in fields.keys() {
             let is_for = match &*key.value {
+                "env" | "secrets" | "dir" | "inputs" | "where" | "lock" | "idempotent"
+                    if fields.get("compose").is_some_and(|keys| keys.get("run").is_some()) =>
+                {
+                    "other steps: 'run' in 'compose' uses the service as it is deployed"
+                }
                 "lock" | "idempotent" if job_type == COMPOSE_FILES => {
                     "other steps: 'compose' locks its project, and is safe to repeat"
                 }

@@ -145,6 +145,10 @@ impl fmt::Display for OutOfScope {
             Self::Reference { project, object, owner } => {
                 write!(f, "project {project} may not use {object}")?;
                 match (owner, object.kind) {
+                    (Some(owner), ObjectKind::Image) => write!(
+                        f,
+                        ", which belongs to project {owner}: to run it takes an unscoped role, or capstan project set {project} --sources {owner}"
+                    ),
                     (Some(owner), _) => {
                         write!(f, ", which belongs to project {owner}: that takes an unscoped role")
                     }

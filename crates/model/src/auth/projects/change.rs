@@ -8,7 +8,7 @@ use super::{Object, ObjectKind, Project, Projects, work::References};
 use crate::{
     auth::policy::invalid,
     ingress::{PROXY, declared::is_host_name},
-    machine::{rejection::Rejection, state::State},
+    machine::{encoding::added, rejection::Rejection, state::State},
 };
 
 const PROJECTS_MAX: usize = 256;
@@ -33,6 +33,9 @@ pub enum ProjectAction {
         allow_host: Option<bool>,
         add_hosts: Vec<String>,
         remove_hosts: Vec<String>,
+        /// Replaces [`Project::sources`].
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        sources: Option<Vec<String>>,
     },
     Remove,
 }
@@ -46,10 +49,20 @@ impl ProjectChange {
             (ProjectAction::Create { .. }, Some(_)) => return Err(Rejection::ProjectExists { name }),
             (ProjectAction::Create { allow_host, hosts }, None) => {
                 projects.removed.remove(&name);
-                projects.insert(name, Project { allow_host: *allow_host, hosts: BTreeSet::new() }, hosts)?;
+                projects.insert(name, Project { allow_host: *allow_host, ..Project::default() }, hosts)?;
             }
             (_, None) => return Err(Rejection::NoSuchProject { name }),
-            (ProjectAction::Update { allow_host, add_hosts, remove_hosts }, Some(mut project)) => {
+            (ProjectAction::Update { allow_host, add_hosts, remove_hosts, sources }, Some(mut project)) => {
+                if let Some(sources) = sources {
+                    let is_other = |source: &String| projects.live.contains_key(&**source);
+                    if let Some(wrong) = sources.iter().find(|source| !is_other(source)) {
+                        return Err(invalid(
+                            &format!("source {wrong:.63}"),
+                            "name another project of capstan project ls",
+                        ));
+                    }
+                    project.sources = sources.iter().map(|source| source.as_str().into()).collect();
+                }
                 project.allow_host = allow_host.unwrap_or(project.allow_host);
                 for host in remove_hosts {
                     if !project.hosts.remove(&*host.to_ascii_lowercase()) {
@@ -67,6 +80,7 @@ impl ProjectChange {
                 let roles = state.auth.tokens().flat_map(|token| token.roles.iter());
                 let in_use: BTreeSet<&str> =
                     roles.filter_map(|role| Some(role.rsplit_once('@')?.1)).collect();
+                projects.live.values_mut().for_each(|other| _ = other.sources.remove(&name));
                 projects.removed.insert(name);
                 projects.removed.retain(|name| in_use.contains(&**name));
             }
@@ -78,7 +92,7 @@ impl ProjectChange {
     pub(in crate::auth) fn describe(&self) -> String {
         let (verb, allow_host, added, removed): (_, _, &[String], &[String]) = match &self.action {
             ProjectAction::Create { allow_host, hosts } => ("created", Some(*allow_host), hosts, &[]),
-            ProjectAction::Update { allow_host, add_hosts, remove_hosts } => {
+            ProjectAction::Update { allow_host, add_hosts, remove_hosts, .. } => {
                 ("changed", *allow_host, add_hosts, remove_hosts)
             }
             ProjectAction::Remove => ("removed", None, &[], &[]),
@@ -87,6 +101,9 @@ impl ProjectChange {
         words.extend(allow_host.map(|is_allowed| format!("allow_host={is_allowed}")));
         words.extend(added.iter().map(|host| format!("+{host}")));
         words.extend(removed.iter().map(|host| format!("-{host}")));
+        if let ProjectAction::Update { sources: Some(sources), .. } = &self.action {
+            words.push(format!("sources={}", sources.join(",")));
+        }
         words.join(" ")
     }
 }

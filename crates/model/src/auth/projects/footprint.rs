@@ -39,7 +39,7 @@ pub fn authorise_command(
     authorise_in(policy, caller, operation, acl, &subject, project)?;
     let mut references = references.iter();
     references
-        .try_for_each(|object| policy.projects.check_use(project.unwrap_or_default(), object))
+        .try_for_each(|object| policy.projects.check_read(project.unwrap_or_default(), object))
         .map_err(|because| because.deny(caller, operation))
 }
 
@@ -64,6 +64,10 @@ impl<'a> Footprint<'a> {
             | Command::Trigger(_) => requests::project::footprint(state, command),
             Command::PutVariable { name, .. } | Command::DeleteVariable { name, .. } => {
                 only(ObjectKind::Variable.named(name.as_str()))
+            }
+            Command::PutCompose(put) => {
+                let volumes = put.new_volumes(state).map(|name| ObjectKind::Volume.named(name));
+                Some(Self::new(state, ObjectKind::Domain.named(&*put.project), volumes.collect()))
             }
             Command::Lrp(command) => work::of_lrps(state, command),
             Command::Task(command) => work::of_tasks(state, command),

@@ -26,7 +26,7 @@ pub use self::{
     object::{Object, ObjectKind},
     warnings::{check_scopes, role_warnings},
 };
-use crate::ingress::PROXY;
+use crate::{ingress::PROXY, machine::encoding::added};
 
 /// It occurs only in an added field, so the names of its fields are stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,9 @@ pub struct Project {
     pub allow_host: bool,
     /// The host names that it may route, in lower case. `*.example.com` matches subdomains at any depth.
     pub hosts: BTreeSet<Arc<str>>,
+    /// The projects whose images it may run, and whose requests its triggers may follow. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub sources: BTreeSet<Arc<str>>,
 }
 
 impl FromIterator<(Arc<str>, Project)> for Projects {
@@ -119,6 +122,17 @@ impl Projects {
             object: object.to_static(),
             owner: owner.map(Arc::from),
         })
+    }
+
+    /// As [`Self::check_use`], for work that only reads the object. That may also be an image of a source.
+    pub fn check_read(&self, project: &str, object: &Object<'_>) -> Result<(), OutOfScope> {
+        let is_lent = object.kind == ObjectKind::Image
+            && self.owner(object).is_some_and(|owner| self.has_source(project, owner));
+        if is_lent { Ok(()) } else { self.check_use(project, object) }
+    }
+
+    pub fn has_source(&self, project: &str, source: &str) -> bool {
+        self.get(project).is_some_and(|project| project.sources.contains(source))
     }
 
     fn named(&self, name: &str) -> Option<&str> {

@@ -190,7 +190,12 @@ fn neither_exec_nor_a_revert_reaches_a_host_process_of_an_admin() {
     let permitted =
         |state: &State| commands.each_ref().map(|it| denial(state, "operator@shop-dev", it).is_empty());
     assert_eq!(permitted(&state), [false, false, true]);
-    let allow = ProjectAction::Update { allow_host: Some(true), add_hosts: vec![], remove_hosts: vec![] };
+    let allow = ProjectAction::Update {
+        allow_host: Some(true),
+        add_hosts: vec![],
+        remove_hosts: vec![],
+        sources: None,
+    };
     change(&mut state, "shop-dev", allow).unwrap();
     assert_eq!(permitted(&state), [true; 3]);
 }

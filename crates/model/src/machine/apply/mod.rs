@@ -28,7 +28,7 @@ use crate::{
         state::State,
         versions,
     },
-    processes::{lrp, task, volumes},
+    processes::{compose, lrp, task, volumes},
     requests::{self, archive, placement::adoption, spec_store, triggers},
     secrets,
     time::Timestamp,
@@ -131,6 +131,7 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
             certificates::handle(state, at, command)
                 .map(|events| events.into_iter().map(Event::Certificate).collect()),
         ),
+        Command::PutCompose(put) => done(compose::put(state, at, put)),
         Command::Trigger(command) => triggers::handle(state, at, command),
         Command::Blobs(command) => done(
             blobs::handle(state, at, command).map(|events| events.into_iter().map(Event::Blob).collect()),
@@ -168,6 +169,7 @@ fn consequences(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
     events.extend(of_lrps(lrp::follow(state, event)));
     events.extend(volumes::transfer::follow(state, event).into_iter().map(Event::Volume));
     events.extend(volumes::instance::follow(state, event).into_iter().map(Event::Volume));
+    events.extend(compose::follow(state, event));
     events
 }
 
@@ -212,6 +214,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         | Event::Members(_)
         | Event::Secrets(_)
         | Event::Certificate(_)
+        | Event::Compose(_)
         | Event::Trigger(_)
         | Event::Volume(_)
         | Event::Blob(_)

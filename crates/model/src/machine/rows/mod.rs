@@ -131,6 +131,8 @@ pub enum Table {
     Ingress = 0x40,
     /// By host: its certificate, and the attempts to get one.
     Certificate = 0x41,
+    /// By name: the record of a compose project.
+    Compose = 0x42,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -175,7 +177,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 71] = [
+    const ALL: [Self; 72] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -228,6 +230,7 @@ impl Table {
         Self::Image,
         Self::Ingress,
         Self::Certificate,
+        Self::Compose,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

@@ -96,7 +96,7 @@ impl AssignedJob {
         let base_images = project.filter(|_| *spec.job_type == *BUILD).map(|project| {
             let names = state.blobs.images().map(|(id, _)| id.name.to_string());
             names
-                .filter(|name| projects.check_use(project, &ObjectKind::Image.named(&**name)).is_ok())
+                .filter(|name| projects.check_read(project, &ObjectKind::Image.named(&**name)).is_ok())
                 .collect()
         });
         let network = match &input {

@@ -25,8 +25,10 @@ pub struct Constraints {
     pub ports: Vec<Publish>,
     pub selector: Selector,
     pub per_cell: Option<PerCell>,
-    /// Whether the work has fields that a worker of 0.3.0 would ignore, or an image that it cannot pull.
-    pub has_extras: bool,
+    /// The version that a worker must know. An older one would ignore fields of the work, or could not pull its image.
+    pub since: u32,
+    /// Whether the instance is pinned to its own volume, whatever the labels of that machine are.
+    pub ignores_labels: bool,
 }
 
 /// The limit of an LRP's indexes on one cell.
@@ -47,8 +49,9 @@ pub enum Pin {
     Nowhere(Arc<str>),
 }
 
-fn needs_v5(rootfs: &str, sandbox: &Sandbox) -> bool {
-    sandbox.extras.is_some() || !image_users::named_by(rootfs, sandbox).is_empty()
+fn since(rootfs: &str, sandbox: &Sandbox) -> u32 {
+    let has_stored_image = !image_users::named_by(rootfs, sandbox).is_empty();
+    sandbox.since().max(if has_stored_image { versions::V5 } else { versions::FIRST })
 }
 
 impl Constraints {
@@ -69,7 +72,7 @@ impl Constraints {
     pub fn of_task(state: &State, definition: &TaskDefinition) -> Self {
         Self {
             selector: definition.sandbox.selector.clone(),
-            has_extras: needs_v5(&definition.rootfs, &definition.sandbox),
+            since: since(&definition.rootfs, &definition.sandbox),
             ..Self::of(state, definition.bindings().as_deref())
         }
     }
@@ -90,7 +93,12 @@ impl Constraints {
             constraints.pin = Pin::To(NodeId(key.index.into()));
             constraints.selector = target.definition.selector().clone();
         }
-        constraints.has_extras = needs_v5(&definition.rootfs, &definition.sandbox);
+        constraints.since = since(&definition.rootfs, &definition.sandbox);
+        if constraints.pin == Pin::Anywhere
+            && let Some(home) = volumes::instance::home(state, key, definition)
+        {
+            (constraints.pin, constraints.ignores_labels) = (Pin::To(home), true);
+        }
         // Neither a short silence nor a lack of room is a reason to leave the data behind.
         if constraints.pin == Pin::Anywhere
             && !definition.sandbox.kept_paths().is_empty()
@@ -120,11 +128,15 @@ impl Constraints {
     pub(crate) fn still_allow(&self, state: &State, node: NodeId) -> bool {
         self.allow(node)
             && !self.is_too_new_for(state, node)
-            && (state.matches(node, &self.selector) || mutant!("labels-not-rechecked"))
+            && (self.has_labels(state, node) || mutant!("labels-not-rechecked"))
+    }
+
+    pub(super) fn has_labels(&self, state: &State, node: NodeId) -> bool {
+        self.ignores_labels || state.matches(node, &self.selector)
     }
 
     pub fn is_too_new_for(&self, state: &State, node: NodeId) -> bool {
-        self.has_extras && state.workers.get(node).is_some_and(|worker| worker.newest < versions::V5)
+        state.workers.get(node).is_some_and(|worker| worker.newest < self.since)
     }
 
     /// Whether the pin allows this node.

@@ -68,7 +68,7 @@ impl Auction {
             _ if !work.constraints.allow(node) => Reason::Pinned,
             Standing::Silent => Reason::Silent,
             Standing::Evacuating => Reason::Evacuating,
-            Standing::Open if !self.state.matches(node, &work.constraints.selector) => Reason::Labels,
+            Standing::Open if !work.constraints.has_labels(&self.state, node) => Reason::Labels,
             Standing::Open if !cell.rootfs.provide(&work.rootfs) => Reason::Rootfs,
             Standing::Open => self.obstacle(cell, work).unwrap_or_else(|| Reason::Fits {
                 score: score(cell, work.needs, Self::mates(cell, work, self.spread(work))),

@@ -31,7 +31,7 @@ const CANDIDATES: usize = 64;
 const NO_CELL: &str = "found no compatible cell";
 /// No cell provides the rootfs.
 const NO_ROOTFS: &str = "found no compatible cell for required rootfs";
-const TOO_OLD: &str = "runs Capstan 0.3.0, and needs an upgrade for this manifest";
+const TOO_OLD: &str = "runs an earlier release, and needs an upgrade for this manifest";
 /// Cells provide the rootfs, but none has room. The resources that all of them lack follow.
 const NO_ROOM: &str = "insufficient resources";
 

@@ -219,8 +219,12 @@ impl LrpCommand {
             Self::Place(place) if place.failures.iter().any(|failure| failure.cause.is_some()) => {
                 versions::V5
             }
-            Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => versions::V5,
-            Self::Apply(apply) if apply.definition.sandbox.extras.is_some() => versions::V5,
+            Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => {
+                desire.definition.sandbox.since()
+            }
+            Self::Apply(apply) if apply.definition.sandbox.extras.is_some() => {
+                apply.definition.sandbox.since()
+            }
             Self::Rebalance { .. } => versions::V4,
             Self::Desire(desire) if desire.definition.action.is_image_command() => versions::V4,
             Self::Apply(apply)

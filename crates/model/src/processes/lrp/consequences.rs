@@ -12,7 +12,7 @@ use super::{
     guid::ProcessGuid,
     system,
 };
-use crate::{ids::NodeId, machine::state::State, time::Timestamp};
+use crate::{ids::NodeId, machine::state::State, processes::volumes::instance, time::Timestamp};
 
 /// The places that the events of a command may have put out of step.
 #[derive(Default, PartialEq)]
@@ -95,14 +95,16 @@ impl Affected {
     }
 }
 
-/// Moves the instances that a node no longer matches, as a drain would. Pinned ones stay.
+/// Moves the instances that a node no longer matches, as a drain would. Pinned ones stay, and those with data.
 fn evacuate_unmatched(state: &State, draft: &mut Draft, node: NodeId) {
     let lrps = draft.lrps.clone();
     let Some(cell) = lrps.cell_on(node) else { return };
     for record in convergence::to_move(&lrps, cell.incarnation) {
         let Actual { version, tag, .. } = **record.actual;
         let Some(program) = lrps.program(&record.key.guid, version) else { continue };
-        if !state.matches(node, program.definition.selector()) {
+        if !state.matches(node, program.definition.selector())
+            && !instance::is_at_home(state, record.key, record.actual)
+        {
             sometimes!("an instance leaves a cell whose labels have changed");
             // The evacuation raises the tag, so this number is new.
             convergence::evacuate(draft, record.key, tag.epoch.wrapping_add(tag.index.into()));

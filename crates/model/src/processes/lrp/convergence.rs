@@ -25,6 +25,7 @@ use crate::{
     ids::{Incarnation, NodeId},
     ingress,
     machine::state::State,
+    processes::volumes::instance,
     time::Timestamp,
 };
 
@@ -87,7 +88,9 @@ fn to_evacuate(state: &State) -> impl Iterator<Item = ConvergenceStep> {
     let drained = closed.filter(|cell| cell.evacuating && !cell.silent).map(|cell| cell.incarnation);
     drained.flat_map(move |cell| {
         // System instances stop last, because they may collect the logs and metrics of the others.
-        let is_other = |record: Record<'_>| !record.actual.is_pinned() && !lrps.is_system(&record.key.guid);
+        let is_other = |record: Record<'_>| {
+            !outlasts_drain(state, record.key, record.actual) && !lrps.is_system(&record.key.guid)
+        };
         let is_busy = state.tasks.count_on(cell) > 0 || lrps.on_cell(cell).any(is_other);
         let records = lrps.on_cell(cell).filter(move |record| !is_busy || !lrps.is_system(&record.key.guid));
         records.filter_map(move |record| leave(state, &record))
@@ -114,9 +117,13 @@ fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
     is_over.then(|| ConvergenceStep::Update(rollout::RolloutStep::Retire { key: key.clone() }))
 }
 
-/// Whether an instance stays on a drained cell, unless its node leaves the cluster.
+/// Whether an instance stays on a cell that is drained or shuts down, unless its node leaves the cluster.
 pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &Actual) -> bool {
-    actual.is_pinned() || (ingress::is_proxy(state, &key.guid) && !mutant!("drain-stops-proxy"))
+    let is_stopping =
+        actual.instance().and_then(|it| state.record(it.cell.node)).is_some_and(|node| node.leaving);
+    actual.is_pinned()
+        || (is_stopping && instance::is_at_home(state, key, actual))
+        || (ingress::is_proxy(state, &key.guid) && !mutant!("drain-stops-proxy"))
 }
 
 /// The instances of a cell that get another place when the cell is drained.

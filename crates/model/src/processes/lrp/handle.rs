@@ -227,7 +227,7 @@ pub(super) fn check_instances(
 }
 
 /// Refuses a definition that this State cannot run with this number of instances.
-pub(super) fn check_definition(
+pub(crate) fn check_definition(
     state: &State,
     guid: &ProcessGuid,
     definition: &Definition,

@@ -65,7 +65,7 @@ pub use capstan_base::isolation;
 
 pub(crate) use self::{
     check::check,
-    handle::{expire_domains, follow, handle},
+    handle::{check_definition, expire_domains, follow, handle},
     rollout::answer,
 };
 pub use self::{

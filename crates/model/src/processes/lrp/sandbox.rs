@@ -14,7 +14,10 @@ use super::{
     convert::{Convert, both_ways},
 };
 use crate::{
-    cluster::labels::Selector, ids::NodeId, machine::encoding::added, processes::volumes::VolumeName,
+    cluster::labels::Selector,
+    ids::NodeId,
+    machine::{encoding::added, versions},
+    processes::volumes::VolumeName,
 };
 
 /// The mode of a file whose manifest has none.
@@ -74,6 +77,15 @@ pub struct File {
 impl Sandbox {
     pub fn set_extras(&mut self, extras: &Extras) {
         self.extras = (!extras.is_empty()).then(|| Arc::new(extras.clone()));
+    }
+
+    /// The version that the cluster and a worker need for its further fields.
+    pub(crate) fn since(&self) -> u32 {
+        match &self.extras {
+            Some(extras) if extras.one_off.is_some() => versions::V6,
+            Some(_) => versions::V5,
+            None => versions::FIRST,
+        }
     }
 
     pub fn to_extras(&self) -> Extras {

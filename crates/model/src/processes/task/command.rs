@@ -96,7 +96,9 @@ impl TaskCommand {
     /// See [`crate::machine::command::Command::since`].
     pub(crate) fn since(&self) -> u32 {
         match self {
-            Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => versions::V5,
+            Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => {
+                desire.definition.sandbox.since()
+            }
             Self::Desire(desire) if desire.definition.action.is_image_command() => versions::V4,
             Self::Desire(_)
             | Self::Cancel { .. }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use super::{VOLUMES_MAX, Volume, VolumeEvent, VolumeName, Volumes};
 use crate::{
     ids::NodeId,
-    machine::{event::Event, state::State},
+    machine::{event::Event, state::State, versions},
     processes::lrp::{
-        actual::ActualKey,
+        actual::{Actual, ActualKey},
         definition::Definition,
         event::LrpEvent,
         sandbox::{Mount, Source},
@@ -38,6 +38,63 @@ fn attached_with(volumes: &Volumes, prefix: String) -> impl Iterator<Item = (&Vo
     from.take_while(move |(name, _)| name.0.starts_with(&prefix)).filter(|(_, volume)| volume.is_attached)
 }
 
+/// The node that an index stays on, because a program may have written to its volume there (ADR 70). Other labels do
+/// not move it. A drain does, and so does an update of its selector. If it is the only instance, it also waits for a
+/// node that has stopped or was lost.
+pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<NodeId> {
+    let (_, volume) =
+        attached(&state.volumes, key).filter(|(_, it)| it.was_used && state.allows(versions::V6))?;
+    let (node, record) = (volume.node, state.record(volume.node)?);
+    let is_released = record.draining
+        || state.is_leaving(node)
+        || state.is_gone(node)
+        || definition.everywhere.is_some()
+        || definition.sandbox.kept_paths().is_empty()
+        || !state.matches(node, definition.selector()) && changes_selector(state, key, definition);
+    let wait = state
+        .settings
+        .instance_volume_wait()
+        .filter(|_| is_single(state, key) && !mutant!("own-volume-not-awaited"));
+    let is_awaited = wait.is_some_and(|wait| {
+        !record.lost || record.lost_at.is_some_and(|at| !state.has_waited(at, wait, state.log_time()))
+    });
+    let is_open = state.lrps.cell_on(node).is_some_and(|cell| !cell.evacuating);
+    (!is_released && (is_open || is_awaited)).then_some(node)
+}
+
+/// Whether an update or its revert leads from another selector to that of `definition`.
+fn changes_selector(state: &State, key: &ActualKey, definition: &Definition) -> bool {
+    let Some(rollout) = state.lrps.rollout(key.guid.as_str()).filter(|it| it.is_active()) else {
+        return false;
+    };
+    let earlier =
+        rollout.failed.as_ref().map(|failed| failed.version).or(rollout.good).unwrap_or(rollout.wanted - 1);
+    state.lrps.program(&key.guid, earlier).is_some_and(|it| it.definition.selector() != definition.selector())
+}
+
+fn is_single(state: &State, key: &ActualKey) -> bool {
+    state.lrps.desired(key.guid.as_str()).is_some_and(|lrp| lrp.instances() == 1)
+}
+
+/// Whether an instance is on its [`home`].
+pub(crate) fn is_at_home(state: &State, key: &ActualKey, actual: &Actual) -> bool {
+    let placed = actual.instance().zip(state.lrps.program(&key.guid, actual.version));
+    placed
+        .is_some_and(|(instance, program)| home(state, key, &program.definition) == Some(instance.cell.node))
+}
+
+/// The index that has just moved away from this volume. It gets its next one with the following event.
+pub(crate) fn left_by(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Option<ActualKey> {
+    let key = owner(name.as_str()).filter(|_| now.is_some_and(|volume| volume.was_left))?;
+    let actual = state.lrps.group(&key)?.instance.as_ref().filter(|actual| actual.instance().is_some())?;
+    (actual.bindings.as_ref()?.has_own_volume && attached(&state.volumes, &key).is_none()).then_some(key)
+}
+
+/// The name of a kept path in the volume. They are side by side, because one path may be below another.
+pub fn subpath(path: &str) -> String {
+    path.trim_matches('/').replace('%', "%25").replace('-', "%2d").replace('/', "-")
+}
+
 /// Finds the volume of a running instance among those of its cell. That of an evacuating copy may be detached.
 pub fn in_use<'a>(
     of_cell: impl Iterator<Item = (&'a VolumeName, &'a Volume)>,
@@ -52,10 +109,8 @@ pub fn in_use<'a>(
 pub fn mounted(definition: &Definition, volume: &VolumeName) -> Arc<Definition> {
     let (mut mounted, mut extras) = (definition.clone(), definition.sandbox.to_extras());
     for path in definition.sandbox.kept_paths() {
-        // Side by side, because one path may be below another.
-        let name = path.trim_matches('/').replace('%', "%25").replace('-', "%2d").replace('/', "-");
         let options = extras.paths.entry(path.to_owned()).or_default();
-        (options.subpath, options.mount) = (name, String::new());
+        (options.subpath, options.mount) = (subpath(path), String::new());
         let source = Source::Volume(volume.clone());
         mounted.sandbox.volumes.push(Mount { source, path: path.into(), read_only: false });
     }
@@ -91,7 +146,11 @@ fn attach(state: &State, key: &ActualKey, node: NodeId) -> Vec<VolumeEvent> {
         return Vec::new();
     };
     let now = Some(Volume { is_attached: true, ..Volume::new(node, revision) });
-    old.map(detach).into_iter().chain([VolumeEvent { name, now }]).collect()
+    let mut old = old.map(detach);
+    if let Some(VolumeEvent { now: Some(old), .. }) = &mut old {
+        old.was_left = old.was_used && is_single(state, key) && state.allows(versions::V6);
+    }
+    old.into_iter().chain([VolumeEvent { name, now }]).collect()
 }
 
 fn detach((name, volume): (&VolumeName, &Volume)) -> VolumeEvent {

@@ -59,6 +59,9 @@ pub struct Volume {
     pub is_imported: bool,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub transfer: Option<transfer::Transfer>,
+    /// Whether the only instance of an LRP had it, and has moved to another cell. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub was_left: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -89,6 +92,7 @@ impl Volume {
             is_attached: false,
             is_imported: false,
             transfer: None,
+            was_left: false,
         }
     }
 }

@@ -71,6 +71,9 @@ impl Prefix<'_> {
             When::Webhook { secret } => self.secret(secret),
             When::After { subject, .. } => {
                 let named = match subject.split_once('/') {
+                    Some(("request", name)) if let Some((name, source)) = name.split_once('@') => {
+                        format!("request/{}@{source}", qualified(source, name))
+                    }
                     Some(("request", name)) if name != "*" => format!("request/{}", qualified(self.0, name)),
                     Some(("trigger", name)) => format!("trigger/{}", full(name)),
                     _ => subject.to_string(),

@@ -36,7 +36,16 @@ impl Sequence {
     /// # Errors
     /// It belongs to a project, and names something that the project may not use.
     pub fn check_rights(&self, state: &State) -> Result<(), BuildError> {
-        let Some(project) = &self.project else { return Ok(()) };
+        let Some(project) = &self.project else {
+            let is_foreign = |when: &When| matches!(when, When::After { subject, .. } if subject.starts_with("request/") && subject.contains('@'));
+            let text = |name| {
+                format!(
+                    "{name}: only the spec of a project can follow request/TYPE@PROJECT; push it with --project"
+                )
+            };
+            let foreign = self.options.triggers.iter().find(|trigger| is_foreign(&trigger.when));
+            return foreign.map_or(Ok(()), |trigger| Err(BuildError::Invalid(text(&trigger.name))));
+        };
         let checked = Rights { state, project, scope: None }.sequence(self);
         checked.map_err(|error| BuildError::Invalid(format!("{}: {error}", self.name)))
     }
@@ -67,6 +76,14 @@ impl Rights<'_> {
             let When::After { subject, .. } = &trigger.when else { continue };
             match subject.trim_end_matches(&subject_suffix(self.project)).split_once('/') {
                 Some(("request" | "lrp" | "trigger", "*")) => {}
+                Some(("request", name)) if let Some((_, source)) = name.split_once('@') => {
+                    if !self.state.auth.policy().projects.has_source(self.project, source) {
+                        return Err(StepError::NotASource {
+                            project: self.project.into(),
+                            other: source.into(),
+                        });
+                    }
+                }
                 Some(("request", name)) => self.object(ObjectKind::RequestType, name)?,
                 Some(("lrp", name)) => self.object(ObjectKind::Lrp, name)?,
                 Some(("trigger", name)) => self.object(ObjectKind::Trigger, name)?,
@@ -182,7 +199,8 @@ impl Rights<'_> {
         let JobImage { image, .. } = JobImage::new(&reference, None)?;
         Object::of_image(self.state, Some(self.project), &image)
             .iter()
-            .try_for_each(|it| self.object(it.kind, &it.name))
+            .try_for_each(|it| self.state.auth.policy().projects.check_read(self.project, it))
+            .map_err(|why| StepError::OutOfScope(Arc::new(why)))
     }
 
     fn named(&self, kind: ObjectKind, name: Option<&Data>) -> Checked {

@@ -13,7 +13,7 @@ use super::{Backoff, Wait};
 use crate::{
     requests::{
         placement::locks::LockRule,
-        steps::{ArgRules, Data, Frame},
+        steps::{Action, ArgRules, Data, Frame, Scope},
         triggers::{TriggerSpec, When},
     },
     secrets::{JobSecrets, SecretName, SecretRefs},
@@ -75,6 +75,21 @@ impl Sequence {
             When::Cron { .. } | When::After { .. } => None,
         });
         of_nodes.chain(of_steps).flat_map(SecretRefs::names).chain(of_hooks).collect()
+    }
+
+    /// The secrets in the manifests of its `apply` steps, unless expressions name them.
+    pub fn deployed_secrets(&self) -> BTreeSet<SecretName> {
+        let steps = self.frame.iter().flat_map(|frame| frame.all_steps());
+        let args = steps.filter_map(|step| match &step.action {
+            Action::Job { job_type, args } if job_type.starts_with("lrp/") => Some(args.fields()),
+            _ => None,
+        });
+        let fields =
+            args.flatten().filter(|(key, _)| **key == *"lrp").flat_map(|(_, manifest)| manifest.fields());
+        let secrets = fields
+            .filter(|(key, _)| matches!(&**key, "secrets" | "secret_files"))
+            .flat_map(|(_, it)| it.fields());
+        secrets.filter_map(|(_, name)| name.render(&Scope::default()).ok()?.to_text()?.parse().ok()).collect()
     }
 
     /// Whether it uses anything that clusters before [`crate::machine::versions::V4`] would ignore.

@@ -35,6 +35,10 @@ impl Step {
             let name = format!("{}{suffix}", self.name).into();
             Self { idempotent: true, timeout: self.timeout.clone(), ..Self::new(name, action) }
         };
+        if args.iter().any(|(key, _)| **key == *"run") {
+            let steps = vec![Self { idempotent: false, ..job("-run", COMPOSE_UP) }];
+            return Self { action: Action::Group { steps, has_workspace: false }, timeout: None, ..self };
+        }
         let (outputs, transfers) = ([ARTIFACT.into()].into(), self.transfers.clone());
         let files = Self { outputs, transfers, ..job("-files", COMPOSE_FILES) };
         let up = Self {
@@ -54,7 +58,7 @@ impl Step {
 
     /// Whether it is the group of a `compose` step.
     pub fn is_compose(&self) -> bool {
-        self.inner().first().is_some_and(|first| first.has_job_type(COMPOSE_FILES))
+        self.inner().last().is_some_and(|last| last.has_job_type(COMPOSE_UP))
     }
 
     /// The name under which other steps read its outputs.
@@ -64,10 +68,15 @@ impl Step {
 
     /// The project that it deploys, and so locks.
     pub(super) fn locked_project(&self, scope: &Scope) -> Result<Option<JsonText>, StepError> {
-        let args = match &self.action {
-            Action::Job { args, .. } if self.has_job_type(COMPOSE_UP) => args.fields(),
-            _ => &[],
-        };
-        args.iter().find(|(name, _)| **name == *PROJECT).map(|(_, project)| project.render(scope)).transpose()
+        self.compose_arg(PROJECT).map(|project| project.render(scope)).transpose()
+    }
+
+    /// The value of a key of `compose`, if this is the job that calls the API.
+    pub fn compose_arg(&self, key: &str) -> Option<&Data> {
+        let Action::Job { args, .. } = &self.action else { return None };
+        args.fields()
+            .iter()
+            .find(|(name, _)| **name == *key && self.has_job_type(COMPOSE_UP))
+            .map(|(_, value)| value)
     }
 }

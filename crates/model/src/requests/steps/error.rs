@@ -104,6 +104,10 @@ pub enum StepError {
     OutOfScope(Arc<OutOfScope>),
     #[error("after: a project does not see the events of nodes; push this trigger without --project")]
     EventOfCluster,
+    #[error(
+        "project {project} may not follow the requests of {other}: that takes capstan project set {project} --sources {other}"
+    )]
+    NotASource { project: Arc<str>, other: Arc<str> },
     /// The message that a server has sent with the assignment of the step.
     #[error("{0}")]
     Assigned(String),

@@ -1,4 +1,4 @@
-//! The keys that need cluster version 5. Before it, the cluster refuses a file that has one. After it, no worker of
+//! The keys that need cluster version 5 or 6. Before it, the cluster refuses a file that has one. After it, no worker of
 //! 0.3.0 hosts a step or a workspace that has one, or a stored image.
 
 use capstan_types::Image;
@@ -17,7 +17,19 @@ impl Sequence {
             self.frame.as_deref().filter(|_| !state.allows(versions::V5)).and_then(|frame| {
                 frame.v5_key().or_else(|| frame.reads_project().then_some("request.project"))
             });
-        key.map_or(Ok(()), |key| Err(BuildError::NeedsVersion { request_type: self.name.clone(), key }))
+        let key = key
+            .map(|key| (key, versions::V5))
+            .or_else(|| Some((self.v6_key().filter(|_| !state.allows(versions::V6))?, versions::V6)));
+
+        key.map_or(Ok(()), |(key, version)| {
+            Err(BuildError::NeedsVersion { request_type: self.name.clone(), key, version })
+        })
+    }
+
+    fn v6_key(&self) -> Option<&'static str> {
+        let steps = || self.frame.iter().flat_map(|frame| frame.all_steps());
+        let mut keys = ["run", "atomic", "message", "hide_data", "replace_data"].into_iter();
+        keys.find(|key| steps().any(|step| step.compose_arg(key).is_some()))
     }
 }
 

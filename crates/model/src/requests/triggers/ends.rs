@@ -1,6 +1,8 @@
 //! The ends that triggers wait for. The entry with the end also stores the [`Pending`] starts.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
+
+use capstan_types::{Image, cluster::ReleaseResult};
 
 use super::{Missed, PENDING_MAX, Pending, Trigger, TriggerEvent, When, cascade, overlap};
 use crate::{
@@ -49,7 +51,7 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
         state.triggers.by_subject.range(from..).take_while(move |(of, _)| of == subject).map(|(_, name)| name)
     });
     let mut queued: Vec<Pending> =
-        waiting.filter_map(|name| end.pending_for(name, state.triggers.get(name)?)).collect();
+        waiting.filter_map(|name| end.pending_for(state, name, state.triggers.get(name)?)).collect();
     if !queued.is_empty() && state.allows(versions::V5) {
         if is_repeated_crash(state, event) {
             return events;
@@ -163,10 +165,40 @@ impl<'a> End<'a> {
         if let Some(suffix) = project.map(subject_suffix) {
             names.extend([format!("{}{suffix}", self.name), format!("*{suffix}")]);
         }
+        if let Some(source) = project.filter(|_| self.request.is_some()) {
+            let readers = state.auth.policy().projects.iter().filter(|(_, it)| it.sources.contains(source));
+            names.extend(
+                readers.map(|(reader, _)| format!("{}@{source}{}", self.name, subject_suffix(reader))),
+            );
+        }
         names.iter().map(|name| format!("{}/{name}", self.kind).into()).collect()
     }
 
-    fn pending_for(&self, name: &Arc<str>, trigger: &Trigger) -> Option<Pending> {
+    /// The image of each service that the request has deployed with a `compose` step; `None` if there is none.
+    fn images(&self, state: &State) -> Option<JsonText> {
+        let (live, projects) = (self.request?, &state.auth.policy().projects);
+        let (id, mut images) = (live.root().to_string(), BTreeMap::new());
+        // A record can name any request, so only those of the request's own project count.
+        let is_own =
+            |name: &str| projects.owner(&ObjectKind::Domain.named(name)) == live.terms.project.as_deref();
+        for (_, record) in state.compose.iter().filter(|(name, _)| is_own(name)) {
+            let mut good =
+                record.releases.iter().filter(|release| release.result == ReleaseResult::Succeeded);
+            for (name, service) in
+                good.rfind(|it| it.request.as_ref() == Some(&id)).iter().flat_map(|it| &it.services)
+            {
+                images.extend(
+                    Image::from_rootfs(&service.rootfs)
+                        .and_then(Result::ok)
+                        .map(|image| (name, image.to_string())),
+                );
+            }
+        }
+        let json = JsonText::from(&serde_json::json!(images));
+        (!images.is_empty() && json.as_str().len() <= ARG_EXPORTED_BYTES_MAX).then_some(json)
+    }
+
+    fn pending_for(&self, state: &State, name: &Arc<str>, trigger: &Trigger) -> Option<Pending> {
         let When::After { states, args, .. } = &trigger.when else { return None };
         if self.earlier.contains(name)
             || !states.is_empty() && states.iter().all(|state| **state != *self.state)
@@ -187,7 +219,10 @@ impl<'a> End<'a> {
             all.filter(|arg| args.contains(&arg.name) && arg.value.as_str().len() <= ARG_EXPORTED_BYTES_MAX);
         Some(Pending {
             trigger: name.clone(),
-            event: fields.map(|(field, text)| (field.into(), JsonText::string(text))).collect(),
+            event: fields
+                .map(|(field, text)| (field.into(), JsonText::string(text)))
+                .chain(self.images(state).map(|images| ("images".into(), images)))
+                .collect(),
             args: read.map(|arg| (arg.name.clone(), arg.value.clone())).collect::<JsonMap>(),
             earlier: self.earlier.clone(),
             cascade: self.cascade,

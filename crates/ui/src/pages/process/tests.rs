@@ -90,6 +90,7 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
         ..DesiredLrpCreate::default()
     };
     let explanation = LrpExplanation {
+        now: None,
         process_guid: guid.to_owned(),
         desired: Some(ExplainedDesire {
             instances: u32::try_from(instances).unwrap(),

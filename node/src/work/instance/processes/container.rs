@@ -4,6 +4,7 @@
 //! container before its first step. Each of its programs then enters the container, as health commands do.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeSet,
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
@@ -131,7 +132,15 @@ impl HostDriver {
         });
         let names =
             first.names.iter().map(ToString::to_string).chain(further.iter().flat_map(|it| it.names.clone()));
+        // The networks of a compose project begin with its name, as its services do.
+        let likeness = |name: &str| {
+            name.bytes().zip(self.contents.name.bytes()).take_while(|(one, other)| one == other).count()
+        };
+        let mut ranked = Vec::from_iter([&*first.name].into_iter().chain(further.iter().map(|it| &*it.name)));
+        ranked.sort_by_key(|name| Reverse(likeness(name)));
+        ranked.retain(|_| contents.extras.like_docker);
         Some(Membership {
+            ranked: ranked.into_iter().map(|name| images.networks.file(name)).collect(),
             file: images.networks.file(&first.name),
             names: names.chain(door.map(|_| self.contents.name.clone())).collect(),
             door,
@@ -168,6 +177,7 @@ impl HostDriver {
         let gateways = extras.extra_hosts.values_mut().flatten().filter(|address| *address == "host-gateway");
         gateways.for_each(|address| *address = self.environment.address.to_string());
         Launch {
+            guid: self.contents.name.clone(),
             container: contents.options.clone(),
             idle: contents.is_idle,
             env,

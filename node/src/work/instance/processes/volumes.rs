@@ -5,6 +5,7 @@
 //! | `NAME` | the content of a volume |
 //! | `.locks/NAME/` | a file for each LRP, which its instance locks |
 //! | `.NAME.files` | the record of the `files` that were copied into the volume |
+//! | `.NAME.removed/` | copies of the local files that were last removed from it |
 //! | `.transfer-NUMBER.new`, `.old` | the data that a transfer brings, and that it has replaced |
 //! | `.NAME.before-NUMBER` | an unknown directory that was in the way of a transfer |
 //!
@@ -20,7 +21,7 @@ use std::{
 
 use capstan_container::{
     request::{Bind, BindSource, Invocation},
-    volume::record_of,
+    volume::{record_of, removed_of},
 };
 use capstan_model::processes::lrp::sandbox::{Mount, Source};
 use nix::unistd::{User, geteuid};
@@ -117,7 +118,7 @@ impl Volumes {
             }
             None => SCRIPT,
         };
-        let paths = [volume.clone(), record_of(&volume), self.locks(name)];
+        let paths = [volume.clone(), record_of(&volume), removed_of(&volume), self.locks(name)];
         self.shell(&user, script, &paths, REMOVAL_MAX).await.map(drop)
     }
 

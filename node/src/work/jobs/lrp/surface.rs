@@ -185,6 +185,7 @@ mod tests {
             leaving: false,
             state_bytes_max: None,
             is_impaired: false,
+            lost_at: None,
             guardian: None,
         };
         for (node, address) in [(1, "a:1"), (2, "b:1"), (3, "c:1"), (4, "d:1")] {

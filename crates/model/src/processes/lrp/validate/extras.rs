@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, path::Path};
 
-use capstan_types::{Extras, Image, PathOptions};
+use capstan_types::{Extras, Image, OneOff, PathOptions};
 
 use super::{
     faults::{Faults, quote},
@@ -33,6 +33,21 @@ impl Faults {
         for (_, (path, options)) in self.entries("paths", &Vec::from_iter(&extras.paths), PATHS_MAX) {
             self.path("a key of paths", path, true);
             self.path_options(path, options, extras, sent);
+        }
+        if let Some(OneOff { unmounted, compare, replace, .. }) = &extras.one_off {
+            self.must(extras.like_docker, "one_off", "left out without like_docker", "set");
+            for (place, path) in self.entries("one_off.unmounted", unmounted, MOUNTS_MAX) {
+                self.path(&place, path, true);
+            }
+            for path in replace.keys().chain(replace.values()) {
+                let is_volume = sent.volumes.iter().any(|it| it.path == *path && !it.name.is_empty());
+                self.must(
+                    *compare && is_volume,
+                    "one_off.replace",
+                    "the paths of volumes, beside compare",
+                    quote(path),
+                );
+            }
         }
         self.entries("the images of paths", &Vec::from_iter(extras.images()), MOUNTS_MAX);
         for (_, (name, value)) in self.entries("sysctls", &Vec::from_iter(&extras.sysctls), MOUNTS_MAX) {

@@ -88,9 +88,9 @@ pub enum BuildError {
     #[error("{0}")]
     Invalid(String),
     #[error(
-        "'{key}' in the spec of {request_type} needs cluster version 5, because older nodes would ignore it: upgrade all nodes, and run capstan cluster finalize"
+        "'{key}' in the spec of {request_type} needs cluster version {version}, because older nodes would ignore it: upgrade all nodes, and run capstan cluster finalize"
     )]
-    NeedsVersion { request_type: Arc<str>, key: &'static str },
+    NeedsVersion { request_type: Arc<str>, key: &'static str, version: u32 },
 }
 
 /// The fault of lists to expand over.

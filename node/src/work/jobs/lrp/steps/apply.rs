@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use capstan_client::{
     Client, Extended,
-    cluster::{Course, LrpManifest},
-    receptor::ActualLrpState,
+    cluster::{DeploymentFailure, LrpManifest},
+    words,
 };
 use humantime::format_duration;
-use tokio::time::Instant;
 
 use super::{LrpJobError, Report, Watch, show_output};
 
@@ -41,48 +40,39 @@ async fn wait(
     wait_max: Duration,
     report: &mut impl Report,
 ) -> Result<(), LrpJobError> {
-    let (started, mut watch) = (Instant::now(), Watch::default());
+    let mut watch = Watch::new(wait_max);
     loop {
-        let seen = client.lrp_versions(guid, Some(1)).await.map(|versions| (versions.update, ()));
-        if let Some((update, ())) = watch.poll(seen, report)? {
-            let (now, index) = (update.version, update.cause(guid, version).map(|cause| cause.index));
-            match update.course_of(version) {
-                Course::Complete => {
-                    report.done(&format!("{guid}: {update}"));
-                    return Ok(());
-                }
-                Course::Failed { reason } => {
-                    let (guid, reason) = (guid.into(), reason.into());
-                    return Err(if now == version {
-                        LrpJobError::VersionFailed { guid, version, reason, index }
-                    } else {
-                        LrpJobError::RolledBack { guid, now, version, reason, index }
-                    });
-                }
-                Course::Replaced => {
-                    return Err(LrpJobError::Replaced { guid: guid.into(), now, version });
-                }
-                // Without a good version, the cluster tries this one for ever.
-                Course::Runs if update.good.is_none() => check_crashes(client, guid).await?,
-                Course::Runs | Course::Waits => {}
-            }
-            if started.elapsed() >= wait_max {
-                let waited = format_duration(wait_max);
-                return Err(LrpJobError::NotUpdated {
-                    guid: guid.into(),
-                    waited,
-                    update: update.into(),
-                    index,
-                });
-            }
+        let poll = || async {
+            client.deployment(guid, version).await.map(|it| (it.update, (it.has_succeeded, it.failure)))
+        };
+        let (update, (has_succeeded, failure)) = watch.next(poll, report).await?;
+        if has_succeeded {
+            report.done(&format!("{guid}: {update}"));
+            return Ok(());
         }
-        watch.pause(started, wait_max).await?;
+        let (now, index, guid) =
+            (update.version, update.cause(guid, version).map(|cause| cause.index), guid.to_owned());
+        return Err(match failure {
+            Some(DeploymentFailure::Update(reason)) if now == version => {
+                LrpJobError::VersionFailed { guid, version, reason, index }
+            }
+            Some(DeploymentFailure::Update(reason)) => {
+                LrpJobError::RolledBack { guid, now, version, reason, index }
+            }
+            Some(DeploymentFailure::Replaced) => LrpJobError::Replaced { guid, now, version },
+            Some(DeploymentFailure::Crashed(it)) => {
+                LrpJobError::Crashed { index: it.index, count: it.crash_count, reason: it.crash_reason }
+            }
+            Some(DeploymentFailure::NoMachine(reason)) => {
+                LrpJobError::NoMachine(words::runs_nowhere(&guid, &reason))
+            }
+            _ if watch.is_late => LrpJobError::NotUpdated {
+                guid,
+                waited: format_duration(wait_max),
+                update: update.into(),
+                index,
+            },
+            _ => continue,
+        });
     }
-}
-
-async fn check_crashes(client: &Client, guid: &str) -> Result<(), LrpJobError> {
-    // The next look notices an unavailable cluster.
-    let instances = client.instances_of(guid).await.unwrap_or_default();
-    let crashed = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed);
-    crashed.map_or(Ok(()), |crashed| Err(LrpJobError::Crashed(Box::new(crashed.clone()))))
 }

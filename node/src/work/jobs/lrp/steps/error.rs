@@ -16,8 +16,10 @@ pub(crate) enum LrpJobError {
     Order(serde_json::Error),
     #[error("another LRP has the process_guid {0}: choose a new one")]
     GuidTaken(String),
-    #[error("{}", obstacle(.0))]
-    Crashed(Box<ActualLrp>),
+    #[error("index {index} has crashed {count} times: {reason}")]
+    Crashed { index: u32, count: u32, reason: String },
+    #[error("{0}")]
+    NoMachine(String),
     #[error("{guid}: timed out after {waited} with {rollout}{}", obstacles(.rollout.is_done(), .waiting))]
     NotRunning { guid: String, waited: FormattedDuration, rollout: Rollout, waiting: Vec<ActualLrp> },
     #[error("{guid}: timed out after {waited} with {} instances still stopping", .rollout.leaving)]
@@ -45,7 +47,7 @@ impl LrpJobError {
     /// The index of the instance that caused the failure.
     pub(super) fn index(&self) -> Option<u32> {
         match self {
-            Self::Crashed(instance) => Some(instance.index),
+            Self::Crashed { index, .. } => Some(*index),
             Self::NotRunning { waiting, .. } => Some(waiting.first()?.index),
             Self::VersionFailed { index, .. }
             | Self::RolledBack { index, .. }

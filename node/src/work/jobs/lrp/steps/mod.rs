@@ -8,7 +8,7 @@ mod steady;
 use std::{fmt::Display, time::Duration};
 
 use capstan_client::{
-    CallError, Client, LogQuery,
+    CallError, Client, LogQuery, Poller,
     receptor::{
         ActualLrp, ActualLrpState, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, OutputLine, Rollout,
     },
@@ -16,7 +16,7 @@ use capstan_client::{
 };
 use humantime::format_duration;
 use serde_json::Value;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use self::{
     error::LrpJobError,
@@ -24,9 +24,6 @@ use self::{
 };
 use super::order::{OnFailure, Order};
 
-/// The pause between two looks doubles from this value to the next.
-const LOOK_AGAIN_MIN: Duration = Duration::from_millis(50);
-const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
 /// A failed job copies this many lines of the instance that caused the failure, within this time.
 const OUTPUT_LINES_MAX: u64 = 20;
 const OUTPUT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -123,32 +120,35 @@ async fn wait_running(
     stable_for: Option<Duration>,
     report: &mut impl Report,
 ) -> Result<(), LrpJobError> {
-    let started = Instant::now();
-    let (mut watch, mut steady) = (Watch::default(), Steady::default());
+    let (mut watch, mut steady) = (Watch::new(wait_max), Steady::default());
     loop {
-        if let Some((rollout, (desired, instances))) = watch.poll(poll(client, guid).await, report)? {
-            if !rollout.is_done() {
-                steady.end();
-            } else if steady.see(&instances) >= steady_for(stable_for, &desired, wait_max) {
-                report.done(&format!("{guid}: {rollout}"));
-                return Ok(());
-            }
-            if let Some(crashed) = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed)
-            {
-                return Err(LrpJobError::Crashed(Box::new(crashed.clone())));
-            }
-            if started.elapsed() >= wait_max {
-                let waiting =
-                    instances.into_iter().filter(|it| it.state != ActualLrpState::Running).collect();
-                return Err(LrpJobError::NotRunning {
-                    guid: guid.into(),
-                    waited: format_duration(wait_max),
-                    rollout,
-                    waiting,
-                });
-            }
+        let (rollout, (desired, instances)) = watch.next(|| poll(client, guid), report).await?;
+        if !rollout.is_done() {
+            steady.end();
+        } else if steady.see(&instances) >= steady_for(stable_for, &desired, wait_max) {
+            client
+                .runs_nowhere(&desired.manifest)
+                .await?
+                .map_or(Ok(()), |text| Err(LrpJobError::NoMachine(text)))?;
+            report.done(&format!("{guid}: {rollout}"));
+            return Ok(());
         }
-        watch.pause(started, wait_max).await?;
+        if let Some(it) = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed) {
+            return Err(LrpJobError::Crashed {
+                index: it.index,
+                count: it.crash_count,
+                reason: it.crash_reason.clone(),
+            });
+        }
+        if watch.is_late {
+            let waiting = instances.into_iter().filter(|it| it.state != ActualLrpState::Running).collect();
+            return Err(LrpJobError::NotRunning {
+                guid: guid.into(),
+                waited: format_duration(wait_max),
+                rollout,
+                waiting,
+            });
+        }
     }
 }
 
@@ -169,22 +169,21 @@ async fn delete(
         Err(error) if error.is_not_found() => report.done(&format!("{guid} did not exist")),
         Err(error) => return Err(error.into()),
     }
-    let started = Instant::now();
-    let mut watch = Watch::default();
+    let mut watch = Watch::new(wait_max);
     loop {
-        let seen = client.instances_of(guid).await;
-        let seen = seen.map(|instances| (Rollout::of(0, &instances), ()));
-        if let Some((rollout, ())) = watch.poll(seen, report)? {
-            if rollout.is_done() {
-                report.done(&format!("all instances of {guid} have stopped"));
-                return Ok(());
-            }
-            if started.elapsed() >= wait_max {
-                let waited = format_duration(wait_max);
-                return Err(LrpJobError::NotStopped { guid: guid.into(), waited, rollout });
-            }
+        let (rollout, ()) = watch
+            .next(|| async { Ok((Rollout::of(0, &client.instances_of(guid).await?), ())) }, report)
+            .await?;
+        if rollout.is_done() {
+            report.done(&format!("all instances of {guid} have stopped"));
+            return Ok(());
+        } else if watch.is_late {
+            return Err(LrpJobError::NotStopped {
+                guid: guid.into(),
+                waited: format_duration(wait_max),
+                rollout,
+            });
         }
-        watch.pause(started, wait_max).await?;
     }
 }
 
@@ -222,50 +221,36 @@ async fn roll_back(client: &Client, guid: &str, reason: LrpJobError) -> LrpJobEr
     }
 }
 
+/// Reports the progress of a wait.
 struct Watch {
-    pause: Duration,
-    /// The newest progress.
+    poller: Poller,
+    wait_max: Duration,
     shown: Option<String>,
-    answered: bool,
-}
-
-impl Default for Watch {
-    fn default() -> Self {
-        Self { pause: LOOK_AGAIN_MIN, shown: None, answered: false }
-    }
+    /// Whether the newest poll was the last one.
+    is_late: bool,
 }
 
 impl Watch {
-    /// Reports progress. `None` means that the cluster cannot respond now, as during a failover.
-    fn poll<P: Display, T>(
-        &mut self,
-        seen: Result<(P, T), CallError>,
-        report: &mut impl Report,
-    ) -> Result<Option<(P, T)>, LrpJobError> {
-        self.answered = seen.is_ok();
-        match seen {
-            Ok((progress, seen)) => {
-                let shown = progress.to_string();
-                if self.shown.as_ref() != Some(&shown) {
-                    report.status(&shown);
-                    self.shown = Some(shown);
-                }
-                Ok(Some((progress, seen)))
-            }
-            Err(CallError::Unreachable { .. } | CallError::Timeout { .. }) => Ok(None),
-            Err(CallError::Refused { status: 429 | 503, .. }) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+    fn new(wait_max: Duration) -> Self {
+        Self { poller: Poller::new(wait_max), wait_max, shown: None, is_late: false }
     }
 
-    async fn pause(&mut self, started: Instant, wait_max: Duration) -> Result<(), LrpJobError> {
-        // Without responses, nothing else notices the time limit.
-        if !self.answered && started.elapsed() >= wait_max {
-            return Err(LrpJobError::Unreachable(format_duration(wait_max)));
+    /// The next response of the cluster.
+    async fn next<P: Display, T, F: Future<Output = Result<(P, T), CallError>>>(
+        &mut self,
+        call: impl Fn() -> F,
+        report: &mut impl Report,
+    ) -> Result<(P, T), LrpJobError> {
+        while !self.is_late {
+            self.is_late = !self.poller.tick().await;
+            let Some((progress, seen)) = self.poller.read(call()).await? else { continue };
+            let shown = progress.to_string();
+            if self.shown.replace(shown.clone()).as_ref() != Some(&shown) {
+                report.status(&shown);
+            }
+            return Ok((progress, seen));
         }
-        tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(LOOK_AGAIN_MAX);
-        Ok(())
+        Err(LrpJobError::Unreachable(format_duration(self.wait_max)))
     }
 }
 

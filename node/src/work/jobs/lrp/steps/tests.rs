@@ -291,8 +291,8 @@ fn update(version: u32, stage: &str, updated: u32, failed: Option<u32>) -> Expec
         .map(|version| json!({"version": version, "reason": "p/1 crashed", "at": "2026-11-20T14:16:50Z"}));
     let update = json!({"version": version, "good": 7, "stage": stage, "instances": 2, "updated": updated,
         "replacing": 0, "waits_for": "", "promoted_at": null, "failed": failed});
-    let body = json!({"process_guid": "p", "update": update, "versions": []});
-    ("GET /cluster/v1/lrps/p/versions?limit=1 ", 200, body.to_string())
+    let body = json!({"process_guid": "p", "update": update, "records": []});
+    ("GET /cluster/v1/lrps/p/explain ", 200, body.to_string())
 }
 
 #[tokio::test]
@@ -341,4 +341,18 @@ async fn an_update_ends_with_its_version_or_its_failure() {
     let (result, _) = followed(&Node::start(slow).await, &order(0)).await;
     let expected = "p: timed out after 0s with version 8 on 1 of 2 instances; the update continues";
     assert_eq!(result, Err(expected.to_owned()));
+}
+
+#[tokio::test]
+async fn an_apply_step_comes_to_the_common_verdict() {
+    let order = Order::Apply { lrp: json!({"process_guid": "web"}).to_string(), timeout_ms: 60_000 };
+    let applied = json!({"process_guid": "web", "version": 8, "created": true}).to_string();
+    for case in capstan_testing::deployment_cases() {
+        let polls = case
+            .polls
+            .iter()
+            .map(|body| ("GET ", if body.is_some() { 200 } else { 429 }, body.clone().unwrap_or_default()));
+        let node = Node::start([("PUT ", 202, applied.clone())].into_iter().chain(polls).collect()).await;
+        case.check(followed(&node, &order).await.0.err().as_deref());
+    }
 }

@@ -69,6 +69,7 @@ impl World {
             leaving: false,
             state_bytes_max: None,
             is_impaired: false,
+            lost_at: None,
             guardian: None,
         };
         self.state.nodes.insert(node, Arc::new(record));
@@ -143,6 +144,7 @@ impl World {
             was_used: true,
             is_removing: false,
             is_attached: false,
+            was_left: false,
             is_imported: false,
             transfer: None,
         };

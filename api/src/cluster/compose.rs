@@ -1,0 +1,95 @@
+//! `/cluster/v1/compose`: the records of compose projects, and rollbacks to their releases.
+
+use std::sync::Arc;
+
+use capstan_model::{
+    auth::projects::ObjectKind,
+    machine::{command::Command, rejection::Rejection},
+    processes::compose::{PutCompose, releases},
+};
+use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_types::cluster::ComposeList;
+use http::StatusCode;
+
+use crate::{
+    context::{
+        Context,
+        auth::{self, visible::Visible},
+        busy, read,
+    },
+    http::{
+        error::{ApiError, ArchiveError},
+        json_body,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
+    },
+    ops::lrps::{apply::author, generate},
+};
+
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    let visible = Visible::objects(&view, head);
+    let listed = busy::elsewhere(move || {
+        let mut list = ComposeList::default();
+        for project in releases::projects(view.state(), |name| visible.has(ObjectKind::Domain, name)) {
+            let mut shown = project.summary();
+            shown.record.releases = Vec::from_iter(shown.record.releases.pop());
+            list.projects.push(shown);
+        }
+        at_index(response::json(StatusCode::OK, &list), view.index())
+    });
+    Ok(listed.await.map_err(ArchiveError::from)?)
+}
+
+pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+    let (name, view) = (decode_segment(name)?.into_owned(), read::view(&api.parts.cluster, head).await?);
+    let shown = busy::elsewhere(move || {
+        let project = releases::project(view.state(), &name)?.detail();
+        Ok::<_, Rejection>(at_index(response::json(StatusCode::OK, &project), view.index()))
+    });
+    Ok(shown.await.map_err(ArchiveError::from)??)
+}
+
+pub(crate) async fn put(
+    api: &Context,
+    head: &Head<'_>,
+    name: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    let record = Arc::new(json_body::read(body)?);
+    let command = Command::PutCompose(PutCompose {
+        project: decode_segment(name)?.into(),
+        by: author(api, head)?,
+        record,
+    });
+    auth::commands::check(api, head, &command, None).await?;
+    let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, body)?).await?;
+    reply?;
+    Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
+}
+
+/// Each LRP gets commands of its own. If the node fails between them, the release stays unfinished, and the same
+/// rollback completes it.
+pub(crate) async fn rollback(
+    api: &Context,
+    head: &Head<'_>,
+    name: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    let (name, wish, by) = (decode_segment(name)?, json_body::read(body)?, author(api, head)?);
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    let commands = releases::project(view.state(), &name)
+        .and_then(|project| project.rollback(&wish, &by, || generate(&*api.parts.entropy)))
+        .map_err(Rejection::from)?;
+    for command in &commands {
+        auth::commands::check(api, head, command, None).await?;
+    }
+    let mut last = view.index();
+    for command in commands {
+        let Committed { reply, index } =
+            api.parts.cluster.propose(command, auth::options_for(head, None, None)).await?;
+        reply?;
+        last = index;
+    }
+    Ok(at_index(response::empty(StatusCode::ACCEPTED), last))
+}

@@ -1,0 +1,73 @@
+//! `/ui/compose`: the list of compose projects. `/ui/compose/{name}`: one of them.
+
+use capstan_model::{
+    auth::{Operation, projects::ObjectKind},
+    machine::rejection::Rejection,
+    processes::{
+        compose::releases,
+        lrp::{actual::ActualKey, cell::parse_cell_id},
+    },
+    time::Timestamp,
+};
+use capstan_types::cluster::ComposeTask;
+use capstan_ui::{
+    page::Page,
+    pages::compose::{self as ui, ComposeDetail, TaskOutput},
+};
+use futures::future::join_all;
+
+use super::{Reading, named, tasks};
+use crate::{context::ports::ReadOutput, http::error::ApiError, ops};
+
+/// A page reads the output of so many tasks.
+const TASKS_SHOWN: usize = 16;
+
+pub(super) fn list(reading: &Reading) -> Page {
+    let all = releases::projects(reading.view.state(), |name| reading.objects.has(ObjectKind::Domain, name));
+    ui::list(&named::select(reading, all.iter().map(releases::Project::summary), |project| &project.name))
+}
+
+pub(super) async fn one(reading: &Reading, name: &str) -> Result<Page, ApiError> {
+    let state = reading.view.state();
+    let project = releases::project(state, name).map_err(Rejection::from)?.detail();
+    let lrps = || {
+        project.running.iter().filter_map(|(name, it)| Some((name, state.lrps.desired(&it.process_guid)?)))
+    };
+    let urls = lrps()
+        .flat_map(|(_, lrp)| ops::ingress::routes_of(state, lrp))
+        .filter_map(|route| route.url)
+        .collect();
+    let stopped = lrps().filter(|(_, lrp)| lrp.instances() == 0).map(|(name, _)| name.clone()).collect();
+    let volumes = state.volumes.iter().filter(|(name, _)| {
+        let is_own = project.record.volumes.contains_key(name.as_str())
+            || lrps().any(|(_, lrp)| lrp.definition.sandbox.mounts(name));
+        is_own && reading.objects.has(ObjectKind::Volume, name.as_str())
+    });
+    let volumes = volumes.map(|(name, volume)| ops::volumes::to_wire(state, name, volume)).collect();
+    let outputs = Vec::from_iter(
+        project
+            .record
+            .tasks
+            .iter()
+            .take(TASKS_SHOWN)
+            .map(|(service, task)| output(reading, name, service, task)),
+    );
+    let tasks = join_all(outputs).await;
+    let refused = reading.missing_role(Operation::WriteLrps, None, reading.owner(ObjectKind::Domain, name));
+    Ok(ui::page(&ComposeDetail { project, urls, stopped, volumes, tasks, refused }))
+}
+
+async fn output(reading: &Reading, project: &str, service: &str, task: &ComposeTask) -> TaskOutput {
+    let guid = capstan_model::processes::compose::guid_of(project, service);
+    let since = task.output_since.and_then(|at| at.unix_nanos().try_into().ok()).map(Timestamp);
+    let lines = match (guid.parse(), parse_cell_id(&task.cell_id), since) {
+        (Ok(parsed), Some(node), Some(since)) if reading.objects.has(ObjectKind::Task, &guid) => {
+            let read =
+                tasks::newest(&reading.api, since, node, ActualKey::new(&parsed, ReadOutput::TASK_INDEX))
+                    .await;
+            read.map_err(|error| error.message(&reading.view.state().names()))
+        }
+        _ => Ok(Vec::new()),
+    };
+    TaskOutput { service: service.to_owned(), guid, failure: task.failure.clone(), lines }
+}

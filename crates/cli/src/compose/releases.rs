@@ -1,0 +1,137 @@
+//! `capstan compose ls`, `history` and `rollback`.
+
+use std::collections::BTreeMap;
+
+use capstan_client::{
+    cluster::{ComposeProject, ComposeRelease, ReleaseResult},
+    words::ago,
+};
+use capstan_compose::releases::{self, RollbackOptions};
+
+use super::{Reporter, ps, up::Patience};
+use crate::{
+    confirm::Consent,
+    console::{Console, Shade},
+    failure::Failure,
+    options::{CallOptions, Output},
+    text::{
+        escape,
+        table::{Cell, Table},
+    },
+};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Ls {
+    /// Print only the names
+    #[arg(short, long)]
+    quiet: bool,
+    /// Accepted as in Docker; the list always has the projects of which only volumes are left
+    #[arg(short = 'a', long = "all")]
+    _all: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Rollback {
+    /// Number of the release [default: the last good one before the present one]
+    release: Option<u32>,
+    #[command(flatten)]
+    patience: Patience,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let projects = options.client()?.compose_projects().await?;
+    let mut table = Table::new(&["NAME", "SERVICES", "RELEASE", "RESULT", "DEPLOYED", "BY"]);
+    for ComposeProject { name, record, running, unready, .. } in &projects {
+        let services = match (running.len(), unready.len()) {
+            (0, _) => Cell::text("down").shaded(Shade::Dim),
+            (all, late) => Cell::text(format!("{} of {all} ready", all - late)).shaded(if late == 0 {
+                Shade::Good
+            } else {
+                Shade::Busy
+            }),
+        };
+        let [number, result, at, by] = summary(record.releases.last(), console);
+        table.row([Cell::text(name), services, number, result, at, by]);
+    }
+    match options.output {
+        Output::Json => console.json(&projects)?,
+        Output::Table if args.quiet => {
+            projects.iter().try_for_each(|it| console.line(escape::line(&it.name)))?;
+        }
+        Output::Table if projects.is_empty() => console.note("no compose projects")?,
+        Output::Table => console.line(table.render(console))?,
+    }
+    Ok(())
+}
+
+pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let project = options.client()?.compose_project(name).await?;
+    if options.output == Output::Json {
+        return Ok(console.json(&project)?);
+    }
+    let Some(newest) = project.record.releases.last() else {
+        return Ok(console
+            .note(&format!("{name} has no releases; from cluster version 6 on, its next up makes one"))?);
+    };
+    let mut table = Table::new(&["RELEASE", "RESULT", "DEPLOYED", "BY", "COMMIT", "CHANGED", "MESSAGE"]);
+    let mut before = &BTreeMap::new();
+    for release in &project.record.releases {
+        let changed = Vec::from_iter(&release.differences(before) | &release.tasks).join(", ");
+        let [number, result, at, by] = summary(Some(release), console);
+        let [commit, changed, message] =
+            [format!("{:.12}", release.commit), changed, release.description()].map(unless_empty);
+        table.row([number, result, at, by, commit, changed, message]);
+        before = &release.services;
+    }
+    console.line(table.render(console))?;
+    for plan in project.rollbacks.iter().filter(|plan| !plan.obstacles.is_empty()) {
+        console.line(escape::line(&format!("no rollback to {}: {}", plan.to, plan.obstacles.join("; "))))?;
+    }
+    if !project.differences.is_empty() {
+        let services = Vec::from_iter(project.differences).join(", ");
+        console.line(escape::line(&format!("changed since release {}: {services}", newest.number)))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn rollback(
+    args: &Rollback,
+    project: &str,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let wanted =
+        RollbackOptions { to: args.release, wait_max: args.patience.limit(), ..RollbackOptions::default() };
+    releases::rollback(
+        project,
+        &wanted,
+        &options.client()?,
+        &mut Reporter::with_consent(console, args.consent),
+    )
+    .await?;
+    ps::run(project, options, console).await
+}
+
+/// The number, the result, the time and the caller.
+fn summary(release: Option<&ComposeRelease>, console: &Console) -> [Cell; 4] {
+    let Some(ComposeRelease { number, result, at, by, .. }) = release else {
+        return [None::<&str>; 4].map(Cell::maybe);
+    };
+    let shade = match result {
+        ReleaseResult::Succeeded => Shade::Good,
+        ReleaseResult::Failed => Shade::Bad,
+        _ => Shade::Busy,
+    };
+    [
+        Cell::text(number.to_string()),
+        Cell::text(result.name()).shaded(shade),
+        Cell::maybe(at.map(|at| ago(at, (console.now)()))),
+        unless_empty(by.clone()),
+    ]
+}
+
+fn unless_empty(text: String) -> Cell {
+    Cell::maybe(Some(text).filter(|text| !text.is_empty()))
+}

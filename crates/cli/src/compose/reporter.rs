@@ -1,0 +1,111 @@
+//! Shows the events of a compose command, and asks its questions.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_client::words::size;
+use capstan_compose::{Answer, Event, Observer};
+use indicatif::ProgressBar;
+use tokio::time::Instant;
+
+use crate::{
+    confirm::{self, Consent},
+    console::{Console, Shade},
+    failure::{Exit, Failure},
+    text::{bar::bar, escape, time::duration},
+};
+
+/// The time between two lines about an upload, without a terminal.
+const UPLOAD_LINE_EVERY: Duration = Duration::from_secs(5);
+
+pub(crate) struct Reporter<'a> {
+    console: &'a mut Console,
+    consent: Consent,
+    bar: Option<ProgressBar>,
+    /// The start of the present wait, or the time of the last line about an upload.
+    since: Option<Instant>,
+    /// The lines of the present wait, which its events repeat.
+    said: BTreeSet<String>,
+}
+
+impl<'a> Reporter<'a> {
+    pub(crate) fn new(console: &'a mut Console) -> Self {
+        Self::with_consent(console, Consent { yes: false })
+    }
+
+    pub(super) fn with_consent(console: &'a mut Console, consent: Consent) -> Self {
+        Self { console, consent, bar: None, since: None, said: BTreeSet::new() }
+    }
+
+    fn say(&mut self, line: &str) {
+        // A closed terminal must not end a deployment halfway.
+        let _ = match &self.bar {
+            Some(bar) => bar.suspend(|| self.console.note(line)),
+            None => self.console.note(line),
+        };
+    }
+
+    /// Moves the bar. Without a terminal it returns the time since `self.since` instead.
+    fn advance(&mut self, doing: String, count: u64, of: u64, unit: &str) -> Option<Duration> {
+        self.bar = self.bar.take().or_else(|| bar(self.console, unit));
+        let Some(bar) = &self.bar else { return Some(self.since.get_or_insert_with(Instant::now).elapsed()) };
+        bar.set_message(doing);
+        bar.set_length(of);
+        bar.set_position(count);
+        None
+    }
+}
+
+impl Observer for Reporter<'_> {
+    fn event(&mut self, event: Event) {
+        match &event {
+            Event::Finding(finding) => {
+                for line in finding.lines() {
+                    let (word, text) = line.split_once(' ').unwrap_or_default();
+                    let shade = match word {
+                        "error:" => Shade::Bad,
+                        "next:" => Shade::Strong,
+                        _ => Shade::Dim,
+                    };
+                    self.say(&format!("{} {text}", self.console.painted_for_error(shade, word)));
+                }
+            }
+            Event::Ready { count, of } => {
+                let state = format!("{count} of {of} services are ready");
+                if let Some(waited) =
+                    self.advance("starting".to_owned(), (*count).into(), (*of).into(), "services")
+                    && self.said.insert(state.clone())
+                {
+                    self.say(&format!("{state}, {}", duration(waited)));
+                }
+            }
+            Event::Upload { name, sent, total } => {
+                let [count, of] = [sent, total].map(|bytes| bytes.div_ceil(1 << 20));
+                if self.advance(format!("uploading {name}"), count, of, "MiB") >= Some(UPLOAD_LINE_EVERY) {
+                    self.say(&format!("{name}: uploading, {} of {}", size(*sent), size(*total)));
+                    self.since = None;
+                }
+            }
+            Event::Idle => {
+                self.bar.take().inspect(ProgressBar::finish_and_clear);
+                (self.since, self.said) = Default::default();
+            }
+            // `logs` shows it.
+            Event::TaskOutput { .. } => {}
+            _ => {
+                if let Some(line) =
+                    event.line().filter(|line| !event.repeats() || self.said.insert(line.clone()))
+                {
+                    self.say(&line);
+                }
+            }
+        }
+    }
+
+    fn ask(&mut self, question: &str) -> Answer {
+        match confirm::ask(&escape::line(question), self.consent, self.console) {
+            Ok(()) => Answer::Yes,
+            Err(Failure::Message(refusal)) if refusal.exit == Exit::Refused => Answer::No,
+            Err(_) => Answer::Absent,
+        }
+    }
+}

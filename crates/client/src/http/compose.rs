@@ -1,0 +1,51 @@
+//! Calls about compose projects. Writes need cluster version 6.
+
+use capstan_types::cluster::{ComposeList, ComposeProject, ComposeRecord, ComposeRollback};
+use http::Method;
+
+use super::{CallError, Client, Consistency, ReadOptions, segment};
+
+const COMPOSE: &str = "/cluster/v1/compose";
+
+impl Client {
+    /// Lists the compose projects that the caller may read.
+    pub async fn compose_projects(&self) -> Result<Vec<ComposeProject>, CallError> {
+        let list: ComposeList = self.read_json(COMPOSE.to_owned(), Vec::new(), newest()).await?;
+        Ok(list.projects)
+    }
+
+    /// Reads a compose project. The status is 404 if it has neither a record nor a service.
+    pub async fn compose_project(&self, name: &str) -> Result<ComposeProject, CallError> {
+        self.read_json(format!("{COMPOSE}/{}", segment(name)?), Vec::new(), newest()).await
+    }
+
+    /// Replaces a record. The status is 412 if the stored one has another revision. New releases name `request`.
+    pub async fn put_compose_record(
+        &self,
+        name: &str,
+        record: &ComposeRecord,
+        request: Option<&str>,
+    ) -> Result<(), CallError> {
+        let mut call = self.keyed(Method::PUT, format!("{COMPOSE}/{}", segment(name)?)).with_json(record);
+        call.query.extend(request.map(|id| ("request", id.to_owned())));
+        self.call(&call).await.map(drop)
+    }
+
+    /// Begins to return all services to a release. The status is 412 if the record has another revision.
+    pub async fn roll_back_compose_project(
+        &self,
+        name: &str,
+        rollback: &ComposeRollback,
+        request: Option<&str>,
+    ) -> Result<(), CallError> {
+        let mut call =
+            self.keyed(Method::POST, format!("{COMPOSE}/{}/rollback", segment(name)?)).with_json(rollback);
+        call.query.extend(request.map(|id| ("request", id.to_owned())));
+        self.call(&call).await.map(drop)
+    }
+}
+
+/// Callers decide about data, so the setting `read_consistency` must not apply.
+fn newest() -> ReadOptions {
+    ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() }
+}

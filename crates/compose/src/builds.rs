@@ -1,0 +1,285 @@
+//! Makes the images of a project on this machine: those of `build`, and those of large local paths. It uploads none
+//! before all are complete.
+
+use std::{collections::BTreeMap, path::Path, rc::Rc};
+
+use capstan_client::{
+    Client, Extended, Image,
+    cluster::{ComposeProject, ImageDefaults, ImageEntry, LrpManifest},
+};
+use capstan_model::ingress::defaults;
+
+use crate::{
+    Error, Observer, control,
+    convert::{Build, Service},
+    files,
+    finding::Findings,
+    image::{self, Builder, PackedImage, is_platform, stored_name, with_tag},
+    load::{Selection, is_remote},
+    pack::pack,
+    place::Survey,
+    planner::{read_tag, without_digest},
+    record,
+};
+
+/// Which images `up` and `run` build.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct BuildOptions {
+    /// Also builds the services that have an image to pull.
+    pub build: bool,
+    pub no_build: bool,
+    pub builder: Option<Builder>,
+}
+
+/// The options of `build`.
+#[derive(Debug, Default)]
+pub struct BuildImages {
+    pub services: Vec<String>,
+    pub build_arg: Vec<String>,
+    pub no_cache: bool,
+    pub pull: bool,
+    pub builder: Option<Builder>,
+}
+
+/// Images by their references in the store.
+#[derive(Default)]
+pub(crate) struct Uploads(BTreeMap<Image, Rc<PackedImage>>);
+
+/// Builds and uploads images for the next `up`. Returns the `rootfs` of each service.
+pub async fn build(
+    args: &BuildImages,
+    selection: &Selection,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<BTreeMap<String, String>, Error> {
+    let selection = Selection { named: args.services.clone(), ..selection.clone() };
+    let project = files::read_project(&selection, false, observer)?;
+    args.services.iter().try_for_each(|name| project.service(name).map(drop))?;
+    let chosen =
+        project.services.iter().filter(|it| args.services.is_empty() || args.services.contains(&it.name));
+    let mut builds: Vec<Build> = chosen.filter_map(|service| service.build.clone()).collect();
+    if builds.is_empty() {
+        observer.status("none of these services has a build");
+    }
+    let mut sources = BTreeMap::new();
+    for Build { recipe, tag, .. } in &mut builds {
+        if !args.build_arg.is_empty() {
+            sources.insert(tag.clone(), recipe.sources()?);
+        }
+        recipe.flags.extend(args.build_arg.iter().map(|arg| format!("--build-arg={arg}")));
+        recipe.flags.extend(args.no_cache.then(|| "--no-cache".to_owned()));
+        recipe.pull |= args.pull;
+    }
+    let mut uploads = Uploads::default();
+    let built = uploads.build(&builds, args.builder, client, observer).await?;
+    uploads.push(client, observer).await?;
+    let remember = |ComposeProject { record, .. }: &mut ComposeProject| {
+        for (tag, image) in &built {
+            record.builds.remove(&image.repository);
+            if let Some(sources) = sources.get(tag) {
+                let kept = record.builds.entry(image.repository.clone()).or_default();
+                (kept.rootfs, kept.sources) = (image.rootfs(), sources.clone());
+            }
+        }
+    };
+    if record::update(client, &project.name, None, remember).await?.is_none() && !sources.is_empty() {
+        observer.warn("before cluster version 6, only up --no-build deploys an image with --build-arg");
+    }
+    let found = project
+        .services
+        .iter()
+        .filter_map(|it| Some((it.name.clone(), built.get(&it.build.as_ref()?.tag)?.rootfs())));
+    control::keep_for_up(&project, found.collect(), client).await
+}
+
+impl Service {
+    /// Whether a `rootfs` is its image with some digest, pulled or built.
+    pub(crate) fn may_run(&self, rootfs: &str) -> bool {
+        let name = without_digest(rootfs);
+        let is_built = self.build.as_ref().is_some_and(|build| name == Some(build.name.rootfs()));
+        rootfs.contains('@') && (is_built || name == without_digest(&self.manifest.lrp.rootfs))
+    }
+}
+
+impl BuildOptions {
+    /// Puts the digests of all images that come from this machine into the manifests.
+    pub(crate) async fn prepare(
+        self,
+        services: &mut [&mut Service],
+        pull: bool,
+        survey: &Survey,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<Uploads, Error> {
+        let (findings, mut builds, mut uploads) = (Findings::default(), Vec::new(), Uploads::default());
+        let has_builds = services.iter().any(|service| service.build.is_some());
+        let stored = if has_builds { client.images().await? } else { Vec::new() };
+        let is_whole =
+            |image: &Image| stored.iter().any(|it| it.image == image.to_string() && it.missing.is_empty());
+        for service in services.iter_mut() {
+            let Some(build) = service.build.clone() else { continue };
+            if let Some(kept) =
+                survey.record.builds.get(&build.name.repository).filter(|_| !self.build && !self.no_build)
+            {
+                if kept.sources == build.recipe.sources()?
+                    && Image::from_rootfs(&kept.rootfs).is_some_and(|it| it.is_ok_and(|it| is_whole(&it)))
+                {
+                    service.manifest.lrp.rootfs.clone_from(&kept.rootfs);
+                    continue;
+                } else if !build.is_optional {
+                    observer.warn(format!(
+                        "{} has changed since compose build, so this builds it without its --build-arg",
+                        service.name
+                    ));
+                }
+            }
+            if self.build || !(build.is_optional || self.no_build) {
+                builds.push(build);
+                continue;
+            }
+            let last = last_image(service, survey, &stored);
+            let is_pulled = match &last {
+                Some(last) if !pull => !last.is_stored(),
+                // The planner reports other errors, unless a cell has the image.
+                _ => !read_unless_built(client, service).await.is_ok_and(|found| found.is_none()),
+            };
+
+            match last.filter(is_whole) {
+                _ if is_pulled => {}
+                Some(last) => {
+                    findings.add(
+                        build.at.note("keeps the image of an earlier build; up --build builds it again"),
+                    );
+                    service.manifest.lrp.rootfs = last.rootfs();
+                }
+                None if self.no_build => {
+                    findings.add(build.at.error(
+                        "its image does not exist, and this command builds none",
+                        "capstan compose build",
+                    ));
+                }
+                None => builds.push(build),
+            }
+        }
+        findings.report(observer)?;
+        let built = uploads.build(&builds, self.builder, client, observer).await?;
+        for Service { build, manifest, packed, .. } in services.iter_mut().map(|service| &mut **service) {
+            if let Some(image) = build.as_ref().and_then(|build| built.get(&build.tag)) {
+                manifest.lrp.rootfs = image.rootfs();
+                add_defaults(manifest, &uploads.0[image])?;
+            }
+            for (path, entries) in packed.iter() {
+                let name = stored_name(&format!("{}{path}", manifest.lrp.process_guid));
+                let files = pack(entries).map_err(|error| {
+                    let text = format!("cannot pack the files for {path}: {error}");
+                    Error::refused(text, "check that you can read them, and that $TMPDIR has room")
+                })?;
+                manifest.extras.paths.entry(path.clone()).or_default().image =
+                    uploads.add(&name, files.into()).to_string();
+            }
+        }
+        Ok(uploads)
+    }
+}
+
+/// What `pull` or `build` has left for a service, or else what it runs, what others run, or its newest build.
+fn last_image(service: &Service, survey: &Survey, stored: &[ImageEntry]) -> Option<Image> {
+    let lrps = survey.lrp(service.guid()).into_iter().chain(&survey.lrps);
+    let deployed = lrps.flat_map(|it| {
+        it.marker
+            .pulled
+            .iter()
+            .chain([&it.lrp.rootfs])
+            .chain(it.marker.tasks.values().map(|task| &task.rootfs))
+    });
+    let deployed = deployed.filter_map(|rootfs| Image::from_rootfs(rootfs)?.ok());
+    let mut all = deployed.chain(stored.iter().filter_map(|entry| entry.image.parse().ok()));
+    all.find(|image| service.may_run(&image.rootfs()))
+}
+
+/// As [`read_tag`], but `None` if only a build can give the image.
+pub(crate) async fn read_unless_built(client: &Client, service: &Service) -> Result<Option<String>, Error> {
+    if service.build.as_ref().is_some_and(|build| !build.is_optional) {
+        return Ok(None);
+    }
+    match read_tag(client, service).await {
+        Err(error) if service.build.is_some() && error.code() == Some("no_such_image") => Ok(None),
+        found => Ok(Some(found?)),
+    }
+}
+
+impl Uploads {
+    fn add(&mut self, name: &Image, packed: Rc<PackedImage>) -> Image {
+        let image = packed.named(name);
+        self.0.insert(image.clone(), packed);
+        image
+    }
+
+    /// Returns the references by tag.
+    async fn build(
+        &mut self,
+        builds: &[Build],
+        choice: Option<Builder>,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<BTreeMap<Image, Image>, Error> {
+        let (mut built, mut exported) = (BTreeMap::new(), BTreeMap::new());
+        if builds.is_empty() {
+            return Ok(built);
+        }
+        check(builds).report(observer)?;
+        let (usual, builder) = (image::platform(client).await?, Builder::find(choice).await?);
+        for Build { tag, name, platforms, recipe, .. } in builds {
+            if built.contains_key(tag) {
+                continue;
+            }
+            let platform =
+                platforms.iter().find(|it| is_platform(it, &usual)).or(platforms.first()).unwrap_or(&usual);
+            let id = builder
+                .build(recipe, &with_tag(tag.without_digest()).to_string(), platform, observer)
+                .await?;
+            let packed = match exported.get(&id) {
+                Some(same) => Rc::clone(same),
+                None => Rc::new(builder.export(&id, platform)?),
+            };
+            exported.insert(id, Rc::clone(&packed));
+            built.insert(tag.clone(), self.add(name, packed));
+        }
+        Ok(built)
+    }
+
+    pub(crate) async fn push(self, client: &Client, observer: &mut dyn Observer) -> Result<(), Error> {
+        for (image, packed) in self.0 {
+            packed.push(&image, client, observer).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The cluster cannot read `VOLUME`, `EXPOSE` and `HEALTHCHECK` before the upload.
+fn add_defaults(manifest: &mut Extended<LrpManifest>, image: &PackedImage) -> Result<(), Error> {
+    let found = ImageDefaults::read(String::new(), image.config.to_string().as_bytes()).map_err(|error| {
+        let text =
+            format!("the image of {} has an invalid configuration: {error}", manifest.lrp.process_guid);
+        Error::refused(text, "correct its Dockerfile or its base image")
+    })?;
+    manifest.extras.image_volumes = Some(found.volumes);
+    defaults::add(&mut manifest.base, found.ports, found.has_healthcheck)
+        .map_err(|error| Error::refused(error.to_string(), "add x-capstan.port to the service"))
+}
+
+fn check(builds: &[Build]) -> Findings {
+    let findings = Findings::default();
+    for Build { at, tag, recipe, faults, .. } in builds {
+        faults.iter().for_each(|fault| findings.add(fault.clone()));
+        if !is_remote(&recipe.context) && !Path::new(&recipe.context).is_dir() {
+            findings.add(at.error(format!("{} is not a directory", recipe.context), "correct the context"));
+        }
+        if let Some(other) = builds.iter().find(|other| other.tag == *tag && other.recipe != *recipe) {
+            findings.add(
+                at.error(format!("{} builds {tag} in another way", other.at.key), "give each its own image"),
+            );
+        }
+    }
+    findings
+}

@@ -1,0 +1,101 @@
+//! The last wait of `up`. A proxy refuses the visitors of a host until that has a certificate.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use capstan_client::{
+    Client, Poller,
+    cluster::HostCertificate,
+    spin_cycle::UtcTime,
+    words::{between, escape},
+};
+use tokio::time::sleep;
+
+use crate::{Error, Event, Observer};
+
+/// An order may first wait a minute for new proxies.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+/// Longer than the first back-off, and shorter than the second.
+const RETRY_AWAITED: Duration = Duration::from_secs(30);
+/// Proxies poll each second, and then load a new certificate.
+const PROXIES_FOLLOW: Duration = Duration::from_secs(2);
+
+/// Waits for the hosts of these LRPs. They have none while the ingress is disabled.
+pub async fn wait(
+    guids: &[String],
+    wait_max: Duration,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let mut hosts = BTreeSet::new();
+    for guid in guids {
+        hosts.extend(client.explain_lrp(guid).await?.routes.into_iter().filter_map(|route| route.host));
+    }
+    if hosts.is_empty() {
+        Ok(())
+    } else {
+        until_issued(&hosts, wait_max.min(WAIT_MAX), wall_clock, client, observer).await
+    }
+}
+
+pub async fn until_issued(
+    hosts: &BTreeSet<String>,
+    wait_max: Duration,
+    clock: fn() -> UtcTime,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let (mut poller, mut last) = (Poller::new(wait_max), None);
+    let mut delay = Duration::ZERO;
+    while poller.tick().await {
+        last = poller.read(client.ingress_certificates()).await?;
+        let (Some(lacking), now) = (&mut last, clock()) else {
+            observer.event(Event::Unreachable);
+            continue;
+        };
+        lacking.retain(|it| hosts.contains(&it.host) && it.expires_at.is_none_or(|end| end <= now));
+        let backs_off = |it: &HostCertificate| {
+            it.error.is_some() && it.next_attempt_at.is_none_or(|at| between(now, at) > Some(RETRY_AWAITED))
+        };
+        if lacking.is_empty() {
+            sleep(delay).await;
+            return Ok(());
+        } else if lacking.iter().all(backs_off) {
+            break;
+        }
+        for it in lacking {
+            observer.event(Event::Waiting(format!("{} waits for its certificate: {}", it.host, reason(it))));
+        }
+        delay = PROXIES_FOLLOW;
+    }
+    let text = "the services are deployed, but no node responds about their certificates";
+    Err(last.map_or_else(|| Error::timed_out(text, "capstan ingress ls"), |lacking| failure(&lacking)))
+}
+
+fn wall_clock() -> UtcTime {
+    UtcTime::from_unix_nanos(
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos().try_into().unwrap_or(u64::MAX),
+    )
+}
+
+fn reason(certificate: &HostCertificate) -> &str {
+    let pending = if certificate.waits_for_proxy { "no proxy runs" } else { "its order is pending" };
+    certificate.error.as_deref().unwrap_or(pending)
+}
+
+fn failure(lacking: &[HostCertificate]) -> Error {
+    let line =
+        |it: &HostCertificate| format!("{} has no valid certificate: {}", it.host, escape::line(reason(it)));
+    let lines: Vec<_> = lacking.iter().map(line).collect();
+    let text = format!("the services are deployed, but {}", lines.join("\n  and "));
+    match lacking.iter().find(|it| it.error.is_some()) {
+        Some(HostCertificate { host, .. }) => {
+            let next =
+                format!("fix the cause, such as DNS or a closed port 80; then capstan ingress retry {host}");
+            Error::refused(text, next)
+        }
+        None => Error::timed_out(text, "the cluster keeps trying; capstan ingress ls shows the result"),
+    }
+}

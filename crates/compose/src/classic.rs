@@ -1,0 +1,135 @@
+//! Stacks that 0.3.0 deployed. Their *classic* manifests have one network, and keep no `VOLUME` of an image.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_client::{
+    CallError, Client, Extended, LogQuery,
+    cluster::{ExecEnd, ExecInput, ExecStart, LrpManifest, OwnMembers},
+    input::search::quoted,
+    legacy::output::unmounted_volume,
+    receptor::{OutputEvent, OutputLine},
+};
+use tokio::time::timeout;
+
+use crate::{Error, Observer, convert::Project, deployed::DeployedLrp};
+
+/// Exits with 0 if the directory is empty or missing.
+const IS_EMPTY: &str = r#"[ ! -e "$0" ] || { names=$(ls -A "$0") && [ -z "$names" ]; }"#;
+const CHECK_MAX: Duration = Duration::from_secs(10);
+
+/// Adds each service to its classic network, so that old and new members reach each other. Returns whether the
+/// file asks for something else.
+pub(crate) fn keep_network(project: &mut Project, classic: &Project) -> bool {
+    let mut differs = false;
+    for service in &mut project.services {
+        for network in classic.service(&service.name).iter().flat_map(|classic| classic.networks()) {
+            differs |= service.networks().all(|joined| joined.name != network.name);
+            service.join(&network.name, &network.names);
+        }
+    }
+    differs
+}
+
+pub(crate) fn explain(project: &Project, one_network: bool, observer: &mut dyn Observer) {
+    let kept =
+        project.services.iter().filter(|service| !service.is_task && service.manifest.extras.is_empty());
+    let kept = kept.map(|service| &*service.name).collect::<Vec<_>>().join(", ");
+    if !kept.is_empty() {
+        observer.note(format!(
+            "still as 0.3.0 deployed them: {kept}. The image's VOLUME, restart: \"no\", cpus, pids_limit and \
+             internal count after their next change, or after up --force-recreate"
+        ));
+    }
+    if one_network {
+        observer.note("all services still share a network; up --force-recreate separates them");
+    }
+}
+
+/// Asks before containers end whose data nothing keeps.
+pub(crate) async fn confirm_loss(
+    client: &Client,
+    lrps: &[DeployedLrp],
+
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    if warn_of_loss(client, lrps, observer).await? {
+        observer.confirm("Delete this data?")?;
+    }
+    Ok(())
+}
+
+/// Returns whether there was a warning.
+pub(crate) async fn warn_of_loss(
+    client: &Client,
+    lrps: &[DeployedLrp],
+    observer: &mut dyn Observer,
+) -> Result<bool, Error> {
+    let mut has_warned = false;
+    for deployed in lrps.iter().filter(|lrp| lrp.is_classic) {
+        let guid = &deployed.lrp.process_guid;
+        let records = client.explain_lrp(guid).await?.records;
+        for index in records
+            .iter()
+            .filter(|record| record.cell_id.is_some() && !record.idle)
+            .map(|record| record.index)
+        {
+            let paths = image_volumes(client, deployed, index).await;
+            if paths.is_none() {
+                observer.warn(format!(
+                    "cannot tell whether {guid}/{index} has data in a VOLUME of its image, \
+                     which is lost when its container ends"
+                ));
+                has_warned = true;
+            }
+            for path in paths.unwrap_or_default() {
+                if !matches!(timeout(CHECK_MAX, is_empty(client, guid, index, &path)).await, Ok(Ok(true))) {
+                    observer.warn(format!(
+                        "{guid}/{index} loses the data in the image's VOLUME {path} when its container \
+                         ends; to save it: capstan exec {guid} --index {index} -- tar -c {} > {guid}.tar",
+                        quoted(&path)
+                    ));
+                    has_warned = true;
+                }
+            }
+        }
+    }
+    Ok(has_warned)
+}
+
+/// Before cluster version 5, or without the registry, only the output of the instance has the paths. `None` if
+/// its beginning is gone.
+async fn image_volumes(client: &Client, deployed: &DeployedLrp, index: u32) -> Option<BTreeSet<String>> {
+    let lrp = &deployed.lrp;
+    let mut probe = Extended::from(LrpManifest { lrp: lrp.clone(), own: OwnMembers::default() });
+    probe.extras.like_docker = true;
+    if let Ok(plan) = client.plan_extended_lrp(&probe, None).await {
+        let paths = plan.after_extras.kept_paths(&lrp.volumes, lrp.container.as_ref());
+        return Some(paths.into_iter().map(str::to_owned).collect());
+    }
+    let mut lines = client.instance_logs(&lrp.process_guid, index, LogQuery::default()).await.ok()?;
+    let mut paths = None;
+    while let Some(line) = timeout(CHECK_MAX, lines.next()).await.ok()?.ok()? {
+        let line: OutputLine = serde_json::from_str(&line).ok()?;
+        if line.event_or_inferred() == Some(OutputEvent::Created) {
+            paths.get_or_insert_with(BTreeSet::new);
+        } else if let Some(path) = unmounted_volume(&line.text) {
+            paths.get_or_insert_default().insert(path.to_owned());
+        }
+    }
+    paths
+}
+
+async fn is_empty(client: &Client, guid: &str, index: u32, path: &str) -> Result<bool, CallError> {
+    let command = ["sh", "-c", IS_EMPTY, path].map(str::to_owned).to_vec();
+    let start =
+        ExecStart { command, index: Some(index), user: Some("0".to_owned()), terminal: None, term: None };
+    let (session, mut offset) = (client.start_exec(guid, &start).await?.session, 0);
+    loop {
+        let output = client.read_exec(&session, offset).await?;
+        if let Some(end) = output.end {
+            client.write_exec(&session, &ExecInput { close: true, ..ExecInput::default() }).await?;
+            return Ok(matches!(end, ExecEnd::ExitCode(0)));
+        }
+        offset = output.offset;
+    }
+}

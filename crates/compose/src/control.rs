@@ -1,0 +1,232 @@
+//! `capstan compose stop`, `start`, `restart` and `pull`. None of them changes a manifest.
+
+use std::{collections::BTreeMap, mem, time::Duration};
+
+use capstan_client::{
+    Client,
+    cluster::{LrpVersion, LrpVersions},
+    receptor::Task,
+};
+
+use crate::{
+    Error, Observer,
+    builds::read_unless_built,
+    classic,
+    convert::{Condition, Project},
+    deployed::{self, DeployedLrp, Marker},
+    down, files,
+    load::Selection,
+    record,
+    starter::{self, Start, StartKind},
+};
+
+/// The options of `stop`, `start` and `restart`.
+#[derive(Debug, Default)]
+pub struct Targets {
+    pub services: Vec<String>,
+    /// Without `services`, these leave out the services of other profiles. Without both, all count.
+    pub profiles: Vec<String>,
+    /// Replaces `stop_grace_period` for this command.
+    pub timeout: Option<Duration>,
+    pub wait_max: Duration,
+}
+
+impl Targets {
+    async fn select(&self, client: &Client, project: &str) -> Result<Vec<DeployedLrp>, Error> {
+        let mut lrps = deployed::named(client, project, &self.services).await?;
+        if self.services.is_empty() && !self.profiles.is_empty() {
+            let record = record::read(client, project).await?.record;
+            lrps.retain(|lrp| record::is_active(&record, &lrp.marker.service, &self.profiles));
+        }
+        Ok(lrps)
+    }
+}
+
+/// Gives LRPs another time to stop while `work` runs. That rule belongs to no version, so it restarts nothing.
+pub(crate) async fn with_timeout(
+    timeout: Option<Duration>,
+    lrps: &[DeployedLrp],
+    client: &Client,
+    work: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Error> {
+    let swap = async |guid: &str, within: Option<String>| {
+        let LrpVersions { update, versions, .. } = client.lrp_versions(guid, None).await?;
+        let Some(mut manifest) =
+            versions.iter().find(|it| it.version == update.version).map(LrpVersion::extended)
+        else {
+            return Ok(None);
+        };
+        let before = mem::replace(&mut manifest.own.stop.get_or_insert_default().within, within);
+        manifest.own.instances = None;
+        client.apply_extended_lrp(&manifest, Some(update.version), None).await.map(|_| before)
+    };
+    let mut changed = Vec::new();
+    for (DeployedLrp { lrp, .. }, timeout) in lrps.iter().zip(timeout.iter().cycle()) {
+        changed.push((
+            &lrp.process_guid,
+            swap(&lrp.process_guid, Some(format!("{}s", timeout.as_secs().max(1)))).await?,
+        ));
+    }
+    let result = work.await;
+    for (guid, within) in changed {
+        record::or_default(swap(guid, within).await)?;
+    }
+    result
+}
+
+pub async fn stop(
+    targets: &Targets,
+    project: &str,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let lrps = targets.select(client, project).await?;
+    if let Some(global) = lrps.iter().find(|deployed| deployed.lrp.everywhere.is_some()) {
+        let text = format!("{} is global, so it runs as long as it exists", global.marker.service);
+        let next = format!("name the other services, or run capstan lrp rm {}", global.lrp.process_guid);
+        return Err(Error::refused(text, next));
+    }
+    classic::confirm_loss(client, &lrps, observer).await?;
+    with_timeout(targets.timeout, &lrps, client, stop_all(lrps.clone(), targets.wait_max, client, observer))
+        .await
+}
+
+/// Stops each service before those that it depends on.
+pub(crate) async fn stop_all(
+    mut lrps: Vec<DeployedLrp>,
+    wait_max: Duration,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    while !lrps.is_empty() {
+        let wave = deployed::next_to_stop(&mut lrps);
+        for DeployedLrp { lrp, .. } in &wave {
+            deployed::change(client, &lrp.process_guid, |marker, count| {
+                if *count > 0 {
+                    marker.stopped = Some(mem::take(count));
+                }
+            })
+            .await?;
+        }
+        for DeployedLrp { lrp, .. } in &wave {
+            down::until_gone(client, &lrp.process_guid, wait_max, observer).await?;
+        }
+    }
+    Ok(())
+}
+
+pub async fn start(
+    targets: &Targets,
+    restarts: bool,
+    project: &str,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let named = targets.select(client, project).await?;
+    if named.is_empty() {
+        return Err(Error::refused(format!("{project} has no services"), "capstan compose up"));
+    }
+    let mut wanted: Vec<String> = named.into_iter().map(|lrp| lrp.marker.service).collect();
+    let (mut all, mut lrps) = (deployed::lrps(client, project).await?, Vec::new());
+    while !all.is_empty() {
+        lrps.extend(deployed::next_to_stop(&mut all));
+    }
+    if restarts {
+        for DeployedLrp { marker, .. } in lrps.iter().rev() {
+            if marker.follows.iter().any(|name| wanted.contains(name)) {
+                wanted.push(marker.service.clone());
+            }
+        }
+    } else {
+        for DeployedLrp { marker, .. } in &lrps {
+            if wanted.contains(&marker.service) {
+                wanted.extend(marker.depends_on.iter().cloned());
+            }
+        }
+    }
+    lrps.retain(|lrp| wanted.contains(&lrp.marker.service));
+    if restarts {
+        classic::confirm_loss(client, &lrps, observer).await?;
+    } else {
+        check_tasks(&lrps, &deployed::tasks(client, project).await?)?;
+    }
+    let starts = lrps.iter().rev().map(|lrp| {
+        let condition =
+            |name| if lrp.marker.healthy.contains(name) { Condition::Healthy } else { Condition::Started };
+        Start {
+            name: &lrp.marker.service,
+            guid: &lrp.lrp.process_guid,
+            after: lrp.marker.depends_on.iter().map(|name| (name.as_str(), condition(name))).collect(),
+            is_classic: lrp.is_classic,
+            kind: StartKind::Stored(lrp, restarts),
+        }
+    });
+    let starts: Vec<_> = starts.collect();
+    with_timeout(
+        targets.timeout,
+        &lrps,
+        client,
+        starter::run(client, &starts, targets.wait_max, &mut BTreeMap::new(), observer),
+    )
+    .await
+}
+
+/// `start` reads no file, so it cannot run a task that is due.
+fn check_tasks(lrps: &[DeployedLrp], tasks: &[(String, Task)]) -> Result<(), Error> {
+    for DeployedLrp { marker, .. } in lrps.iter().filter(|lrp| lrp.marker.stopped.is_some()) {
+        for (name, done) in &marker.tasks {
+            if done.sha256.is_empty() || tasks.iter().any(|(service, task)| service == name && task.failed) {
+                let text = format!("{} needs {name}, which has not succeeded", marker.service);
+                return Err(Error::refused(text, "capstan compose up"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Records the present digests in the markers. The cells download the layers when `up` needs them.
+/// Returns the `rootfs` of each service.
+pub async fn pull(
+    services: &[String],
+    selection: &Selection,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<BTreeMap<String, String>, Error> {
+    let selection = Selection { named: services.to_vec(), ..selection.clone() };
+    let project = files::read_project(&selection, false, observer)?;
+    services.iter().try_for_each(|name| project.service(name).map(drop))?;
+    let (mut digests, mut found) = (BTreeMap::new(), BTreeMap::new());
+    for service in
+        project.services.iter().filter(|service| services.is_empty() || services.contains(&service.name))
+    {
+        let tag = &service.manifest.lrp.rootfs;
+        if !digests.contains_key(tag) {
+            digests.insert(tag, read_unless_built(client, service).await?);
+        }
+        match &digests[tag] {
+            Some(rootfs) => drop(found.insert(service.name.clone(), rootfs.clone())),
+            None => observer.note(format!("{} has no image to pull; up builds it", service.name)),
+        }
+    }
+    keep_for_up(&project, found, client).await
+}
+
+/// Stores the next `rootfs` of some services in the markers, and returns it.
+pub(crate) async fn keep_for_up(
+    project: &Project,
+    found: BTreeMap<String, String>,
+    client: &Client,
+) -> Result<BTreeMap<String, String>, Error> {
+    let keep = |marker: &mut Marker, _: &mut i64| {
+        for name in marker.tasks.keys().chain([&marker.service]) {
+            if let Some((service, rootfs)) = project.service(name).ok().zip(found.get(name)) {
+                marker.pulled.retain(|earlier| !service.may_run(earlier));
+                marker.pulled.insert(rootfs.clone());
+            }
+        }
+    };
+    for DeployedLrp { lrp, .. } in deployed::named(client, &project.name, &[]).await? {
+        deployed::change(client, &lrp.process_guid, keep).await?;
+    }
+    Ok(found)
+}

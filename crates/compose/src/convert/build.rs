@@ -1,0 +1,182 @@
+//! The `build` of a service (compose-spec, `build.md`), as flags of a builder.
+
+use std::path::Path;
+
+use capstan_client::Image;
+
+use super::{Converter, Service, needs_version_5, unsupported, values, waits_for_version_5};
+use crate::{
+    finding::{Checked, Finding, Origin},
+    image::{Recipe, stored_name, with_tag},
+    load::{Node, is_remote, joined},
+};
+
+#[derive(Debug, Clone)]
+pub(crate) struct Build {
+    pub(crate) at: Origin,
+    /// The name of the result in the builder, and for other services.
+    pub(crate) tag: Image,
+    /// Its name in the cluster's store. It changes with the tag.
+    pub(crate) name: Image,
+    /// Whether an existing image with that tag will do.
+    pub(crate) is_optional: bool,
+    pub(crate) platforms: Vec<String>,
+    pub(crate) recipe: Recipe,
+    /// The errors that count only if it runs.
+    pub(crate) faults: Vec<Finding>,
+}
+
+/// Gives each build also to the services that only name its image.
+pub(super) fn share(services: &mut [Service]) {
+    let builds: Vec<Build> = services.iter().filter_map(|service| service.build.clone()).collect();
+    for service in services.iter_mut().filter(|service| service.build.is_none()) {
+        let tag = service.tag();
+        service.build = builds.iter().find(|build| Some(&build.tag) == tag.as_ref()).cloned();
+    }
+}
+
+pub(super) fn forbids_pull(service: &Node) -> bool {
+    matches!(service.get("pull_policy").map(Node::text), Some(Ok("build" | "never")))
+}
+
+impl Service {
+    fn tag(&self) -> Option<Image> {
+        Image::from_rootfs(&self.manifest.lrp.rootfs)?.ok().map(with_tag)
+    }
+}
+
+impl Converter<'_> {
+    /// Needs the `image` of the service in its manifest.
+    pub(super) fn build(&self, node: &Node, keys: &Node, service: &mut Service) -> Checked {
+        let is_optional = service.tag().is_some() && !forbids_pull(node);
+        if self.is_classic {
+            return Err(if is_optional { waits_for_version_5(keys) } else { needs_version_5(keys) });
+        }
+        let name = stored_name(&match node.get("image") {
+            Some(image) => format!("{}/{}", self.name, image.text()?),
+            None => format!("{}-{}", self.name, node.name),
+        });
+        let tag =
+            service.tag().unwrap_or_else(|| with_tag(Image { registry: String::new(), ..name.clone() }));
+        if !is_optional {
+            service.manifest.lrp.rootfs = name.rootfs();
+        }
+        let context = self.context(keys.get("context").and_then(|it| it.text().ok()).unwrap_or("."));
+        let (at, recipe) = (keys.at.clone(), Recipe { context, ..Recipe::default() });
+        let mut build =
+            Build { at, tag, name, is_optional, platforms: Vec::new(), recipe, faults: Vec::new() };
+        let fields = keys.entries().unwrap_or_default().iter();
+        let read = fields.filter(|field| !field.is_null() && !field.name.starts_with("x-"));
+        let read = read.filter_map(|field| self.build_key(keys, field, &mut build).err());
+        for fault in Vec::from_iter(read.chain(keys.entries().err())) {
+            if is_optional { build.faults.push(fault) } else { self.add(fault) }
+        }
+        if let Some(platform) = node.get("platform").filter(|it| it.text() != Ok("")) {
+            build.platforms = platform.strings()?;
+        }
+        service.build = Some(build);
+        Ok(())
+    }
+
+    fn context(&self, written: &str) -> String {
+        if is_remote(written) { written.to_owned() } else { self.loader.path(written).display().to_string() }
+    }
+
+    fn build_key(&self, keys: &Node, field: &Node, build: &mut Build) -> Checked {
+        let Recipe { context, inline, flags, env, pull } = &mut build.recipe;
+        let mut add = |flag: &str, value: &str| flags.push(format!("--{flag}={value}"));
+        let variable = |node: &Node, name: &str| self.loader.variables_at(&node.at).get(name).cloned();
+        match field.name.as_str() {
+            "context" => _ = field.text()?,
+            // As from a variable that is not set.
+            _ if field.text() == Ok("") => {}
+            "dockerfile" if keys.get("dockerfile_inline").is_some() => {
+                return Err(field.at.error("conflicts with dockerfile_inline", "remove one of them"));
+            }
+            "dockerfile" if is_remote(context) => add("file", field.text()?),
+            "dockerfile" => {
+                add("file", &joined(Path::new(context), Path::new(field.text()?)).to_string_lossy());
+            }
+            "dockerfile_inline" => *inline = Some(field.string()?),
+            "platforms" => build.platforms = field.strings()?,
+            "pull" => *pull = field.flag()?,
+            "no_cache" => add("no-cache", &field.flag()?.to_string()),
+            "shm_size" => add("shm-size", &format!("{}m", values::mebibytes(field)?)),
+            key @ ("target" | "network") => add(key, field.text()?),
+            key @ ("cache_from" | "cache_to") => {
+                field.strings()?.iter().for_each(|it| add(&key.replace('_', "-"), it));
+            }
+            "tags" => field.strings()?.iter().for_each(|tag| add("tag", tag)),
+            "extra_hosts" => {
+                field.strings()?.iter().for_each(|host| add("add-host", &host.replacen('=', ":", 1)));
+            }
+            key @ ("args" | "labels" | "ssh" | "additional_contexts" | "ulimits") => {
+                for entry in field.entries()? {
+                    let (flag, value) = match (key, entry.is_null()) {
+                        _ if entry.name.is_empty() => return Err(entry.must_be("NAME=VALUE")),
+                        ("args", true) => ("build-arg", variable(entry, &entry.name)),
+                        ("args", false) => ("build-arg", Some(entry.string()?)),
+                        ("labels", true) => ("label", None),
+                        ("labels", false) => ("label", Some(entry.string()?)),
+                        ("ssh", true) => (key, None),
+                        ("ssh", false) => (key, Some(self.context(entry.text()?))),
+                        ("ulimits", _) => {
+                            ("ulimit", Some(self.ulimit(entry).map(|it| format!("{}:{}", it.soft, it.hard))?))
+                        }
+                        _ if entry.text()?.starts_with("service:") => {
+                            return Err(entry
+                                .at
+                                .error("cannot be a service", "use one Dockerfile with several targets"));
+                        }
+                        _ => ("build-context", Some(self.context(entry.text()?))),
+                    };
+                    add(
+                        flag,
+                        &value.map_or_else(|| entry.name.clone(), |value| format!("{}={value}", entry.name)),
+                    );
+                }
+            }
+            "secrets" => {
+                for item in field.items()? {
+                    let mut options = item.entries().unwrap_or_default().iter();
+                    if let Some(other) = options.find(|it| !matches!(&*it.name, "source" | "target")) {
+                        return Err(other
+                            .at
+                            .error("builders do not take this", "set it in RUN --mount=type=secret"));
+                    }
+                    let key = item.get("source").unwrap_or(item).text()?;
+                    let (id, declared) = (
+                        item.get("target").map_or(Ok(key), Node::text)?,
+                        self.declared("secrets", key, item)?,
+                    );
+                    let source = match ["file", "environment"].map(|key| declared.get(key)) {
+                        [Some(file), None] => format!("src={}", self.loader.path(file.text()?).display()),
+                        [None, Some(name)] => {
+                            let own = format!("CAPSTAN_BUILD_SECRET_{}", env.len());
+                            match variable(name, name.text()?) {
+                                Some(value) => env.push((own.clone(), value)),
+                                None => build.faults.push(
+                                    name.at.error("is not set", "set it in the environment or in .env"),
+                                ),
+                            }
+                            format!("env={own}")
+                        }
+                        _ => {
+                            return Err(item.at.error(
+                                "a build cannot read this secret",
+                                "give it either file or environment",
+                            ));
+                        }
+                    };
+                    if id.contains(',') || source.contains(',') {
+                        return Err(item.at.error("builders take no comma in its name or path", "rename it"));
+                    }
+                    add("secret", &format!("id={id},{source}"));
+                }
+            }
+            "privileged" | "provenance" | "sbom" if field.flag() == Ok(false) => {}
+            _ => return Err(unsupported(field)),
+        }
+        Ok(())
+    }
+}

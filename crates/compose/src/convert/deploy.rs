@@ -1,0 +1,155 @@
+//! `deploy` (compose-spec, `deploy.md`), and the keys of a service that mean the same.
+
+use capstan_client::{
+    Extended, Selector,
+    cluster::{LrpManifest, UpdateRules},
+};
+use capstan_model::processes::lrp::desired::INSTANCES_MAX;
+
+use super::{
+    Converter, Service, needs_version_5, no_effect, unsupported,
+    values::{duration, mebibytes},
+    waits_for_version_5,
+};
+use crate::{finding::Checked, load::Node};
+
+impl Converter<'_> {
+    pub(super) fn deploy(&self, node: &Node, service: &mut Service) -> Checked {
+        let manifest = &mut service.manifest;
+        self.fields(node, |key, field| match key {
+            "restart_policy" | "update_config" | "endpoint_mode" if service.is_task => {
+                Err(field.at.note("has no effect, because the service runs as a task"))
+            }
+            "restart_policy" | "endpoint_mode" if self.is_classic => Err(needs_version_5(field)),
+            "replicas" => field.number().map(|count| manifest.own.instances = Some(count)),
+            "mode" if matches!(field.text()?, "replicated" | "global") => Ok(()),
+            "endpoint_mode" => field.string().map(|mode| manifest.extras.endpoint_mode = mode),
+            "restart_policy" => self.restart_policy(field, manifest),
+            "update_config" => self.update_config(field, manifest.own.update.get_or_insert_default()),
+            "placement" => self.fields(field, |key, rules| match key {
+                "constraints" => rules
+                    .items()?
+                    .iter()
+                    .try_for_each(|rule| add_constraint(&mut manifest.lrp.selector, rule)),
+                "max_replicas_per_node" => rules.number().map(|count| manifest.lrp.per_cell = Some(count)),
+                "preferences" => Err(no_effect(rules)),
+                _ => Err(unsupported(rules)),
+            }),
+            "labels" | "rollback_config" => Err(no_effect(field)),
+            "resources" => self.fields(field, |kind, amounts| match kind {
+                "limits" | "reservations" => self.fields(amounts, |resource, amount| match resource {
+                    "memory" | "cpus" | "pids" if kind == "limits" => self.limit(amount, manifest),
+                    "memory" | "cpus" | "pids" => Err(no_effect(amount)),
+                    "devices" => Err(amount.at.error(
+                        "cells have no device drivers",
+                        "list the paths in the service's key devices",
+                    )),
+                    _ => Err(unsupported(amount)),
+                }),
+                _ => Err(unsupported(amounts)),
+            }),
+            _ => Err(unsupported(field)),
+        })?;
+        if node.get("mode").is_some_and(|mode| matches!(mode.text(), Ok("global"))) {
+            manifest.lrp.everywhere = Some(std::mem::take(&mut manifest.lrp.selector));
+            manifest.own.instances = manifest.own.instances.filter(|_| node.get("replicas").is_some());
+        }
+        Ok(())
+    }
+
+    /// A limit of memory, CPU time or processes.
+    pub(super) fn limit(&self, amount: &Node, manifest: &mut Extended<LrpManifest>) -> Checked {
+        match amount.name.as_str() {
+            "memory" | "mem_limit" => manifest.lrp.memory_mb = mebibytes(amount)?.into(),
+            _ if self.is_classic => return Err(waits_for_version_5(amount)),
+            "cpus" => {
+                let cores = amount.text()?.parse::<f64>().ok().filter(|cores| (0.0..1e6).contains(cores));
+                let cores = cores.ok_or_else(|| amount.must_be("a number of cores such as 1.5"))?;
+                manifest.extras.cpu_millis = (cores * 1000.0).round() as u32;
+            }
+            _ if amount.text()? == "-1" => manifest.extras.pids_limit = 0,
+            _ => manifest.extras.pids_limit = amount.number()?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn restart(&self, field: &Node, manifest: &mut Extended<LrpManifest>) -> Checked {
+        let wrong = || field.must_be("no, always, on-failure[:RESTARTS] or unless-stopped");
+        match field.text()? {
+            "always" | "unless-stopped" => manifest.lrp.restart.clear(),
+            "on-failure" | "on-failure:0" | "" => {}
+            "no" | "false" => manifest.extras.max_restarts = Some(0),
+            other => {
+                let count = other.strip_prefix("on-failure:").and_then(|count| count.parse().ok());
+                manifest.extras.max_restarts = Some(count.ok_or_else(wrong)?);
+            }
+        }
+        if self.is_classic && manifest.extras.max_restarts.is_some() {
+            Err(waits_for_version_5(field))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn restart_policy(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> Checked {
+        self.fields(node, |key, field| match key {
+            "condition" => Ok(()),
+            "max_attempts" => {
+                field.number().map(|count| manifest.extras.max_restarts = (count > 0).then_some(count))
+            }
+            "delay" | "window" => Err(field.at.note("has no effect, as in Docker Compose")),
+            _ => Err(unsupported(field)),
+        })?;
+        match node.get("condition").map_or(Ok("any"), Node::text)? {
+            "any" | "always" | "unless-stopped" => manifest.lrp.restart.clear(),
+            "on-failure" => {}
+            "none" | "no" => manifest.extras.max_restarts = Some(0),
+            _ => return Err(node.required("condition")?.must_be("none, on-failure or any")),
+        }
+        Ok(())
+    }
+
+    fn update_config(&self, node: &Node, rules: &mut UpdateRules) -> Checked {
+        rules.order = Some("stop-first".to_owned());
+        self.fields(node, |key, field| {
+            match (key, field.text()?) {
+                ("parallelism", "0") => rules.at_once = Some(INSTANCES_MAX),
+                ("parallelism", _) => rules.at_once = Some(field.number()?),
+                ("order", "stop-first") | ("failure_action", "rollback") => {}
+                // The cluster's default, which gives way to volumes and fixed ports.
+                ("order", "start-first") => rules.order = None,
+                ("order", _) => return Err(field.must_be("stop-first or start-first")),
+                ("delay", _) if node.get("monitor").is_some() => {
+                    return Err(field.at.note("has no effect; each step of an update waits for monitor"));
+                }
+                ("delay" | "monitor", _) => rules.healthy_for = Some(duration(field)?),
+                ("failure_action", "pause") => rules.on_failure = Some("stop".to_owned()),
+                ("failure_action", "continue") | ("max_failure_ratio", _) => {
+                    return Err(field.at.note("has no effect; an update ends at its first failure"));
+                }
+                ("failure_action", _) => return Err(field.must_be("rollback, pause or continue")),
+                _ => return Err(unsupported(field)),
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Reads one of Swarm's placement constraints as a label.
+fn add_constraint(selector: &mut Selector, rule: &Node) -> Checked {
+    let sides = rule.text()?.split_once("==").map(|(key, value)| (key.trim(), value.trim()));
+    let label = sides.and_then(|sides| match sides {
+        ("node.hostname", name) => Some(("name", name)),
+        ("node.role", "manager") => Some(("kind", "server")),
+        ("node.role", role) => Some(("kind", role)),
+        (key, value) => Some((key.strip_prefix("node.labels.")?, value)),
+    });
+    let (key, value) =
+        label.ok_or_else(|| rule.must_be("node.labels.KEY, node.hostname or node.role == VALUE"))?;
+    match selector.0.insert(key.to_owned(), vec![value.to_owned()]) {
+        Some(other) if other != [value] => {
+            Err(rule.at.error("contradicts an earlier constraint", "remove one"))
+        }
+        _ => Ok(()),
+    }
+}

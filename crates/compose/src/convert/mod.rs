@@ -1,0 +1,442 @@
+//! Turns the merged files of a project into manifests. It contacts neither a cluster nor a registry.
+//!
+//! Each mapping is read by a `match` over its keys, whose last arm is an error. So no key is dropped silently.
+
+mod build;
+mod deploy;
+mod hosts;
+mod mounts;
+mod networks;
+mod order;
+mod resources;
+mod service;
+mod values;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{
+    Extended, Extras, Mount, Network,
+    cluster::{LrpManifest, OwnMembers},
+    receptor::{DesiredLrpCreate, TaskCreate},
+};
+use capstan_model::{
+    processes::{
+        compose::guid_of,
+        lrp::{self, network::NAMES_MAX, publish::Publish, validate::MANIFEST_BYTES_MAX},
+        task,
+    },
+    secrets::SECRET_BYTES_MAX,
+};
+
+use self::order::Dependency;
+use crate::Error;
+pub(crate) use capstan_client::cluster::ComposeVolumeKind as VolumeKind;
+
+pub use self::values::split_words;
+pub(crate) use self::{build::Build, mounts::LocalEntry, order::Condition};
+use super::{
+    finding::{Checked, Finding, Origin},
+    load::{Document, Loader, Node},
+};
+
+/// Each service has at least two names in its network: its own, and its guid.
+pub(crate) const SERVICES_MAX: usize = NAMES_MAX / 2;
+
+#[derive(Debug, Default)]
+pub(crate) struct Project {
+    pub(crate) name: String,
+    /// Of the checkout; may be empty.
+    pub(crate) commit: String,
+    /// Each comes after its dependencies.
+    pub(crate) services: Vec<Service>,
+    /// The services whose profiles are not active.
+    pub(crate) inactive: BTreeSet<String>,
+    /// The volumes and secrets that the services use, by their names in the cluster.
+    pub(crate) volumes: BTreeMap<String, Volume>,
+    pub(crate) secrets: BTreeMap<String, Secret>,
+    /// `x-capstan.cell` at the top level.
+    pub(crate) home: Option<(String, Origin)>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Service {
+    pub(crate) name: String,
+    pub(crate) at: Origin,
+    /// For a task, only the fields that [`Self::task`] takes count.
+    pub(crate) manifest: Extended<LrpManifest>,
+    /// Whether an error has left something out of the manifest.
+    pub(crate) has_errors: bool,
+    /// Whether another service waits for its completion.
+    pub(crate) is_task: bool,
+    pub(crate) dependencies: Vec<Dependency>,
+    pub(crate) pin: Pin,
+    pub(crate) profiles: Vec<String>,
+    /// The build of its image, which may be that of another service.
+    pub(crate) build: Option<Build>,
+    /// The local files that do not fit into the manifest, by path in the container.
+    pub(crate) packed: BTreeMap<String, Vec<LocalEntry>>,
+}
+
+/// `x-capstan.cell` of a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Pin {
+    Unset,
+    Any,
+    Cell(String),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Volume {
+    /// The declaration or the directory that it stands for.
+    pub(crate) source: String,
+    pub(crate) kind: VolumeKind,
+    pub(crate) at: Origin,
+}
+
+#[derive(Debug)]
+pub(crate) struct Secret {
+    /// `None` for an external secret.
+    pub(crate) value: Option<Vec<u8>>,
+    pub(crate) at: Origin,
+}
+
+struct Converter<'a> {
+    loader: &'a Loader<'a>,
+    name: &'a str,
+    root: &'a Node,
+    /// The paths of cells that services may mount.
+    folders: Vec<String>,
+    /// Whether the manifests must be those of 0.3.0, without [`Extras`].
+    is_classic: bool,
+}
+
+/// The start of the names of the secrets that a project sets. It keeps them apart from those that people set.
+pub(crate) fn secret_prefix(project: &str) -> String {
+    format!("compose/{project}/")
+}
+
+/// The result is complete only if the findings have no error.
+pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool) -> Project {
+    let Document { name, profiles, root } = document;
+    let mut project = Project { name: name.clone(), ..Project::default() };
+    let mut converter = Converter { loader, name, root, folders: Vec::new(), is_classic };
+    converter.folders = converter.top_level(&mut project);
+    let all = converter.entries_of(root, "services");
+    if !(1..=SERVICES_MAX).contains(&all.len()) {
+        let text = format!("a project has 1 to {SERVICES_MAX} services, but this has {}", all.len());
+        converter
+            .add(root.entry("services").unwrap_or(root).at.error(text, "list them under the key services"));
+        return project;
+    }
+    let (active, inactive): (Vec<&Node>, Vec<&Node>) =
+        all.iter().partition(|node| converter.is_active(node, profiles));
+    project.inactive = inactive.iter().map(|node| node.name.clone()).collect();
+    let services = converter.services(&active, &mut project);
+    project.services = converter.in_order(services);
+    let names: BTreeSet<&str> =
+        project.services.iter().filter(|service| !service.is_task).flat_map(Service::names).collect();
+    if names.len() > NAMES_MAX {
+        let text =
+            format!("the services have {} host names, but a network has at most {NAMES_MAX}", names.len());
+        converter.add(root.at.error(text, "remove aliases, or split the project"));
+    }
+    converter.check_volume_names(&project);
+    for secret in project.secrets.values() {
+        if secret.value.as_ref().is_some_and(|value| !(1..=SECRET_BYTES_MAX).contains(&value.len())) {
+            converter.add(secret.at.error("a secret must have 1 byte to 64 KiB", "correct its value"));
+        }
+    }
+    project
+}
+
+impl<'a> Converter<'a> {
+    /// Returns the paths of cells that services may mount.
+    fn top_level(&self, project: &mut Project) -> Vec<String> {
+        let mut folders = mounts::TIME_ZONE_PATHS.map(str::to_owned).to_vec();
+        let read = self.fields(self.root, |key, field| match key {
+            "name" | "services" => Ok(()),
+            "volumes" | "networks" | "secrets" | "configs" => field.entries().map(drop),
+            "version" => Err(field.at.note("is obsolete, and has no effect")),
+            "x-capstan" => self.fields(field, |key, field| {
+                match key {
+                    "cell" => project.home = Some((field.string()?, field.at.clone())),
+                    "folders" if field.strings()?.iter().all(|path| path.starts_with('/')) => {
+                        folders.extend(field.strings()?);
+                    }
+                    "folders" => return Err(field.must_be("a list of absolute paths")),
+                    _ => return Err(unsupported(field)),
+                }
+                Ok(())
+            }),
+            _ => Err(unsupported(field)),
+        });
+        self.loader.findings.keep(read);
+        folders
+    }
+
+    fn services(&self, nodes: &[&'a Node], project: &mut Project) -> Vec<Service> {
+        // The choice of profiles must not rename a network, as it did in 0.3.0.
+        let all = self.entries_of(self.root, "services").iter();
+        let is_alone = self
+            .has_one_network(all.filter(|node| !self.is_classic || !project.inactive.contains(&node.name)));
+        let dependencies: Vec<_> = nodes.iter().map(|node| self.dependencies(node, nodes)).collect();
+        let tasks: BTreeSet<_> = dependencies
+            .iter()
+            .flatten()
+            .filter(|on| on.condition == Condition::Completed)
+            .map(|on| on.service.clone())
+            .collect();
+        let mounts: Vec<_> = nodes.iter().map(|node| self.mount_items(node)).collect();
+        let writable = self.writable_dirs(&mounts);
+        let mut services: Vec<Service> = Vec::new();
+        for ((node, dependencies), mounts) in nodes.iter().zip(dependencies).zip(&mounts) {
+            let errors = self.loader.findings.errors.get();
+            let mut service = self.new_service(node, tasks.contains(&node.name), dependencies);
+            self.loader.findings.keep(self.read_service(node, &mut service));
+            for item in mounts {
+                self.loader.findings.keep(self.mount(item, &writable, &mut service, project));
+            }
+            self.loader.findings.keep(self.networks(node, is_alone, &mut service));
+            self.loader.findings.keep(self.hosts(node, &services, &mut service));
+            self.secrets(node, &mut service, project);
+            self.configs(node, &mut service);
+            // A file that is mounted into a mounted directory comes later, and replaces the one there.
+            let files = service.manifest.lrp.files.drain(..).map(|file| (file.path.clone(), file));
+            service.manifest.lrp.files = files.collect::<BTreeMap<_, _>>().into_values().collect();
+            if let Pin::Cell(cell) = &service.pin {
+                service.manifest.lrp.cell.clone_from(cell);
+            }
+            if self.is_classic {
+                service.manifest.extras = Extras::default();
+                if service.host_paths().any(|mount| !mount.read_only) {
+                    service.manifest.own.update.get_or_insert_default().order = Some("stop-first".to_owned());
+                }
+            } else if service.manifest.lrp.network.is_none() {
+                // After an error about its networks, the checks would only repeat it.
+                service.join(self.name, &[]);
+            }
+            service.has_errors = self.loader.findings.errors.get() > errors;
+            self.loader.findings.keep(service.check(&services));
+            services.push(service);
+        }
+        build::share(&mut services);
+        services
+    }
+
+    fn new_service(&self, node: &Node, is_task: bool, dependencies: Vec<Dependency>) -> Service {
+        let lrp = DesiredLrpCreate {
+            process_guid: guid_of(self.name, &node.name),
+            domain: self.name.to_owned(),
+            network: Some(Network { name: self.name.to_owned(), names: Vec::new() }),
+            restart: "on-failure".to_owned(),
+            ..DesiredLrpCreate::default()
+        };
+        let manifest = LrpManifest { lrp, own: OwnMembers { instances: Some(1), ..OwnMembers::default() } };
+        let mut manifest = Extended::from(manifest);
+        manifest.extras.like_docker = true;
+        "dnsrr".clone_into(&mut manifest.extras.endpoint_mode);
+        let (name, at) = (node.name.clone(), node.at.clone());
+        let mut service = Service {
+            name,
+            at,
+            manifest,
+            has_errors: false,
+            is_task,
+            dependencies,
+            pin: Pin::Unset,
+            profiles: node.get("profiles").and_then(|it| it.strings().ok()).unwrap_or_default(),
+            build: None,
+            packed: BTreeMap::new(),
+        };
+        service.add_name(&node.name);
+        service
+    }
+
+    fn add(&self, finding: Finding) {
+        self.loader.findings.add(finding);
+    }
+
+    /// Reads each node, and continues after a finding.
+    fn each<'n>(&self, nodes: impl IntoIterator<Item = &'n Node>, mut read: impl FnMut(&'n Node) -> Checked) {
+        for node in nodes {
+            self.loader.findings.keep(read(node));
+        }
+    }
+
+    /// Reads the keys of a mapping that have a value. The specification reserves `x-*` for other tools.
+    fn fields<'n>(&self, node: &'n Node, mut read: impl FnMut(&'n str, &'n Node) -> Checked) -> Checked {
+        let counts =
+            |field: &&Node| !field.is_null() && (!field.name.starts_with("x-") || field.name == "x-capstan");
+        self.each(node.entries()?.iter().filter(counts), |field| read(&field.name, field));
+        Ok(())
+    }
+
+    /// Reports all keys but these.
+    fn only(&self, node: &Node, keys: &[&str]) -> Checked {
+        self.fields(node, |key, field| if keys.contains(&key) { Ok(()) } else { Err(unsupported(field)) })
+    }
+
+    fn items_of<'n>(&self, node: &'n Node, key: &str) -> &'n [Node] {
+        node.get(key).and_then(|list| self.loader.findings.keep(list.items())).unwrap_or_default()
+    }
+
+    fn entries_of<'n>(&self, node: &'n Node, key: &str) -> &'n [Node] {
+        node.get(key).and_then(|mapping| self.loader.findings.keep(mapping.entries())).unwrap_or_default()
+    }
+}
+
+impl Project {
+    pub(crate) fn service(&self, name: &str) -> Result<&Service, Error> {
+        self.services.iter().find(|service| service.name == name).ok_or_else(|| {
+            let text = format!("{} has no service {name}", self.name);
+            Error::refused(text, "capstan compose config --services")
+        })
+    }
+}
+
+impl Service {
+    pub(crate) fn guid(&self) -> &str {
+        &self.manifest.lrp.process_guid
+    }
+
+    /// The names of its volumes.
+    pub(crate) fn volumes(&self) -> impl Iterator<Item = &String> {
+        self.manifest.lrp.volumes.iter().map(|mount| &mount.name).filter(|name| !name.is_empty())
+    }
+
+    /// Its mounts of paths that differ from cell to cell.
+    pub(crate) fn host_paths(&self) -> impl Iterator<Item = &Mount> {
+        let all = self.manifest.lrp.volumes.iter().filter(|mount| !mount.host.is_empty());
+        all.filter(|mount| !mounts::TIME_ZONE_PATHS.iter().any(|path| mount.host.starts_with(path)))
+    }
+
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.manifest.own.instances > Some(1) || self.manifest.lrp.everywhere.is_some()
+    }
+
+    pub(crate) fn task(&self) -> Extended<TaskCreate> {
+        as_task(&self.manifest)
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        let names = self.networks().flat_map(|network| &network.names);
+        names.map(String::as_str).chain([self.guid()])
+    }
+
+    fn add_name(&mut self, name: &str) {
+        if let Some(network) = self.manifest.lrp.network.as_mut().filter(|_| !self.is_task) {
+            service::push_new(&mut network.names, name.to_lowercase());
+        }
+    }
+
+    /// Applies the rules of the cluster, so that it refuses no service after it has accepted others.
+    fn check(&self, earlier: &[Self]) -> Checked {
+        let at = &self.at;
+        if let Some(other) = earlier.iter().find(|other| other.guid() == self.guid()) {
+            return Err(
+                at.error(format!("{} also gets the name {}", other.name, self.guid()), "rename one of them")
+            );
+        }
+        if self.is_task && self.manifest.own.instances != Some(1) {
+            let next = if self.manifest.lrp.everywhere.is_some() { "remove mode" } else { "remove replicas" };
+            return Err(at.error("a service that runs to completion runs once", next));
+        }
+        if let Some(volume) = self.volumes().next().filter(|_| !self.manifest.lrp.selector.is_empty()) {
+            let text = format!("mounts the volume {volume}, so it runs on the volume's cell");
+            return Err(at.error(text, "replace placement.constraints by x-capstan.cell"));
+        }
+        if let Some(volume) = self.volumes().next().filter(|_| self.has_replicas() || self.pin == Pin::Any) {
+            let text = format!("mounts the volume {volume}, so it has one instance, on the volume's cell");
+            return Err(at.error(text, "remove replicas and x-capstan.cell, or the volume"));
+        }
+        let ports = |service: &Self| -> Vec<Publish> {
+            // Services with other pins may run on other cells.
+            let has_selector =
+                [self, service].iter().any(|service| !service.manifest.lrp.selector.is_empty());
+            let is_near = service.pin == self.pin && self.pin != Pin::Any && !has_selector;
+            service
+                .manifest
+                .lrp
+                .publish
+                .iter()
+                .filter(|_| is_near)
+                .filter_map(|port| port.parse().ok())
+                .collect()
+        };
+        let own = if self.has_replicas() { Vec::new() } else { ports(self) };
+        for other in earlier.iter().filter(|other| !other.has_replicas()) {
+            if let Some(port) = ports(other).iter().find(|port| own.iter().any(|own| own.collides_with(port)))
+            {
+                let text = format!("{} has the host port {} too", other.name, port.host_side());
+                return Err(at.error(text, "change the port, or choose another cell with x-capstan.cell"));
+            }
+        }
+        if serde_json::to_vec(&self.manifest).map_or(0, |json| json.len()) > MANIFEST_BYTES_MAX {
+            let text = "its variables and files do not fit into the 256 KiB of a manifest";
+            return Err(at.error(text, "put large files into the image"));
+        }
+        let (mut task, mut manifest) = (self.task(), self.manifest.clone());
+        lrp::cell::assume_known(if self.is_task { &mut task.cell } else { &mut manifest.lrp.cell });
+        // A build has no digest yet.
+        if let Some(build) = &self.build {
+            (task.rootfs, manifest.lrp.rootfs) = (build.tag.rootfs(), build.tag.rootfs());
+        }
+        let faults = match self.is_task {
+            // The missing image has been reported.
+            _ if self.manifest.lrp.rootfs.is_empty() => None,
+            true => task::validate::extended_task(&task, &task.extras).err(),
+            false => lrp::validate::extended_manifest(&manifest, &manifest.extras).err(),
+        };
+        faults.map_or(Ok(()), |faults| {
+            Err(at.error(format!("in its manifest, {faults}"), "correct the service"))
+        })
+    }
+}
+
+/// The fields of a manifest that a task has too.
+pub(crate) fn as_task(manifest: &Extended<LrpManifest>) -> Extended<TaskCreate> {
+    let lrp = manifest.lrp.clone();
+    let mut extras = manifest.extras.clone();
+    (extras.image_volumes, extras.max_restarts, extras.endpoint_mode) = (None, None, String::new());
+    let task = TaskCreate {
+        task_guid: lrp.process_guid,
+        domain: lrp.domain,
+        annotation: lrp.annotation,
+        rootfs: lrp.rootfs,
+        env: lrp.env,
+        secret_files: lrp.secret_files,
+        memory_mb: lrp.memory_mb,
+        container: lrp.container,
+        network: lrp.network,
+        volumes: lrp.volumes,
+        files: lrp.files,
+        cell: lrp.cell,
+        selector: lrp.selector,
+        ..TaskCreate::default()
+    };
+    Extended::new(task, extras)
+}
+
+fn no_effect(node: &Node) -> Finding {
+    node.at.note("has no effect")
+}
+
+fn needs_version_5(node: &Node) -> Finding {
+    node.at.error("needs cluster version 5", "upgrade all servers, and run capstan cluster finalize")
+}
+
+/// For a key that 0.3.0 accepted with a note.
+fn waits_for_version_5(node: &Node) -> Finding {
+    node.at.note("has no effect before cluster version 5")
+}
+
+fn unsupported(node: &Node) -> Finding {
+    unsupported_with(node, "")
+}
+
+fn unsupported_with(node: &Node, suggestion: &str) -> Finding {
+    node.at.error(
+        format!("Capstan does not support this{suggestion}"),
+        "remove it; docs/guides/compose.md lists the keys",
+    )
+}

@@ -1,0 +1,350 @@
+//! Mounts of local paths. A container runs on another machine, so files travel in the manifest or in an image, and
+//! the outermost writable directories become volumes. Each local file lives in one volume, for all services.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+};
+
+use capstan_client::{Image, Mount, PathOptions};
+use capstan_model::processes::lrp::validate::{FILES_MAX, MANIFEST_BYTES_MAX, PATHS_MAX};
+
+use super::{Converter, MountItem, Project, Service, Volume, VolumeKind, add_tmpfs, add_volume, file, slug};
+use crate::{
+    convert::Pin,
+    finding::{Checked, Finding},
+    load::{Entry, Loader, joined},
+};
+
+/// The most files and directories of one local path.
+const ENTRIES_MAX: usize = 200_000;
+/// The room in a manifest for what follows the files: further mounts, digests and the annotation.
+const SPARE_BYTES: usize = 8 * 1024;
+/// Ends the name of a volume that was created around older ones, and has nothing at their paths. Without it, the
+/// nested volumes are from 0.3.0, where each had data of its own.
+const REST: &str = ".rest";
+
+/// The names of volumes, by local directory.
+pub(super) type DirVolumes = BTreeMap<PathBuf, String>;
+
+/// The volumes for the local directories of a project.
+#[derive(Default)]
+pub(crate) struct LocalVolumes {
+    /// Those that a service of these files may write to.
+    written: DirVolumes,
+    /// Those of other files or profiles, or of earlier versions of the file.
+    others: DirVolumes,
+}
+
+impl LocalVolumes {
+    /// Those that a mount may use. Only a single instance can share one of the others. A deployed copy stays a copy
+    /// while no service uses that volume.
+    pub(super) fn seen_by(&self, service: &Service, target: &str, loader: &Loader<'_>) -> DirVolumes {
+        let is_copy = loader.existing.copies.contains(&(service.guid().to_owned(), target.to_owned()));
+        let is_single =
+            !service.has_replicas() && service.manifest.lrp.selector.is_empty() && service.pin != Pin::Any;
+        let shared = self
+            .others
+            .iter()
+            .filter(|(_, name)| is_single && (!is_copy || loader.existing.written.contains(*name)));
+        shared.chain(&self.written).map(|(dir, name)| (dir.clone(), name.clone())).collect()
+    }
+}
+
+impl Converter<'_> {
+    /// A volume that exists stays. Any other writable directory is a part of the one above it.
+    pub(super) fn local_volumes(
+        &self,
+        writable: &BTreeSet<PathBuf>,
+        mounted: &BTreeSet<PathBuf>,
+    ) -> LocalVolumes {
+        if self.is_classic {
+            let written = writable.iter().map(|dir| (dir.clone(), self.dir_volume(dir))).collect();
+            return LocalVolumes { written, ..LocalVolumes::default() };
+        }
+        let mut others = self.existing_volumes(mounted);
+        for dir in writable {
+            if !dir.ancestors().any(|outer| others.contains_key(outer)) {
+                let end = if others.keys().any(|inner| inner.starts_with(dir)) { REST } else { "" };
+                others.insert(dir.clone(), self.dir_volume(dir) + end);
+            }
+        }
+        let written =
+            others.extract_if(.., |outer, _| writable.iter().any(|dir| dir.starts_with(outer))).collect();
+        LocalVolumes { written, others }
+    }
+
+    /// The volumes of the record, and those that have the name of a mounted directory or of one above it.
+    fn existing_volumes(&self, mounted: &BTreeSet<PathBuf>) -> DirVolumes {
+        let Loader { existing, dir: top, .. } = self.loader;
+        let is_mounted = |dir: &PathBuf| mounted.iter().any(|path| path.starts_with(dir));
+        let mut found = DirVolumes::new();
+        for (name, source) in existing.directories.get(self.name).into_iter().flatten() {
+            // A file in another directory of the checkout has more or fewer `..` in the same path.
+            let (own, end) = (joined(top, source.as_ref()), source.trim_start_matches("../"));
+            let mut moved =
+                top.ancestors().map(|above| above.join(end)).filter(|_| !is_mounted(&own) && !end.is_empty());
+            found.insert(
+                moved.find(|dir| is_mounted(dir) && !top.starts_with(dir)).unwrap_or(own),
+                name.clone(),
+            );
+        }
+        for dir in mounted
+            .iter()
+            .flat_map(|path| path.ancestors())
+            .filter(|dir| mounted.contains(*dir) || dir.starts_with(top))
+        {
+            let mut names = [self.dir_volume(dir), self.dir_volume(dir) + REST].into_iter();
+            if let Some(name) =
+                names.find(|name| existing.volumes.contains(name) && !self.loader.is_file(dir))
+            {
+                found.retain(|other, known| *known != name || is_mounted(other));
+                found.insert(dir.to_owned(), name);
+            }
+        }
+        found
+    }
+
+    /// A local path relative to the project, which is the same in every checkout.
+    fn source_of(&self, dir: &Path) -> String {
+        let mut above = self.loader.dir.ancestors().enumerate();
+        let found = above
+            .find_map(|(up, top)| Some("../".repeat(up) + &dir.strip_prefix(top).ok()?.to_string_lossy()));
+        found.unwrap_or_default()
+    }
+
+    fn dir_volume(&self, dir: &Path) -> String {
+        let home = self.loader.variables.get("HOME").and_then(|home| dir.strip_prefix(home).ok());
+        let short = dir.strip_prefix(&self.loader.dir).ok().or(home).unwrap_or(dir);
+        format!("{}-dir-{}", self.name, slug(&short.to_string_lossy())).trim_end_matches('-').to_owned()
+    }
+}
+
+/// A file or directory at or below a mounted path.
+#[derive(Debug, Clone)]
+pub(crate) struct LocalEntry {
+    pub(crate) path: PathBuf,
+    /// What follows the mounted path: nothing, or a slash and more.
+    pub(crate) below: String,
+    /// `None` for a directory.
+    pub(crate) file_mode: Option<u32>,
+    pub(crate) options: PathOptions,
+}
+
+/// Adds one item to a service.
+pub(super) struct LocalMount<'a> {
+    pub(super) converter: &'a Converter<'a>,
+    pub(super) item: &'a MountItem<'a>,
+    pub(super) writable: &'a DirVolumes,
+    pub(super) service: &'a mut Service,
+    pub(super) project: &'a mut Project,
+}
+
+impl LocalMount<'_> {
+    pub(super) fn add(&mut self, path: &Path, may_be_missing: bool) -> Checked {
+        let (loader, writable, MountItem { target, read_only, .. }) =
+            (self.converter.loader, self.writable, self.item);
+        let shown = loader.shown(path);
+        let is_missing =
+            may_be_missing && loader.disk.entry(path).is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
+        if !is_missing {
+            self.copy(path, target)?;
+        }
+        let outer = path.ancestors().find(|outer| writable.contains_key(*outer));
+        let (is_file, lrp) = (loader.is_file(path), &self.service.manifest.lrp);
+        // 0.3.0 copied such a file into the volume below it, which has the program's changes.
+        if is_file
+            && !read_only
+            && !self.service.packed.contains_key(target)
+            && loader.existing.copied.contains(&(lrp.process_guid.clone(), target.clone()))
+            && let Some(below) = lrp.volumes.iter().rfind(|mount| Path::new(target).starts_with(&mount.path))
+            && !below.name.is_empty()
+        {
+            self.note(format!("{shown} stays a copy in the volume {}", below.name));
+            return Ok(());
+        }
+        let outer = outer.filter(|outer| *outer == path || !(*read_only || is_file) || self.may_share(outer));
+        if let Some(outer) = outer {
+            let name = self.volume(outer, path, target)?;
+            let verb = if outer == path { "becomes" } else { "is in" };
+            self.note(format!("{shown} {verb} the volume {name}; nothing is copied back"));
+        } else if is_file {
+            self.service.options(target).mount = if *read_only { "ro" } else { "rw" }.to_owned();
+            if !read_only && !self.converter.is_classic && !self.service.is_task {
+                self.note(format!("each instance keeps its own copy of {shown}, so updates stop it first; add :ro to avoid that"));
+            } else if !read_only {
+                self.note(format!("is a copy of {shown}, and each start discards changes to it; add :ro"));
+            }
+        } else {
+            if is_missing {
+                self.note(format!("{shown} does not exist, so the directory is empty"));
+            }
+            add_tmpfs(&mut self.service.manifest.base.lrp, &format!("{target}:mode=755,exec"));
+            "ro".clone_into(&mut self.service.options(target).mount);
+        }
+        for inner in writable.keys().filter(|inner| *inner != path) {
+            let Ok(rest) = inner.strip_prefix(path) else { continue };
+            let target = format!("{target}/{}", rest.display());
+            if outer.is_some_and(|outer| !writable[outer].ends_with(REST)) {
+                self.note(format!("is separate from the volume of {}", loader.shown(inner)));
+            } else if !self.is_hidden(&target) && self.may_share(inner) {
+                let name = self.volume(inner, inner, &target)?;
+                self.note(format!("{target} is the volume {name}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the service can take the volume of a directory that it does not mount itself.
+    fn may_share(&self, dir: &Path) -> bool {
+        let (lrp, own) = (&self.service.manifest.lrp, &self.service.manifest.own);
+        let is_single = own.instances <= Some(1) && lrp.everywhere.is_none() && lrp.selector.is_empty();
+        let may_share = is_single && !self.converter.is_classic;
+        if !may_share {
+            self.note(format!("is separate from the volume of {}", self.converter.loader.shown(dir)));
+        }
+        may_share
+    }
+
+    /// Mounts `path`, which is at or below the writable directory `dir`. Returns the name of the volume.
+    fn volume(&mut self, dir: &Path, path: &Path, target: &str) -> Checked<String> {
+        let (loader, node) = (self.converter.loader, self.item.node);
+        // The name of its volume would have the absolute path, which each try has anew.
+        if loader.is_step && !dir.starts_with(&loader.dir) {
+            return Err(node.at.error("is not below the project", "use a named volume, or add :ro"));
+        }
+        let name = self.writable[dir].clone();
+        let mount = Mount {
+            name: name.clone(),
+            path: target.to_owned(),
+            read_only: self.item.read_only,
+            ..Mount::default()
+        };
+        let volume = Volume {
+            source: self.converter.source_of(dir),
+            kind: VolumeKind::Directory,
+            at: node.at.clone(),
+        };
+        add_volume(mount, &volume, node, &mut self.service.manifest.base.lrp, self.project)?;
+        let options = self.service.options(target);
+        options.nocopy = true;
+        options.subpath = path.strip_prefix(dir).unwrap_or(path).display().to_string();
+        Ok(name)
+    }
+
+    /// Whether another item covers a path in the container.
+    fn is_hidden(&self, target: &str) -> bool {
+        self.item.hidden.iter().any(|other| Path::new(target).starts_with(other))
+    }
+
+    /// Adds a local file, or all files below a local directory.
+    fn copy(&mut self, path: &Path, target: &str) -> Checked {
+        let (loader, before, mut entries) =
+            (self.converter.loader, self.service.manifest.clone(), Vec::new());
+        self.walk(path, String::new(), &mut entries)?;
+        if self.inline(&entries)? {
+            for entry in entries.iter().filter(|entry| entry.file_mode.is_some_and(|mode| mode & 0o044 == 0))
+            {
+                self.note(format!(
+                    "{} is private, but the role read shows it; use secrets",
+                    loader.shown(&entry.path)
+                ));
+            }
+            return Ok(());
+        }
+        self.service.manifest = before;
+        if self.converter.is_classic {
+            let text = format!("{} does not fit into the 256 KiB of a manifest", loader.shown(path));
+            return Err(self
+                .item
+                .node
+                .at
+                .error(text, "upgrade all servers, and run capstan cluster finalize"));
+        }
+        self.note(format!(
+            "{} does not fit into the manifest, so up uploads it as an image",
+            loader.shown(path)
+        ));
+        let options = self.service.options(target);
+        options.clone_from(&entries[0].options);
+        options.image = format!("{}/not-uploaded@sha256:{:064}", Image::STORE, 0);
+        self.service.packed.insert(target.to_owned(), entries);
+        Ok(())
+    }
+
+    /// Puts the entries into the manifest, and returns whether they fit.
+    fn inline(&mut self, entries: &[LocalEntry]) -> Checked<bool> {
+        let (is_classic, mut total) = (self.converter.is_classic, 0);
+        for LocalEntry { path, below, file_mode, options } in entries {
+            let target = format!("{}{below}", self.item.target);
+            if *options != PathOptions::default() {
+                self.service.options(&target).clone_from(options);
+            }
+            let Some(mode) = *file_mode else { continue };
+            let bytes = match self.converter.loader.disk.read(path) {
+                Err(error) if error.kind() == io::ErrorKind::FileTooLarge => return Ok(false),
+                read => read.map_err(|error| self.unreadable(path, &error))?,
+            };
+            total += target.len() + bytes.len();
+            if total > MANIFEST_BYTES_MAX {
+                return Ok(false);
+            }
+            let classic = if mode & 0o100 == 0 { 0o644 } else { 0o755 };
+            let mode = if is_classic { classic } else { mode };
+            self.service.manifest.lrp.files.push(file(&target, bytes, (mode != 0o644).then_some(mode)));
+        }
+        let manifest = &self.service.manifest;
+        let bytes = serde_json::to_vec(manifest).map_or(0, |json| json.len()) + SPARE_BYTES;
+        let has_room = manifest.lrp.files.len() <= FILES_MAX && manifest.extras.paths.len() <= PATHS_MAX;
+        Ok(is_classic || (has_room && bytes <= MANIFEST_BYTES_MAX))
+    }
+
+    /// Lists a path, and then all that is below it in the order of the names.
+    fn walk(&self, path: &Path, below: String, entries: &mut Vec<LocalEntry>) -> Checked {
+        let (loader, disk) = (self.converter.loader, self.converter.loader.disk);
+        if entries.len() == ENTRIES_MAX {
+            let text = format!("has more than {ENTRIES_MAX} files and directories");
+            return Err(self
+                .item
+                .node
+                .at
+                .error(text, "use a named volume, and fill it with capstan volume import"));
+        }
+        let unreadable = |error: io::Error| self.unreadable(path, &error);
+        let (file_mode, children) = match disk.entry(path).map_err(unreadable)? {
+            Entry::File { mode } => (Some(mode & 0o777), BTreeSet::new()),
+            Entry::Directory => (None, disk.list(path).map_err(unreadable)?),
+            Entry::Special => return Err(unreadable(io::Error::other("it is not a file or a directory"))),
+        };
+        // The project's owner stands for the container's user. Any other owner was chosen for the container.
+        let (access, mut options) = (disk.access(path), PathOptions::default());
+        let owner = access.filter(|(uid, ..)| disk.access(&loader.dir).is_some_and(|(own, ..)| own != *uid));
+        if let Some((uid, gid, _)) = owner {
+            (options.uid, options.gid) = (uid.try_into().ok(), gid.try_into().ok());
+        }
+        let mode = access.map(|(.., mode)| mode).filter(|mode| *mode != 0o755);
+        if file_mode.is_none() && (children.is_empty() || mode.is_some() || owner.is_some()) {
+            options.directory = !below.is_empty();
+            options.mode = mode.map(|mode| format!("{mode:04o}")).unwrap_or_default();
+        }
+        entries.push(LocalEntry { path: path.to_owned(), below: below.clone(), file_mode, options });
+        for child in children {
+            let name = child.file_name().and_then(|name| name.to_str());
+            let name = name.ok_or_else(|| unreadable(io::Error::other("a name in it is not UTF-8")))?;
+            if !self.is_hidden(&format!("{}{below}/{name}", self.item.target)) {
+                self.walk(&child, format!("{below}/{name}"), entries)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn unreadable(&self, path: &Path, error: &io::Error) -> Finding {
+        let text = format!("cannot read {}: {error}", self.converter.loader.shown(path));
+        self.item.node.at.error(text, "create it, or correct its path")
+    }
+
+    fn note(&self, text: String) {
+        self.converter.add(self.item.node.at.note(text));
+    }
+}

@@ -1,0 +1,155 @@
+//! The networks of a service, and its names in each.
+
+use std::collections::BTreeSet;
+
+use capstan_client::Network;
+
+use super::{
+    Converter, Service, needs_version_5, no_effect,
+    service::{HOST_NAMESPACE, push_new},
+    unsupported,
+};
+use crate::{
+    finding::{Checked, Finding},
+    load::{Node, Value},
+};
+
+const DEFAULT_NETWORK: &str = "default";
+
+impl Converter<'_> {
+    /// Whether these services use only one network. It then has the name of the project.
+    pub(super) fn has_one_network<'n>(&self, services: impl IntoIterator<Item = &'n Node>) -> bool {
+        let used = services.into_iter().flat_map(|service| self.network_entries(service));
+        used.map(|entry| entry.name).collect::<BTreeSet<_>>().len() == 1
+    }
+
+    fn network_entries(&self, service: &Node) -> Vec<Node> {
+        match self.entries_of(service, "networks") {
+            [] => vec![service.with(DEFAULT_NETWORK, Value::Null)],
+            entries => entries.to_vec(),
+        }
+    }
+
+    /// Comes after all keys that give the service a name.
+    pub(super) fn networks(&self, node: &Node, is_alone: bool, service: &mut Service) -> Checked {
+        let names = service.manifest.lrp.network.take().map(|network| network.names).unwrap_or_default();
+        service.manifest.extras.internal = true;
+        match node.get("network_mode").map(|mode| (mode.text(), &mode.at)) {
+            None | Some((Ok("" | "bridge" | "default"), _)) => {}
+            Some((Ok("none"), _)) => {
+                service.join(&format!("{}_none", service.guid()), &[]);
+                return Ok(());
+            }
+            Some((Ok("host"), at)) => {
+                return Err(at.error(HOST_NAMESPACE, "remove it, and list the service's ports in ports"));
+            }
+            Some((_, at)) => {
+                let text = "containers may run on different cells, so they share no namespace";
+                return Err(at.error(text, "remove it, and call the other service by its name"));
+            }
+        }
+        self.each(&self.network_entries(node), |entry| {
+            let declared = match self.declared("networks", &entry.name, entry) {
+                Err(_) if entry.name == DEFAULT_NETWORK => &entry.with("", Value::Null),
+                declared => declared?,
+            };
+            service.manifest.extras.internal &= self.is_internal(declared)?;
+            let names = [names.clone(), self.aliases(entry, service.is_task)?].concat();
+            for network in self.network_names(&entry.name, declared, is_alone)? {
+                service.join(&network, &names);
+            }
+            Ok(())
+        });
+        // Only the service with the link sees its alias, so the two get a network of their own.
+        for caller in self.entries_of(self.root, "services") {
+            let network = format!("{}_{}_links", self.name, caller.name.replace('.', "-"));
+            let links =
+                self.items_of(caller, "links").iter().filter_map(|link| link.text().ok()?.split_once(':'));
+            for (target, alias) in links.filter(|(target, alias)| target != alias) {
+                if target == node.name && self.is_classic {
+                    return Err(needs_version_5(caller.required("links")?));
+                } else if target == node.name {
+                    service.join(&network, &[alias.to_owned()]);
+                } else if caller.name == node.name {
+                    service.join(&network, &[]);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The names of a network in the cluster.
+    fn network_names(&self, key: &str, declared: &Node, is_alone: bool) -> Checked<Vec<String>> {
+        Ok(match self.given_name(declared)? {
+            (_, true) if self.is_classic && !is_alone => return Err(needs_version_5(declared)),
+            _ if self.is_classic && !is_alone => {
+                self.add(declared.at.note("networks separate services only from cluster version 5 on"));
+                vec![self.name.to_owned()]
+            }
+            (Some(name), is_external) => {
+                // Docker calls the network of the project `shop` `shop_default`.
+                let project = name.strip_suffix("_default").filter(|_| is_external && !self.is_classic);
+                [name.clone()].into_iter().chain(project.map(str::to_owned)).collect()
+            }
+            _ if is_alone || key == DEFAULT_NETWORK => vec![self.name.to_owned()],
+            _ => vec![format!("{}_{}", self.name, key.replace('.', "-"))],
+        })
+    }
+
+    fn is_internal(&self, declared: &Node) -> Checked<bool> {
+        self.fields(declared, |key, field| match key {
+            "internal" if self.is_classic => Err(super::waits_for_version_5(field)),
+            "name" | "external" | "attachable" | "internal" => Ok(()),
+            "driver" if matches!(field.text()?, "bridge" | "overlay") => Ok(()),
+            "labels" | "ipam" | "enable_ipv4" | "enable_ipv6" | "driver_opts" => Err(no_effect(field)),
+            _ => Err(unsupported(field)),
+        })?;
+        declared.get("internal").map_or(Ok(false), Node::flag)
+    }
+
+    fn aliases(&self, entry: &Node, is_task: bool) -> Checked<Vec<String>> {
+        let mut aliases = Vec::new();
+        self.fields(entry, |key, field| match key {
+            "aliases" if is_task => Err(field.at.note("a task has no host name")),
+            "aliases" => field.strings().map(|names| aliases = names),
+            "ipv4_address" | "ipv6_address" => Err(self.fixed_address(field, field.text()?)),
+            "priority" | "gw_priority" | "mac_address" => Err(no_effect(field)),
+            _ => Err(unsupported(field)),
+        })?;
+        Ok(aliases)
+    }
+
+    /// An error if another value of the project has the address, because calls to it would fail.
+    fn fixed_address(&self, field: &Node, address: &str) -> Finding {
+        let has_it = |text: &str| {
+            text.split(address).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
+        };
+        if !address.is_empty() && self.root.sum(&|node| usize::from(node.text().is_ok_and(has_it))) > 1 {
+            let text = format!("the cluster chooses all addresses, but the project relies on {address}");
+            return field.at.error(text, "call the service by its name");
+        }
+        field.at.note("has no effect; the cluster chooses the address, so call the service by its name")
+    }
+}
+
+impl Service {
+    pub(crate) fn networks(&self) -> impl Iterator<Item = &Network> {
+        self.manifest.lrp.network.iter().chain(&self.manifest.extras.networks)
+    }
+
+    /// Adds the service to a network, or gives it further names there.
+    pub(crate) fn join(&mut self, network: &str, names: &[String]) {
+        let new = Network { name: network.to_owned(), names: Vec::new() };
+        if self.manifest.lrp.network.is_none() {
+            self.manifest.lrp.network = Some(new);
+        } else if self.networks().all(|joined| joined.name != network) {
+            self.manifest.extras.networks.push(new);
+        }
+        let mut all = self.manifest.base.lrp.network.iter_mut().chain(&mut self.manifest.extras.networks);
+        if let Some(joined) = all.find(|joined| joined.name == network && !self.is_task) {
+            for name in names {
+                push_new(&mut joined.names, name.to_lowercase());
+            }
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! `depends_on` and `profiles`: which services run, in which order, and which of them are tasks.
+
+use std::collections::BTreeSet;
+
+use super::{Converter, Service, unsupported};
+use crate::{
+    finding::Origin,
+    load::{Node, Value},
+};
+
+/// An entry of `depends_on`.
+#[derive(Debug, Clone)]
+pub(crate) struct Dependency {
+    pub(crate) service: String,
+    pub(crate) condition: Condition,
+    /// Whether a new version or run of it restarts the dependant.
+    pub(crate) restarts: bool,
+    at: Origin,
+}
+
+/// What a dependant waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Condition {
+    Started,
+    /// With `required: false`.
+    HealthyIfPossible,
+    Healthy,
+    Completed,
+}
+
+impl Converter<'_> {
+    pub(super) fn is_active(&self, service: &Node, active: &[String]) -> bool {
+        let profiles = service.get("profiles").and_then(|node| self.loader.findings.keep(node.strings()));
+        let profiles = profiles.unwrap_or_default();
+        profiles.is_empty() || active.iter().any(|profile| profile == "*" || profiles.contains(profile))
+    }
+
+    pub(super) fn dependencies(&self, service: &Node, active: &[&Node]) -> Vec<Dependency> {
+        let mut dependencies = Vec::new();
+        let mut entries = self.entries_of(service, "depends_on").to_vec();
+        self.each(["links", "volumes_from"].iter().flat_map(|key| self.items_of(service, key)), |item| {
+            entries.push(item.with(item.text()?.split(':').next().unwrap_or_default(), Value::Null));
+            Ok(())
+        });
+        self.each(&entries, |entry| {
+            let (name, at) = (&entry.name, &entry.at);
+            let (mut condition, mut restarts, mut is_required) = (Condition::Started, false, true);
+            self.fields(entry, |key, field| {
+                match (key, field.text()?) {
+                    ("condition", "service_started") => {}
+                    ("condition", "service_healthy") => condition = Condition::Healthy,
+                    ("condition", "service_completed_successfully") => condition = Condition::Completed,
+                    ("condition", _) => {
+                        return Err(field
+                            .must_be("service_started, service_healthy or service_completed_successfully"));
+                    }
+                    ("restart", _) => restarts = field.flag()?,
+                    ("required", _) => is_required = field.flag()?,
+                    _ => return Err(unsupported(field)),
+                }
+                Ok(())
+            })?;
+            if active.iter().any(|other| other.name == *name) {
+                match condition {
+                    Condition::Healthy if !is_required => condition = Condition::HealthyIfPossible,
+                    Condition::Completed if !is_required => {
+                        self.add(at.note(format!("{name} is an active service, so up stops if it fails")));
+                    }
+                    _ => {}
+                }
+                dependencies.push(Dependency { service: name.clone(), condition, restarts, at: at.clone() });
+                Ok(())
+            } else if !is_required {
+                Err(at.note(format!("{name} is not an active service, so nothing waits for it")))
+            } else if self.declared("services", name, entry).is_ok() {
+                Err(at.error(
+                    format!("{name} is in no active profile"),
+                    "add --profile, or set required: false",
+                ))
+            } else {
+                Err(at.error(format!("there is no service {name}"), "name a service of the project"))
+            }
+        });
+        dependencies
+    }
+
+    /// Sorts each service behind its dependencies, in layers: Kahn's algorithm.
+    pub(super) fn in_order(&self, mut waiting: Vec<Service>) -> Vec<Service> {
+        let mut sorted = Vec::new();
+        while !waiting.is_empty() {
+            let names: BTreeSet<String> = waiting.iter().map(|service| service.name.clone()).collect();
+            let is_free =
+                |service: &mut Service| service.dependencies.iter().all(|on| !names.contains(&on.service));
+            sorted.extend(waiting.extract_if(.., is_free));
+            if waiting.len() == names.len() {
+                self.report_cycle(&waiting);
+                sorted.append(&mut waiting);
+            }
+        }
+        sorted
+    }
+
+    /// Each of the services waits for another one of them, so any walk ends in a cycle.
+    fn report_cycle(&self, waiting: &[Service]) {
+        let (mut walk, mut next) = (Vec::new(), waiting.first());
+        while let Some(service) = next {
+            walk.push(service.name.as_str());
+            let find = |on: &Dependency| waiting.iter().find(|other| other.name == on.service);
+            let Some(on) = service.dependencies.iter().find(|on| find(on).is_some()) else { return };
+            if let Some(start) = walk.iter().position(|name| *name == on.service) {
+                let text = format!(
+                    "the services wait for each other: {} → {}",
+                    walk[start..].join(" → "),
+                    on.service
+                );
+                return self.add(on.at.error(text, "remove one of these dependencies"));
+            }
+            next = find(on);
+        }
+    }
+}

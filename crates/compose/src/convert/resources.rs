@@ -1,0 +1,128 @@
+//! The secrets and configs that services name, and that the top of a file declares.
+
+use capstan_client::PathOptions;
+
+use super::{
+    Converter, Project, Secret, Service, mounts, needs_version_5, no_effect, secret_prefix, unsupported,
+    values, waits_for_version_5,
+};
+use crate::{
+    finding::Checked,
+    load::{Entry, Node, Value},
+};
+
+const SECRETS_DIR: &str = "/run/secrets/";
+
+impl<'a> Converter<'a> {
+    /// The declaration of a volume, network, secret or config.
+    pub(super) fn declared(&self, kind: &str, key: &str, user: &Node) -> Checked<&'a Node> {
+        self.root.get(kind).and_then(|all| all.entry(key)).ok_or_else(|| {
+            user.at.error(format!("{key} is not declared"), format!("add {key} to {kind} at the top level"))
+        })
+    }
+
+    /// The name that a declaration gives, and whether the project only uses what exists under that name.
+    pub(super) fn given_name(&self, declared: &Node) -> Checked<(Option<String>, bool)> {
+        let external = declared.get("external");
+        // The old form is `external: {name: …}`.
+        let old_name = external.and_then(|external| external.get("name"));
+        let is_external = old_name.is_some() || external.map_or(Ok(false), Node::flag)?;
+        let name = declared.get("name").or(old_name).map(Node::string).transpose()?;
+        Ok((name.or_else(|| is_external.then(|| declared.name.clone())), is_external))
+    }
+
+    pub(super) fn secrets(&self, node: &Node, service: &mut Service, project: &mut Project) {
+        self.each(self.items_of(node, "secrets"), |item| {
+            let (key, target) = self.reference(item, &["uid", "gid", "mode"])?;
+            let declared = self.declared("secrets", key, item)?;
+            self.only(declared, &["file", "environment", "external", "name"])?;
+            let (name, value) = match self.given_name(declared)? {
+                (Some(name), true) => (name, None),
+                _ => (format!("{}{key}", secret_prefix(self.name)), Some(self.content(declared)?)),
+            };
+            let target = target.map_or(key, |target| target.strip_prefix(SECRETS_DIR).unwrap_or(target));
+            let mut options = owner(item)?;
+            if let Some(mode) = item.get("mode") {
+                options.mode = format!("{:04o}", values::mode(mode)?);
+            }
+            let is_elsewhere = target.contains('/');
+            if is_elsewhere && self.is_classic {
+                return Err(needs_version_5(item));
+            }
+            // One secret may have several targets.
+            let numbered = format!("target-{}", service.manifest.lrp.secret_files.len());
+            let file = if is_elsewhere { &numbered } else { target };
+            if is_elsewhere || options != PathOptions::default() {
+                file.clone_into(&mut options.secret);
+                let dir = if target.starts_with('/') { "" } else { SECRETS_DIR };
+                service.manifest.extras.paths.insert(format!("{dir}{target}"), options);
+            }
+            service.manifest.lrp.secret_files.insert(file.to_owned(), name.clone());
+            project.secrets.insert(name, Secret { value, at: declared.at.clone() });
+            Ok(())
+        });
+    }
+
+    pub(super) fn configs(&self, node: &Node, service: &mut Service) {
+        self.each(self.items_of(node, "configs"), |item| {
+            let (key, target) = self.reference(item, &["uid", "gid"])?;
+            let declared = self.declared("configs", key, item)?;
+            self.only(declared, &["file", "environment", "content", "name"])?;
+            let path = format!("/{}", target.unwrap_or(key).trim_start_matches('/'));
+            let local = declared
+                .get("file")
+                .and_then(|file| self.loader.disk.entry(&self.loader.path(file.text().ok()?)).ok());
+            let is_script =
+                !self.is_classic && matches!(local, Some(Entry::File { mode }) if mode & 0o100 != 0);
+            let mode = item.get("mode").map_or(Ok(if is_script { 0o555 } else { 0o444 }), values::mode)?;
+            let files = &mut service.manifest.lrp.files;
+            files.retain(|file| file.path != path);
+            files.push(mounts::file(&path, self.content(declared)?, Some(mode)));
+            let mut options = owner(item)?;
+            "ro".clone_into(&mut options.mount);
+            service.manifest.extras.paths.insert(path, options);
+            Ok(())
+        });
+    }
+
+    /// The source and the target of a service's secret or config.
+    fn reference<'n>(&self, item: &'n Node, newer_keys: &[&str]) -> Checked<(&'n str, Option<&'n str>)> {
+        if let Value::Text(key) = &item.value {
+            return Ok((key, None));
+        }
+        self.fields(item, |key, field| match key {
+            _ if self.is_classic && newer_keys.contains(&key) => Err(waits_for_version_5(field)),
+            "source" | "target" | "mode" | "uid" | "gid" => Ok(()),
+            _ => Err(unsupported(field)),
+        })?;
+        Ok((item.required("source")?.text()?, item.get("target").map(Node::text).transpose()?))
+    }
+
+    /// The value of a secret or config that is not external.
+    fn content(&self, declared: &Node) -> Checked<Vec<u8>> {
+        if let Some(name) = declared.get("name") {
+            self.add(no_effect(name));
+        }
+        match ["file", "environment", "content"].map(|key| declared.get(key)) {
+            [Some(file), None, None] => self.loader.read(&self.loader.path(file.text()?), &file.at),
+            [None, Some(variable), None] => {
+                let name = variable.text()?;
+                let unset = || variable.at.error(format!("{name} is not set"), self.loader.how_to_set("it"));
+                self.loader
+                    .variables_at(&variable.at)
+                    .get(name)
+                    .map(|value| value.clone().into_bytes())
+                    .ok_or_else(unset)
+            }
+            [None, None, Some(content)] => Ok(content.string()?.into_bytes()),
+            _ => Err(declared.at.error("must have exactly one source", "give either file or environment")),
+        }
+    }
+}
+
+fn owner(item: &Node) -> Checked<PathOptions> {
+    let mut options = PathOptions::default();
+    options.uid = item.get("uid").map(Node::number).transpose()?;
+    options.gid = item.get("gid").map(Node::number).transpose()?;
+    Ok(options)
+}

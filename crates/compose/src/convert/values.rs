@@ -1,0 +1,150 @@
+//! The forms of single values: commands, ports, sizes and durations.
+
+use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
+
+use capstan_model::{processes::lrp::validate::FIXED_PORTS_MAX, requests::spec::Wait};
+
+use super::Converter;
+use crate::{
+    finding::Checked,
+    load::{Node, Value},
+};
+
+const MIB: f64 = 1024.0 * 1024.0;
+const PORT_FORM: &str =
+    "[ADDRESS:][HOST_PORT:]PORT[/udp], with ports from 1 to 65535 and ranges of at most 256";
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Port {
+    /// As in `publish`.
+    Fixed(String),
+    /// The cell chooses the host port.
+    Dynamic(u16),
+}
+
+impl Converter<'_> {
+    /// A list of words, or a string that is split as a shell would split it. No shell runs it.
+    pub(super) fn command(&self, node: &Node) -> Checked<Vec<String>> {
+        let Value::Text(line) = &node.value else { return node.strings() };
+        let unclosed = || node.at.error("a quote is not closed", "close it, or write the command as a list");
+        let (words, operator) = split_words(line).ok_or_else(unclosed)?;
+        if let Some(c) = operator {
+            self.add(node.at.note(format!("ends at {c}, as in Docker; only sh -c '…' runs a shell")));
+        }
+        Ok(words)
+    }
+
+    /// One item of `ports`. A range gives several ports.
+    pub(super) fn ports(&self, node: &Node) -> Checked<Vec<Port>> {
+        let (mut address, mut published, mut target, mut protocol) = ("", "", "", "tcp");
+        if let Value::Text(text) = &node.value {
+            let ports;
+            (ports, protocol) = text.split_once('/').unwrap_or((text, protocol));
+            let mut parts = ports.rsplitn(3, ':');
+            [target, published, address] = [(); 3].map(|()| parts.next().unwrap_or_default());
+        } else {
+            self.fields(node, |key, field| {
+                match key {
+                    "host_ip" => address = field.text()?,
+                    "published" => published = field.text()?,
+                    "target" => target = field.text()?,
+                    "protocol" => protocol = field.text()?,
+                    "mode" | "name" | "app_protocol" => return Err(super::no_effect(field)),
+                    _ => return Err(super::unsupported(field)),
+                }
+                Ok(())
+            })?;
+        }
+        let wrong = || node.must_be(PORT_FORM);
+        let suffix = match protocol.to_lowercase().as_str() {
+            "tcp" => "",
+            "udp" => "/udp",
+            _ => return Err(wrong()),
+        };
+        let address = match address.trim_matches(['[', ']']) {
+            "" => String::new(),
+            address => match address.parse().map_err(|_| wrong())? {
+                IpAddr::V4(address) => format!("{address}:"),
+                IpAddr::V6(address) => format!("[{address}]:"),
+            },
+        };
+        let targets = range(target).ok_or_else(wrong)?;
+        if matches!(published, "" | "0") {
+            if !address.is_empty() || !suffix.is_empty() {
+                let text = "a port with an address or with UDP needs a fixed host port";
+                return Err(node.at.error(text, format!("write {address}{target}:{target}{suffix}")));
+            }
+            return Ok(targets.map(Port::Dynamic).collect());
+        }
+        let hosts = range(published).ok_or_else(wrong)?;
+        if hosts.len() != targets.len() {
+            return Err(node.at.error("the two ranges differ in length", "name one host port for each port"));
+        }
+        Ok(hosts
+            .zip(targets)
+            .map(|(host, port)| Port::Fixed(format!("{address}{host}:{port}{suffix}")))
+            .collect())
+    }
+}
+
+/// The words of a command, and the operator of a shell at which they end. `None` if a quote is not closed.
+pub fn split_words(line: &str) -> Option<(Vec<String>, Option<char>)> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let (mut chars, mut operator) = (line.chars(), None);
+    while let Some(c) = chars.next() {
+        match (quote, c) {
+            (Some(open), _) if c == open => quote = None,
+            (None | Some('"'), '\\') => word.get_or_insert_default().push(match chars.next() {
+                Some('n') => '\n',
+                Some('t') => '\t',
+                other => other.unwrap_or('\\'),
+            }),
+            (None, '"' | '\'') => {
+                quote = Some(c);
+                word.get_or_insert_default();
+            }
+            (None, ' ' | '\t' | '\r' | '\n') => words.extend(word.take()),
+            (None, ';' | '&' | '|' | '<' | '>') => {
+                operator = Some(c);
+                break;
+            }
+            _ => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    quote.is_none().then_some((words, operator))
+}
+
+fn range(text: &str) -> Option<RangeInclusive<u16>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let range: RangeInclusive<u16> = first.parse().ok()?..=last.parse().ok()?;
+    Some(range).filter(|range| *range.start() > 0 && (1..=FIXED_PORTS_MAX).contains(&range.len()))
+}
+
+/// A size such as `512m` or `1.5gb`, rounded up.
+pub(super) fn mebibytes(node: &Node) -> Checked<u32> {
+    let text = node.text()?.to_lowercase();
+    let (number, unit) =
+        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let unit = unit.trim_start().trim_end_matches('b').trim_end_matches('i');
+    let power = ["", "k", "m", "g", "t"].into_iter().zip(0..).find(|(known, _)| *known == unit);
+    let size = number.parse::<f64>().ok().zip(power);
+    let size = size.map(|(number, (_, power))| (number * 1024_f64.powi(power) / MIB).ceil());
+    let size = size.filter(|size| *size <= f64::from(i32::MAX));
+    size.map(|size| size as u32).ok_or_else(|| node.must_be("a size such as 512m"))
+}
+
+/// Compose files and manifests both write durations as Go does.
+pub(super) fn duration(node: &Node) -> Checked<String> {
+    let text = node.string()?;
+    let is_valid = !text.starts_with('-') && Wait::try_from(Arc::<str>::from(&*text)).is_ok();
+    if is_valid { Ok(text) } else { Err(node.must_be("a duration such as 1m30s")) }
+}
+
+/// Permissions: octal after `0` or `0o`, and otherwise a decimal number, as YAML reads them.
+pub(super) fn mode(node: &Node) -> Checked<u32> {
+    let text = node.text()?;
+    let octal = text.strip_prefix("0o").or_else(|| text.starts_with('0').then_some(text));
+    let mode = octal.map_or_else(|| text.parse(), |octal| u32::from_str_radix(octal, 8));
+    mode.ok().filter(|mode| *mode <= 0o7777).ok_or_else(|| node.must_be("permissions such as 0440"))
+}

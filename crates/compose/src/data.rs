@@ -1,0 +1,176 @@
+//! Finds the data that a deployment may hide or replace. These functions are pure; `consent` asks the cells and the user.
+
+use std::{collections::BTreeMap, path::Path};
+
+use capstan_client::{Extras, File, PathOptions, cluster::ComposeMount, receptor::DesiredLrpCreate};
+use capstan_model::processes::volumes::instance;
+
+use crate::{convert::Service, deployed::DeployedLrp, place::Survey};
+
+/// A part of a volume, with the local files that a service copies there.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct VolumePart {
+    pub(crate) mount: ComposeMount,
+    pub(crate) files: Vec<File>,
+    /// The image with the files that do not fit into the manifest.
+    pub(crate) image: String,
+    pub(crate) directories: BTreeMap<String, PathOptions>,
+    /// The paths below it at which the service mounts something else.
+    pub(crate) covered: Vec<String>,
+}
+
+impl VolumePart {
+    fn bare(mount: ComposeMount, all: &[ComposeMount]) -> Self {
+        let covered = all
+            .iter()
+            .filter(|other| is_below(&other.path, &mount.path))
+            .map(|other| other.path.clone())
+            .collect();
+        Self { mount, covered, ..Self::default() }
+    }
+
+    pub(crate) fn has_files(&self) -> bool {
+        !self.files.is_empty() || !self.image.is_empty()
+    }
+}
+
+fn is_below(path: &str, top: &str) -> bool {
+    path != top && Path::new(path).starts_with(top)
+}
+
+fn subpath<'a>(extras: &'a Extras, path: &str) -> &'a str {
+    extras.paths.get(path).map_or("", |options| &options.subpath)
+}
+
+/// All mounts of a manifest. Only the named volumes that it may write to have a name.
+pub(crate) fn mounts(lrp: &DesiredLrpCreate, extras: &Extras) -> Vec<ComposeMount> {
+    let tmpfs = lrp.container.iter().flat_map(|it| &it.tmpfs).filter_map(|tmpfs| tmpfs.split(':').next());
+    let files = extras
+        .paths
+        .iter()
+        .filter(|(_, it)| !it.mount.is_empty() || !it.secret.is_empty())
+        .map(|(path, _)| &**path);
+    let volumes = lrp.volumes.iter().map(|it| (&*it.path, if it.read_only { "" } else { &*it.name }));
+    let all = BTreeMap::from_iter(tmpfs.chain(files).map(|path| (path, "")).chain(volumes));
+    all.into_iter().map(|(path, volume)| ComposeMount::new(volume, subpath(extras, path), path)).collect()
+}
+
+/// The local files that each instance may write to, by path in the container.
+pub(crate) fn writable_files(extras: &Extras) -> impl Iterator<Item = &str> {
+    extras.paths.iter().filter(|(_, options)| options.mount == "rw").map(|(path, _)| &**path)
+}
+
+/// The paths that each instance keeps in a volume of its own.
+pub(crate) fn own_paths<'a>(
+    lrp: &DesiredLrpCreate,
+    extras: &'a Extras,
+) -> impl Iterator<Item = &'a str> + use<'a> {
+    extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).into_iter().chain(writable_files(extras))
+}
+
+pub(crate) fn own_mount(volume: &str, path: &str) -> ComposeMount {
+    ComposeMount::new(volume, &instance::subpath(path), path)
+}
+
+/// The parts of volumes that a manifest mounts. Its instances have the own volumes that they have now.
+pub(crate) fn parts(lrp: &DesiredLrpCreate, extras: &Extras, survey: &Survey) -> Vec<VolumePart> {
+    let named = lrp.volumes.iter().filter(|mount| !mount.name.is_empty());
+    let named = named.map(|mount| ComposeMount::new(&mount.name, subpath(extras, &mount.path), &mount.path));
+    let own = survey
+        .own_volumes(&lrp.process_guid)
+        .into_iter()
+        .flat_map(|it| own_paths(lrp, extras).map(|path| own_mount(&it.name, path)));
+    let all = mounts(lrp, extras);
+    let with_files = |mount| {
+        let part = VolumePart::bare(mount, &all);
+        let holds = |path: &str| {
+            Path::new(path).starts_with(&part.mount.path)
+                && !part.covered.iter().any(|top| Path::new(path).starts_with(top))
+        };
+        let directories = extras.paths.iter().filter(|(path, it)| it.directory && holds(path));
+        VolumePart {
+            files: lrp.files.iter().filter(|file| holds(&file.path)).cloned().collect(),
+            image: extras
+                .paths
+                .get(&part.mount.path)
+                .map(|options| options.image.clone())
+                .unwrap_or_default(),
+            directories: directories.map(|(path, options)| (path.clone(), options.clone())).collect(),
+            ..part
+        }
+    };
+    named.chain(own).map(with_files).collect()
+}
+
+/// The parts of used volumes whose local files differ from those of the deployed service; with `all`, also the others.
+pub(crate) fn to_copy(service: &Service, survey: &Survey, all: bool) -> Vec<VolumePart> {
+    let before = survey.lrp(service.guid()).map(|it| parts(&it.lrp, &it.extras, survey)).unwrap_or_default();
+    let mut after = parts(&service.manifest.lrp, &service.manifest.extras, survey);
+    after.retain(|part| {
+        let has_files =
+            part.has_files() || before.iter().any(|old| old.mount == part.mount && old.has_files());
+        has_files && survey.used(&part.mount.volume).is_some() && (all || !before.contains(part))
+    });
+    after
+}
+
+/// The parts of used volumes that a service could write to, and would no longer see. `planned` has all services that get
+/// a manifest, and `cells` those that this one will run on, if they are known.
+pub(crate) fn to_hide(
+    service: &Service,
+    planned: &[&Service],
+    cells: &[String],
+    survey: &Survey,
+) -> Vec<VolumePart> {
+    let (lrp, extras) = (&service.manifest.lrp, &service.manifest.extras);
+    let (mut seen, new) = (parts(lrp, extras, survey), mounts(lrp, extras));
+    seen.retain(|it| {
+        cells.is_empty() || survey.used(&it.mount.volume).is_some_and(|volume| cells.contains(&volume.cell))
+    });
+    let contains = |outer: &ComposeMount, inner: &ComposeMount| {
+        outer.volume == inner.volume && Path::new(&inner.subpath).starts_with(&outer.subpath)
+    };
+    let unchanged =
+        survey.lrps.iter().filter(|it| planned.iter().all(|other| other.name != it.marker.service));
+    let others = planned.iter().filter(|it| !it.is_task).map(|it| (&it.manifest.lrp, &it.manifest.extras));
+    let others = Vec::from_iter(
+        others.chain(unchanged.map(|it| (&it.lrp, &it.extras))).flat_map(|(lrp, extras)| mounts(lrp, extras)),
+    );
+
+    let recorded = survey.record.services.get(&service.name).map_or(&[][..], |it| &it.mounts);
+    let named = recorded
+        .iter()
+        .filter(|it| survey.used(&it.volume).is_some())
+        .map(|it| VolumePart::bare(it.clone(), recorded));
+    let mut hidden = Vec::new();
+    for old in named.chain(survey.lrp(service.guid()).into_iter().flat_map(|it| own_parts(it, survey))) {
+        let Some(holder) = seen.iter().find(|it| contains(&it.mount, &old.mount)) else {
+            // A service may leave a volume to another writer, but must not find something else in its place.
+            let is_replaced = new.iter().any(|it| Path::new(&old.mount.path).starts_with(&it.path));
+            hidden.extend((is_replaced || !others.iter().any(|it| contains(it, &old.mount))).then_some(old));
+            continue;
+        };
+        // A new mount covers what the volume has at its path.
+        for path in holder
+            .covered
+            .iter()
+            .filter(|path| !old.covered.iter().any(|top| Path::new(path).starts_with(top)))
+        {
+            let rest = Path::new(&holder.mount.subpath)
+                .join(path[holder.mount.path.len()..].trim_start_matches('/'));
+            let below = ComposeMount::new(&old.mount.volume, &rest.to_string_lossy(), path);
+            if contains(&old.mount, &below) && seen.iter().all(|it| it.mount != below) {
+                hidden.push(VolumePart::bare(below, recorded));
+            }
+        }
+    }
+    hidden
+}
+
+/// The parts of the volumes of a service's instances. They are lost to it with its LRP.
+pub(crate) fn own_parts(DeployedLrp { lrp, extras, .. }: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
+    let (own, all) = (survey.own_volumes(&lrp.process_guid), mounts(lrp, extras));
+    let mounts =
+        own.iter().flat_map(|volume| own_paths(lrp, extras).map(|path| own_mount(&volume.name, path)));
+    mounts.map(|mount| VolumePart::bare(mount, &all)).collect()
+}

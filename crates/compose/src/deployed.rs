@@ -1,0 +1,176 @@
+//! The parts of a project that are in the cluster. Their annotations mark them, so that other LRPs and tasks of
+//! the domain are left alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{
+    CallError, Client, Extras,
+    cluster::{ExplainedRecord, VolumeEntry, VolumeState},
+    receptor::{ActualLrpState, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, Task, TaskState},
+};
+use capstan_model::processes::volumes::instance;
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, data, due::Activity};
+
+/// The annotation of a service. It is stored, so its fields never change their meaning.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Marker {
+    #[serde(rename = "compose_service")]
+    pub service: String,
+    /// The services that must stop after it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) depends_on: BTreeSet<String>,
+    /// The tasks that have succeeded for it, by service. The cluster forgets a task soon after its end.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) tasks: BTreeMap<String, TaskVersion>,
+    /// Those of `depends_on` that must be healthy before it starts.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) healthy: BTreeSet<String>,
+    /// Those of `depends_on` whose restart restarts it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) follows: BTreeSet<String>,
+    /// The number of its instances before `stop`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stopped: Option<i64>,
+    /// The images with digests that `pull` has found for the next `up`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) pulled: BTreeSet<String>,
+    /// Whether the project keeps the one network that 0.3.0 gave it, although its file has several.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) one_network: bool,
+    /// Whether it belongs to a `run`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) one_off: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TaskVersion {
+    /// With the digest.
+    pub(crate) rootfs: String,
+    /// Of the manifest; empty if the task must run again.
+    pub(crate) sha256: String,
+}
+
+#[derive(Debug, Clone)]
+pub struct DeployedLrp {
+    pub marker: Marker,
+    pub lrp: DesiredLrpCreate,
+    /// Whether it has a manifest of 0.3.0.
+    pub(crate) is_classic: bool,
+    pub(crate) extras: Extras,
+}
+
+/// Changes the marker of an LRP and its number of instances, which restarts nothing. It never undoes a concurrent change.
+pub(crate) async fn change(
+    client: &Client,
+    guid: &str,
+    mut edit: impl FnMut(&mut Marker, &mut i64),
+) -> Result<(), CallError> {
+    loop {
+        let read = client.desired_lrp(guid).await?;
+        let Some(before) = Marker::of(&read.manifest.annotation) else { return Ok(()) };
+        let (mut marker, mut count) = (before.clone(), read.manifest.instances);
+        edit(&mut marker, &mut count);
+        let instances = (count != read.manifest.instances).then_some(count);
+        if marker == before && instances.is_none() {
+            return Ok(());
+        }
+        let update = DesiredLrpUpdate { instances, annotation: Some(marker.annotation()), routes: None };
+        match client.update_unchanged_lrp(&read, &update).await {
+            Err(error) if error.status() == Some(412) => {}
+            updated => return updated,
+        }
+    }
+}
+
+/// The volume of each index of an LRP that has been used. The cluster numbers them upwards.
+pub fn own_volumes<'a>(
+    lrp: &DesiredLrpCreate,
+    extras: &Extras,
+    all: &'a [VolumeEntry],
+) -> Vec<&'a VolumeEntry> {
+    let has_any = data::own_paths(lrp, extras).next().is_some();
+    let keyed = all.iter().filter_map(|volume| Some((instance::owner(&volume.name)?, volume)));
+    let mut own = Vec::from_iter(keyed.filter(|(key, _)| has_any && key.guid.as_str() == lrp.process_guid));
+    own.retain(|(key, _)| i64::from(key.index) < lrp.instances.max(1) || lrp.everywhere.is_some());
+    own.sort_by_key(|(_, volume)| (volume.name.len(), &volume.name));
+    BTreeMap::from_iter(own).into_values().filter(|volume| volume.state == VolumeState::Used).collect()
+}
+
+/// Whether a service has instances that have neither exited nor failed for good.
+pub fn is_running(records: &[ExplainedRecord]) -> bool {
+    activity(records) == Activity::Runs
+}
+
+pub fn has_given_up(record: &ExplainedRecord) -> bool {
+    record.state == ActualLrpState::Crashed && record.restart_at.is_none()
+}
+
+pub(crate) fn activity(records: &[ExplainedRecord]) -> Activity {
+    match records {
+        _ if records.iter().all(has_given_up) => Activity::Stopped,
+        _ if records.iter().all(|record| record.idle) => Activity::Exited,
+        _ => Activity::Runs,
+    }
+}
+
+impl Marker {
+    /// The annotation of a container that is no service.
+    pub(crate) fn of_one_off(name: String) -> String {
+        Self { service: name, one_off: true, ..Self::default() }.annotation()
+    }
+
+    /// Makes these tasks due.
+    pub(crate) fn forget(&mut self, is_stale: impl Fn(&String) -> bool) {
+        self.tasks.iter_mut().filter(|(name, _)| is_stale(name)).for_each(|(_, task)| task.sha256.clear());
+    }
+
+    fn of(annotation: &str) -> Option<Self> {
+        serde_json::from_str(annotation).ok()
+    }
+
+    pub(crate) fn annotation(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+}
+
+pub async fn lrps(client: &Client, project: &str) -> Result<Vec<DeployedLrp>, Error> {
+    let deployed = |DesiredLrp { manifest: lrp, extras, .. }| {
+        Some(DeployedLrp { marker: Marker::of(&lrp.annotation)?, lrp, is_classic: extras.is_empty(), extras })
+    };
+    Ok(client.desired_lrps(Some(project)).await?.into_iter().filter_map(deployed).collect())
+}
+
+/// The LRPs of these services, or of all.
+pub async fn named(client: &Client, project: &str, names: &[String]) -> Result<Vec<DeployedLrp>, Error> {
+    let mut all = lrps(client, project).await?;
+    all.retain(|lrp| names.contains(&lrp.marker.service) || (names.is_empty() && !lrp.marker.one_off));
+    match names.iter().find(|name| all.iter().all(|lrp| lrp.marker.service != **name)) {
+        Some(name) => Err(no_service(project, name)),
+        None => Ok(all),
+    }
+}
+
+pub fn no_service(project: &str, name: &str) -> Error {
+    Error::refused(format!("{project} runs no service {name}"), format!("capstan compose -p {project} ps"))
+}
+
+/// Takes the LRPs that none of the others depends on.
+pub(crate) fn next_to_stop(lrps: &mut Vec<DeployedLrp>) -> Vec<DeployedLrp> {
+    let needed: BTreeSet<String> = lrps.iter().flat_map(|lrp| lrp.marker.depends_on.clone()).collect();
+    let is_free = |lrp: &DeployedLrp| !needed.contains(&lrp.marker.service);
+    // Markers of different runs of `up` can form a cycle.
+    let is_cycle = !lrps.iter().any(is_free);
+    lrps.extract_if(.., |lrp| is_cycle || is_free(lrp)).collect()
+}
+
+/// The tasks, each with the name of its service.
+pub async fn tasks(client: &Client, project: &str) -> Result<Vec<(String, Task)>, Error> {
+    let all = client.tasks(Some(project)).await?.into_iter();
+    Ok(all.filter_map(|task| Some((Marker::of(&task.manifest.annotation)?.service, task))).collect())
+}
+
+pub fn has_ended(task: &Task) -> bool {
+    matches!(task.state, TaskState::Completed | TaskState::Resolving)
+}

@@ -1,0 +1,184 @@
+//! Decides what happens to each service: `plan` prints the result, and `up` executes it. The [`Marker`] of each
+//! LRP lists the tasks that have succeeded for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{cluster::SecretEntry, receptor::EnvironmentVariable};
+use capstan_model::machine::sha256;
+use serde_json::json;
+
+use crate::{
+    convert::{Condition, Service},
+    deployed::{Marker, TaskVersion},
+};
+
+/// A variable of a task whose secrets have changed. It makes a new value of a secret a change of the manifest.
+const REVISIONS: &str = "COMPOSE_SECRET_REVISIONS";
+
+/// What the cluster and the command line say about a service that `up` is to handle.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ServiceFacts {
+    /// Its deployed marker.
+    pub(crate) marker: Marker,
+    /// Whether its LRP is new, or gets another manifest.
+    pub(crate) changes: bool,
+    pub(crate) demand: Demand,
+    pub(crate) has_new_volume: bool,
+    pub(crate) activity: Activity,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Demand {
+    #[default]
+    Included,
+    Named,
+    Recreated,
+    /// `run` needs only its dependencies.
+    Prepared,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Activity {
+    #[default]
+    Runs,
+    /// All instances have exited with 0.
+    Exited,
+    /// It was stopped, or has failed for good. Applying its manifest starts it.
+    Stopped,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ServiceAction {
+    Keep,
+    /// An LRP gets a new version, or a task runs.
+    Renew,
+    Start,
+    /// With the reason.
+    Restart(String),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Decisions {
+    pub(crate) actions: BTreeMap<String, ServiceAction>,
+    /// The services whose data, or that of a dependency, may be new afterwards. Earlier runs of such a task no
+    /// longer count, also if this `up` fails or leaves it out.
+    pub(crate) fresh: BTreeSet<String>,
+}
+
+/// Also sets the annotations of the services, which come in the order of their dependencies. A service without
+/// facts gets no action.
+pub(crate) fn decide(
+    services: &mut [Service],
+    facts: &BTreeMap<String, ServiceFacts>,
+    secrets: &[SecretEntry],
+) -> Decisions {
+    let (markers, due) = mark(services, facts, secrets);
+    let Decisions { mut actions, mut fresh } = Decisions::default();
+    let has_new_volumes = facts.values().any(|facts| facts.has_new_volume);
+    for (service, mut marker) in services.iter_mut().zip(markers) {
+        let (name, dependencies) = (&service.name, &service.dependencies);
+        let renewed = dependencies.iter().find(|on| fresh.contains(&on.service));
+        // A task without `depends_on` may use any database.
+        let mut is_fresh =
+            renewed.is_some() || (service.is_task && dependencies.is_empty() && has_new_volumes);
+        if let Some(own) = facts.get(name).filter(|own| own.demand != Demand::Prepared) {
+            is_fresh |= own.has_new_volume;
+            let has_exited = own.activity == Activity::Exited;
+            let acts = |name| actions.get(name).is_some_and(|action| *action != ServiceAction::Keep);
+            let cause = dependencies.iter().find(|on| on.restarts && acts(&on.service));
+            let is_due = is_fresh || due.contains(name) || own.demand != Demand::Included;
+            let action = match cause.or(renewed.filter(|_| has_exited)) {
+                _ if service.is_task && !is_due => ServiceAction::Keep,
+                _ if service.is_task || own.changes => ServiceAction::Renew,
+                _ if own.activity == Activity::Stopped => ServiceAction::Start,
+                _ if has_old_secrets(service, secrets) => {
+                    ServiceAction::Restart("for the new value of a secret".to_owned())
+                }
+                Some(cause) => ServiceAction::Restart(format!("after {}", cause.service)),
+                None if own.demand == Demand::Recreated => ServiceAction::Restart("on request".to_owned()),
+                // 0.3.0 did not repeat it, and an upgrade restarts nothing.
+                None if has_exited && (is_due || !service.manifest.extras.is_empty()) => {
+                    ServiceAction::Restart("after its exit".to_owned())
+                }
+                None => ServiceAction::Keep,
+            };
+            is_fresh |= !service.is_task && action != ServiceAction::Keep;
+            actions.insert(name.clone(), action);
+        }
+        fresh.extend(is_fresh.then(|| name.clone()));
+        marker.forget(|task| fresh.contains(task) && !facts.contains_key(task));
+        service.manifest.lrp.annotation = marker.annotation();
+    }
+    Decisions { actions, fresh }
+}
+
+/// The marker of each service, and the tasks that have not run for the new state of a dependant.
+fn mark(
+    services: &mut [Service],
+    facts: &BTreeMap<String, ServiceFacts>,
+    secrets: &[SecretEntry],
+) -> (Vec<Marker>, BTreeSet<String>) {
+    // What each service adds to the markers of its dependants.
+    let mut passed_on: BTreeMap<String, Marker> = BTreeMap::new();
+    let (mut markers, mut due) = (Vec::new(), BTreeSet::new());
+    for service in services {
+        let name = service.name.clone();
+        let mut marker = Marker { service: name.clone(), ..Marker::default() };
+        for inherited in service.dependencies.iter().filter_map(|on| passed_on.get(&on.service)) {
+            marker.depends_on.extend(inherited.depends_on.clone());
+            marker.tasks.extend(inherited.tasks.clone());
+        }
+        let mut own_part = Marker { depends_on: [name.clone()].into(), ..Marker::default() };
+        if service.is_task {
+            // Nothing records which tasks have run for another task.
+            if facts.get(&name).is_some_and(|own| own.demand != Demand::Included) {
+                due.extend(marker.tasks.keys().cloned());
+            }
+            service.manifest.lrp.annotation = marker.annotation();
+            set_revisions(service, secrets);
+            let sha256 =
+                sha256::of(json!(service.task()).to_string()).map(|byte| format!("{byte:02x}")).concat();
+            marker
+                .tasks
+                .insert(name.clone(), TaskVersion { rootfs: service.manifest.lrp.rootfs.clone(), sha256 });
+            own_part = marker.clone();
+        } else if let Some(own) = facts.get(&name) {
+            let stays = !own.changes && !has_old_secrets(service, secrets);
+            for (task, version) in &mut marker.tasks {
+                let done = own.marker.tasks.get(task).filter(|_| stays);
+                if !facts.contains_key(task) {
+                    *version =
+                        done.cloned().unwrap_or(TaskVersion { sha256: String::new(), ..version.clone() });
+                } else if done != Some(version) {
+                    due.insert(task.clone());
+                }
+            }
+            let healthy = service.dependencies.iter().filter(|on| on.condition == Condition::Healthy);
+            marker.healthy = healthy.map(|on| on.service.clone()).collect();
+            let followed = service.dependencies.iter().filter(|on| on.restarts);
+            marker.follows = followed.map(|on| on.service.clone()).collect();
+            marker.one_network = own.marker.one_network;
+        }
+        passed_on.insert(name, own_part);
+        markers.push(marker);
+    }
+    (markers, due)
+}
+
+/// Whether instances of the service started before one of their secrets got its value.
+fn has_old_secrets(service: &Service, secrets: &[SecretEntry]) -> bool {
+    secrets.iter().flat_map(|secret| &secret.outdated).any(|old| old.process_guid == service.guid())
+}
+
+fn set_revisions(task: &mut Service, secrets: &[SecretEntry]) {
+    let lrp = &mut task.manifest.lrp;
+    let changed: Vec<String> = secrets
+        .iter()
+        .filter(|secret| secret.revision > 1 && lrp.secret_files.values().any(|name| *name == secret.name))
+        .map(|secret| format!("{}={}", secret.name, secret.revision))
+        .collect();
+    if !changed.is_empty() {
+        lrp.env.retain(|variable| variable.name != REVISIONS);
+        lrp.env.push(EnvironmentVariable { name: REVISIONS.to_owned(), value: changed.join(",") });
+    }
+}

@@ -1,0 +1,99 @@
+//! What a command tells its caller, and what it asks.
+
+use capstan_client::words::escape;
+
+use crate::{Error, Finding};
+
+/// Its strings may have parts that others chose.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// A note or an error about a key in a file.
+    Finding(Finding),
+    Note(String),
+    Warning(String),
+    /// What the command does now.
+    Status(String),
+    /// The reason of a wait. It repeats with each poll, as the next two do.
+    Waiting(String),
+    /// The number of services that are ready.
+    Ready {
+        count: u32,
+        of: u32,
+    },
+    Unreachable,
+    /// The progress of an image, in bytes.
+    Upload {
+        name: String,
+        sent: u64,
+        total: u64,
+    },
+    /// A wait or an upload is over.
+    Idle,
+    /// A line of a service that runs to completion.
+    TaskOutput {
+        service: String,
+        text: String,
+    },
+    /// The line of an instance, after a warning about it.
+    Excerpt(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    Yes,
+    No,
+    /// There is nobody to ask.
+    Absent,
+}
+
+/// The caller of a command: a terminal, or the log of a step.
+pub trait Observer {
+    fn event(&mut self, event: Event);
+    /// Asks before data is hidden or deleted.
+    fn ask(&mut self, question: &str) -> Answer;
+}
+
+impl Event {
+    /// Whether each poll sends it again, so that a log should have its line only once.
+    pub fn repeats(&self) -> bool {
+        matches!(self, Self::Waiting(_) | Self::Unreachable)
+    }
+
+    /// The event in a log; `None` if it only shows progress.
+    pub fn line(&self) -> Option<String> {
+        Some(escape::line(&match self {
+            Self::Finding(finding) => return Some(finding.lines().join("\n")),
+            Self::Note(text) => format!("note: {text}"),
+            Self::Warning(text) => format!("warning: {text}"),
+            Self::Status(text) | Self::Waiting(text) => text.clone(),
+            Self::Unreachable => "no node responds; still waiting".to_owned(),
+            Self::TaskOutput { service, text } => {
+                return Some(escape::output(&format!("{service} | {text}")));
+            }
+            Self::Excerpt(text) => format!("  | {text}"),
+            Self::Ready { .. } | Self::Upload { .. } | Self::Idle => return None,
+        }))
+    }
+}
+
+impl dyn Observer + '_ {
+    pub(crate) fn note(&mut self, text: impl Into<String>) {
+        self.event(Event::Note(text.into()));
+    }
+
+    pub(crate) fn warn(&mut self, text: impl Into<String>) {
+        self.event(Event::Warning(text.into()));
+    }
+
+    pub(crate) fn status(&mut self, text: impl Into<String>) {
+        self.event(Event::Status(text.into()));
+    }
+
+    pub(crate) fn confirm(&mut self, question: &str) -> Result<(), Error> {
+        match self.ask(question) {
+            Answer::Yes => Ok(()),
+            Answer::No => Err(Error::Declined),
+            Answer::Absent => Err(Error::Unconfirmed(question.to_owned())),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Reads the files of a project. Nothing here needs a cluster.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    path::{Path, PathBuf},
+};
+
+use capstan_client::{input::search::quoted, short::yaml};
+use serde_json::{Value, json};
+
+use crate::{
+    Error, Observer,
+    convert::{self, Project},
+    finding::{Findings, Origin},
+    load::{self, Loader, LocalDisk, Node, Selection, Variables},
+    step,
+};
+
+pub(crate) fn local_loader<'a>(
+    selection: &'a Selection,
+    findings: &'a Findings,
+) -> Result<Loader<'a>, Error> {
+    if let Some(step) = selection.step.as_deref() {
+        return Ok(Loader::new(step, findings, step.variables.clone(), &step.dir));
+    }
+    let variables =
+        env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    Ok(Loader::new(&LocalDisk, findings, variables.collect(), &env::current_dir()?))
+}
+
+pub(crate) fn converted(mut loader: Loader<'_>, selection: &Selection, is_classic: bool) -> Project {
+    let Some(document) = loader.load(selection) else { return Project::default() };
+    let mut project = convert::project(&loader, &document, is_classic);
+    project.commit = loader.commit().unwrap_or_default();
+    if let Some(step) = &selection.step {
+        step::replace_builds(&mut project, &step.images, &selection.named, loader.findings);
+    }
+    project
+}
+
+/// The project as 0.3.0 converted it.
+pub(crate) fn classic_project(selection: &Selection) -> Result<Project, Error> {
+    Ok(converted(local_loader(selection, &Findings::default())?, selection, true))
+}
+
+/// Reports all findings, and fails if one is an error.
+pub(crate) fn read_project(
+    selection: &Selection,
+    is_classic: bool,
+    observer: &mut dyn Observer,
+) -> Result<Project, Error> {
+    let findings = Findings::default();
+    let project = converted(local_loader(selection, &findings)?, selection, is_classic);
+    findings.report(observer)?;
+    Ok(project)
+}
+
+/// A running project can be shown and removed although its files are gone or have errors.
+pub fn project_name(selection: &Selection, observer: &mut dyn Observer) -> Result<String, Error> {
+    let findings = Findings::default();
+    let name = match &selection.project_name {
+        Some(name) => findings.keep(load::checked_name(name, &Origin::of_file("--project-name", 0))),
+        None => local_loader(selection, &findings)?.load(selection).map(|document| document.name),
+    };
+    if name.is_none() {
+        findings.report(observer)?;
+    }
+    name.ok_or_else(unreadable)
+}
+
+fn as_json(project: &Project) -> Value {
+    let services = || project.services.iter();
+    let lrps: Vec<_> =
+        services().filter(|service| !service.is_task).map(|service| &service.manifest).collect();
+    let tasks: Vec<_> = services().filter(|service| service.is_task).map(convert::Service::task).collect();
+    let (volumes, secrets) = (Vec::from_iter(project.volumes.keys()), Vec::from_iter(project.secrets.keys()));
+    json!({ "project": project.name, "volumes": volumes, "secrets": secrets, "lrps": lrps, "tasks": tasks })
+}
+
+/// The commands that must come first, and a document for each service in the order of their dependencies.
+pub(crate) fn as_yaml(project: &Project) -> String {
+    let cell = project.home.as_ref().map_or_else(|| "CELL".to_owned(), |(cell, _)| quoted(cell));
+    let volumes =
+        project.volumes.keys().map(|name| format!("# capstan volume create {name} --cell {cell}\n"));
+    let secrets = project.secrets.keys().map(|name| format!("# capstan secret put {name}\n"));
+    let documents = project.services.iter().map(|service| match service.is_task {
+        true => {
+            format!("---\n# a task, for capstan task create\n{}", yaml::of_extended_task(&service.task()))
+        }
+        false => format!("---\n{}", yaml::of_extended_lrp(&service.manifest)),
+    });
+    volumes.chain(secrets).chain(documents).collect()
+}
+
+/// Converts the project in `/project` from files in memory, by absolute path, for the fuzzer. Returns the
+/// manifests as `convert` prints them, unless there is an error, and the lines with the findings.
+pub fn convert_compose_files(files: &BTreeMap<PathBuf, Vec<u8>>) -> (Option<String>, Vec<String>) {
+    let findings = Findings::default();
+    let loader = Loader::new(files, &findings, Variables::new(), Path::new("/project"));
+    let project = converted(loader, &Selection::default(), false);
+    ((!findings.has_errors()).then(|| as_yaml(&project)), findings.into_lines())
+}
+/// Doubles each `$`, so that the result is a compose file again.
+fn merged_json(node: &Node) -> Value {
+    match &node.value {
+        load::Value::Null => Value::Null,
+        load::Value::Text(text) => text.replace('$', "$$").into(),
+        load::Value::List(items) => items.iter().map(merged_json).collect(),
+        load::Value::Mapping(entries) => {
+            entries.iter().map(|entry| (&*entry.name, merged_json(entry))).collect()
+        }
+    }
+}
+
+/// Whether a command has only the name of a project.
+pub fn is_absent(selection: &Selection) -> Result<bool, Error> {
+    Ok(selection.project_name.is_some()
+        && !local_loader(selection, &Findings::default())?.has_file(selection))
+}
+
+/// The manifests of a project, as JSON and as YAML.
+pub fn manifests(selection: &Selection, observer: &mut dyn Observer) -> Result<(Value, String), Error> {
+    read_project(selection, false, observer).map(|project| (as_json(&project), as_yaml(&project)))
+}
+
+/// The files of a project as one, with the values of their variables, and without inactive services.
+pub fn merged(selection: &Selection, observer: &mut dyn Observer) -> Result<Value, Error> {
+    let findings = Findings::default();
+    let mut loader = local_loader(selection, &findings)?;
+    let loaded =
+        loader.load(selection).map(|document| (convert::project(&loader, &document, false), document));
+    findings.report(observer)?;
+    let (project, document) = loaded.ok_or_else(unreadable)?;
+    let mut file = merged_json(&document.root);
+    file["name"] = json!(project.name);
+    if let Some(services) = file["services"].as_object_mut() {
+        services.retain(|name, _| !project.inactive.contains(name));
+    }
+    Ok(file)
+}
+
+fn unreadable() -> Error {
+    Error::refused("cannot read the project", "capstan compose config")
+}

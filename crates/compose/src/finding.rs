@@ -1,0 +1,110 @@
+//! Notes and errors about the keys of compose files. A command collects all of them before it reports any.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, btree_map::OccupiedEntry},
+    fmt,
+    sync::Arc,
+};
+
+use capstan_client::words::escape;
+
+use crate::{Error, Event, Observer};
+
+/// A key in a file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Origin {
+    pub(crate) file: Arc<str>,
+    /// From 1; 0 stands for the whole file.
+    pub(crate) line: u64,
+    /// Such as `services.web.ports[0]`; empty if no key is concerned.
+    pub(crate) key: Arc<str>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    at: Origin,
+    text: String,
+    /// The remedy of an error. A note has none.
+    next: Option<String>,
+}
+
+/// A value, or the reason why a key gives none. That reason may be a note.
+pub(crate) type Checked<T = ()> = Result<T, Finding>;
+
+/// Notes come first, and both kinds are in the order of their lines. A key has at most one error, because
+/// further ones would only follow from the first.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    all: RefCell<BTreeMap<(bool, Origin, String), Finding>>,
+    /// Counts repeated errors too.
+    pub(crate) errors: Cell<usize>,
+}
+
+impl Origin {
+    pub(crate) fn of_file(file: &str, line: u64) -> Self {
+        Self { file: file.into(), line, key: "".into() }
+    }
+
+    pub(crate) fn note(&self, text: impl Into<String>) -> Finding {
+        Finding { at: self.clone(), text: text.into(), next: None }
+    }
+
+    pub(crate) fn error(&self, text: impl Into<String>, next: impl Into<String>) -> Finding {
+        Finding { at: self.clone(), text: text.into(), next: Some(next.into()) }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Origin { file, line, key } = &self.at;
+        let line = if *line == 0 { String::new() } else { format!(":{line}") };
+        let key = if key.is_empty() { String::new() } else { format!(" {key}:") };
+        f.write_str(&escape::line(&format!("{file}{line}:{key} {}", self.text)))
+    }
+}
+
+impl Findings {
+    pub(crate) fn add(&self, finding: Finding) {
+        let is_error = finding.next.is_some();
+        let text = if is_error { String::new() } else { finding.text.clone() };
+        self.errors.set(self.errors.get() + usize::from(is_error));
+        self.all.borrow_mut().entry((is_error, finding.at.clone(), text)).or_insert(finding);
+    }
+
+    /// Returns the value, or records why there is none.
+    pub(crate) fn keep<T>(&self, checked: Checked<T>) -> Option<T> {
+        checked.map_err(|finding| self.add(finding)).ok()
+    }
+
+    pub(crate) fn has_errors(&self) -> bool {
+        self.errors.get() > 0
+    }
+
+    pub(crate) fn into_lines(self) -> Vec<String> {
+        self.all.into_inner().values().flat_map(Finding::lines).collect()
+    }
+
+    /// Reports all findings, but returns the last error.
+    pub(crate) fn report(self, observer: &mut dyn Observer) -> Result<(), Error> {
+        let mut all = self.all.into_inner();
+        let last_error = all.last_entry().filter(|last| last.key().0).map(OccupiedEntry::remove);
+        all.into_values().for_each(|finding| observer.event(Event::Finding(finding)));
+        last_error.map_or(Ok(()), |error| Err(Error::Files(error)))
+    }
+}
+
+impl Finding {
+    /// The remedy of an error. A note has none.
+    pub fn next_step(&self) -> Option<&str> {
+        self.next.as_deref()
+    }
+
+    /// Each begins with `note:`, `error:` or `next:`.
+    pub fn lines(&self) -> Vec<String> {
+        match &self.next {
+            None => vec![format!("note: {self}")],
+            Some(next) => vec![format!("error: {self}"), format!("next: {}", escape::line(next))],
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Reads the archive of one image: that of `docker save` (moby/docker-image-spec) from before or since Docker 25, or
+//! an OCI image layout.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Read, Seek, SeekFrom, Write},
+    path::{Path, PathBuf},
+};
+
+use serde_json::Value;
+
+use super::packed::{PackedImage, hashed};
+use crate::load::joined;
+
+/// The largest manifest or configuration, as in registries.
+const JSON_BYTES_MAX: u64 = 4 << 20;
+
+struct ImageArchive<R> {
+    input: R,
+    /// The offset and the size of each file, by its absolute path.
+    files: BTreeMap<PathBuf, (u64, u64)>,
+}
+
+pub(super) fn read(input: impl Read + Seek) -> io::Result<PackedImage> {
+    let mut archive = ImageArchive::index(input)?;
+    let (config_name, layers) = archive.parts()?;
+    let (config, mut image) = (archive.bytes(&config_name, JSON_BYTES_MAX)?, PackedImage::new()?);
+    // The name of a blob has its digest, except for the uncompressed layers of an old Docker.
+    let check = |name: &str, digest: &str, hex: String| match digest.contains(&hex) {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("{name} in it is damaged"))),
+    };
+    check(&config_name, &config_name, hashed(&mut io::sink(), |to| to.write_all(&config))?)?;
+    let parsed: Value = serde_json::from_slice(&config)?;
+    let diff_ids = list(&parsed["rootfs"]["diff_ids"]);
+    if diff_ids.len() != layers.len() {
+        return Err(io::Error::other("its manifest and its configuration list different layers"));
+    }
+    for (name, diff_id) in layers.iter().zip(diff_ids) {
+        let magic = archive.bytes(name, 4)?;
+        let copy = |to: &mut dyn Write| io::copy(&mut archive.open(name)?, to).map(drop);
+        match magic[..] {
+            [0x1f, 0x8b, ..] => check(name, name, image.add_layer("gzip", copy)?),
+            [0x28, 0xb5, 0x2f, 0xfd] => check(name, name, image.add_layer("zstd", copy)?),
+            _ => check(name, &text(diff_id), image.add_tar(copy)?),
+        }?;
+    }
+    image.finish(&config)
+}
+
+/// Whether these bytes are the archive of an image, for the fuzzer.
+pub fn is_image_archive(bytes: &[u8]) -> bool {
+    read(io::Cursor::new(bytes)).is_ok()
+}
+
+impl<R: Read + Seek> ImageArchive<R> {
+    fn index(mut input: R) -> io::Result<Self> {
+        input.rewind()?;
+        let (mut tar, mut files, mut links) = (tar::Archive::new(input), BTreeMap::new(), Vec::new());
+        for entry in tar.entries_with_seek()? {
+            // The error would quote binary data.
+            let entry = entry.map_err(|_| io::Error::other("it is damaged, or no tar archive"))?;
+            let path = joined(Path::new("/"), &entry.path()?);
+            match entry.link_name()? {
+                // Docker writes a repeated layer as a symlink.
+                Some(target) => links.push((joined(&path.join(".."), &target), path)),
+                None => _ = files.insert(path, (entry.raw_file_position(), entry.size())),
+            }
+        }
+        for (target, path) in links {
+            files.extend(files.get(&target).copied().map(|place| (path, place)));
+        }
+        Ok(Self { input: tar.into_inner(), files })
+    }
+
+    /// The names of the configuration and the layers.
+    fn parts(&mut self) -> io::Result<(String, Vec<String>)> {
+        let has = |name: &str| self.files.contains_key(Path::new(name));
+        if has("/manifest.json") || !has("/index.json") {
+            let image = only(&self.json("manifest.json")?)?;
+            return Ok((text(&image["Config"]), list(&image["Layers"]).iter().map(text).collect()));
+        }
+        let blob = |descriptor: &Value| format!("blobs/{}", text(&descriptor["digest"]).replace(':', "/"));
+        let mut found = self.json("index.json")?;
+        // buildx puts a second index around an image and its attestation.
+        for _ in 0..2 {
+            if let Some(manifests) = found.get("manifests") {
+                found = self.json(&blob(&only(manifests)?))?;
+            }
+        }
+        Ok((blob(&found["config"]), list(&found["layers"]).iter().map(blob).collect()))
+    }
+
+    fn open(&mut self, name: &str) -> io::Result<io::Take<&mut R>> {
+        let place = self.files.get(&joined(Path::new("/"), Path::new(name)));
+        let (offset, size) = *place.ok_or_else(|| io::Error::other(format!("it has no file {name}")))?;
+        self.input.seek(SeekFrom::Start(offset))?;
+        Ok(self.input.by_ref().take(size))
+    }
+
+    fn bytes(&mut self, name: &str, count_max: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.open(name)?.take(count_max).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn json(&mut self, name: &str) -> io::Result<Value> {
+        serde_json::from_slice(&self.bytes(name, JSON_BYTES_MAX)?)
+            .map_err(|error| io::Error::other(format!("{name} in it is damaged: {error}")))
+    }
+}
+
+/// Attestations do not count.
+fn only(images: &Value) -> io::Result<Value> {
+    match &Vec::from_iter(list(images).iter().filter(|image| image["platform"]["os"] != "unknown"))[..] {
+        [image] => Ok((*image).clone()),
+        all => Err(io::Error::other(format!("it has {} images or platforms, and must have one", all.len()))),
+    }
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,132 @@
+//! Runs the user's docker, podman or buildah, which has their caches and logins.
+
+use std::{
+    fs, io,
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use super::{
+    Recipe, archive,
+    packed::{PackedImage, private_dir},
+};
+use crate::{Error, Observer};
+
+/// A client hangs while the virtual machine of its engine does.
+const PROBE_TIME: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Builder {
+    Docker,
+    Podman,
+    Buildah,
+}
+
+impl Builder {
+    pub const ALL: [Self; 3] = [Self::Docker, Self::Podman, Self::Buildah];
+
+    /// The chosen builder, or else the first that works.
+    pub async fn find(choice: Option<Self>) -> Result<Builder, Error> {
+        let mut lines = vec!["no builder works on this machine".to_owned()];
+        for builder in Self::ALL.iter().filter(|it| choice.is_none_or(|own| own == **it)) {
+            match builder.probe(&["info"]).await {
+                Ok(()) => return Ok(*builder),
+                Err(reason) => lines.push(format!("{}: {reason}", builder.name())),
+            }
+        }
+        Err(Error::refused(lines.join("\n  "), "install or start docker, podman or buildah"))
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+            Self::Buildah => "buildah",
+        }
+    }
+
+    fn command(self, args: &[&str]) -> Command {
+        let mut command = Command::new(self.name());
+        // The default format has no `HEALTHCHECK`. Unlike a flag, this also reaches a podman that is called docker.
+        command.args(args).env("BUILDAH_FORMAT", "docker").stdin(Stdio::null());
+        command
+    }
+
+    async fn probe(self, args: &[&str]) -> Result<(), String> {
+        let mut command = tokio::process::Command::from(self.command(args));
+        match tokio::time::timeout(PROBE_TIME, command.kill_on_drop(true).output()).await {
+            Ok(Ok(output)) if output.status.success() => Ok(()),
+            Ok(Ok(output)) => Err(String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ")),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => Err("not installed".to_owned()),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err(format!("no response within {} s", PROBE_TIME.as_secs())),
+        }
+    }
+
+    /// Shows the builder's output on standard error. Returns a name of the result, for [`Self::export`].
+    pub(crate) async fn build(
+        self,
+        recipe: &Recipe,
+        tag: &str,
+        platform: &str,
+        observer: &mut dyn Observer,
+    ) -> Result<String, Error> {
+        let (dir, is_docker) = (private_dir()?, self == Self::Docker);
+        let (id, inline) = (dir.path().join("id"), dir.path().join("Dockerfile"));
+        let mut command = self.command(&["build", "--tag", tag, "--platform", platform]);
+        if !is_docker {
+            command.args(["--layers", "--force-rm", "--iidfile"]).arg(&id);
+        } else if self.probe(&["build", "--load", "--help"]).await.is_ok() {
+            // Some drivers of buildx would leave the tag at an earlier image. The legacy builder has no such flag.
+            command.arg("--load");
+        }
+        let rewritten = recipe.with_cache_keys().filter(|_| !is_docker).or_else(|| recipe.inline.clone());
+        if let Some(text) = &rewritten {
+            fs::write(&inline, text)?;
+            for (original, kind) in recipe.path().iter().cycle().zip(["dockerignore", "containerignore"]) {
+                if let Ok(patterns) = fs::read(original.with_added_extension(kind)) {
+                    fs::write(inline.with_added_extension(kind), patterns)?;
+                }
+            }
+            command.arg("--file").arg(inline);
+        }
+        command.args(recipe.pull.then_some(if is_docker { "--pull" } else { "--pull-always" }));
+        command.args(recipe.flags.iter().filter(|flag| rewritten.is_none() || !flag.starts_with("--file=")));
+        if !is_docker && recipe.has_bind_mount() {
+            let effect = "so each build starts anew and restarts the service; COPY avoids that";
+            observer.note(format!(
+                "the cache of {} misses changes in RUN --mount=type=bind, {effect}",
+                self.name()
+            ));
+            command.arg("--no-cache");
+        }
+        command.arg("--").arg(&recipe.context).envs(recipe.env.iter().cloned());
+        observer.status(format!("{tag}: building with {} for {platform}", self.name()));
+        // Only with the terminal itself does a builder show its progress in place.
+        let status = tokio::process::Command::from(command).stdout(io::stderr()).status().await?;
+        if !status.success() {
+            let text = format!("{} could not build {tag} ({status}); no service has changed", self.name());
+            return Err(Error::refused(text, "correct what its output above reports"));
+        }
+        // With containerd's store, Docker does not always find an image by the id that it reports.
+        Ok(if is_docker { tag.to_owned() } else { fs::read_to_string(id)?.trim().to_owned() })
+    }
+
+    pub fn export(self, image: &str, platform: &str) -> Result<PackedImage, Error> {
+        let mut command = match self {
+            Self::Docker | Self::Podman => self.command(&["save", "--", image]),
+            Self::Buildah => self.command(&["push", "--quiet", "--", image, "docker-archive:/dev/stdout"]),
+        };
+        let exported = tempfile::tempfile().and_then(|file| {
+            let output = command.stdout(file.try_clone()?).output()?;
+            let reason = String::from_utf8_lossy(&output.stderr);
+            if output.status.success() { archive::read(file) } else { Err(io::Error::other(reason.trim())) }
+        });
+        let packed = exported.map_err(|error| {
+            let name = self.name();
+            let next = format!("check that {name} images lists it, and that $TMPDIR has room for it twice");
+            Error::refused(format!("cannot export {image} from {name}: {error}"), next)
+        })?;
+        packed.check_platform(image, platform).map(|()| packed)
+    }
+}

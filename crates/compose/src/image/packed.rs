@@ -1,0 +1,167 @@
+//! An image that is ready for its upload, in skopeo's format `dir:`. Its digest depends only on the configuration
+//! and the layers, so it is the same for each export of an unchanged image.
+
+use std::{
+    env,
+    fs::{self, File, Permissions},
+    io::{self, Write},
+    os::unix::fs::PermissionsExt,
+    time::Duration,
+};
+
+use capstan_client::{
+    Client, Image, PushError,
+    cluster::{ImageEntry, ImagePush},
+    words::size,
+};
+use flate2::{Compression, write::GzEncoder};
+use ring::digest::{Context, SHA256};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::{Error, Event, Observer};
+
+const DIR_PREFIX: &str = "capstan-image-upload-";
+/// An interrupted command leaves its directories, and a later one deletes them.
+const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
+const MEDIA: &str = "application/vnd.oci.image";
+
+pub struct PackedImage {
+    dir: TempDir,
+    /// Their descriptors.
+    layers: Vec<Value>,
+    digest: String,
+    pub(crate) config: Value,
+}
+
+struct Hashing<'a>(&'a mut dyn Write, Context);
+
+impl Write for Hashing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).inspect(|count| self.1.update(&bytes[..*count]))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// Returns the SHA-256 of what `write` writes, in hex.
+pub(super) fn hashed(
+    to: &mut dyn Write,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<String> {
+    let mut hashing = Hashing(to, Context::new(&SHA256));
+    write(&mut hashing)?;
+    Ok(hashing.1.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+pub(super) fn private_dir() -> io::Result<TempDir> {
+    let all = fs::read_dir(env::temp_dir()).into_iter().flatten().flatten();
+    for entry in all.filter(|entry| entry.file_name().to_string_lossy().starts_with(DIR_PREFIX)) {
+        if entry
+            .metadata()
+            .and_then(|it| it.modified())
+            .is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED_AFTER))
+        {
+            // It may belong to another user.
+            let _ = fs::remove_dir_all(entry.path());
+        }
+    }
+    tempfile::Builder::new().prefix(DIR_PREFIX).permissions(Permissions::from_mode(0o700)).tempdir()
+}
+
+impl PackedImage {
+    pub(crate) fn new() -> io::Result<Self> {
+        Ok(Self { dir: private_dir()?, layers: Vec::new(), digest: String::new(), config: Value::Null })
+    }
+
+    /// Compresses a tar archive. Returns its hash before that.
+    pub(crate) fn add_tar(
+        &mut self,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<String> {
+        let mut hex = String::new();
+        self.add_layer("gzip", |file| {
+            let mut gzip = GzEncoder::new(file, Compression::fast());
+            hex = hashed(&mut gzip, write)?;
+            gzip.try_finish()
+        })?;
+        Ok(hex)
+    }
+
+    /// Adds a layer that is compressed already. Returns its hash.
+    pub(super) fn add_layer(
+        &mut self,
+        compression: &str,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<String> {
+        let (hex, descriptor) = self.add_blob(&format!("layer.v1.tar+{compression}"), write)?;
+        self.layers.push(descriptor);
+        Ok(hex)
+    }
+
+    fn add_blob(
+        &self,
+        kind: &str,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<(String, Value)> {
+        let path = self.dir.path().join("partial");
+        let hex = hashed(&mut File::create(&path)?, write)?;
+        let (digest, size) = (format!("sha256:{hex}"), path.metadata()?.len());
+        fs::rename(path, self.dir.path().join(&hex))?;
+        Ok((hex, json!({ "digest": digest, "mediaType": format!("{MEDIA}.{kind}"), "size": size })))
+    }
+
+    pub(crate) fn finish(self, config: &[u8]) -> io::Result<Self> {
+        let (_, descriptor) = self.add_blob("config.v1+json", |file| file.write_all(config))?;
+        let kind = format!("{MEDIA}.manifest.v1+json");
+        let manifest =
+            json!({ "config": descriptor, "layers": self.layers, "mediaType": kind, "schemaVersion": 2 });
+        let mut file = File::create(self.dir.path().join(ImagePush::MANIFEST_FILE))?;
+        let hex = hashed(&mut file, |file| file.write_all(manifest.to_string().as_bytes()))?;
+        Ok(Self { digest: format!("sha256:{hex}"), config: serde_json::from_slice(config)?, ..self })
+    }
+
+    /// Its reference after a push under this name.
+    pub(crate) fn named(&self, name: &Image) -> Image {
+        Image { digest: Some(self.digest.clone()), ..name.clone() }
+    }
+
+    pub fn check_platform(&self, name: &str, wanted: &str) -> Result<(), Error> {
+        let found =
+            ["os", "architecture"].map(|key| self.config[key].as_str().unwrap_or("unknown")).join("/");
+        if super::is_platform(wanted, &found) {
+            return Ok(());
+        }
+        let next = format!("build it for {wanted}; if some cells are {found}, name that as its platform");
+        Err(Error::refused(format!("{name} is an image for {found}, not for {wanted}"), next))
+    }
+
+    pub async fn push(
+        &self,
+        name: &Image,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<ImageEntry, Error> {
+        let (name, mut uploaded) = (&name.repository, 0);
+        let progress = |sent: u64, total: u64| {
+            uploaded = total;
+            observer.event(Event::Upload { name: name.clone(), sent, total });
+        };
+        let pushed = client.push_image(name, self.dir.path(), progress).await;
+        observer.event(Event::Idle);
+        let entry = pushed.map_err(|error| match error {
+            PushError::Call(error) => Error::from(error),
+            other => io::Error::other(other).into(),
+        })?;
+        if uploaded > 0 {
+            observer.status(format!(
+                "{name}: uploaded {}; the image has {}",
+                size(uploaded),
+                size(entry.bytes)
+            ));
+        }
+        Ok(entry)
+    }
+}

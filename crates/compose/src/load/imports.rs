@@ -1,0 +1,153 @@
+//! `include` and `extends` (compose-spec, `14-include.md` and `05-services.md`). Both are resolved in each file,
+//! before a later file overrides it.
+
+use std::{
+    iter, mem,
+    path::{Component, Path, PathBuf},
+};
+
+use super::{Loader, Node, Value, is_remote, joined};
+use crate::finding::{Checked, Origin};
+
+/// The longest chain of `include` or `extends`. It also ends cycles.
+const DEPTH_MAX: usize = 16;
+/// The most bytes that both read and copy. Each file can include the next one twice.
+pub(super) const IMPORTED_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+impl Loader<'_> {
+    /// Resolves and merges files whose relative paths begin at `dir`.
+    pub(super) fn merged(&mut self, files: Vec<Node>, dir: &Path, depth: usize) -> Checked<Node> {
+        let mut root = Node::default();
+        for mut file in files {
+            self.prepare(&mut file, dir);
+            let written = file.clone();
+            for service in file.children_of("services") {
+                *service = self.extended(mem::take(service), &written, dir, 0)?;
+            }
+            for item in file.remove("include").unwrap_or_default().items()? {
+                root.merge(self.included(item, dir, depth)?);
+            }
+            root.merge(file);
+        }
+        Ok(root)
+    }
+
+    /// An included project has its own directory, and its own defaults for variables.
+    fn included(&mut self, item: &Node, dir: &Path, depth: usize) -> Checked<Node> {
+        check(item, &["path", "project_directory", "env_file"], depth)?;
+        let paths_in = |node: Option<&Node>| -> Checked<Vec<PathBuf>> {
+            let written = node.map(Node::strings).transpose()?.unwrap_or_default();
+            Ok(written.iter().map(|path| joined(dir, Path::new(path))).collect())
+        };
+        let paths = paths_in(Some(if item.text().is_ok() { item } else { item.required("path")? }))?;
+        let of_first = paths.first().and_then(|path| path.parent()).ok_or_else(|| item.must_be("a path"))?;
+        let dir = paths_in(item.get("project_directory"))?.pop().unwrap_or_else(|| of_first.to_owned());
+        let files = paths.iter().map(|path| self.import(path, &item.at)).collect::<Checked<_>>()?;
+        let outer = self.variables.clone();
+        self.add_defaults(paths_in(item.get("env_file"))?, &dir)?;
+        let mut root = self.merged(files, &dir, depth + 1)?;
+        let inner = mem::replace(&mut self.variables, outer);
+        for path in &paths {
+            self.charge(inner.iter().map(|(name, value)| name.len() + value.len()).sum(), &item.at)?;
+            self.included.insert(self.shown(path), inner.clone());
+        }
+        root.remove("name");
+        for build in root.children_of("services").filter_map(|service| service.entry_mut("build")) {
+            if matches!(build.value, Value::Mapping(_)) && build.get("context").is_none() {
+                let context = build.with("context", Value::Text(dir.display().to_string()));
+                build.merge(build.with("build", Value::Mapping(vec![context])));
+            }
+        }
+        Ok(root)
+    }
+
+    fn extended(&mut self, mut service: Node, file: &Node, dir: &Path, depth: usize) -> Checked<Node> {
+        let Some(extends) = service.remove("extends").filter(|node| !node.is_null()) else {
+            return Ok(service);
+        };
+        check(&extends, &["service", "file"], depth)?;
+        let name = extends.text().or_else(|_| extends.required("service")?.text())?;
+        let (path, mut other);
+        let (file, dir) = match extends.get("file") {
+            None => (file, dir),
+            Some(written) => {
+                path = joined(dir, Path::new(written.text()?));
+                other = self.import(&path, &written.at)?;
+                let dir = path.parent().unwrap_or(dir);
+                self.prepare(&mut other, dir);
+                (&other, dir)
+            }
+        };
+        let base = file.get("services").and_then(|all| all.entry(name)).ok_or_else(|| {
+            extends.at.error(format!("{} has no service {name}", file.at.file), "correct the name")
+        })?;
+        self.charge(base.bytes(), &extends.at)?;
+        let mut base = self.extended(base.clone(), file, dir, depth + 1)?;
+        base.merge(service.clone());
+        service.value = base.value;
+        Ok(service)
+    }
+
+    fn import(&mut self, path: &Path, named: &Origin) -> Checked<Node> {
+        let text = self.read_text(path, named)?;
+        let file = Node::parse(&self.shown(path), &text)?;
+        self.charge(text.len() + file.bytes(), named).map(|()| file)
+    }
+
+    fn charge(&mut self, bytes: usize, at: &Origin) -> Checked {
+        let too_large = || at.error("include and extends add more than 32 MiB", "split the project");
+        self.imports_left = self.imports_left.checked_sub(bytes).ok_or_else(too_large)?;
+        Ok(())
+    }
+
+    /// Interpolates a file, and lets its relative paths begin at the project's directory instead of `dir`.
+    fn prepare(&self, file: &mut Node, dir: &Path) {
+        self.interpolate(file);
+        file.normalize();
+        if dir == self.dir {
+            return;
+        }
+        let shared =
+            self.dir.components().zip(dir.components()).take_while(|(own, other)| own == other).count();
+        let up = iter::repeat_n(Component::ParentDir, self.dir.components().count() - shared);
+        let prefix: PathBuf =
+            iter::once(Component::CurDir).chain(up).chain(dir.components().skip(shared)).collect();
+        // The path is the item itself, or this key of it.
+        let rebase = |item: &mut Node, key: &str| {
+            let node = if item.text().is_ok() { Some(item) } else { item.entry_mut(key) };
+            if let Some(Value::Text(path)) = node.map(|node| &mut node.value)
+                && !path.starts_with(['/', '~'])
+                && !is_remote(path)
+            {
+                *path = format!("{}/{path}", prefix.display());
+            }
+        };
+        let is_bind = |item: &&mut Node| match item.get("type") {
+            Some(kind) => kind.text() == Ok("bind"),
+            None => item.text().is_ok_and(|text| text.starts_with('.')),
+        };
+        for service in file.children_of("services") {
+            service.children_of("env_file").for_each(|item| rebase(item, "path"));
+            service.children_of("volumes").filter(is_bind).for_each(|item| rebase(item, "source"));
+            if let Some(build) = service.entry_mut("build") {
+                rebase(build, "context");
+                for key in ["additional_contexts", "ssh"] {
+                    build.children_of(key).for_each(|item| rebase(item, ""));
+                }
+            }
+        }
+        for kind in ["secrets", "configs"] {
+            file.children_of(kind).for_each(|declared| rebase(declared, "file"));
+        }
+    }
+}
+
+fn check(node: &Node, keys: &[&str], depth: usize) -> Checked {
+    if depth >= DEPTH_MAX {
+        let text = format!("leads back to itself, or through more than {DEPTH_MAX} others");
+        return Err(node.at.error(text, "remove one link of the chain"));
+    }
+    let unknown = node.entries().unwrap_or_default().iter().find(|entry| !keys.contains(&&*entry.name));
+    unknown
+        .map_or(Ok(()), |entry| Err(entry.at.error("is not a key here", format!("use {}", keys.join(", ")))))
+}

@@ -1,0 +1,306 @@
+//! Finds the files of a project, and turns them into one tree: parse, interpolate, merge.
+
+mod disk;
+mod imports;
+mod node;
+mod step_files;
+mod variables;
+mod volumes_from;
+
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    path::{Component, Path, PathBuf},
+    sync::Arc,
+};
+
+use capstan_formats::text_file;
+use capstan_model::requests::steps::{is_project_char, is_project_name};
+
+pub(crate) use self::{
+    disk::{Disk, Entry, LocalDisk},
+    node::{Node, Value},
+    step_files::StepFiles,
+    variables::Variables,
+};
+use super::{
+    finding::{Checked, Findings, Origin},
+    record::ExistingData,
+};
+
+/// The names of a compose file, in the order of preference.
+const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+
+/// Selects a project, as the global flags of `docker compose` do.
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    pub files: Vec<PathBuf>,
+    pub project_name: Option<String>,
+    pub project_directory: Option<PathBuf>,
+    pub env_files: Vec<PathBuf>,
+    pub profiles: Vec<String>,
+    /// The services that the command names. Their profiles are active.
+    pub(crate) named: Vec<String>,
+    pub(crate) existing: ExistingData,
+    /// Replaces the disk and the environment of this process.
+    pub(crate) step: Option<Arc<StepFiles>>,
+}
+
+/// The surroundings of a project, and the findings about it.
+pub(crate) struct Loader<'a> {
+    pub(crate) disk: &'a dyn Disk,
+    pub(crate) findings: &'a Findings,
+    /// The environment, and after [`Self::load`] also the variables of `.env`.
+    pub(crate) variables: Variables,
+    /// The directory at which relative paths begin.
+    pub(crate) dir: PathBuf,
+    pub(crate) existing: ExistingData,
+    /// Whether a `compose` step reads the project.
+    pub(crate) is_step: bool,
+    working_dir: PathBuf,
+    expansion_left: Cell<usize>,
+    imports_left: usize,
+    /// The variables of included projects, by file.
+    included: BTreeMap<String, Variables>,
+}
+
+/// All files of a project as one.
+pub(crate) struct Document {
+    pub(crate) name: String,
+    pub(crate) profiles: Vec<String>,
+    pub(crate) root: Node,
+}
+
+impl<'a> Loader<'a> {
+    pub(crate) fn new(
+        disk: &'a dyn Disk,
+        findings: &'a Findings,
+        env: Variables,
+        working_dir: &Path,
+    ) -> Self {
+        let (dir, expansion_left) = (working_dir.to_owned(), Cell::new(variables::EXPANDED_BYTES_MAX));
+        Self {
+            disk,
+            findings,
+            variables: env,
+            working_dir: dir.clone(),
+            existing: ExistingData::default(),
+            is_step: false,
+            dir,
+            expansion_left,
+            imports_left: imports::IMPORTED_BYTES_MAX,
+            included: BTreeMap::new(),
+        }
+    }
+
+    /// Returns `None` after an error that leaves nothing to check.
+    pub(crate) fn load(&mut self, selection: &Selection) -> Option<Document> {
+        self.existing.clone_from(&selection.existing);
+        self.is_step = selection.step.is_some();
+        let paths = self.findings.keep(self.choose_files(selection))?;
+        let parse = |path: &PathBuf| {
+            let file = self.shown(path);
+            let text = self.read_text(path, &Origin::of_file(&file, 0));
+            self.findings.keep(text.and_then(|text| Node::parse(&file, &text)))
+        };
+        let files: Vec<Option<Node>> = paths.iter().map(parse).collect();
+        let files: Vec<Node> = files.into_iter().collect::<Option<_>>()?;
+        let name = self.findings.keep(self.project_name(selection, &files))?;
+        self.variables.insert(PROJECT_NAME.to_owned(), name.clone());
+        let mut root = self.findings.keep(self.merged(files, &self.dir.clone(), 0))?;
+        volumes_from::resolve(&mut root, self.findings);
+        let mut profiles = selection.profiles.clone();
+        if let Some(listed) = self.variable("COMPOSE_PROFILES").filter(|_| profiles.is_empty()) {
+            profiles.extend(listed.split(',').map(|profile| profile.trim().to_owned()));
+        }
+        let of_named = |name: &String| root.get("services")?.get(name)?.get("profiles")?.strings().ok();
+        profiles.extend(selection.named.iter().filter_map(of_named).flatten());
+        Some(Document { name, profiles, root })
+    }
+
+    /// Whether the selection names a file, or there is a default one. It reads no file that may be a pipe.
+    pub(crate) fn has_file(mut self, selection: &Selection) -> bool {
+        let dir = joined(&self.working_dir, selection.project_directory.as_deref().unwrap_or(Path::new("")));
+        !selection.files.is_empty()
+            || !selection.env_files.is_empty()
+            || !self.default_files(&dir).is_empty()
+            || self.add_defaults(Vec::new(), &dir).is_err()
+            || self.variable("COMPOSE_FILE").is_some()
+    }
+
+    /// The commit that is checked out; see gitrepository-layout(5). A step has no git, so this reads its files.
+    pub(crate) fn commit(&self) -> Option<String> {
+        let read =
+            |path: PathBuf| Some(String::from_utf8(self.disk.read(&path).ok()?).ok()?.trim().to_owned());
+        let top = self.dir.ancestors().find(|dir| self.disk.entry(&dir.join(".git")).is_ok())?;
+        let linked =
+            read(top.join(".git")).and_then(|text| Some(PathBuf::from(text.strip_prefix("gitdir: ")?)));
+        let git = joined(top, linked.as_deref().unwrap_or(Path::new(".git")));
+        let (head, common) =
+            (read(git.join("HEAD"))?, joined(&git, read(git.join("commondir")).unwrap_or_default().as_ref()));
+        let packed = |name: &str| {
+            read(common.join("packed-refs"))?
+                .lines()
+                .find_map(|line| Some(line.strip_suffix(name)?.trim().to_owned()))
+        };
+        let commit = match head.strip_prefix("ref: ") {
+            Some(name) => read(common.join(name)).or_else(|| packed(name))?,
+            None => head,
+        };
+        (matches!(commit.len(), 40 | 64) && commit.bytes().all(|byte| byte.is_ascii_hexdigit()))
+            .then_some(commit)
+    }
+
+    /// Also sets the directory of the project, and reads its variables.
+    fn choose_files(&mut self, selection: &Selection) -> Checked<Vec<PathBuf>> {
+        let working_dir = self.working_dir.clone();
+        let given = |path: &Path| joined(&working_dir, path);
+        let given_dir = selection.project_directory.as_deref().map(given);
+        let mut files: Vec<PathBuf> = selection.files.iter().map(|file| given(file)).collect();
+        if files.is_empty() {
+            files = self.default_files(given_dir.as_deref().unwrap_or(&working_dir));
+        }
+        let dir_of = |files: &[PathBuf]| {
+            let of_first = files.first().and_then(|first| first.parent());
+            given_dir.as_deref().or(of_first).unwrap_or(&working_dir).to_owned()
+        };
+        self.add_defaults(selection.env_files.iter().map(|file| given(file)).collect(), &dir_of(&files))?;
+        if let Some(listed) = self.variable("COMPOSE_FILE").filter(|_| selection.files.is_empty()) {
+            files = listed.split(':').map(|file| given(Path::new(file))).collect();
+        }
+        self.dir = dir_of(&files);
+        if files.is_empty() {
+            let text = "there is no compose file in this directory or above it";
+            return Err(Origin::of_file(FILE_NAMES[0], 0).error(
+                text,
+                if self.is_step {
+                    "give the step a 'dir' or a 'file'; it sees only its workspace, 'files' and 'inputs'"
+                } else {
+                    "name the file with -f"
+                },
+            ));
+        }
+        Ok(files)
+    }
+
+    /// Adds the variables of these files, or else of `.env` in `dir`, unless they are set.
+    fn add_defaults(&mut self, mut env_files: Vec<PathBuf>, dir: &Path) -> Checked {
+        if env_files.is_empty() {
+            env_files.extend(Some(dir.join(".env")).filter(|path| self.is_file(path)));
+        }
+        let mut variables = Variables::new();
+        for path in env_files {
+            self.read_variables(&path, &Origin::of_file(&self.shown(&path), 0), false, &mut variables)?;
+        }
+        variables.append(&mut self.variables);
+        self.variables = variables;
+        Ok(())
+    }
+
+    /// The nearest compose file, and its override file if there is one.
+    fn default_files(&self, start: &Path) -> Vec<PathBuf> {
+        let mut candidates = start.ancestors().flat_map(|dir| FILE_NAMES.map(|name| dir.join(name)));
+        let Some(file) = candidates.find(|path| self.is_file(path)) else { return Vec::new() };
+        let overrides = FILE_NAMES.map(|name| file.with_file_name(name.replace('.', ".override.")));
+        [file].into_iter().chain(overrides.into_iter().find(|path| self.is_file(path))).collect()
+    }
+
+    fn project_name(&self, selection: &Selection, files: &[Node]) -> Checked<String> {
+        let (name, at) = match (&selection.project_name, self.variable(PROJECT_NAME)) {
+            (Some(name), _) => return checked_name(name, &Origin::of_file("--project-name", 0)),
+            (None, Some(name)) => return checked_name(name, &Origin::of_file(PROJECT_NAME, 0)),
+            (None, None) => match files.iter().rev().find_map(|file| file.get("name")).cloned() {
+                Some(mut node) => {
+                    self.interpolate(&mut node);
+                    (node.string()?, node.at)
+                }
+                None => {
+                    let name = self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+                    (name, Origin::of_file(&self.dir.to_string_lossy(), 0))
+                }
+            },
+        };
+        let name: String = name.to_lowercase().chars().filter(|c| is_project_char(*c)).collect();
+        checked_name(name.trim_start_matches(['-', '_']), &at)
+    }
+
+    /// The variables that a key sees.
+    pub(crate) fn variables_at(&self, at: &Origin) -> &Variables {
+        self.included.get(&*at.file).unwrap_or(&self.variables)
+    }
+
+    /// The remedy for a variable that is not set.
+    pub(crate) fn how_to_set(&self, name: &str) -> String {
+        let place =
+            if self.is_step { "'env' or 'secrets' of the step" } else { "the environment or in .env" };
+        format!("set {name} in {place}")
+    }
+
+    /// An empty variable counts as not set.
+    fn variable(&self, name: &str) -> Option<&str> {
+        self.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    pub(crate) fn is_file(&self, path: &Path) -> bool {
+        matches!(self.disk.entry(path), Ok(Entry::File { .. }))
+    }
+
+    /// The absolute form of a path in a compose file.
+    pub(crate) fn path(&self, written: &str) -> PathBuf {
+        match Path::new(written)
+            .strip_prefix("~")
+            .ok()
+            .zip(self.variable("HOME").or(self.is_step.then_some("/~")))
+        {
+            Some((below, home)) => joined(Path::new(home), below),
+            None => joined(&self.dir, Path::new(written)),
+        }
+    }
+
+    /// A path for messages.
+    pub(crate) fn shown(&self, path: &Path) -> String {
+        let below = path.strip_prefix(&self.working_dir).ok().filter(|below| *below != Path::new(""));
+        below.unwrap_or(path).display().to_string()
+    }
+
+    pub(crate) fn read(&self, path: &Path, named: &Origin) -> Checked<Vec<u8>> {
+        self.disk.read(path).map_err(|error| {
+            named.error(
+                format!("cannot read {}: {error}", self.shown(path)),
+                "create the file, or correct its path",
+            )
+        })
+    }
+
+    fn read_text(&self, path: &Path, named: &Origin) -> Checked<String> {
+        text_file::decode(&self.read(path, named)?).map_err(|error| node::malformed(&self.shown(path), error))
+    }
+}
+
+pub(crate) fn checked_name(name: &str, at: &Origin) -> Checked<String> {
+    if is_project_name(name) {
+        return Ok(name.to_owned());
+    }
+    let text = "the name of a project must begin with a-z or 0-9, and may also have - and _";
+    Err(at.error(text, "give another name with -p"))
+}
+
+/// Whether the context of a build is no path of this machine.
+pub(crate) fn is_remote(context: &str) -> bool {
+    context.contains("://")
+        || ["git@", "github.com/", "service:"].iter().any(|start| context.starts_with(start))
+}
+
+/// Joins two paths, and resolves `.` and `..` without the file system.
+pub(crate) fn joined(base: &Path, path: &Path) -> PathBuf {
+    let mut joined = PathBuf::new();
+    for component in base.join(path).components() {
+        if component == Component::ParentDir {
+            joined.pop();
+        } else {
+            joined.push(component);
+        }
+    }
+    joined
+}

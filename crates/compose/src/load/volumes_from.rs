@@ -1,0 +1,50 @@
+//! `volumes_from`, as copies of the other service's `volumes`.
+
+use super::{Node, Value};
+use crate::finding::{Checked, Findings};
+
+/// The most mounts that a service takes from others.
+const MOUNTS_MAX: usize = 256;
+
+pub(super) fn resolve(root: &mut Node, findings: &Findings) {
+    let all = root.get("services").cloned().unwrap_or_default();
+    for service in root.children_of("services").take(crate::convert::SERVICES_MAX) {
+        let Some(sources) = service.get("volumes_from") else { continue };
+        findings.add(sources.at.note("shares what the file mounts there, but no VOLUME of an image"));
+        let Some(mounts) = findings.keep(mounts_of(sources, &all)) else { continue };
+        let mut volumes = sources.with("volumes", Value::List(mounts));
+        volumes.merge(service.remove("volumes").unwrap_or_default());
+        service.merge(service.with("", Value::Mapping(vec![volumes])));
+    }
+}
+
+fn mounts_of(sources: &Node, all: &Node) -> Checked<Vec<Node>> {
+    let mut mounts = Vec::new();
+    for item in sources.items()? {
+        let (name, mode) = item.text()?.split_once(':').unwrap_or((item.text()?, "rw"));
+        let other = all.get(name).filter(|_| matches!(mode, "ro" | "rw"));
+        let other = other.ok_or_else(|| item.must_be("SERVICE or SERVICE:ro"))?;
+        let unnamed = || {
+            let text = format!("can share only named volumes and paths that {name} itself lists");
+            item.at.error(text, "mount the same named volume in both services")
+        };
+        let listed =
+            other.get("volumes").filter(|_| other.get("volumes_from").is_none()).ok_or_else(unnamed)?;
+        for mut mount in listed.items()?.iter().cloned() {
+            if mount.get("source").is_none() && !mount.text().is_ok_and(|text| text.contains(':')) {
+                return Err(unnamed());
+            }
+            match &mut mount.value {
+                _ if mode == "rw" => {}
+                Value::Text(text) => text.push_str(if text.matches(':').count() > 1 { ",ro" } else { ":ro" }),
+                Value::Mapping(keys) => keys.push(item.with("read_only", Value::Text("true".to_owned()))),
+                Value::Null | Value::List(_) => {}
+            }
+            mounts.push(mount);
+        }
+        if mounts.len() > MOUNTS_MAX {
+            return Err(item.at.error(format!("adds more than {MOUNTS_MAX} mounts"), "mount fewer paths"));
+        }
+    }
+    Ok(mounts)
+}

@@ -1,0 +1,380 @@
+//! The container of `run`. It deploys nothing over what runs.
+//!
+//! With a caller it is an idle LRP in which `capstan exec` runs the command, because a task has neither input nor a
+//! terminal.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use capstan_client::{
+    Client, Extended, LogQuery, Mount, OneOff, Poller, ReadOptions,
+    cluster::{Health, LrpManifest, LrpVersions, OwnMembers, StopRules},
+    receptor::EnvironmentVariable,
+    words::between,
+};
+use capstan_model::processes::volumes::instance;
+
+use crate::{
+    Error, Event, Observer, Selection,
+    builds::BuildOptions,
+    consent::{Inspector, Risk},
+    convert::{VolumeKind, as_task, secret_prefix},
+    data::{self, VolumePart},
+    deployed::{self, Marker},
+    down, files, output,
+    place::Survey,
+    plan::{self, UpOptions},
+    record::{ExistingData, or_default},
+    up,
+};
+
+/// The path of catatonit in a container with `init`. With `-P` it only waits, so the image needs no `sleep`.
+const INIT: &str = "/dev/init";
+/// The directory of a project's secrets for single runs. No key of a compose file has a slash.
+const OWN_SECRETS: &str = "run/";
+/// Such a secret belongs to a killed or detached command if nothing uses it after this time.
+const ABANDONED_AFTER: Duration = Duration::from_secs(60 * 60);
+
+#[derive(Debug, Default)]
+pub struct RunOptions {
+    pub service: String,
+    /// Empty for that of the service.
+    pub command: Vec<String>,
+    pub entrypoint: Option<Vec<String>>,
+    pub env: Vec<(String, String)>,
+    pub user: Option<String>,
+    pub workdir: Option<String>,
+    /// Takes the service from the cluster, even if there is a file.
+    pub deployed: bool,
+    pub no_deps: bool,
+    pub service_ports: bool,
+    pub images: BuildOptions,
+    pub wait_max: Duration,
+}
+
+/// A service under a new name, which no caller of the service reaches.
+pub struct OneOffContainer<'a> {
+    client: &'a Client,
+    wait_max: Duration,
+    survey: Survey,
+    manifest: Extended<LrpManifest>,
+    /// The paths of the service's anonymous volumes. As in Docker, it does not share them.
+    anonymous: Vec<String>,
+    /// Its own secrets, with the values of its files.
+    secrets: BTreeMap<String, Vec<u8>>,
+}
+
+impl<'a> OneOffContainer<'a> {
+    /// With a file, this starts the dependencies that are missing.
+    pub async fn prepare(
+        options: &RunOptions,
+        selection: &Selection,
+        client: &'a Client,
+        observer: &mut dyn Observer,
+    ) -> Result<Self, Error> {
+        let (suffix, wait_max) = (format!("{:08x}", rand::random::<u32>()), options.wait_max);
+        let mut secrets = BTreeMap::new();
+        let (manifest, anonymous, survey) = if options.deployed || files::is_absent(selection)? {
+            let project = files::project_name(selection, observer)?;
+            let survey = plan::survey(client, &project, &ExistingData::default()).await?;
+            let anonymous = survey
+                .record
+                .volumes
+                .iter()
+                .filter(|(_, it)| it.kind == VolumeKind::Anonymous)
+                .map(|(name, _)| name.clone());
+            (deployed_manifest(&project, &options.service, client).await?, Vec::from_iter(anonymous), survey)
+        } else {
+            let RunOptions { no_deps, images, .. } = *options;
+            let up = UpOptions {
+                services: vec![options.service.clone()],
+                no_deps,
+                images,
+                wait_max,
+                no_recreate: true,
+                only_prepares: true,
+                ..UpOptions::default()
+            };
+            let project = Box::pin(up::execute(&up, selection, client, observer)).await?.project;
+            let mut manifest = project.service(&options.service)?.manifest.clone();
+            for name in manifest.lrp.secret_files.values_mut() {
+                if let Some(value) = project.secrets.get(name).and_then(|secret| secret.value.clone()) {
+                    *name =
+                        format!("{}{OWN_SECRETS}{suffix}-{}", secret_prefix(&project.name), secrets.len());
+                    secrets.insert(name.clone(), value);
+                }
+            }
+            let anonymous = project
+                .volumes
+                .iter()
+                .filter(|(_, it)| it.kind == VolumeKind::Anonymous)
+                .map(|(name, _)| name.clone());
+            (
+                manifest,
+                anonymous.collect(),
+                plan::survey(client, &project.name, &ExistingData::default()).await?,
+            )
+        };
+        let mut container = Self { client, wait_max, survey, manifest, anonymous: Vec::new(), secrets };
+        container.anonymous = share_data(&mut container.manifest, &anonymous, &container.survey, observer);
+        options.rename(&mut container.manifest, &format!("-run-{suffix}"));
+        Ok(container)
+    }
+
+    pub fn guid(&self) -> &str {
+        &self.manifest.lrp.process_guid
+    }
+
+    /// Starts the command as a task.
+    pub async fn detach(&self, observer: &mut dyn Observer) -> Result<(), Error> {
+        for path in data::writable_files(&self.manifest.extras) {
+            observer.warn(format!(
+                "{path} is a copy, and its changes end with the task; mount its directory, or add :ro"
+            ));
+        }
+        self.put_secrets().await?;
+        Ok(self.client.create_extended_task(&as_task(&self.manifest)).await?)
+    }
+
+    /// Passes the output of the task on, until it has ended.
+    pub(crate) async fn follow(&self, service: &str, observer: &mut dyn Observer) -> Result<(), Error> {
+        let (client, guid, mut poller) = (self.client, self.guid(), Poller::new(self.wait_max));
+        // The time of the last line, and the number of lines with that time.
+        let (mut since, mut seen) = (None, 0);
+        while poller.tick().await {
+            let Some(task) = poller.read(client.task(guid)).await? else { continue };
+            let mut repeats = seen;
+            let read =
+                output::for_each(client.task_logs(guid, LogQuery { since, ..LogQuery::default() }), |line| {
+                    if since == Some(line.at) && repeats > 0 {
+                        repeats -= 1;
+                    } else {
+                        (seen, repeats) =
+                            (if since.replace(line.at) == Some(line.at) { seen + 1 } else { 1 }, 0);
+                        observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
+                    }
+                });
+            or_default(poller.read(read).await)?;
+            if task.failed {
+                return Err(Error::refused(
+                    format!("{service} has failed: {}", task.failure_reason),
+                    format!("capstan task logs {guid}"),
+                ));
+            } else if deployed::has_ended(&task) {
+                return Ok(or_default(client.delete_task(guid).await)?);
+            }
+        }
+        Err(Error::timed_out(format!("{guid} has not ended in time"), "raise the timeout"))
+    }
+
+    /// Starts the idle container, and returns the command to run in it. Call [`Self::remove`] whatever happens.
+    pub async fn start(&mut self, observer: &mut dyn Observer) -> Result<Vec<String>, Error> {
+        self.put_secrets().await?;
+        let command = take_command(&mut self.manifest, self.client).await?;
+        self.manifest.extras.image_volumes = self.manifest.extras.like_docker.then(|| self.anonymous.clone());
+        let (client, guid, mut poller) = (self.client, self.guid(), Poller::new(self.wait_max));
+        let version = client.apply_extended_lrp(&self.manifest, None, None).await?.0.version;
+        while poller.tick().await {
+            let Some(deployment) = poller.read(client.deployment(guid, version)).await? else { continue };
+            if let Some(text) = client.describe_failure(&deployment, guid, version).await {
+                return Err(Error::refused(text, deployment.next_step(guid, version)));
+            } else if deployment.update.updated > 0 {
+                if self.manifest.extras.one_off.is_some()
+                    && let Some(line) = output::skipped_copy(client, guid, version).await
+                {
+                    observer.warn(format!("{line}; only up does that"));
+                }
+                return Ok(command);
+            }
+            for record in deployment.records.iter().filter(|record| !record.placement_error.is_empty()) {
+                observer.event(Event::Waiting(format!("{guid} finds no cell: {}", record.placement_error)));
+            }
+        }
+        Err(Error::timed_out(format!("{guid} has not started in time"), "capstan cell ls"))
+    }
+
+    /// Fails if the command has written to a copy of a local file, which no service sees. That volume stays.
+    pub async fn remove(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
+        let client = self.client;
+        or_default(client.remove_lrp(self.guid()).await)?;
+        for name in self.secrets.keys() {
+            or_default(client.delete_secret(name).await)?;
+        }
+        self.survey.volumes = client.volumes().await?;
+        let (guid, inspector) =
+            (self.guid(), Inspector { client, survey: &self.survey, wait_max: self.wait_max });
+        for volume in self
+            .survey
+            .volumes
+            .iter()
+            .map(|it| &it.name)
+            .filter(|name| instance::owner(name).is_some_and(|owner| owner.guid.as_str() == guid))
+        {
+            down::until_gone(client, guid, self.wait_max, observer).await?;
+            for path in data::writable_files(&self.manifest.extras) {
+                let risk = Risk {
+                    lrp: self.manifest.lrp.clone(),
+                    part: VolumePart { mount: data::own_mount(volume, path), ..VolumePart::default() },
+                };
+                if inspector.compare(&risk, None).await.is_ok_and(|found| found.is_written) {
+                    let text = format!(
+                        "the command has changed its own copy of {path}, which no service sees; the volume {volume} has it"
+                    );
+                    return Err(Error::refused(
+                        text,
+                        "mount the directory of that file, or first run capstan compose up for the service",
+                    ));
+                }
+            }
+            if let Err(error) = or_default(client.remove_volume(volume).await) {
+                observer.warn(format!("the volume {volume} stays: {error}"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn put_secrets(&self) -> Result<(), Error> {
+        if self.secrets.is_empty() {
+            return Ok(());
+        }
+        for (name, value) in &self.secrets {
+            self.client.put_secret_if_changed(name, value.clone()).await?;
+        }
+        let (mut all, prefix) = (
+            self.client.secrets(ReadOptions::default()).await?.secrets,
+            secret_prefix(&self.manifest.lrp.domain) + OWN_SECRETS,
+        );
+        all.retain(|secret| secret.name.starts_with(&prefix) && secret.used_by.is_empty());
+        let now = all.iter().map(|secret| secret.changed_at).max();
+        for secret in
+            all.iter().filter(|it| now.and_then(|now| between(it.changed_at, now)) > Some(ABANDONED_AFTER))
+        {
+            or_default(self.client.delete_secret(&secret.name).await)?;
+        }
+        Ok(())
+    }
+}
+
+/// The version that the service runs. During an update, that is still the old one.
+async fn deployed_manifest(
+    project: &str,
+    service: &String,
+    client: &Client,
+) -> Result<Extended<LrpManifest>, Error> {
+    let deployed = deployed::named(client, project, std::slice::from_ref(service)).await?.remove(0);
+    let LrpVersions { update, versions, .. } = client.lrp_versions(&deployed.lrp.process_guid, None).await?;
+    let number = update.good.filter(|_| update.instances > 0).unwrap_or(update.version);
+    let version = versions
+        .iter()
+        .find(|it| it.version == number)
+        .ok_or_else(|| deployed::no_service(project, service))?;
+    Ok(version.extended())
+}
+
+/// Gives the container the data of its service, and keeps its local files from replacing any. Returns the paths of the
+/// `anonymous` volumes, which it does not get.
+pub(crate) fn share_data(
+    manifest: &mut Extended<LrpManifest>,
+    anonymous: &[String],
+    survey: &Survey,
+    observer: &mut dyn Observer,
+) -> Vec<String> {
+    let (lrp, extras) = (&mut manifest.base.lrp, &mut manifest.extras);
+    let own = Vec::from_iter(
+        lrp.volumes.extract_if(.., |mount| anonymous.contains(&mount.name)).map(|mount| mount.path),
+    );
+    extras.paths.retain(|path, _| !own.contains(path));
+    extras.image_volumes = None;
+    if let ([volume], Some(deployed)) =
+        (&survey.own_volumes(&lrp.process_guid)[..], survey.lrp(&lrp.process_guid))
+    {
+        for path in data::writable_files(&deployed.extras) {
+            if let Some(options) = extras.paths.get_mut(path).filter(|options| options.mount == "rw") {
+                (options.subpath, options.mount) = (instance::subpath(path), String::new());
+                lrp.volumes.push(Mount {
+                    name: volume.name.clone(),
+                    path: path.to_owned(),
+                    ..Mount::default()
+                });
+                (lrp.selector, lrp.everywhere) = Default::default();
+            }
+        }
+    }
+
+    let mut one_off = OneOff::default();
+    one_off.unmounted = own
+        .iter()
+        .filter(|path| lrp.volumes.iter().any(|mount| path.starts_with(&format!("{}/", mount.path))))
+        .cloned()
+        .collect();
+    let mut copies = data::parts(lrp, extras, survey);
+    copies.retain(|part| part.has_files() && lrp.volumes.iter().any(|mount| mount.name == part.mount.volume));
+    let pinning =
+        survey.volumes.iter().find(|volume| lrp.volumes.iter().any(|mount| mount.name == volume.name));
+    if extras.like_docker && survey.runs_one_offs(pinning.map_or(&lrp.cell, |volume| &volume.cell)) {
+        extras.one_off = (!copies.is_empty() || !one_off.unmounted.is_empty()).then_some(one_off);
+        return own;
+    }
+    for VolumePart { mount, files, .. } in
+        copies.iter().filter(|part| survey.used(&part.mount.volume).is_some())
+    {
+        observer.note(format!(
+            "{} has the deployed files; local changes need cluster version 6 and an upgraded cell",
+            mount.path
+        ));
+        lrp.files.retain(|file| !files.contains(file));
+        extras.paths.retain(|path, _| *path == mount.path || files.iter().all(|file| file.path != *path));
+        extras.paths.entry(mount.path.clone()).and_modify(|options| options.image.clear());
+    }
+    own
+}
+
+impl RunOptions {
+    fn rename(&self, manifest: &mut Extended<LrpManifest>, suffix: &str) {
+        manifest.own = OwnMembers::default();
+        let (lrp, extras) = (&mut manifest.base.lrp, &mut manifest.extras);
+        lrp.routes.clear();
+        lrp.process_guid.push_str(suffix);
+        lrp.annotation = Marker::of_one_off(format!("{}{suffix}", self.service));
+        lrp.network.iter_mut().chain(&mut extras.networks).for_each(|network| network.names.clear());
+        if let Some(selector) = lrp.everywhere.take() {
+            lrp.selector = selector;
+        }
+        if !self.service_ports {
+            (lrp.ports, lrp.publish) = (Vec::new(), Vec::new());
+        }
+        for (name, value) in self.env.iter().cloned() {
+            lrp.env.retain(|variable| variable.name != name);
+            lrp.env.push(EnvironmentVariable { name, value });
+        }
+        let container = lrp.container.get_or_insert_default();
+        container.hostname.clear();
+        container.user = self.user.as_ref().unwrap_or(&container.user).clone();
+        container.dir = self.workdir.as_ref().unwrap_or(&container.dir).clone();
+        if let Some(entrypoint) = &self.entrypoint {
+            (container.entrypoint, container.args) = (Some(entrypoint.clone()), None);
+        }
+        if !self.command.is_empty() {
+            container.args = Some(self.command.clone());
+        }
+    }
+}
+
+/// Returns what the container would run, and makes it idle instead.
+async fn take_command(manifest: &mut Extended<LrpManifest>, client: &Client) -> Result<Vec<String>, Error> {
+    let image = client.plan_extended_lrp(manifest, None).await?.image;
+    let init = |flag| Some([INIT, flag].map(str::to_owned).to_vec());
+    manifest.own.health = Some(Health { command: init("-V"), ..Health::default() });
+    manifest.own.stop = Some(StopRules { after: Some("0s".to_owned()), within: Some("1s".to_owned()) });
+    manifest.own.update.get_or_insert_default().healthy_for = Some("0s".to_owned());
+    let container = manifest.lrp.container.get_or_insert_default();
+    let command = match (container.entrypoint.take(), container.args.take(), image) {
+        (Some(entrypoint), args, _) => [entrypoint, args.unwrap_or_default()].concat(),
+        (None, args, Some(image)) => [image.entrypoint, args.unwrap_or(image.cmd)].concat(),
+        (None, _, None) => {
+            let text = "run can read the entrypoint of an image only from cluster version 5 on";
+            return Err(Error::refused(text, "add --entrypoint or --detach"));
+        }
+    };
+    (container.init, container.entrypoint) = (true, init("-P"));
+    if command.is_empty() { Err(Error::NoCommand) } else { Ok(command) }
+}

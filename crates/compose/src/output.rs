@@ -1,0 +1,85 @@
+//! Reads the output of instances and tasks.
+
+use std::time::Duration;
+
+use capstan_client::{
+    CallError, Client, LogQuery, LogStream, Poller, Stream, VolumeComparison,
+    receptor::{OutputEvent, OutputLine, Task},
+};
+use tokio::time::timeout;
+
+use crate::{Error, deployed};
+
+const READ_TIME: Duration = Duration::from_secs(3);
+/// A search returns so many lines.
+const FOUND_LINES: usize = 64;
+/// So many lines before a crash explain it.
+const CRASH_LINES: usize = 10;
+
+pub(crate) async fn for_each(
+    output: impl Future<Output = Result<LogStream, CallError>>,
+    mut visit: impl FnMut(OutputLine),
+) -> Result<(), CallError> {
+    let mut lines = output.await?;
+    while let Some(line) = lines.next().await? {
+        serde_json::from_str(&line).into_iter().for_each(&mut visit);
+    }
+    Ok(())
+}
+
+/// The last results of `pick` for the lines in the standard error of an instance. They only explain, so an error leaves
+/// them out.
+pub(crate) async fn find_in_stderr(
+    pick: fn(OutputLine) -> Option<String>,
+    client: &Client,
+    guid: &str,
+    index: u32,
+    version: Option<u32>,
+) -> Vec<String> {
+    let (query, mut found) =
+        (LogQuery { stream: Some(Stream::Err), version, ..LogQuery::default() }, Vec::new());
+    let read = for_each(client.instance_logs(guid, index, query), |line| {
+        found.extend(pick(line));
+        found.drain(..found.len().saturating_sub(FOUND_LINES));
+    });
+    let _ = timeout(READ_TIME, read).await;
+    found
+}
+
+/// The lines before the last exit of an instance with an error.
+pub(crate) async fn before_crash(client: &Client, guid: &str, index: u32) -> Vec<String> {
+    let (mut recent, mut found) = (Vec::new(), Vec::new());
+    let read = for_each(client.instance_logs(guid, index, LogQuery::default()), |line| {
+        match line.event_or_inferred() {
+            Some(OutputEvent::Exited { status: 1.. }) => found = std::mem::take(&mut recent),
+            Some(OutputEvent::Creating) => recent.clear(),
+            Some(_) => {}
+            None => {
+                recent.push(line.text);
+                recent.drain(..recent.len().saturating_sub(CRASH_LINES));
+            }
+        }
+    });
+    let _ = timeout(READ_TIME, read).await;
+    found
+}
+
+/// The launcher's warning, if the first instance of a version has started without its local files.
+pub(crate) async fn skipped_copy(client: &Client, guid: &str, version: u32) -> Option<String> {
+    let (query, mut found) =
+        (LogQuery { stream: Some(Stream::Err), version: Some(version), ..LogQuery::default() }, None);
+    let search = client.search_instance_logs(guid, 0, query, VolumeComparison::NOT_COPIED);
+    let _ = timeout(READ_TIME, for_each(search, |line| found = Some(line.text.replacen("warning: ", "", 1))))
+        .await;
+    found
+}
+
+pub(crate) async fn until_ended(client: &Client, guid: &str, wait_max: Duration) -> Result<Task, Error> {
+    let mut poller = Poller::new(wait_max);
+    while poller.tick().await {
+        if let Some(task) = poller.read(client.task(guid)).await?.filter(deployed::has_ended) {
+            return Ok(task);
+        }
+    }
+    Err(Error::timed_out(format!("{guid} has not ended in time"), format!("capstan task show {guid}")))
+}

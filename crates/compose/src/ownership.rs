@@ -1,0 +1,63 @@
+//! Checks a compose project against the projects of the cluster, before anything is built or stored.
+
+use capstan_client::{CallError, Client};
+use capstan_model::auth::projects::{self, ObjectKind, Projects};
+
+use crate::{
+    Error, Observer,
+    convert::{Project, Service, VolumeKind},
+    finding::Findings,
+    image::stored_name,
+};
+
+pub(crate) async fn check(
+    project: &Project,
+    selected: Vec<&Service>,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let (projects, findings) = (projects(client).await?, Findings::default());
+    if projects.is_empty() {
+        return Ok(());
+    }
+    check_generated(project, &projects, &findings);
+    for service in selected {
+        // The cluster checks permissions first. Later plans omit the volumes and secrets that the caller cannot see.
+        let (mut probe, mut image) = (service.manifest.clone(), stored_name(service.guid()));
+        image.digest = Some(format!("sha256:{:064}", 0));
+        probe.lrp.rootfs = image.rootfs();
+        probe.extras.paths.clear();
+        if let Err(error) = client.plan_extended_lrp(&probe, None).await
+            && error.code() == Some("denied")
+        {
+            let next = "change the service, choose your project with -p, or ask an admin";
+            findings.add(service.at.error(error.to_string(), next));
+        }
+    }
+    findings.report(observer)
+}
+
+/// The service `staging-db` of `shop` would belong to the project `shop-staging`.
+pub(crate) fn check_generated(project: &Project, projects: &Projects, findings: &Findings) {
+    let own = projects.owner(&ObjectKind::Domain.named(&project.name));
+    let services =
+        project.services.iter().map(|service| (ObjectKind::Lrp.named(service.guid()), &service.at));
+    let volumes =
+        project.volumes.iter().filter(|(_, it)| !matches!(it.kind, VolumeKind::Named | VolumeKind::External));
+    for (object, at) in services.chain(volumes.map(|(name, it)| (ObjectKind::Volume.named(name), &it.at))) {
+        if let Some(other) = projects.owner(&object).filter(|owner| Some(*owner) != own) {
+            let text = format!("gets the name {}, which belongs to project {other}", object.name);
+            findings.add(at.error(text, "rename it"));
+        }
+    }
+}
+
+/// The projects that the caller may read, without their settings. Nodes of 0.3.0 have none.
+pub async fn projects(client: &Client) -> Result<Projects, CallError> {
+    match client.projects().await {
+        Err(error) if error.is_not_found() => Ok(Projects::default()),
+        listed => {
+            Ok(listed?.into_iter().map(|entry| (entry.name.into(), projects::Project::default())).collect())
+        }
+    }
+}

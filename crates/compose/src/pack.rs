@@ -1,0 +1,46 @@
+//! Packs a local path that does not fit into a manifest as an image with one layer.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+};
+
+use capstan_client::PathOptions;
+use serde_json::json;
+
+use crate::{convert::LocalEntry, image::PackedImage};
+
+/// The image has no times, so a new checkout of the same files has the same digest.
+pub(crate) fn pack(entries: &[LocalEntry]) -> io::Result<PackedImage> {
+    let mut image = PackedImage::new()?;
+    let hex = image.add_tar(|to| {
+        let mut tar = tar::Builder::new(to);
+        for entry in entries {
+            append(entry, &mut tar)
+                .map_err(|error| io::Error::other(format!("{}: {error}", entry.path.display())))?;
+        }
+        tar.finish()
+    })?;
+    let rootfs = json!({ "diff_ids": [format!("sha256:{hex}")], "type": "layers" });
+    image.finish(json!({ "architecture": "unknown", "os": "linux", "rootfs": rootfs }).to_string().as_bytes())
+}
+
+fn append(entry: &LocalEntry, tar: &mut tar::Builder<impl io::Write>) -> io::Result<()> {
+    let LocalEntry { path, below, file_mode, options } = entry;
+    let (mut header, name) = (tar::Header::new_gnu(), format!("{}{below}", PathOptions::IMAGE_ENTRY));
+    if below.contains("/.wh.") {
+        return Err(io::Error::other("images reserve the names that begin with .wh."));
+    }
+    header.set_mode(file_mode.or(options.permissions()).unwrap_or(0o755));
+    header.set_uid(options.uid.unwrap_or(0).into());
+    header.set_gid(options.gid.unwrap_or(0).into());
+    if file_mode.is_none() {
+        header.set_entry_type(tar::EntryType::Directory);
+        header.set_size(0);
+        return tar.append_data(&mut header, name, io::empty());
+    }
+    let mut content = File::open(path)?.take(path.metadata()?.len());
+    header.set_size(content.limit());
+    tar.append_data(&mut header, name, &mut content)?;
+    if content.limit() == 0 { Ok(()) } else { Err(io::Error::other("it has changed meanwhile")) }
+}

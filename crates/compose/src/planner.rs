@@ -1,0 +1,147 @@
+//! Completes manifests with the cluster's help: it resolves their tags, and finds their effects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{
+    CallError, Client, Image,
+    cluster::{LrpManifest, LrpPlan, OwnMembers},
+    receptor::DesiredLrpCreate,
+};
+use capstan_model::processes::lrp::publish::Publish;
+
+use crate::{
+    Error,
+    convert::Service,
+    deployed::DeployedLrp,
+    place::{Placement, Survey},
+};
+
+/// The stored `rootfs` of each tag that the project uses.
+pub(crate) fn digests(lrps: &[DeployedLrp]) -> BTreeMap<String, String> {
+    let of_tasks = lrps.iter().flat_map(|lrp| lrp.marker.tasks.values()).map(|task| &task.rootfs);
+    let all = of_tasks.chain(lrps.iter().map(|deployed| &deployed.lrp.rootfs));
+    let all = all.chain(lrps.iter().flat_map(|lrp| &lrp.marker.pulled));
+    all.filter(|rootfs| rootfs.contains('@'))
+        .filter_map(|rootfs| Some((without_digest(rootfs)?, rootfs.clone())))
+        .collect()
+}
+
+pub(crate) fn without_digest(rootfs: &str) -> Option<String> {
+    Some(Image::from_rootfs(rootfs)?.ok()?.without_digest().rootfs())
+}
+
+/// The `rootfs` with the digest that the registry has now. The whole manifest could get an earlier one from a cell.
+pub(crate) async fn read_tag(client: &Client, service: &Service) -> Result<String, CallError> {
+    let DesiredLrpCreate { process_guid, domain, rootfs, everywhere, .. } = service.manifest.lrp.clone();
+    let lrp = DesiredLrpCreate { process_guid, domain, rootfs, everywhere, ..DesiredLrpCreate::default() };
+    Ok(client.plan_lrp(&LrpManifest { lrp, own: OwnMembers::default() }, None).await?.after.lrp.rootfs)
+}
+
+pub(crate) struct Planner<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) survey: &'a Survey,
+    pub(crate) placement: &'a Placement,
+    pub(crate) new_secrets: BTreeSet<String>,
+    /// The orphans that stay.
+    pub(crate) kept: &'a [DeployedLrp],
+    pub(crate) pull: bool,
+    /// Services with one tag get one digest, so that a migration fits its application.
+    pub(crate) digests: BTreeMap<String, String>,
+}
+
+impl Planner<'_> {
+    /// The service becomes its `classic` form if that is deployed, so that an upgrade restarts nothing. It also
+    /// does if only that form finds a cell, as on a worker of 0.3.0.
+    pub(crate) async fn add(
+        &mut self,
+        service: &mut Service,
+        classic: Option<Service>,
+    ) -> Result<LrpPlan, Error> {
+        let mut fallback = None;
+        if let Some(mut classic) = classic {
+            match self.complete(&mut classic).await {
+                Ok(effect) if classic.is_task || effect.replaces == Some(effect.version) => {
+                    *service = classic;
+                    return self.with_room(service, effect);
+                }
+                Ok(effect) => fallback = effect.unplaced.is_none().then_some((classic, effect)),
+                Err(error) if error.is_refusal() => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        let mut effect = self.complete(service).await?;
+        if let Some(fallback) = fallback.filter(|_| effect.unplaced.is_some()) {
+            (*service, effect) = fallback;
+        }
+        self.with_room(service, effect)
+    }
+
+    fn with_room(&self, service: &Service, effect: LrpPlan) -> Result<LrpPlan, Error> {
+        if let Some(index) = effect.unplaced.filter(|_| !service.is_task && !self.takes_over_a_port(service))
+        {
+            let text = format!("{}/{index} finds no cell: {}", service.guid(), effect.placement_error);
+            let next = "capstan cell ls shows the cells; x-capstan: {cell: NAME} chooses one";
+            return Err(Error::refused(text, next));
+        }
+        Ok(effect)
+    }
+
+    pub(crate) async fn complete(&mut self, service: &mut Service) -> Result<LrpPlan, Error> {
+        let tag = service.manifest.lrp.rootfs.clone();
+        if self.pull && !self.digests.contains_key(&tag) {
+            self.digests.insert(tag.clone(), read_tag(self.client, service).await?);
+        }
+        let (deployed, lrp) = (self.survey.lrp(service.guid()), &mut service.manifest.lrp);
+        let mut own = deployed.into_iter().flat_map(|old| old.marker.pulled.iter().chain([&old.lrp.rootfs]));
+        let own = own.find(|own| !self.pull && without_digest(own).as_ref() == Some(&tag));
+        lrp.rootfs.clone_from(own.or_else(|| self.digests.get(&tag)).unwrap_or(&tag));
+
+        let effect = self.ask_cluster(service).await?;
+        let rootfs = effect.after.lrp.rootfs.clone();
+        self.digests.entry(tag).or_insert_with(|| rootfs.clone());
+        service.manifest.lrp.rootfs = rootfs;
+        service.manifest.extras.image_volumes.clone_from(&effect.after_extras.image_volumes);
+        Ok(effect)
+    }
+
+    /// The cluster refuses a manifest with a missing volume or secret, so it plans one without them. It plans a
+    /// task as an LRP too, for the digest.
+    async fn ask_cluster(&self, service: &Service) -> Result<LrpPlan, Error> {
+        let (mut probe, real) = (service.manifest.clone(), &service.manifest.lrp);
+        probe.lrp.volumes.retain(|mount| !self.placement.new_volumes.contains_key(&mount.name));
+        probe.lrp.secret_files.retain(|_, name| !self.new_secrets.contains(name));
+        if probe.lrp.volumes != real.volumes {
+            probe.lrp.cell = self.placement.cell_of(service).cloned().unwrap_or_default();
+        }
+        let is_partial = probe.lrp.volumes != real.volumes || probe.lrp.secret_files != real.secret_files;
+        if is_partial {
+            probe.extras.paths.clear();
+        }
+        let mut plan = self.client.plan_extended_lrp(&probe, None).await?;
+        if let Some(other) = plan.before.as_ref().filter(|before| before.lrp.domain != real.domain) {
+            let text = format!("the LRP {} exists in the domain {}", service.guid(), other.lrp.domain);
+            return Err(Error::refused(text, "rename the service, or the project with -p"));
+        }
+        if is_partial {
+            plan.after_extras.paths.clone_from(&service.manifest.extras.paths);
+            let after = &mut plan.after.lrp;
+            (after.volumes, after.secret_files, after.cell) =
+                (real.volumes.clone(), real.secret_files.clone(), real.cell.clone());
+            plan.version += u32::from(plan.replaces == Some(plan.version));
+        }
+        Ok(plan)
+    }
+
+    /// Whether another service of the project has one of its fixed ports now, and may give it up.
+    fn takes_over_a_port(&self, service: &Service) -> bool {
+        let stays = |guid: &str| {
+            guid == service.guid() || self.kept.iter().any(|orphan| orphan.lrp.process_guid == guid)
+        };
+        let others =
+            self.survey.lrps.iter().map(|deployed| &deployed.lrp).filter(|lrp| !stays(&lrp.process_guid));
+        let wanted: Vec<Publish> =
+            service.manifest.lrp.publish.iter().filter_map(|port| port.parse().ok()).collect();
+        let mut held = others.flat_map(|lrp| &lrp.publish).filter_map(|port| port.parse::<Publish>().ok());
+        held.any(|held| wanted.iter().any(|port| port.collides_with(&held)))
+    }
+}

@@ -1,0 +1,176 @@
+//! The cluster's record of a project. Before cluster version 6 nothing stores it, and each command builds it anew
+//! from the LRPs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{
+    CallError, Client, Extras,
+    cluster::{ComposeProject, ComposeRecord, ComposeVolume, VolumeEntry, VolumeState},
+    receptor::DesiredLrpCreate,
+};
+use capstan_model::processes::volumes::instance;
+
+use crate::{
+    convert::{Project, Service, VolumeKind},
+    data,
+    deployed::DeployedLrp,
+};
+
+/// The data of all projects. A file must find its own, and must not take that of another project.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ExistingData {
+    pub(crate) volumes: BTreeSet<String>,
+    /// Those that an LRP may write to.
+    pub(crate) written: BTreeSet<String>,
+    /// The projects that list each volume, or mount it under a name that begins with theirs. Only a single one owns it.
+    pub(crate) claims: BTreeMap<String, BTreeSet<String>>,
+    /// The volumes of local directories with their sources, by project.
+    pub(crate) directories: BTreeMap<String, Vec<(String, String)>>,
+    /// The files that LRPs copy into their volumes, by guid and path.
+    pub(crate) copied: BTreeSet<(String, String)>,
+    /// The local paths of which LRPs mount copies, likewise.
+    pub(crate) copies: BTreeSet<(String, String)>,
+}
+
+impl ExistingData {
+    pub(crate) async fn read(client: &Client) -> Result<Self, CallError> {
+        let (lrps, volumes) = (client.desired_lrps(None).await?, client.volumes().await?);
+        let projects = or_default(client.compose_projects().await)?;
+        Ok(Self::of(
+            lrps.iter().map(|lrp| (&lrp.manifest, &lrp.extras)),
+            &volumes,
+            projects.iter().map(|it| (&it.name, &it.record)),
+        ))
+    }
+
+    pub(crate) fn of<'a>(
+        lrps: impl Iterator<Item = (&'a DesiredLrpCreate, &'a Extras)>,
+        volumes: &[VolumeEntry],
+        records: impl Iterator<Item = (&'a String, &'a ComposeRecord)>,
+    ) -> Self {
+        let volumes = volumes.iter().filter(|volume| volume.state != VolumeState::Removing);
+        let mut found =
+            Self { volumes: volumes.map(|volume| volume.name.clone()).collect(), ..Self::default() };
+        let records = BTreeMap::from_iter(records);
+        for (project, record) in &records {
+            for (name, volume) in &record.volumes {
+                found.claims.entry(name.clone()).or_default().insert((*project).clone());
+                if volume.kind == VolumeKind::Directory && found.volumes.contains(name) {
+                    found
+                        .directories
+                        .entry((*project).clone())
+                        .or_default()
+                        .push((name.clone(), volume.source.clone()));
+                }
+            }
+        }
+        for (lrp, extras) in lrps {
+            let keyed = |path: &String| (lrp.process_guid.clone(), path.clone());
+            let is_mounted =
+                |path: &&String| extras.paths.get(*path).is_some_and(|options| !options.mount.is_empty());
+            found.copies.extend(extras.paths.keys().filter(is_mounted).map(keyed));
+            for mount in lrp.volumes.iter().filter(|mount| !mount.name.is_empty()) {
+                let below = lrp
+                    .files
+                    .iter()
+                    .map(|file| &file.path)
+                    .filter(|path| path.starts_with(&format!("{}/", mount.path)));
+                found.copied.extend(below.filter(|path| !is_mounted(path)).map(keyed));
+                found.written.extend((!mount.read_only).then(|| mount.name.clone()));
+                if mount.name.starts_with(&format!("{}-", lrp.domain)) {
+                    found.claims.entry(mount.name.clone()).or_default().insert(lrp.domain.clone());
+                }
+            }
+        }
+        found
+    }
+
+    /// Another project that has a claim to a volume.
+    pub(crate) fn rival(&self, volume: &str, project: &str) -> Option<&String> {
+        self.claims.get(volume)?.iter().find(|other| *other != project)
+    }
+}
+
+/// Adds what the LRPs of a project show: their mounts, and the volumes that no command has recorded.
+pub(crate) fn adopt(record: &mut ComposeRecord, lrps: &[DeployedLrp], existing: &ExistingData) {
+    for DeployedLrp { marker, lrp, extras, .. } in lrps.iter().filter(|lrp| !lrp.marker.one_off) {
+        let service = record.services.entry(marker.service.clone()).or_default();
+        let known = std::mem::replace(&mut service.mounts, data::mounts(lrp, extras));
+        for mount in service.mounts.iter().filter(|mount| !known.contains(mount)) {
+            if mount.volume.starts_with(&format!("{}-", lrp.domain))
+                && existing.volumes.contains(&mount.volume)
+            {
+                record.volumes.entry(mount.volume.clone()).or_default();
+            }
+        }
+        for name in existing.volumes.range(format!("{}.", lrp.process_guid)..format!("{}/", lrp.process_guid))
+        {
+            if instance::owner(name).is_some() && existing.rival(name, &lrp.domain).is_none() {
+                record
+                    .volumes
+                    .entry(name.clone())
+                    .or_insert_with(|| ComposeVolume::new(VolumeKind::Instance, &marker.service));
+            }
+        }
+    }
+}
+
+/// Adds what the files say about the volumes of a service.
+pub(crate) fn declare_volumes(record: &mut ComposeRecord, project: &Project, service: &Service) {
+    for (name, volume) in service.volumes().filter_map(|name| project.volumes.get_key_value(name)) {
+        match (volume.kind, record.volumes.get(name).map(|known| known.kind)) {
+            // A file in another directory has another path for it, and no later declaration makes it deletable.
+            (_, Some(VolumeKind::Directory)) | (VolumeKind::External, None) => {}
+            (VolumeKind::External, Some(VolumeKind::Unknown)) => drop(record.volumes.remove(name)),
+            (kind, _) => drop(record.volumes.insert(name.clone(), ComposeVolume::new(kind, &volume.source))),
+        }
+    }
+}
+
+/// Notes a service that is about to be deployed. The mounts of a deployed one follow its LRP.
+pub(crate) fn declare_service(record: &mut ComposeRecord, service: &Service, is_deployed: bool) {
+    let recorded = record.services.entry(service.name.clone()).or_default();
+    recorded.profiles.clone_from(&service.profiles);
+    if !is_deployed {
+        recorded.mounts = data::mounts(&service.manifest.lrp, &service.manifest.extras);
+    }
+}
+
+/// Whether these profiles select a service. Without any, all are selected.
+pub(crate) fn is_active(record: &ComposeRecord, service: &str, active: &[String]) -> bool {
+    let own = record.services.get(service).map_or(&[][..], |service| &service.profiles);
+    own.is_empty()
+        || active.is_empty()
+        || active.iter().any(|profile| profile == "*" || own.contains(profile))
+}
+
+/// An unknown project is empty.
+pub async fn read(client: &Client, project: &str) -> Result<ComposeProject, CallError> {
+    or_default(client.compose_project(project).await)
+}
+
+/// Edits the record with compare-and-swap. `None` if the cluster cannot store one yet.
+pub(crate) async fn update<T>(
+    client: &Client,
+    project: &str,
+    request: Option<&str>,
+    mut edit: impl FnMut(&mut ComposeProject) -> T,
+) -> Result<Option<T>, CallError> {
+    loop {
+        let mut shown = read(client, project).await?;
+        let (before, result) = (shown.record.clone(), edit(&mut shown));
+        if shown.record == before {
+            return Ok(Some(result));
+        }
+        match client.put_compose_record(project, &shown.record, request).await {
+            Err(error) if error.code() == Some("compose_changed") => {}
+            Err(error) if matches!(error.code(), Some("version_held" | "no_such_route")) => return Ok(None),
+            written => return written.map(|()| Some(result)),
+        }
+    }
+}
+
+/// What does not exist is empty, and need not be removed.
+pub(crate) fn or_default<T: Default>(called: Result<T, CallError>) -> Result<T, CallError> {
+    called.or_else(|error| if error.is_not_found() { Ok(T::default()) } else { Err(error) })
+}

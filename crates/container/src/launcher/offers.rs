@@ -1,0 +1,79 @@
+//! The `files` of a launch that belong into volumes.
+
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use super::{Plan, packed};
+use crate::{
+    request::{Bind, BindSource, FileContent, Launch},
+    volume::local_files::Offer,
+};
+
+impl Launch {
+    pub(super) fn only_compares(&self) -> bool {
+        self.extras.one_off.as_ref().is_some_and(|one_off| one_off.compare)
+    }
+
+    /// The files for a mount; `None` unless it is a volume.
+    pub(super) fn offer(&self, mount: &Bind) -> Option<Offer> {
+        let BindSource::Volume(volume) = &mount.source else { return None };
+        let subpath = PathBuf::from(self.options(&mount.path).subpath);
+        let in_volume = |rest: &Path| PathBuf::from_iter(subpath.join(rest).components());
+        let files = self.files.iter().filter_map(|file| {
+            let (_, rest) = self.volume_of(file).filter(|(top, _)| *top == mount.path)?;
+            Some(FileContent { path: in_volume(rest).to_string_lossy().into_owned(), ..file.clone() })
+        });
+        let directories = self
+            .directories(&mount.path)
+            .map(|(path, rest)| (in_volume(rest), self.options(path).permissions().unwrap_or(0o755)));
+        let mounted = self
+            .extras
+            .paths
+            .iter()
+            .filter(|(_, it)| !it.mount.is_empty() || !it.secret.is_empty())
+            .map(|(path, _)| path);
+        let others = self.mounts.iter().map(|other| &other.path).chain(mounted).chain(self.unmounted());
+        let others = others.map(String::as_str).chain(self.tmpfs_paths()).filter(|path| *path != mount.path);
+        Some(Offer {
+            volume: volume.clone(),
+            path: mount.path.clone(),
+            service: self.extras.one_off.is_none().then(|| self.guid.clone()),
+            files: files.collect(),
+            directories: directories.collect(),
+            covered: others
+                .filter_map(|path| Path::new(path).strip_prefix(&mount.path).ok())
+                .map(in_volume)
+                .collect(),
+            subpath,
+        })
+    }
+
+    pub(super) fn unmounted(&self) -> impl Iterator<Item = &String> {
+        self.extras.one_off.iter().flat_map(|one_off| &one_off.unmounted)
+    }
+
+    /// The conflicts in all volumes. One of them stops the whole copy, because the volumes may belong together.
+    pub(super) fn conflicts(&self) -> io::Result<Vec<String>> {
+        let offers = self.mounts.iter().filter_map(|mount| self.offer(mount));
+        let offers = offers.filter(|offer| self.extras.like_docker && !offer.files.is_empty());
+        Ok(offers.map(|offer| offer.open()?.obstacles()).collect::<io::Result<Vec<_>>>()?.concat())
+    }
+}
+
+/// Prints the comparison of each volume.
+pub(super) fn compare(plan: &Plan) -> io::Result<()> {
+    let launch = packed::expanded(plan)?;
+    let offers = Vec::from_iter(launch.mounts.iter().filter_map(|mount| launch.offer(mount)));
+    for offer in &offers {
+        let backup = launch.extras.one_off.as_ref().and_then(|one_off| one_off.replace.get(&offer.path));
+        let backup = offers.iter().find(|other| Some(&other.path) == backup && other.volume != offer.volume);
+        writeln!(
+            io::stdout(),
+            "{}",
+            serde_json::json!(offer.open()?.compare(backup.map(|it| &*it.volume))?)
+        )?;
+    }
+    Ok(())
+}

@@ -1,0 +1,321 @@
+//! Copies the local files of a compose project into a volume that programs write to (ADR 70).
+//!
+//! It is a three-way merge of whole files, as dpkg does for conffiles. The record has the hash of each file as it was
+//! last copied. A *conflict* is a file that both the project and a program have changed or created since.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+
+use capstan_os::path_of;
+use capstan_types::VolumeComparison;
+use rustix::{
+    fs::{CWD, Mode, OFlags, ResolveFlags, openat2, renameat, syncfs},
+    io::Errno,
+};
+
+use super::{
+    PARTIAL, Record, hash, open_below, open_parent, open_record, removed_of, save, set_mode, write_below,
+};
+use crate::{failure::Context, request::FileContent, tools};
+
+/// A comparison names so many files.
+const NAMED: usize = 10;
+/// The files of so many removals are kept.
+const REMOVALS_KEPT: u64 = 10;
+/// A record remembers so many offers, and so many consents.
+const OFFERS_KEPT: usize = 1_024;
+
+/// The local files for one mount. All paths but `path` are relative to the volume.
+#[derive(Debug, Default)]
+pub struct Offer {
+    pub volume: PathBuf,
+    pub subpath: PathBuf,
+    /// The path of the mount in the container.
+    pub path: String,
+    /// The guid of the LRP or the task; `None` for a one-off container.
+    pub service: Option<String>,
+    pub files: Vec<FileContent>,
+    /// With their modes.
+    pub directories: Vec<(PathBuf, u32)>,
+    /// The paths that other mounts cover, so that the offer says nothing about them.
+    pub covered: Vec<PathBuf>,
+}
+
+/// What a volume has at a path.
+#[derive(PartialEq)]
+enum Content {
+    Missing,
+    /// With its hash.
+    File(String),
+    Other,
+}
+
+/// An offer beside the locked record of its volume.
+pub struct Merge<'a> {
+    offer: &'a Offer,
+    lock: File,
+    record: Record,
+    /// Of each file of the offer.
+    hashes: Vec<String>,
+    digest: String,
+}
+
+impl Offer {
+    /// Locks the record of the volume until the result is dropped.
+    pub fn open(&self) -> io::Result<Merge<'_>> {
+        let hashes = self.files.iter().map(|file| hash(file.content()?)).collect::<io::Result<Vec<_>>>()?;
+        let files = BTreeSet::from_iter(
+            self.files.iter().zip(&hashes).map(|(file, hash)| (&file.path, file.mode, hash)),
+        );
+        let digest = hash(&*serde_json::to_vec(&(files, &self.directories))?)?;
+        let (lock, record) = open_record(&self.volume)?;
+        Ok(Merge { offer: self, lock, record, hashes, digest })
+    }
+
+    /// Follows no symlink, because running containers may change the volume at any time.
+    fn locate(&self, path: &Path) -> rustix::io::Result<File> {
+        let top = rustix::fs::open(&self.volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+        openat2(top, Path::new(".").join(path), OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)
+            .map(File::from)
+    }
+
+    fn content(&self, path: &str) -> io::Result<Content> {
+        match self.locate(path.as_ref()) {
+            Ok(found) if found.metadata()?.is_file() => hash(File::open(path_of(&found))?).map(Content::File),
+            Ok(_) | Err(Errno::LOOP | Errno::NOTDIR | Errno::XDEV) => Ok(Content::Other),
+            Err(Errno::NOENT) => Ok(Content::Missing),
+            Err(error) => Err(error).cannot(format_args!("read {path}")),
+        }
+    }
+
+    fn is_covered(&self, path: &Path) -> bool {
+        self.covered.iter().any(|covered| path.starts_with(covered))
+    }
+
+    /// The first of these files, by their paths in the container.
+    fn named(&self, paths: &[impl AsRef<Path>]) -> Vec<String> {
+        let below = paths.iter().filter_map(|path| path.as_ref().strip_prefix(&self.subpath).ok());
+        below
+            .take(NAMED)
+            .map(|rest| format!("{}/{}", self.path, rest.display()).trim_end_matches('/').to_owned())
+            .collect()
+    }
+}
+
+impl Merge<'_> {
+    /// Changes no file of the volume. With `backup`, an empty volume, the next copy of the same files resolves their
+    /// conflicts by overwriting. Without it, such a consent is withdrawn.
+    pub fn compare(mut self, backup: Option<&Path>) -> io::Result<VolumeComparison> {
+        let mut found = VolumeComparison::default();
+        (found.path, found.is_written) = (self.offer.path.clone(), self.is_written()?);
+        found.conflicts = self.offer.named(&self.conflicts()?);
+        if found.is_written || self.offer.files.is_empty() {
+            found.surplus = self.offer.named(&self.surplus()?);
+        }
+        if self.record.consents.remove(&self.digest).is_some() || backup.is_some() {
+            self.record.consents.extend(backup.map(|backup| (self.digest.clone(), backup.to_owned())));
+            self.save()?;
+        }
+        Ok(found)
+    }
+
+    /// The conflicts that stop a deployment, by their paths in the container.
+    pub fn obstacles(&self) -> io::Result<Vec<String>> {
+        let may_conflict = self.new_key().is_some() && self.backup().is_none();
+        Ok(if may_conflict { self.offer.named(&self.conflicts()?) } else { Vec::new() })
+    }
+
+    /// Copies the changed files, or none. A restart or a one-off container changes only a volume that no program has
+    /// written to. Returns whether nothing was left out.
+    pub fn copy(mut self) -> io::Result<bool> {
+        let (offer, key, backup) = (self.offer, self.new_key(), self.backup().cloned());
+        let has_changes =
+            offer.files.iter().zip(&self.hashes).any(|(file, hash)| self.copied(&file.path) != Some(hash));
+        if key.is_none()
+            && backup.is_none()
+            && (!has_changes && offer.service.is_some() || self.is_written()?)
+        {
+            return Ok(!has_changes || offer.service.is_some());
+        }
+        // This comes first, because a new directory may take the name of an old file.
+        if key.is_some() && !offer.files.is_empty() && !self.is_written()? {
+            self.remove(self.surplus()?)?;
+        }
+        if !self.conflicts()?.is_empty() {
+            let Some(backup) = backup else { return Ok(false) };
+            self.back_up(&backup)?;
+        }
+        for (path, mode) in &offer.directories {
+            open_below(&offer.volume, path, *mode)?;
+        }
+        for (file, hash) in offer.files.iter().zip(self.hashes.clone()) {
+            self.write(file, &hash).cannot(format_args!(
+                "write {} in the volume {}",
+                file.path,
+                offer.volume.display()
+            ))?;
+        }
+        if has_changes && offer.files.iter().any(|file| file.source.is_some()) {
+            syncfs(&self.lock)?;
+        }
+        self.record.consents.retain(|digest, _| *digest != self.digest || offer.service.is_none());
+        self.record.offers.extend(key.map(|key| (key, self.digest.clone())));
+        self.save().map(|()| true)
+    }
+
+    /// The key of the mount in the record, unless its service has brought the same files last time.
+    fn new_key(&self) -> Option<String> {
+        let key = format!("{} {}", self.offer.service.as_ref()?, self.offer.path);
+        (self.record.offers.get(&key) != Some(&self.digest)).then_some(key)
+    }
+
+    fn backup(&self) -> Option<&PathBuf> {
+        self.record
+            .consents
+            .get(&self.digest)
+            .filter(|backup| self.offer.service.is_some() && backup.is_dir())
+    }
+
+    /// The hash with which a file was last copied.
+    fn copied(&self, path: &str) -> Option<&str> {
+        Some(self.record.files.get(path)?.split_once(' ')?.1)
+    }
+
+    /// Whether the volume has a file as it was copied.
+    fn is_untouched(&self, path: &str) -> io::Result<bool> {
+        let is_imported = self.record.imported.as_ref().is_some_and(|imported| imported.contains(path));
+        let Some(copied) = self.copied(path).filter(|_| !is_imported) else { return Ok(false) };
+        Ok(self.offer.content(path)? == Content::File(copied.to_owned()))
+    }
+
+    fn conflicts(&self) -> io::Result<Vec<&String>> {
+        let mut found = Vec::new();
+        for (FileContent { path, .. }, hash) in self.offer.files.iter().zip(&self.hashes) {
+            let is_safe = self.copied(path) == Some(hash)
+                || match self.offer.content(path)? {
+                    Content::Missing => self.copied(path).is_none(),
+                    Content::File(present) => present == *hash || self.is_untouched(path)?,
+                    Content::Other => !self.is_written()?,
+                };
+            found.extend((!is_safe).then_some(path));
+        }
+        Ok(found)
+    }
+
+    /// The untouched copies of files that the offer no longer has.
+    fn surplus(&self) -> io::Result<Vec<String>> {
+        let (offered, mut found) =
+            (BTreeSet::from_iter(self.offer.files.iter().map(|file| &file.path)), Vec::new());
+        for path in self.record.files.keys().filter(|path| !offered.contains(path)) {
+            if Path::new(path).starts_with(&self.offer.subpath)
+                && !self.offer.is_covered(path.as_ref())
+                && self.is_untouched(path)?
+            {
+                found.push(path.clone());
+            }
+        }
+        Ok(found)
+    }
+
+    /// Whether the mount has a file that is not an untouched copy. What cannot be read counts as such.
+    fn is_written(&self) -> io::Result<bool> {
+        let mut pending = vec![self.offer.subpath.clone()];
+        while let Some(path) = pending.pop() {
+            match self.offer.locate(&path) {
+                _ if self.offer.is_covered(&path) || path.ends_with(PARTIAL) => {}
+                Err(Errno::NOENT) => {}
+                Ok(found) if found.metadata()?.is_dir() => {
+                    let Ok(entries) = fs::read_dir(path_of(&found)) else { return Ok(true) };
+                    for entry in entries {
+                        pending.push(path.join(entry?.file_name()));
+                    }
+                }
+                Ok(_) if self.is_untouched(&path.to_string_lossy())? => {}
+                _ => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    fn write(&mut self, file: &FileContent, hash: &str) -> io::Result<()> {
+        let (path, version) = (&file.path, format!("{:o} {hash}", file.mode));
+        if self.copied(path) != Some(hash) {
+            let is_present = self.offer.content(path)? == Content::File(hash.to_owned());
+            if let Some(imported) = &mut self.record.imported {
+                if is_present {
+                    imported.insert(path.clone())
+                } else {
+                    imported.remove(path)
+                };
+            }
+            if !is_present {
+                write_below(&self.offer.volume, file)?;
+            }
+        }
+        if self.record.files.insert(path.clone(), version.clone()).is_some_and(|known| known != version) {
+            // The program may have deleted or replaced it.
+            let _ = set_mode(&self.offer.volume, file);
+        }
+        Ok(())
+    }
+
+    /// Moves files to [`removed_of`] the volume, and removes the directories that become empty.
+    fn remove(&mut self, paths: Vec<String>) -> io::Result<()> {
+        if paths.is_empty() {
+            return Ok(());
+        }
+        let Offer { volume, subpath, .. } = self.offer;
+        let kept = removed_of(volume).join((self.record.removals % REMOVALS_KEPT).to_string());
+        self.record.removals = self.record.removals.wrapping_add(1);
+        self.save()?;
+        if kept.exists() {
+            fs::remove_dir_all(&kept)?;
+        }
+        for path in paths {
+            let ((parent, name), copy) = (open_parent(volume, path.as_ref())?, kept.join(&path));
+            fs::create_dir_all(copy.parent().unwrap_or(&kept))?;
+            match renameat(parent, name, CWD, &copy) {
+                // The volume is a disk of its own, so the file stays.
+                Err(Errno::XDEV) => continue,
+                moved => moved.cannot(format_args!("remove {path}"))?,
+            }
+            self.record.files.remove(&path);
+            for directory in Path::new(&path).ancestors().skip(1).take_while(|above| above != subpath) {
+                let (parent, name) = open_parent(volume, directory)?;
+                if fs::remove_dir(path_of(&parent).join(name)).is_err() {
+                    break;
+                }
+            }
+        }
+        self.save()
+    }
+
+    /// Copies the whole volume. A complete backup stays, because it is from before an interrupted merge.
+    fn back_up(&self, backup: &Path) -> io::Result<()> {
+        let (lock, mut record) = open_record(backup)?;
+        if record.imported.is_none() {
+            let mut copy = tools::command("cp")?;
+            copy.args(["-a", "--reflink=auto", "--remove-destination"])
+                .arg(self.offer.volume.join("."))
+                .arg(backup);
+            tools::finish(copy.spawn(), "copy the volume before its files are replaced")?;
+            syncfs(&lock)?;
+            record.imported = Some(BTreeSet::new());
+            save(&lock, &record)?;
+        }
+        Ok(())
+    }
+
+    fn save(&mut self) -> io::Result<()> {
+        if self.record.offers.len().max(self.record.consents.len()) > OFFERS_KEPT {
+            self.record.offers.retain(|_, digest| *digest == self.digest);
+            self.record.consents.retain(|digest, _| *digest == self.digest);
+        }
+        save(&self.lock, &self.record)
+    }
+}

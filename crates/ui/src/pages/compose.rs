@@ -1,0 +1,254 @@
+//! Compose projects: their services, releases, volumes and migrations.
+
+use std::collections::BTreeSet;
+
+use capstan_types::{
+    Image,
+    cluster::{
+        ComposeProject, ComposeRelease, ComposeRollback, ComposeVolumeKind, ReleaseResult, RollbackPlan,
+        VolumeEntry,
+    },
+    receptor::{self, OutputStream},
+    words,
+};
+use maud::{Markup, html};
+
+use super::{
+    named::{Listing, Named},
+    text::{encoded, shortened},
+    volumes,
+};
+use crate::{
+    page::{Block, Page, Section},
+    parts::{Action, Look, OutputLine, at, badge, command, empty, failure, head, output, problem},
+};
+
+/// Longer lines of output and longer messages are shortened to so many characters.
+const LINE_CHARS: usize = 1_000;
+
+/// What the page of one project shows.
+#[derive(Debug, Clone, Default)]
+pub struct ComposeDetail {
+    pub project: ComposeProject,
+    pub urls: BTreeSet<String>,
+    /// The services without instances.
+    pub stopped: BTreeSet<String>,
+    pub volumes: Vec<VolumeEntry>,
+    pub tasks: Vec<TaskOutput>,
+    /// Why the reader cannot roll back.
+    pub refused: Option<String>,
+}
+
+/// The last run of a service that runs to completion.
+#[derive(Debug, Clone)]
+pub struct TaskOutput {
+    pub service: String,
+    pub guid: String,
+    pub failure: Option<String>,
+    /// Its last lines, or why they cannot be read.
+    pub lines: Result<Vec<receptor::OutputLine>, String>,
+}
+
+pub fn list(shown: &Named<ComposeProject>) -> Page {
+    let listing = Listing {
+        title: "Compose projects",
+        id: "compose",
+        columns: html! { th { "Name" } th { "Services" } th { "Release" } th { "Deployed" } },
+        none: empty(
+            "A compose project runs the services of a compose file. There is none yet.",
+            Some("capstan compose up"),
+        ),
+        same: "capstan compose ls",
+    };
+    listing.page(shown, |project| {
+        let last = project.record.releases.last();
+        let cells = html! {
+            td { a href={ "/ui/compose/" (encoded(&project.name)) } { b { (project.name) } } }
+            td { (project.running.len()) " " (state(project)) }
+            td { @if let Some(last) = last { (last.number) " " (result(last)) " " (commit(last)) } }
+            td { @if let Some(time) = last.and_then(|last| last.at) { (at(time)) } }
+        };
+        (project.name.clone(), cells)
+    })
+}
+
+pub fn page(shown: &ComposeDetail) -> Page {
+    let project = &shown.project;
+    let last = project.record.releases.last();
+    let release = last.map(|last| html! { "release " (last.number) " " (commit(last)) });
+    let facts = Vec::from_iter(
+        release.into_iter().chain(shown.urls.iter().map(|url| html! { a href=(url) { (url) } })),
+    );
+    let drift = html! {
+        @if !project.differences.is_empty() && last.is_some_and(|last| last.result != ReleaseResult::Unfinished) {
+            @let text = html! { "Changed since the last release: " (listed(&project.differences)) };
+            (problem(Look::Asks, "changed", text, None, html! {}))
+        }
+    };
+    let all = html! { a.go href="/ui/compose" { "All compose projects" } };
+    let mut blocks = vec![
+        Block::new("top", head(&project.name, state(project), all, &facts)),
+        Block::new("problems", drift),
+        Block::new("services", services(shown)),
+        Block::new("releases", releases(shown)),
+        Block::new("volumes", volume_table(shown)),
+    ];
+    blocks.extend(shown.tasks.iter().enumerate().map(|(number, task)| task_output(number, task)));
+    let name = capstan_types::input::search::quoted(&project.name);
+    blocks.push(Block::new("commands", command(&format!("capstan compose -p {name} history"))));
+    Page { title: format!("Compose project {}", project.name), section: Section::More, blocks }
+}
+
+fn state(project: &ComposeProject) -> Markup {
+    match project.unready.len() {
+        _ if project.running.is_empty() => badge(Look::Stopped, "down"),
+        0 => html! {},
+        count => badge(Look::Again, &format!("{count} not ready")),
+    }
+}
+
+fn result(release: &ComposeRelease) -> Markup {
+    let look = match release.result {
+        ReleaseResult::Succeeded => Look::Good,
+        ReleaseResult::Failed => Look::Bad,
+        _ => Look::Runs,
+    };
+    badge(look, release.result.name())
+}
+
+fn commit(release: &ComposeRelease) -> Markup {
+    html! { @if !release.commit.is_empty() { code title=(release.commit) { (format!("{:.8}", release.commit)) } } }
+}
+
+fn listed(names: &BTreeSet<String>) -> String {
+    Vec::from_iter(names.iter().map(String::as_str)).join(", ")
+}
+
+fn table(title: &str, columns: &[&str], rows: &Markup) -> Markup {
+    html! {
+        @if !rows.0.is_empty() {
+            h2 { (title) }
+            table.named { thead { tr { @for column in columns { th { (column) } } } } tbody { (rows) } }
+        }
+    }
+}
+
+fn services(ComposeDetail { project, stopped, .. }: &ComposeDetail) -> Markup {
+    let rows = html! {
+        @for (name, service) in &project.running {
+            tr {
+                td { a href={ "/ui/processes/" (encoded(&service.process_guid)) } { b { (name) } } }
+                td {
+                    @if stopped.contains(name) { (badge(Look::Stopped, "stopped")) }
+                    @else if project.unready.contains(name) { (badge(Look::Again, "not ready")) }
+                    @else { (badge(Look::Good, "ready")) }
+                }
+                td { (service.instances.map_or_else(|| "global".to_owned(), |count| count.to_string())) }
+                td {
+                    @if let Some(Ok(image)) = Image::from_rootfs(&service.rootfs) {
+                        (image.without_digest()) " " span.dim { (format!("{:.19}", image.digest.unwrap_or_default())) }
+                    }
+                }
+            }
+        }
+    };
+    table("Services", &["Name", "State", "Instances", "Image"], &rows)
+}
+
+fn releases(shown: &ComposeDetail) -> Markup {
+    let all = &shown.project.record.releases;
+    let rows = html! {
+        @for (place, release) in all.iter().enumerate().rev() {
+            @let changed = all[..place].last().map(|before| before.differences(&release.services)).unwrap_or_default();
+            tr {
+                td { b { (release.number) } " " (result(release)) }
+                td {
+                    @if let Some(time) = release.at { (at(time)) }
+                    div.dim { (release.by) }
+                    @if let Some(id) = &release.request { a href={ "/ui/requests/" (encoded(id)) } { "Log" } }
+                }
+                td {
+                    (commit(release)) " " (shortened(&release.description(), LINE_CHARS))
+                    @if !changed.is_empty() { div.dim { "changed " (listed(&changed)) } }
+                    @if !release.tasks.is_empty() { div.dim { "ran " (listed(&release.tasks)) } }
+                }
+                td {
+                    @match shown.project.rollbacks.iter().find(|plan| plan.to == release.number) {
+                        Some(plan) if plan.changes.is_empty() => span.dim { "runs now" },
+                        Some(plan) => (rollback(shown, plan).button()),
+                        None => {}
+                    }
+                }
+            }
+        }
+    };
+    table("Releases", &["Release", "Deployed", "Change", "Rollback"], &rows)
+}
+
+fn rollback(ComposeDetail { project, refused, .. }: &ComposeDetail, plan: &RollbackPlan) -> Action {
+    let mut sentences = vec![format!(
+        "Roll {} back to release {}? This changes {}, but no data and no secrets.",
+        project.name,
+        plan.to,
+        listed(&plan.changes)
+    )];
+    sentences.extend((!plan.stops.is_empty()).then(|| format!("It stops {}.", listed(&plan.stops))));
+    sentences.extend(
+        (!plan.migrations.is_empty()).then(|| format!("It does not undo {}.", listed(&plan.migrations))),
+    );
+    sentences.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}.")));
+    let path = format!("/cluster/v1/compose/{}/rollback", encoded(&project.name));
+    Action {
+        body: Some(serde_json::json!(ComposeRollback::new(
+            plan.to,
+            project.record.revision,
+            !plan.warnings.is_empty()
+        ))),
+        refused: plan.obstacles.first().or(refused.as_ref()).cloned(),
+        ..Action::post(&format!("Roll back to {}…", plan.to), path, sentences.join(" "))
+    }
+}
+
+fn volume_table(shown: &ComposeDetail) -> Markup {
+    let rows = html! {
+        @for volume in &shown.volumes {
+            tr {
+                td { b { (volume.name) } }
+                td {
+                    @match shown.project.record.volumes.get(&volume.name).map(|it| (it.kind, &it.source)) {
+                        Some((ComposeVolumeKind::Directory, path)) => { "the local directory " code { "./" (path) } }
+                        Some((ComposeVolumeKind::Instance, service)) => { "an instance of " (service) }
+                        Some((_, key)) if !key.is_empty() => code { (key) },
+                        _ => span.dim { "not recorded" },
+                    }
+                }
+                td { (words::machine(&volume.cell, volume.cell_name.as_deref())) }
+                td { (volumes::state(volume.state)) }
+            }
+        }
+    };
+    table("Volumes", &["Name", "Source", "Cell", "State"], &rows)
+}
+
+fn task_output(number: usize, task: &TaskOutput) -> Block {
+    let read = task.lines.as_deref().unwrap_or_default();
+    let texts = Vec::from_iter(read.iter().map(|line| shortened(&line.text, LINE_CHARS)));
+    let lines = read.iter().zip(&texts).map(|(line, text)| OutputLine {
+        at: Some(line.at),
+        text,
+        is_stderr: line.stream == OutputStream::Stderr,
+        ..OutputLine::default()
+    });
+    let end = match task.lines.as_ref().err().or(task.failure.as_ref()) {
+        Some(reason) => failure(reason),
+        None => html! { @if read.is_empty() { "Its cell has no output of this run." } },
+    };
+    let raw = (!read.is_empty()).then(|| format!("/v1/tasks/{}/logs", encoded(&task.guid)));
+    output(
+        &format!("task-{number}"),
+        &Vec::from_iter(lines),
+        html! { h2 { "Last run of " (task.service) } },
+        raw.as_deref(),
+        end,
+    )
+}

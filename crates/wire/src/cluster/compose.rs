@@ -1,0 +1,335 @@
+//! Compose projects: the record that the cluster keeps of each, and its releases.
+//!
+//! Nodes store [`ComposeRecord`] with the names of its fields. A further field must be left out while it is unset.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::spin_cycle::UtcTime;
+
+/// The body of `GET /cluster/v1/compose`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ComposeList {
+    /// The projects by name, each with only its newest release, and without `rollbacks`.
+    pub projects: Vec<ComposeProject>,
+}
+
+/// A compose project: its record, and how that compares with its LRPs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ComposeProject {
+    /// The name of the project, which is the domain of its LRPs.
+    pub name: String,
+    /// Its record. The revision is 0 if it has none yet.
+    pub record: ComposeRecord,
+    /// What its LRPs run now, by service.
+    pub running: BTreeMap<String, ReleasedService>,
+    /// The services that lack a healthy instance of their target version.
+    pub unready: BTreeSet<String>,
+    /// The services that differ from the newest release.
+    pub differences: BTreeSet<String>,
+    /// The effect of a rollback to each release that has succeeded, the oldest first.
+    pub rollbacks: Vec<RollbackPlan>,
+}
+
+/// What the commands of a project have to remember. It is the body of `PUT /cluster/v1/compose/{project}`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ComposeRecord {
+    /// A write names the revision that it has read, or 0 for a new record.
+    pub revision: u64,
+    /// The services that were deployed. One with volumes stays after `down`.
+    pub services: BTreeMap<String, ComposeService>,
+    /// Its volumes by name, without those that were always external. It owns those that no other record lists.
+    pub volumes: BTreeMap<String, ComposeVolume>,
+    /// The last run of each service that runs to completion.
+    pub tasks: BTreeMap<String, ComposeTask>,
+    /// The results of `compose build --build-arg`, by the name of the image.
+    pub builds: BTreeMap<String, ComposeBuild>,
+    /// The last releases, the oldest first.
+    pub releases: Vec<ComposeRelease>,
+}
+
+/// A service as it was last deployed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ComposeService {
+    /// Its profiles. Without any, it is always active.
+    pub profiles: Vec<String>,
+    /// Its mounts.
+    pub mounts: Vec<ComposeMount>,
+}
+
+/// The place at which a service sees a volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ComposeMount {
+    /// The name of the volume; empty for anything but a volume that the service may write to.
+    pub volume: String,
+    /// The mounted file or directory in it; empty for the whole volume.
+    pub subpath: String,
+    /// The path in the container.
+    pub path: String,
+}
+
+/// The origin of a volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ComposeVolume {
+    /// What the compose file says about it.
+    pub kind: ComposeVolumeKind,
+    /// Its key in the file, its local path relative to the project, or its service.
+    pub source: String,
+}
+
+/// The ways in which a compose file asks for a volume.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ComposeVolumeKind {
+    /// A key of `volumes`.
+    Declared,
+    /// The same with a `name`, so other projects may share it.
+    Named,
+    /// The same with `external`.
+    External,
+    /// A mount without a source.
+    Anonymous,
+    /// A local directory. The volume has the only copy of what containers write there.
+    Directory,
+    /// The volume of one instance, for the `VOLUME` of its image and for writable local files.
+    Instance,
+    /// A service mounts it, but no command has read its declaration yet.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// A finished run of a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ComposeTask {
+    /// Its image, with the digest.
+    pub rootfs: String,
+    /// The cell that has its output.
+    pub cell_id: String,
+    /// The time of its first line of output, by the clock of that cell.
+    pub output_since: Option<UtcTime>,
+    /// Why it has failed; null after a success.
+    pub failure: Option<String>,
+}
+
+/// An image that `up` deploys while its sources are unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ComposeBuild {
+    /// The image, with the digest.
+    pub rootfs: String,
+    /// A hash of its context and its options in the compose file.
+    pub sources: String,
+}
+
+/// One change of a project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ComposeRelease {
+    /// Releases count from 1.
+    pub number: u32,
+    /// When it began. The cluster sets this.
+    pub at: Option<UtcTime>,
+    /// The caller. The cluster sets this.
+    pub by: String,
+    /// The git commit of the checkout; may be empty.
+    pub commit: String,
+    /// May be empty.
+    pub message: String,
+    /// The release that it returns to.
+    pub rollback_to: Option<u32>,
+    /// The last request that has deployed it, or has found it deployed.
+    pub request: Option<String>,
+    /// Its outcome.
+    pub result: ReleaseResult,
+    /// What each service ran at its end.
+    pub services: BTreeMap<String, ReleasedService>,
+    /// The services that ran to completion, such as migrations.
+    pub tasks: BTreeSet<String>,
+}
+
+/// The outcome of a release.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ReleaseResult {
+    /// All its services became healthy.
+    Succeeded,
+    /// A service or a task has failed, or the command has timed out.
+    Failed,
+    /// Its command still runs, or was interrupted.
+    #[default]
+    #[serde(other)]
+    Unfinished,
+}
+
+/// A service in a release. The manifest is among the versions of its LRP.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReleasedService {
+    /// The guid of the LRP.
+    pub process_guid: String,
+    /// The version of the LRP.
+    pub version: u32,
+    /// A hash of that version's content. A restart changes the number, but not this.
+    pub fingerprint: String,
+    /// Its image, with the digest.
+    pub rootfs: String,
+    /// The number of instances, regardless of `compose stop`; null for a global service.
+    pub instances: Option<u32>,
+    /// The JSON of `routes.hosts`.
+    pub hosts: Option<String>,
+}
+
+/// What a rollback would do now.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RollbackPlan {
+    /// The number of the release.
+    pub to: u32,
+    /// The services that it would change.
+    pub changes: BTreeSet<String>,
+    /// Those of them that it would stop, because the release does not have them.
+    pub stops: BTreeSet<String>,
+    /// The tasks that have run since. A rollback does not undo them.
+    pub migrations: BTreeSet<String>,
+    /// The risks for data, which need `confirmed`.
+    pub warnings: Vec<String>,
+    /// Why it is impossible.
+    pub obstacles: Vec<String>,
+}
+
+/// The body of `POST /cluster/v1/compose/{project}/rollback`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ComposeRollback {
+    /// The number of the release.
+    pub to: u32,
+    /// The revision of the record that the caller has read.
+    pub revision: u64,
+    /// Whether the caller accepts the warnings of the plan.
+    pub confirmed: bool,
+}
+
+impl ComposeRecord {
+    /// The most releases in a record.
+    pub const RELEASES_MAX: usize = 10;
+
+    /// The release with this number, if it is still kept.
+    pub fn release(&self, number: u32) -> Option<&ComposeRelease> {
+        self.releases.iter().find(|release| release.number == number)
+    }
+
+    /// The newest release before this number that has succeeded.
+    pub fn good_before(&self, number: u32) -> Option<&ComposeRelease> {
+        self.releases.iter().rfind(|it| it.number < number && it.result == ReleaseResult::Succeeded)
+    }
+
+    /// The default target of a rollback. A second rollback goes further back, not to the release that the first has left.
+    pub fn previous(&self) -> Option<&ComposeRelease> {
+        let mut present = self.releases.last()?.number;
+        for release in self.releases.iter().rev() {
+            match (release.rollback_to.filter(|_| release.number == present), release.result) {
+                (Some(to), ReleaseResult::Succeeded) => present = to,
+                (Some(to), _) => return self.release(to),
+                (None, _) => {}
+            }
+        }
+        self.good_before(present)
+    }
+
+    /// Gives a release the next number, and returns that. Failed releases never displace the last good one.
+    pub fn add_release(&mut self, release: ComposeRelease) -> u32 {
+        let number = self.releases.last().map_or(1, |last| last.number.saturating_add(1));
+        if self.releases.len() >= Self::RELEASES_MAX {
+            let needed = release.rollback_to.or(self.good_before(number).map(|good| good.number));
+            self.releases.remove(usize::from(needed == Some(self.releases[0].number)));
+        }
+        self.releases.push(ComposeRelease { number, ..release });
+        number
+    }
+}
+
+impl ComposeRelease {
+    /// Its message, or what a rollback returns to.
+    pub fn description(&self) -> String {
+        self.rollback_to.map_or_else(|| self.message.clone(), |to| format!("rollback to {to}"))
+    }
+
+    /// The services that differ from these, or that only one side has.
+    pub fn differences(&self, others: &BTreeMap<String, ReleasedService>) -> BTreeSet<String> {
+        let content = |it: &ReleasedService| ReleasedService { version: 0, ..it.clone() };
+        let names = self.services.keys().chain(others.keys());
+        names
+            .filter(|name| self.services.get(*name).map(content) != others.get(*name).map(content))
+            .cloned()
+            .collect()
+    }
+}
+
+impl ReleaseResult {
+    /// The word in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Unfinished => "unfinished",
+        }
+    }
+}
+
+impl ComposeMount {
+    /// A mount from its fields.
+    pub fn new(volume: &str, subpath: &str, path: &str) -> Self {
+        Self { volume: volume.to_owned(), subpath: subpath.to_owned(), path: path.to_owned() }
+    }
+}
+
+impl ComposeVolume {
+    /// An origin from its fields.
+    pub fn new(kind: ComposeVolumeKind, source: &str) -> Self {
+        Self { kind, source: source.to_owned() }
+    }
+}
+
+impl ComposeRollback {
+    /// A body from its fields.
+    pub fn new(to: u32, revision: u64, confirmed: bool) -> Self {
+        Self { to, revision, confirmed }
+    }
+}

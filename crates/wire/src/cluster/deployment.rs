@@ -1,0 +1,127 @@
+//! Decides whether a deployment has succeeded. Every command and job that deploys a version asks here.
+
+use std::time::Duration;
+
+use super::{Course, ExplainedDesire, ExplainedRecord, LrpExplanation, LrpUpdate, PlacementErrorKind};
+use crate::{
+    receptor::ActualLrpState,
+    spin_cycle::UtcTime,
+    words::{self, LABELS, MORE_ROOM, ROOM},
+};
+
+/// After a crash, an instance must run for this long to count as healthy.
+const RECOVERY: Duration = Duration::from_secs(10);
+
+/// The state of the deployment of one version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Deployment {
+    /// The last update of the LRP.
+    pub update: LrpUpdate,
+    /// The instances of the version, without those that are stopping.
+    pub records: Vec<ExplainedRecord>,
+    /// Whether all of them are healthy, and the update is complete.
+    pub has_succeeded: bool,
+    /// Why a caller should stop waiting.
+    pub failure: Option<DeploymentFailure>,
+}
+
+/// The ways in which a deployment fails.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DeploymentFailure {
+    /// The update has failed for this reason. The LRP has reverted, or its instances stay as they are.
+    Update(String),
+    /// A caller wants another version now.
+    Replaced,
+    /// This instance waits after its crashes, and no revert will follow.
+    Crashed(Box<ExplainedRecord>),
+    /// A system LRP has no machine, for this reason.
+    NoMachine(String),
+}
+
+impl Deployment {
+    /// Judges `version` by the clock of the server. `None` if the LRP was removed, or has no versions.
+    pub fn of(explained: LrpExplanation, version: u32) -> Option<Self> {
+        let LrpExplanation { update, mut records, desired, now, .. } = explained;
+        let update = update?;
+        records.retain(|record| record.version == version && !record.stopping);
+        let crashed = records.iter().find(|record| record.state == ActualLrpState::Crashed);
+        let nowhere = desired.and_then(ExplainedDesire::lack_of_machines);
+        let failure = match (update.course_of(version), nowhere) {
+            (Course::Failed { reason }, _) => Some(DeploymentFailure::Update(reason.to_owned())),
+            (Course::Replaced, _) => Some(DeploymentFailure::Replaced),
+            (Course::Complete, Some(reason)) => Some(DeploymentFailure::NoMachine(reason)),
+            // After crashes, the cluster returns to the good version by itself.
+            (Course::Runs | Course::Waits, _) if update.good.is_some() => None,
+            _ => crashed.map(|record| DeploymentFailure::Crashed(Box::new(record.clone()))),
+        };
+        // A complete update stays complete when an instance crashes later, or when a caller adds one.
+        let has_succeeded = failure.is_none()
+            && update.course_of(version) == Course::Complete
+            && update.updated >= update.instances
+            && !records.iter().any(|record| record.has_just_restarted(now));
+        Some(Self { update, records, has_succeeded, failure })
+    }
+
+    /// The failure for people, and the index of the instance whose output may explain it.
+    pub fn describe_failure(&self, guid: &str, version: u32) -> Option<(String, Option<u32>)> {
+        let target = words::version(self.update.version, self.update.label.as_deref());
+        let cause = self
+            .update
+            .cause(guid, version)
+            .filter(|cause| cause.placement.is_none())
+            .map(|cause| cause.index);
+        Some(match self.failure.as_ref()? {
+            DeploymentFailure::Update(reason) if self.update.version == version => {
+                (format!("{guid}: {target} has failed, and its instances stay: {reason}"), cause)
+            }
+            DeploymentFailure::Update(reason) => (format!("{guid} is back at {target}: {reason}"), cause),
+            DeploymentFailure::Replaced => {
+                (format!("{guid}: version {} has replaced version {version}", self.update.version), None)
+            }
+            DeploymentFailure::Crashed(it) => {
+                (words::crashes(guid, it.index, it.crash_count, &it.crash_reason), Some(it.index))
+            }
+            DeploymentFailure::NoMachine(reason) => (words::runs_nowhere(guid, reason), None),
+        })
+    }
+
+    /// The command that helps after its failure.
+    pub fn next_step(&self, guid: &str, version: u32) -> String {
+        match (&self.failure, self.update.cause(guid, version)) {
+            (Some(DeploymentFailure::NoMachine(_)), _) => words::AWAITS_MACHINE.to_owned(),
+            (Some(DeploymentFailure::Crashed(record)), _) => {
+                format!("capstan lrp logs {guid} --index {}", record.index)
+            }
+            (Some(DeploymentFailure::Update(_)), Some(cause)) => {
+                match cause.placement.map(|error| error.kind) {
+                    Some(PlacementErrorKind::Labels) => LABELS.to_owned(),
+                    Some(_) if cause.beside_old_copy => MORE_ROOM.to_owned(),
+                    Some(_) => ROOM.to_owned(),
+                    None => format!("capstan lrp logs {guid} --index {} --version {version}", cause.index),
+                }
+            }
+            _ => format!("capstan lrp history {guid}"),
+        }
+    }
+}
+
+impl ExplainedDesire {
+    /// Why a system LRP has no instance.
+    pub fn lack_of_machines(self) -> Option<String> {
+        (self.everywhere && self.instances == 0)
+            .then(|| self.unmatched.unwrap_or_else(|| "no matching machine has an open cell".to_owned()))
+    }
+}
+
+impl ExplainedRecord {
+    /// Whether it runs again after a crash, but not for long. `now` is [`LrpExplanation::now`].
+    pub fn has_just_restarted(&self, now: Option<UtcTime>) -> bool {
+        let is_young = |now: UtcTime| now.unix_nanos().abs_diff(self.since.into()) < RECOVERY.as_nanos();
+        self.crash_count > 0
+            && self.state == ActualLrpState::Running
+            && !self.idle
+            && now.is_some_and(is_young)
+    }
+}
