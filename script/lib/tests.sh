@@ -15,6 +15,7 @@ POWER_DAMAGES=200
 # How many generated files `properties` compares with the reference interpreter, and runs with neutral changes.
 INTERPRETED_FILES=30000
 NEUTRAL_FILES=100
+COMPOSE_SEQUENCES=40
 # The commits of the first and of the previous release. Their nodes must work beside those of today.
 FIRST_RELEASE=658323e
 PREVIOUS_RELEASE=e99a7ca2
@@ -100,18 +101,31 @@ check_deploy() {
 
 check_compose() {
   require_namespaces
-  require "to test containers" "${CONTAINER_PROGRAMS[@]}" curl
+  require "to test containers" "${CONTAINER_PROGRAMS[@]}" curl jq
   local binary
   binary=$(build_for_tests capstan "${OPTIMISED[@]}")
   "$ROOT/tools/compose/compare" "$binary"
+  run_sequences "$binary" 1 2 12
+}
+
+# Runs tools/sequences on the engine $1. The output of the commands is shown only after a failure.
+run_sequences() {
+  local log
+  cargo_here build --quiet --package capstan-sequences
+  log=$(target_dir)/sequences.log
+  "$ROOT/tools/compose/compare" "$1" -- "$(target_dir)/debug/sequences" "${@:2}" 2>"$log" || die "$(tail -n 100 "$log")"
 }
 
 # Debian 12 has only version 1 of docker-compose. docs/reference/compose-differences.md names the versions.
 check_docker() {
   require_namespaces
-  require "to compare with Docker" "${CONTAINER_PROGRAMS[@]}" curl dockerd:docker.io iptables
+  require "to compare with Docker" "${CONTAINER_PROGRAMS[@]}" curl jq dockerd:docker.io iptables
   use_conda_package docker-compose=5.5.1 || skip "needs docker-compose from conda-forge"
   "$ROOT/tools/compose/compare" docker
+  local engine
+  for engine in docker "$(build_for_tests capstan "${OPTIMISED[@]}")"; do
+    run_sequences "$engine" "$(date +%Y%m%d00)" "$COMPOSE_SEQUENCES" 25
+  done
 }
 
 # Arguments go to nextest, which gives each test a process and a time limit.
@@ -173,9 +187,9 @@ check_properties() {
   PROPTEST_RNG_SEED=$(date +%Y%m%d)
   export PROPTEST_RNG_SEED
   echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
-  export CAPSTAN_PIPELINES=$INTERPRETED_FILES CAPSTAN_NEUTRAL_FILES=$NEUTRAL_FILES
+  export CAPSTAN_SEQUENCES=5000 CAPSTAN_PIPELINES=$INTERPRETED_FILES CAPSTAN_NEUTRAL_FILES=$NEUTRAL_FILES
   cargo_here test --no-fail-fast --config profile.dev.package.openraft.debug-assertions=true \
-    --package=capstan-{model,backup,raft-store,ui} -- --include-ignored
+    --package=capstan-{model,backup,compose,raft-store,ui} -- --include-ignored
   cargo_here test "${OPTIMISED[@]}" --test system neutral_changes
 }
 

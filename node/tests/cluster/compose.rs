@@ -305,3 +305,79 @@ async fn no_command_hides_a_failure_or_takes_data_unasked() {
     shop.ends("down --volumes --yes", 0, &["kept volumes: shop-data, shop-dir-rows"]).await;
     cluster.end().await;
 }
+
+const RELEASED: &str = r#"name: shop
+x-box: &box {image: "$IMAGE", init: true, environment: [V], deploy: {update_config: {monitor: 1s}}}
+services:
+  migrate: {image: "$IMAGE", command: "echo migrated to $V"}
+  api:
+    <<: *box
+    command: sleep 1000
+    secrets: [key]
+    volumes: [./rows:/rows]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  web: {<<: *box, command: [sh, -c, "test $V != bad && sleep 1000"], depends_on: [api]}
+secrets: {key: {environment: V}}
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn releases_roll_back_without_files_and_nothing_replaces_data_unasked() {
+    if !allow_containers() {
+        return;
+    }
+    let registry = Registry::start();
+    let mut cluster = Cluster::start_single(Plan { cell: ", images = true", ..Plan::default() }).await;
+    let dir = cluster.directory.path().join("project");
+    fs::create_dir_all(dir.join("rows")).unwrap();
+    fs::write(dir.join("compose.yaml"), RELEASED).unwrap();
+    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let mut shop = Project {
+        dir,
+        user,
+        client,
+        variables: [("IMAGE", registry.image("busybox")), ("V", "one".into())].into(),
+    };
+    shop.ends("up -m first", 0, &["shop: release 1"]).await;
+    shop.ends("rollback", 1, &["no earlier release"]).await;
+    shop.shell("shop-api", "echo orders >/rows/table").await;
+
+    let first = shop.instances().await;
+    shop.variables.insert("V", "two".into());
+    assert_eq!(shop.run("run api cat /run/secrets/key /rows/table").await.out, "twoorders\n");
+    assert_eq!(shop.run("run --deployed api cat /run/secrets/key").await.out, "one");
+    shop.ends("up --no-recreate --pull=always", 0, &[]).await;
+    fs::write(shop.dir.join("rows/table"), "laptop\n").unwrap();
+    shop.ends("up --yes", 1, &["in the volume shop-dir-rows: /rows/table", "--replace-data"]).await;
+    assert_eq!(shop.instances().await, first);
+    shop.ends("up --replace-data", 0, &["shop: release 2"]).await;
+    assert_eq!(shop.shell("shop-api", "cat /rows/table; echo more >>/rows/table").await, "laptop\n");
+    let copy =
+        shop.client.volumes().await.unwrap().into_iter().find(|it| it.name.contains("-before-")).unwrap();
+    assert!(shop.user.done(&["volume", "export", &copy.name]).await.contains("orders\n"));
+
+    shop.variables.insert("V", "bad".into());
+    shop.ends("up --atomic", 1, &["release 3 has failed", "release 4 runs what release 2 ran"]).await;
+    assert_eq!(shop.shell("shop-api", "echo $V").await, "two\n");
+
+    fs::remove_file(shop.dir.join("compose.yaml")).unwrap();
+    shop.client.delete_task("shop-migrate").await.unwrap();
+    shop.ends("-p shop rollback", 0, &["have run since: migrate", "release 5 runs what release 1 ran"]).await;
+    assert_eq!(shop.shell("shop-web", "echo $V").await, "one\n");
+    assert_eq!(shop.shell("shop-api", "echo $V; cat /rows/table").await, "one\nlaptop\nmore\n");
+    shop.ends("-p shop history", 0, &["first", "failed", "rollback to 1"]).await;
+    shop.ends("ls", 0, &["2 of 2 ready"]).await;
+    shop.ends(
+        "-p shop logs -t --no-log-prefix --no-color --tail all --since 1h migrate",
+        0,
+        &["Z migrated to bad\n"],
+    )
+    .await;
+    shop.ends("-p shop ps --format json web", 0, &[r#""Health":"healthy""#]).await;
+    shop.ends("-p shop images web", 0, &["@sha256:"]).await;
+    shop.ends("-p shop port web 80", 1, &["publishes the port 80/tcp"]).await;
+    shop.ends("-p shop down -t 1 web", 0, &["removed shop-web\n"]).await;
+    assert_eq!(shop.run("-p shop ps --services").await.out, "api\nmigrate\n");
+    shop.ends("-p shop rollback 2", 1, &["web was removed"]).await;
+    shop.ends("-p shop down --volumes --yes", 0, &["kept volumes: shop-dir-rows"]).await;
+    cluster.end().await;
+}

@@ -60,6 +60,35 @@ echo "FROM $image" >Dockerfile
 echo '{files: [Dockerfile], steps: {a: {build: {context: ., name: mall-x}}}}' >build.yaml
 fails 'no stored image mall-staging-web' capstan run --project mall build.yaml
 
+# Production runs the digest that staging has tested, after an approval.
+mkdir promotion
+cat >promotion/promote.yaml <<'END'
+triggers:
+  tested: {after: request/deploy@mall-staging, state: COMPLETE, args: {web: "${{ event.images.web }}"}}
+args: {web: {}}
+files: [compose.yaml]
+steps:
+  gate: {approve: "Run ${{ args.web }} in production?"}
+  ship: {compose: {project: mall, images: {web: "${{ args.web }}"}, atomic: true}}
+END
+echo 'services: {web: {build: ., command: sleep 600, stop_signal: KILL}}' >promotion/compose.yaml
+capstan project set mall --sources mall-staging
+capstan spec push --yes --project mall promotion
+await prints mall-promote capstan trigger ls
+id=$(developer detach mall-staging-deploy)
+prints 'COPY Dockerfile' developer capstan request log "$id" --follow
+await prints 'in production' capstan approval ls
+id=$(capstan request ls --type mall-promote -o json | jq -r '.[0].id')
+fails @mall developer capstan approve "$id"
+capstan approve "$id"
+capstan request wait "$id"
+[[ $(capstan compose -p mall images -q) == "$(developer capstan compose -p mall-staging images -q)" ]]
+fails read@mall developer capstan compose -p mall history
+fails @mall developer capstan exec mall-web -- true
+fails @mall developer capstan request log "$id"
+developer capstan lrp rm mall-staging-side
+capstan compose -p mall down
+
 id=$(developer detach mall-staging-deploy --at +2h)
 prints "$id" capstan token revoke "${token%.*}"
 capstan request stop "$id"

@@ -508,10 +508,16 @@ steps:
       images: {web: "${{ steps.fetch.stdout }}"}
       pull: true
       remove_orphans: true
+      atomic: true
+      message: first release
+      hide_data: false
+      replace_data: false
     dir: src
     secrets: {PASSWORD: rows/password}
   tell: [echo, "urls ${{ steps.ship.urls | tojson }}"]
+  nightly: {compose: {project: $ID, run: [web, grep, hello, /page]}}
 #$ prints 'urls \{"web":' start
+#$ prints 'succeeded .* first release' capstan compose -p "$ID" history
 #$ prints '^test hello 644 correct-horse$' capstan exec "$ID-web" -- sh -c 'echo $STAGE $(cat /page; stat -c %a /page; cat /run/secrets/password)'
 #$ capstan compose -p "$ID" down
 

@@ -7,7 +7,7 @@ use std::panic::AssertUnwindSafe;
 use capstan_client::{
     Precondition, ReadOptions,
     cluster::{LrpManifest, RequestDetail, UpdateStage},
-    receptor::ActualLrpState,
+    receptor::{ActualLrpState, TaskState},
 };
 use futures::FutureExt;
 use serde_json::{Map, json};
@@ -27,10 +27,11 @@ use crate::{
 type Named = (&'static str, String);
 
 /// The pages that differ in a cluster without data.
-const EMPTY: [(&str, &str); 11] = [
+const EMPTY: [(&str, &str); 12] = [
     ("now", ""),
     ("requests", "requests"),
     ("processes", "processes"),
+    ("compose", "compose"),
     ("tasks", "tasks"),
     ("cluster", "cluster"),
     ("events", "events"),
@@ -42,7 +43,7 @@ const EMPTY: [(&str, &str); 11] = [
 ];
 
 /// Pages with data that need no id.
-const PAGES: [(&str, &str); 35] = [
+const PAGES: [(&str, &str); 37] = [
     ("now", ""),
     ("requests", "requests"),
     ("requests-of-a-type", "requests?find=type%3Aupgrade-fleet"),
@@ -61,6 +62,8 @@ const PAGES: [(&str, &str); 35] = [
     ("process-crashing", "processes/worker"),
     ("process-without-a-cell", "processes/api"),
     ("process-with-a-canary", "processes/site"),
+    ("compose", "compose"),
+    ("compose-project", "compose/blog"),
     ("process-unknown", "processes/nothing"),
     ("cluster", "cluster"),
     ("cluster-plan-of-a-drain", "cluster?drain=2#drains"),
@@ -103,6 +106,7 @@ async fn every_page_fits_its_window_and_logs_nothing() {
     pages.extend(problems.note("requests", requests(&world)).await.into_iter().flatten());
     problems.note("processes", processes(&mut world)).await;
     problems.note("an update", update(&world)).await;
+    problems.note("releases", releases(&world)).await;
     pages.extend(problems.note("other data", others(&world)).await);
     visit(&world, &mut readers, "", &pages, &mut problems).await;
     assert!(problems.0.is_empty(), "{:#?}", problems.0);
@@ -232,6 +236,45 @@ async fn update(world: &World) {
         })
         .await;
     }
+}
+
+/// Makes a compose project with two releases, a volume and a migration. Host processes stand in for its containers.
+async fn releases(world: &World) {
+    let client = world.client();
+    client.create_volume("blog-data", "cell-1").await.unwrap();
+    let task = json!({
+        "task_guid": "blog-migrate", "domain": "blog", "rootfs": "preloaded:host",
+        "action": script("echo 'applying 0007_tags: <ok>'"),
+    });
+    client.create_task(&serde_json::from_str(&task.to_string()).unwrap()).await.unwrap();
+    let ran = until("the task", async || {
+        client.task("blog-migrate").await.ok().filter(|it| it.state == TaskState::Completed)
+    })
+    .await;
+    let mut releases = Vec::new();
+    for (number, commit, message) in
+        [(1, "9f2c41d07be3", "First version"), (2, "c07a5e119d42", "Add <b>tags</b>")]
+    {
+        let manifest = json!({
+            "process_guid": "blog-web", "domain": "blog", "rootfs": "preloaded:host", "instances": 1,
+            "annotation": r#"{"compose_service":"web"}"#, "update": { "healthy_for": "0s" },
+            "action": script(&format!("echo {commit}; exec sleep 3600")),
+        });
+        client.apply_lrp(&serde_json::from_str(&manifest.to_string()).unwrap(), None).await.unwrap();
+        let project = until("the release", async || {
+            client.compose_project("blog").await.ok().filter(|it| it.unready.is_empty())
+        })
+        .await;
+        releases.push(json!({
+            "number": number, "commit": commit, "message": message, "result": "succeeded",
+            "services": project.running, "tasks": ["migrate"],
+        }));
+    }
+    let record = json!({
+        "releases": releases, "volumes": { "blog-data": { "kind": "declared", "source": "data" } },
+        "tasks": { "migrate": { "cell_id": ran.cell_id, "output_since": "2020-01-01T00:00:00Z" } },
+    });
+    client.put_compose_record("blog", &serde_json::from_value(record).unwrap(), None).await.unwrap();
 }
 
 /// Makes variables, another version of the specs, and a drained node. Returns the page of the changed specs.
