@@ -37,7 +37,7 @@ pub(super) async fn one(reading: &Reading, name: &str) -> Result<Page, ApiError>
         .flat_map(|(_, lrp)| ops::ingress::routes_of(state, lrp))
         .filter_map(|route| route.url)
         .collect();
-    let stopped = lrps().filter(|(_, lrp)| lrp.instances() == 0).map(|(name, _)| name.clone()).collect();
+
     let volumes = state.volumes.iter().filter(|(name, _)| {
         let is_own = project.record.volumes.contains_key(name.as_str())
             || lrps().any(|(_, lrp)| lrp.definition.sandbox.mounts(name));
@@ -54,7 +54,7 @@ pub(super) async fn one(reading: &Reading, name: &str) -> Result<Page, ApiError>
     );
     let tasks = join_all(outputs).await;
     let refused = reading.missing_role(Operation::WriteLrps, None, reading.owner(ObjectKind::Domain, name));
-    Ok(ui::page(&ComposeDetail { project, urls, stopped, volumes, tasks, refused }))
+    Ok(ui::page(&ComposeDetail { project, urls, volumes, tasks, refused }))
 }
 
 async fn output(reading: &Reading, project: &str, service: &str, task: &ComposeTask) -> TaskOutput {

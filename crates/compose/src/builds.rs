@@ -122,7 +122,9 @@ impl BuildOptions {
                 survey.record.builds.get(&build.name.repository).filter(|_| !self.build && !self.no_build)
             {
                 if kept.sources == build.recipe.sources()?
-                    && Image::from_rootfs(&kept.rootfs).is_some_and(|it| it.is_ok_and(|it| is_whole(&it)))
+                    && Image::from_rootfs(&kept.rootfs).is_some_and(|it| {
+                        it.is_ok_and(|it| it.repository == build.name.repository && is_whole(&it))
+                    })
                 {
                     service.manifest.lrp.rootfs.clone_from(&kept.rootfs);
                     continue;

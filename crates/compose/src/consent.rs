@@ -16,7 +16,7 @@ use crate::{
     Error, Observer,
     convert::VolumeKind,
     data::{self, VolumePart},
-    deployed::Marker,
+    deployed::{DeployedLrp, Marker},
     due::ServiceAction,
     output,
     place::Survey,
@@ -66,7 +66,7 @@ impl ProjectPlan {
         }
         for orphan in self.orphans.iter().filter(|_| options.remove_orphans) {
             risks.extend(
-                data::own_parts(orphan, &self.survey)
+                data::to_orphan(orphan, &self.survey)
                     .into_iter()
                     .map(|part| Risk { lrp: orphan.lrp.clone(), part }),
             );
@@ -98,6 +98,20 @@ impl ProjectPlan {
         )
     }
 
+    /// The running services that would still write to a volume while another one copies and replaces it.
+    pub(crate) fn other_writers(&self, conflicts: &[Risk]) -> Vec<DeployedLrp> {
+        let writes = |lrp: &DesiredLrpCreate, risk: &Risk| {
+            lrp.process_guid != risk.lrp.process_guid
+                && lrp.volumes.iter().any(|it| it.name == risk.part.mount.volume && !it.read_only)
+        };
+        self.survey
+            .lrps
+            .iter()
+            .filter(|it| it.lrp.instances > 0 && conflicts.iter().any(|risk| writes(&it.lrp, risk)))
+            .cloned()
+            .collect()
+    }
+
     /// Fails unless the deployment keeps all data in sight, or has consent. Returns the conflicts that it may overwrite.
     pub(crate) async fn check_data(
         &mut self,
@@ -112,6 +126,7 @@ impl ProjectPlan {
         {
             // An earlier start may have left out files that the deployed manifest has.
             let is_behind = match self.effects[&service.name].replaces {
+                _ if self.survey.lrp(service.guid()).is_some_and(|it| it.marker.has_other_files) => true,
                 Some(version) if !data::to_copy(service, &self.survey, true).is_empty() => {
                     output::skipped_copy(client, service.guid(), version).await.is_some()
                 }
@@ -123,11 +138,28 @@ impl ProjectPlan {
         }
         let conflicts = inspector.conflicts(&copies, options.replace_data, observer).await?;
 
+        let is_planned = |it: &DeployedLrp| self.decisions.actions.contains_key(&it.marker.service);
+        if let Some(DeployedLrp { marker, .. }) =
+            self.other_writers(&conflicts).iter().find(|it| !is_planned(it))
+        {
+            return Err(Error::refused(
+                format!("{} writes to a volume whose data would be replaced", marker.service),
+                format!("capstan compose stop {}", marker.service),
+            ));
+        }
         let mut hidden = Vec::new();
         for (risk, found) in inspector.compare_all(&self.hidden_parts(options)).await {
             if self.drops_image_volume(risk) || !found.is_ok_and(|found| !found.is_written) {
                 observer.warn(self.describe_hidden(risk));
-                hidden.push(format!("{} at {}", risk.part.mount.volume, risk.part.mount.path));
+                // Most writable single files are settings that only lack `:ro`.
+                let is_file = |old: &DeployedLrp| {
+                    data::writable_files(&old.extras).any(|path| path == risk.part.mount.path)
+                };
+                if inspector.can_compare(risk)
+                    || !self.survey.lrp(&risk.lrp.process_guid).is_some_and(is_file)
+                {
+                    hidden.push(format!("{} at {}", risk.part.mount.volume, risk.part.mount.path));
+                }
             }
         }
         if !hidden.is_empty() {
@@ -196,16 +228,31 @@ Ok(_) => {}
             .await
     }
 
+    pub(crate) fn can_compare(&self, risk: &Risk) -> bool {
+        self.survey
+            .used(&risk.part.mount.volume)
+            .is_some_and(|volume| self.survey.runs_one_offs(&volume.cell))
+    }
+
     pub(crate) async fn compare(&self, risk: &Risk, backup: Option<&str>) -> Result<VolumeComparison, Error> {
         let (client, mount) = (self.client, &risk.part.mount);
         let failed = |reason: &str, next: &str| {
             Error::refused(format!("cannot check the data in the volume {}: {reason}", mount.volume), next)
         };
-        if !self.survey.used(&mount.volume).is_some_and(|volume| self.survey.runs_one_offs(&volume.cell)) {
+        if !self.can_compare(risk) {
             let reason = "that needs cluster version 6 and an upgraded cell; a cell of 0.4.0 overwrites data with changed local files";
             return Err(failed(reason, "upgrade all machines, and run capstan cluster finalize"));
         }
-        let task = risk.task(backup);
+        let mut task = risk.task(backup);
+        // The volume pins it, also where the labels no longer match. Only a reserved machine demands them.
+        if self
+            .survey
+            .used(&mount.volume)
+            .and_then(|it| self.survey.machine(&it.cell))
+            .is_some_and(|it| it.reserved)
+        {
+            task.selector.clone_from(&risk.lrp.selector);
+        }
         let guid = &task.task_guid;
         client.create_extended_task(&task).await?;
         let ended = output::until_ended(client, guid, self.wait_max).await?;
@@ -248,7 +295,7 @@ impl Risk {
                 })
                 .collect(),
             files: files.clone(),
-            selector: lrp.selector.clone(),
+
             ..TaskCreate::default()
         };
         Extended::new(task, extras)

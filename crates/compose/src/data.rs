@@ -5,7 +5,11 @@ use std::{collections::BTreeMap, path::Path};
 use capstan_client::{Extras, File, PathOptions, cluster::ComposeMount, receptor::DesiredLrpCreate};
 use capstan_model::processes::volumes::instance;
 
-use crate::{convert::Service, deployed::DeployedLrp, place::Survey};
+use crate::{
+    convert::{Service, VolumeKind},
+    deployed::DeployedLrp,
+    place::Survey,
+};
 
 /// A part of a volume, with the local files that a service copies there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,6 +31,20 @@ impl VolumePart {
             .map(|other| other.path.clone())
             .collect();
         Self { mount, covered, ..Self::default() }
+    }
+
+    /// Whether it brings other local files to the same place.
+    pub(crate) fn changes_files_of(&self, other: &Self) -> bool {
+        let content = |part: &Self| {
+            let files = part
+                .files
+                .iter()
+                .map(|file| File { path: file.path[part.mount.path.len()..].to_owned(), ..file.clone() });
+            (Vec::from_iter(files), part.image.split_once('@').map(|(_, digest)| digest.to_owned()))
+        };
+        self.has_files()
+            && (&self.mount.volume, &self.mount.subpath) == (&other.mount.volume, &other.mount.subpath)
+            && content(self) != content(other)
     }
 
     pub(crate) fn has_files(&self) -> bool {
@@ -133,23 +151,35 @@ pub(crate) fn to_hide(
     let unchanged =
         survey.lrps.iter().filter(|it| planned.iter().all(|other| other.name != it.marker.service));
     let others = planned.iter().filter(|it| !it.is_task).map(|it| (&it.manifest.lrp, &it.manifest.extras));
-    let others = Vec::from_iter(
-        others.chain(unchanged.map(|it| (&it.lrp, &it.extras))).flat_map(|(lrp, extras)| mounts(lrp, extras)),
-    );
+    let others =
+        Vec::from_iter(others.chain(unchanged.map(|it| (&it.lrp, &it.extras))).flat_map(|(lrp, extras)| {
+            let all = mounts(lrp, extras);
+            Vec::from_iter(all.iter().map(|mount| VolumePart::bare(mount.clone(), &all)))
+        }));
 
     let recorded = survey.record.services.get(&service.name).map_or(&[][..], |it| &it.mounts);
+    // The cluster has authorised the volumes of a record and of an LRP, but not these names.
+    let is_own = |name| survey.lrp(service.guid()).is_some() || survey.record.volumes.contains_key(name);
     let named = recorded
         .iter()
-        .filter(|it| survey.used(&it.volume).is_some())
+        .filter(|it| survey.used(&it.volume).is_some() && is_own(&it.volume))
         .map(|it| VolumePart::bare(it.clone(), recorded));
+    let targets = || new.iter().map(|it| &*it.path).chain(own_paths(lrp, extras));
     let mut hidden = Vec::new();
     for old in named.chain(survey.lrp(service.guid()).into_iter().flat_map(|it| own_parts(it, survey))) {
         let Some(holder) = seen.iter().find(|it| contains(&it.mount, &old.mount)) else {
             // A service may leave a volume to another writer, but must not find something else in its place.
-            let is_replaced = new.iter().any(|it| Path::new(&old.mount.path).starts_with(&it.path));
-            hidden.extend((is_replaced || !others.iter().any(|it| contains(it, &old.mount))).then_some(old));
+            let is_replaced = targets().any(|path| Path::new(&old.mount.path).starts_with(path));
+            let sees_all =
+                |it: &VolumePart| contains(&it.mount, &old.mount) && (it.covered.is_empty() || *it == old);
+            hidden.extend((is_replaced || !others.iter().any(sees_all)).then_some(old));
             continue;
         };
+        // The data has another path, and the program would find an empty directory at the old one.
+        if targets().any(|path| path == old.mount.path) && seen.iter().all(|it| it.mount != old.mount) {
+            hidden.push(old);
+            continue;
+        }
         // A new mount covers what the volume has at its path.
         for path in holder
             .covered
@@ -167,8 +197,17 @@ pub(crate) fn to_hide(
     hidden
 }
 
+/// What no service sees once this one is removed, or has another name.
+pub(crate) fn to_orphan(orphan: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
+    let all = mounts(&orphan.lrp, &orphan.extras);
+    let is_anonymous =
+        |name| survey.record.volumes.get(name).is_some_and(|it| it.kind == VolumeKind::Anonymous);
+    let anonymous = all.iter().filter(|it| is_anonymous(&it.volume) && survey.used(&it.volume).is_some());
+    anonymous.map(|mount| VolumePart::bare(mount.clone(), &all)).chain(own_parts(orphan, survey)).collect()
+}
+
 /// The parts of the volumes of a service's instances. They are lost to it with its LRP.
-pub(crate) fn own_parts(DeployedLrp { lrp, extras, .. }: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
+fn own_parts(DeployedLrp { lrp, extras, .. }: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
     let (own, all) = (survey.own_volumes(&lrp.process_guid), mounts(lrp, extras));
     let mounts =
         own.iter().flat_map(|volume| own_paths(lrp, extras).map(|path| own_mount(&volume.name, path)));

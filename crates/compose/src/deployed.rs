@@ -39,6 +39,9 @@ pub struct Marker {
     /// Whether the project keeps the one network that 0.3.0 gave it, although its file has several.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) one_network: bool,
+    /// Whether a `run` has put other local files into one of its volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_other_files: bool,
     /// Whether it belongs to a `run`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) one_off: bool,

@@ -118,7 +118,7 @@ pub async fn down(
     let mounted = lrps.iter().flat_map(|deployed| &deployed.lrp.volumes).map(|mount| &mount.name);
     let own = existing.volumes.iter().filter(|name| {
         instance::owner(name).is_some_and(|owner| removed.contains(owner.guid.as_str()))
-            || options.volumes && record.volumes.contains_key(*name)
+            || (options.volumes || options.services.is_empty()) && record.volumes.contains_key(*name)
     });
     let kept_volumes = mounted
         .chain(own)

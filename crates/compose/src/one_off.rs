@@ -19,7 +19,7 @@ use crate::{
     consent::{Inspector, Risk},
     convert::{VolumeKind, as_task, secret_prefix},
     data::{self, VolumePart},
-    deployed::{self, Marker},
+    deployed::{self, DeployedLrp, Marker},
     down, files, output,
     place::Survey,
     plan::{self, UpOptions},
@@ -132,6 +132,7 @@ impl<'a> OneOffContainer<'a> {
             ));
         }
         self.put_secrets().await?;
+        self.note_other_files(observer).await?;
         Ok(self.client.create_extended_task(&as_task(&self.manifest)).await?)
     }
 
@@ -142,6 +143,9 @@ impl<'a> OneOffContainer<'a> {
         let (mut since, mut seen) = (None, 0);
         while poller.tick().await {
             let Some(task) = poller.read(client.task(guid)).await? else { continue };
+            if deployed::has_ended(&task) {
+                output::until_complete(client, guid).await;
+            }
             let mut repeats = seen;
             let read =
                 output::for_each(client.task_logs(guid, LogQuery { since, ..LogQuery::default() }), |line| {
@@ -153,7 +157,9 @@ impl<'a> OneOffContainer<'a> {
                         observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
                     }
                 });
-            or_default(poller.read(read).await)?;
+            if !task.cell_id.is_empty() {
+                or_default(poller.read(read).await)?;
+            }
             if task.failed {
                 return Err(Error::refused(
                     format!("{service} has failed: {}", task.failure_reason),
@@ -182,6 +188,8 @@ impl<'a> OneOffContainer<'a> {
                     && let Some(line) = output::skipped_copy(client, guid, version).await
                 {
                     observer.warn(format!("{line}; only up does that"));
+                } else {
+                    self.note_other_files(observer).await?;
                 }
                 return Ok(command);
             }
@@ -215,7 +223,9 @@ impl<'a> OneOffContainer<'a> {
                     lrp: self.manifest.lrp.clone(),
                     part: VolumePart { mount: data::own_mount(volume, path), ..VolumePart::default() },
                 };
-                if inspector.compare(&risk, None).await.is_ok_and(|found| found.is_written) {
+                if !inspector.can_compare(&risk) {
+                    observer.warn(format!("{path} was a copy, and its changes end with the container"));
+                } else if inspector.compare(&risk, None).await?.is_written {
                     let text = format!(
                         "the command has changed its own copy of {path}, which no service sees; the volume {volume} has it"
                     );
@@ -227,6 +237,23 @@ impl<'a> OneOffContainer<'a> {
             }
             if let Err(error) = or_default(client.remove_volume(volume).await) {
                 observer.warn(format!("the volume {volume} stays: {error}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the next `up` restart the services that share a volume with it, and have other local files for that.
+    async fn note_other_files(&self, observer: &mut dyn Observer) -> Result<(), Error> {
+        let own = data::parts(&self.manifest.lrp, &self.manifest.extras, &self.survey);
+        for DeployedLrp { lrp, extras, marker, .. } in &self.survey.lrps {
+            let deployed = data::parts(lrp, extras, &self.survey);
+            if let Some(part) = deployed.iter().find(|part| own.iter().any(|it| it.changes_files_of(part))) {
+                observer.warn(format!(
+                    "{} shares {}, and may see your local changes until the next up",
+                    marker.service, part.mount.path
+                ));
+                deployed::change(self.client, &lrp.process_guid, |marker, _| marker.has_other_files = true)
+                    .await?;
             }
         }
         Ok(())

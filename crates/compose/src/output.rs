@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use capstan_client::{
-    CallError, Client, LogQuery, LogStream, Poller, Stream, VolumeComparison,
+    CallError, Client, LogQuery, LogStream, Poller, Stream, VolumeComparison, last_lines,
     receptor::{OutputEvent, OutputLine, Task},
 };
 use tokio::time::timeout;
@@ -72,6 +72,18 @@ pub(crate) async fn skipped_copy(client: &Client, guid: &str, version: u32) -> O
     let _ = timeout(READ_TIME, for_each(search, |line| found = Some(line.text.replacen("warning: ", "", 1))))
         .await;
     found
+}
+
+/// Waits briefly for the last line of an ended task, which may arrive after its result.
+pub(crate) async fn until_complete(client: &Client, guid: &str) {
+    let (mut poller, mut has_exit) = (Poller::new(READ_TIME), false);
+    while !has_exit && poller.tick().await {
+        let read = for_each(client.task_logs(guid, last_lines::query(None)), |line| {
+            has_exit |= matches!(line.event_or_inferred(), Some(OutputEvent::Exited { .. }));
+        });
+        // The caller reads the output, and reports errors.
+        let _ = poller.read(read).await;
+    }
 }
 
 pub(crate) async fn until_ended(client: &Client, guid: &str, wait_max: Duration) -> Result<Task, Error> {

@@ -77,7 +77,7 @@ impl Survey {
             >= versions::V6
     }
 
-    fn machine(&self, id: &str) -> Option<&Machine> {
+    pub(crate) fn machine(&self, id: &str) -> Option<&Machine> {
         let node = parse_cell_id(id)?;
         self.machines.iter().find(|machine| machine.id == node.0)
     }

@@ -88,6 +88,8 @@ pub(crate) struct ProjectPlan {
     /// The LRPs whose services are no longer in the file.
     pub(crate) orphans: Vec<DeployedLrp>,
     pub(crate) uploads: Uploads,
+    /// Those that have got another value, once `up` has set them.
+    pub(crate) changed_secrets: Vec<String>,
     facts: BTreeMap<String, ServiceFacts>,
 }
 
@@ -314,6 +316,7 @@ pub(crate) async fn make(
         uploads,
         facts,
         untouched,
+        changed_secrets: Vec::new(),
     };
     plan.decide(&secrets);
     Ok(plan)

@@ -159,7 +159,8 @@ pub(crate) async fn update<T>(
     loop {
         let mut shown = read(client, project).await?;
         let (before, result) = (shown.record.clone(), edit(&mut shown));
-        if shown.record == before {
+        // The server only infers the result of a rollback, until a write stores it.
+        if shown.record == before && before.releases.last().is_none_or(|last| last.rollback_to.is_none()) {
             return Ok(Some(result));
         }
         match client.put_compose_record(project, &shown.record, request).await {

@@ -88,7 +88,7 @@ impl<'a> Release<'a> {
             plan.declare(&mut shown.record, &plan.survey.lrps, &existing);
             release.before.clone_from(&shown.running);
             (changes && !options.only_prepares).then(|| {
-                adopt(shown);
+                adopt(shown, options.atomic);
                 shown.record.add_release(release.entry(plan))
             })
         });
@@ -113,6 +113,12 @@ impl<'a> Release<'a> {
         result: Result<(), Error>,
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
+        if result.is_err() && !plan.changed_secrets.is_empty() {
+            observer.warn(format!(
+                "no rollback restores a secret; run up with the old value of {}",
+                listed(&plan.changed_secrets)
+            ));
+        }
         let (name, stored) = (&plan.project.name, self.store(plan, tasks, result.is_ok()).await);
         let (error, (number, shown)) = match (result, stored) {
             (Err(error), Ok(Some(stored))) => (error, stored),
@@ -134,8 +140,11 @@ impl<'a> Release<'a> {
             listed(&new),
             listed(&old)
         ));
-        let good =
-            shown.record.good_before(number).map(|good| good.number).filter(|_| !self.before.is_empty());
+        let good = shown.record.good_before(number).filter(|_| !self.before.is_empty());
+        // `atomic` is consent only to undo this command.
+        let is_confirmed =
+            good.is_some_and(|good| fingerprints(&good.services) == fingerprints(&self.before));
+        let good = good.map(|good| good.number);
         let UpOptions { wait_max, request, atomic, .. } = self.options.clone();
         let is_newest = shown.record.releases.last().is_some_and(|last| last.number == number);
         let undone = match good {
@@ -144,7 +153,7 @@ impl<'a> Release<'a> {
             Some(_) if atomic => {
                 rollback(
                     name,
-                    &RollbackOptions { to: good, is_confirmed: true, wait_max, request },
+                    &RollbackOptions { to: good, is_confirmed, wait_max, request },
                     self.client,
                     observer,
                 )
@@ -191,7 +200,10 @@ impl<'a> Release<'a> {
                 .releases
                 .last()
                 .is_some_and(|last| last.result == ReleaseResult::Succeeded || !options.services.is_empty());
-            let has_news = !tasks.is_empty() || !shown.differences.is_empty() || has_succeeded && !is_settled;
+            let has_news = !plan.changed_secrets.is_empty()
+                || !tasks.is_empty()
+                || !shown.differences.is_empty()
+                || has_succeeded && !is_settled;
             let Some(number) = self.number.or_else(|| has_news.then(|| record.add_release(self.entry(plan))))
             else {
                 let last =
@@ -218,15 +230,18 @@ impl<'a> Release<'a> {
     }
 }
 
-/// Gives healthy versions that another program has deployed a release, to which a rollback can return.
-fn adopt(ComposeProject { record, running, unready, .. }: &mut ComposeProject) {
-    let versions = |all: &BTreeMap<String, ReleasedService>| {
-        Vec::from_iter(all.values().map(|it| it.fingerprint.clone()))
-    };
+fn fingerprints(services: &BTreeMap<String, ReleasedService>) -> Vec<&String> {
+    services.values().map(|service| &service.fingerprint).collect()
+}
+
+/// Gives healthy versions that another program has deployed a release, to which a rollback can return. An atomic `up`
+/// returns to what it finds, so there the remains of a failed release count too.
+fn adopt(ComposeProject { record, running, unready, .. }: &mut ComposeProject, is_atomic: bool) {
+    let is_good = |good: &ComposeRelease| fingerprints(&good.services) == fingerprints(running);
     let is_unknown = record.releases.last().is_none_or(|last| {
-        last.result == ReleaseResult::Succeeded
+        (is_atomic || last.result == ReleaseResult::Succeeded)
             && unready.is_empty()
-            && versions(&last.services) != versions(running)
+            && !record.good_before(u32::MAX).is_some_and(is_good)
     });
     if is_unknown && !running.is_empty() {
         let mut found = ComposeRelease::default();
@@ -250,7 +265,20 @@ pub async fn rollback(
 ) -> Result<(), Error> {
     let (shown, history) =
         (client.compose_project(project).await?, format!("capstan compose -p {project} history"));
-    let to = options.to.or(shown.record.previous().map(|release| release.number));
+    // After a deployment by another program, the newest release is the previous one.
+    let is_replaced = |last: &&ComposeRelease| {
+        last.result == ReleaseResult::Succeeded
+            && shown.running.iter().any(|(name, now)| {
+                last.services.get(name).is_some_and(|it| it.fingerprint != now.fingerprint)
+            })
+    };
+    let to = options.to.or(shown
+        .record
+        .releases
+        .last()
+        .filter(is_replaced)
+        .or(shown.record.previous())
+        .map(|release| release.number));
     let to = to.ok_or_else(|| {
         Error::refused(format!("{project} has no earlier release that has succeeded"), &history)
     })?;

@@ -58,7 +58,7 @@ impl<'a> Inventory<'a> {
             } else if self.options.volumes && has_data && !lrp.marker.one_off && !self.selects(name) {
                 removal
                     .notes
-                    .push(format!("{name} stays with its data, because it is in another profile or file"));
+                    .push(format!("{name} of another profile or file stays, because it would lose data"));
                 staying.push(lrp);
             } else {
                 removal.lrps.push(lrp.clone());

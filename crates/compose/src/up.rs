@@ -8,7 +8,7 @@ use capstan_model::ingress::declared::HOSTS;
 use crate::{
     Error, Observer, Selection, classic,
     consent::{Inspector, Risk},
-    deployed, down,
+    control, deployed, down,
     due::ServiceAction,
     plan::{self, ProjectPlan, UpOptions},
     record,
@@ -78,7 +78,13 @@ async fn set_secrets(
             client.put_secret_if_changed(name, value).await?;
         }
     }
-    plan.decide(&plan::stored_secrets(&plan.project, client).await?);
+    let now = plan::stored_secrets(&plan.project, client).await?;
+    let changed = stored
+        .into_iter()
+        .filter(|old| now.iter().any(|new| new.name == old.name && new.revision != old.revision));
+    plan.changed_secrets =
+        changed.map(|secret| secret.name).filter(|name| plan.project.secrets.contains_key(name)).collect();
+    plan.decide(&now);
     let mut further = plan.replaced(options);
     further.retain(|lrp| confirmed.iter().all(|other| other.marker.service != lrp.marker.service));
     classic::confirm_loss(client, &further, observer).await
@@ -119,6 +125,10 @@ async fn prepare(
         })
         .await?;
     }
+    if options.remove_orphans && !orphans.is_empty() && !survey.record.releases.is_empty() {
+        observer
+            .note("no later rollback brings a removed service back; compose stop would keep its versions");
+    }
     if options.remove_orphans && options.atomic {
         // They free their ports, but keep the versions that a rollback needs.
         for orphan in orphans.iter().filter(|orphan| orphan.lrp.everywhere.is_none()) {
@@ -139,6 +149,7 @@ async fn prepare(
         })
         .await?;
     }
+    control::stop_all(plan.other_writers(conflicts), options.wait_max, client, observer).await?;
     Inspector { client, survey, wait_max: options.wait_max }.allow_replacing(conflicts, observer).await
 }
 

@@ -43,8 +43,8 @@ pub(super) struct Rollback {
 pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let projects = options.client()?.compose_projects().await?;
     let mut table = Table::new(&["NAME", "SERVICES", "RELEASE", "RESULT", "DEPLOYED", "BY"]);
-    for ComposeProject { name, record, running, unready, .. } in &projects {
-        let services = match (running.len(), unready.len()) {
+    for ComposeProject { name, record, running, unready, stopped, .. } in &projects {
+        let services = match (running.len(), unready.len() + stopped.len()) {
             (0, _) => Cell::text("down").shaded(Shade::Dim),
             (all, late) => Cell::text(format!("{} of {all} ready", all - late)).shaded(if late == 0 {
                 Shade::Good
@@ -76,7 +76,9 @@ pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Con
             .note(&format!("{name} has no releases; from cluster version 6 on, its next up makes one"))?);
     };
     let mut table = Table::new(&["RELEASE", "RESULT", "DEPLOYED", "BY", "COMMIT", "CHANGED", "MESSAGE"]);
-    let mut before = &BTreeMap::new();
+    // The predecessor of the oldest release may be unknown.
+    let (none, oldest) = (BTreeMap::new(), &project.record.releases[0]);
+    let mut before = if oldest.number == 1 { &none } else { &oldest.services };
     for release in &project.record.releases {
         let changed = Vec::from_iter(&release.differences(before) | &release.tasks).join(", ");
         let [number, result, at, by] = summary(Some(release), console);

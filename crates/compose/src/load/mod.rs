@@ -177,7 +177,7 @@ impl<'a> Loader<'a> {
                 if self.is_step {
                     "give the step a 'dir' or a 'file'; it sees only its workspace, 'files' and 'inputs'"
                 } else {
-                    "name the file with -f"
+                    "name the file with -f; -p names a deployed project"
                 },
             ));
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use capstan_client::{
-    Client, LogQuery,
+    Client, LogQuery, VolumeComparison,
     cluster::ComposeTask,
     legacy::output::host_path_warning,
     receptor::{OutputLine, Task},
@@ -93,8 +93,12 @@ pub(super) async fn finish(
     let mut run = ComposeTask::default();
     (run.rootfs, run.cell_id) = (task.manifest.rootfs.clone(), task.cell_id.clone());
     run.failure = task.failed.then(|| format!("{:.500}", task.failure_reason));
+    output::until_complete(client, &task.manifest.task_guid).await;
     let read = output::for_each(client.task_logs(&task.manifest.task_guid, LogQuery::default()), |line| {
         run.output_since.get_or_insert(line.at);
+        if line.text.starts_with(VolumeComparison::NOT_COPIED) {
+            run.failure = Some(format!("{:.500}", line.text));
+        }
         observer.event(Event::TaskOutput { service: name.to_owned(), text: line.text });
     });
     if let Err(error) = or_default(read.await) {

@@ -76,6 +76,13 @@ pub(crate) async fn run(
     observer.event(Event::Idle);
     let (mut left, mut skipped) = (Vec::new(), Vec::new());
     for start in starts {
+        if let StartKind::Follow(version) = start.kind {
+            skipped.extend(
+                output::skipped_copy(client, start.guid, version)
+                    .await
+                    .map(|line| format!("the cell of {} {line}", start.guid)),
+            );
+        }
         let StartKind::Apply(service, action, _) = start.kind else { continue };
         match starter.watches.get(start.name) {
             None => left.push(start.name),
@@ -239,8 +246,8 @@ impl Starter<'_> {
                 if deployed::has_ended(&task) {
                     self.finished.insert((*name).to_owned(), finish(name, &task, client, observer).await);
                 }
-                if task.failed {
-                    let mut text = format!("{name} has failed: {}", escape::line(&task.failure_reason));
+                if let Some(reason) = self.finished.get(*name).and_then(|run| run.failure.as_ref()) {
+                    let mut text = format!("{name} has failed: {}", escape::line(reason));
                     last_lines::append(&mut text, client.task_logs(guid, last_lines::query(None))).await;
                     return Err(Error::refused(text, format!("capstan task logs {guid}")));
                 }

@@ -164,6 +164,10 @@ impl Merge<'_> {
             syncfs(&self.lock)?;
         }
         self.record.consents.retain(|digest, _| *digest != self.digest || offer.service.is_none());
+        if has_changes && offer.service.is_none() {
+            // The next start of each service brings its own files back.
+            self.record.offers.clear();
+        }
         self.record.offers.extend(key.map(|key| (key, self.digest.clone())));
         self.save().map(|()| true)
     }

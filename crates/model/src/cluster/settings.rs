@@ -437,7 +437,8 @@ mod tests {
                 "plain_http",
                 "artifact_days",
                 "blob_quota_mb",
-                "unused_image_minutes"
+                "unused_image_minutes",
+                "instance_volume_minutes"
             ]
         );
     }

@@ -31,8 +31,7 @@ const LINE_CHARS: usize = 1_000;
 pub struct ComposeDetail {
     pub project: ComposeProject,
     pub urls: BTreeSet<String>,
-    /// The services without instances.
-    pub stopped: BTreeSet<String>,
+
     pub volumes: Vec<VolumeEntry>,
     pub tasks: Vec<TaskOutput>,
     /// Why the reader cannot roll back.
@@ -102,6 +101,9 @@ pub fn page(shown: &ComposeDetail) -> Page {
 fn state(project: &ComposeProject) -> Markup {
     match project.unready.len() {
         _ if project.running.is_empty() => badge(Look::Stopped, "down"),
+        0 if !project.stopped.is_empty() => {
+            badge(Look::Stopped, &format!("{} stopped", project.stopped.len()))
+        }
         0 => html! {},
         count => badge(Look::Again, &format!("{count} not ready")),
     }
@@ -133,13 +135,13 @@ fn table(title: &str, columns: &[&str], rows: &Markup) -> Markup {
     }
 }
 
-fn services(ComposeDetail { project, stopped, .. }: &ComposeDetail) -> Markup {
+fn services(ComposeDetail { project, .. }: &ComposeDetail) -> Markup {
     let rows = html! {
         @for (name, service) in &project.running {
             tr {
                 td { a href={ "/ui/processes/" (encoded(&service.process_guid)) } { b { (name) } } }
                 td {
-                    @if stopped.contains(name) { (badge(Look::Stopped, "stopped")) }
+                    @if project.stopped.contains(name) { (badge(Look::Stopped, "stopped")) }
                     @else if project.unready.contains(name) { (badge(Look::Again, "not ready")) }
                     @else { (badge(Look::Good, "ready")) }
                 }

@@ -32,6 +32,8 @@ pub struct ComposeProject {
     pub running: BTreeMap<String, ReleasedService>,
     /// The services that lack a healthy instance of their target version.
     pub unready: BTreeSet<String>,
+    /// The services without instances.
+    pub stopped: BTreeSet<String>,
     /// The services that differ from the newest release.
     pub differences: BTreeSet<String>,
     /// The effect of a rollback to each release that has succeeded, the oldest first.

@@ -50,7 +50,16 @@ impl Deployment {
         let nowhere = desired.and_then(ExplainedDesire::lack_of_machines);
         let failure = match (update.course_of(version), nowhere) {
             (Course::Failed { reason }, _) => Some(DeploymentFailure::Update(reason.to_owned())),
-            (Course::Replaced, _) => Some(DeploymentFailure::Replaced),
+            // An LRP remembers one failure, so that of the revert displaces that of the version.
+            (Course::Replaced, _) => Some(
+                match update.failed.as_ref().filter(|it| it.version == update.version && it.version < version)
+                {
+                    Some(failed) => {
+                        DeploymentFailure::Update(format!("that has failed too: {}", failed.reason))
+                    }
+                    None => DeploymentFailure::Replaced,
+                },
+            ),
             (Course::Complete, Some(reason)) => Some(DeploymentFailure::NoMachine(reason)),
             // After crashes, the cluster returns to the good version by itself.
             (Course::Runs | Course::Waits, _) if update.good.is_some() => None,

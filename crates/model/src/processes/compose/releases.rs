@@ -15,8 +15,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ComposeRefusal, PutCompose};
 use crate::{
+    auth::projects::ObjectKind,
     blobs::image_users,
-    ingress::declared::HOSTS,
+    ingress::declared::{self, HOSTS},
     machine::{command::Command, encoding, state::State},
     processes::{
         lrp::{
@@ -91,6 +92,12 @@ impl Project<'_> {
             self.services.iter().map(|(name, service)| (name.clone(), service.released())).collect();
         shown.unready =
             self.services.iter().filter(|(_, it)| !it.is_ready()).map(|(name, _)| name.clone()).collect();
+        shown.stopped = self
+            .services
+            .iter()
+            .filter(|(_, it)| it.lrp.instances() == 0)
+            .map(|(name, _)| name.clone())
+            .collect();
         if let Some(last) = shown.record.releases.last_mut() {
             shown.differences = last.differences(&shown.running);
             // Nobody waits for a rollback from the web UI. The next write of the record stores this result.
@@ -139,9 +146,28 @@ impl Project<'_> {
                     Err(reason) => plan.obstacles.push(format!("{name}: {reason}")),
                 },
             }
+            let hosts = |it: Option<&ReleasedService>| it.and_then(|it| it.hosts.clone());
+            if let Some(json) = hosts(release.services.get(&name))
+                .filter(|json| Some(json) != hosts(shown.running.get(&name)).as_ref())
+            {
+                plan.warnings.extend(
+                    self.foreign_host(&json).map(|host| {
+                        format!("{name} would get the host {host}, which its project may not use")
+                    }),
+                );
+            }
             plan.changes.insert(name);
         }
         plan
+    }
+
+    /// A member of the project may have written the record, and the caller of a rollback may have more rights.
+    fn foreign_host(&self, json: &str) -> Option<String> {
+        let projects = &self.state.auth.policy().projects;
+        let owner = projects.owner(&ObjectKind::Domain.named(&**self.name))?;
+        let mut hosts =
+            declared::read(HOSTS, json).into_iter().flatten().map(|route| route.site.host.to_string());
+        hosts.find(|host| projects.check_use(owner, &ObjectKind::HostName.named(host)).is_err())
     }
 
     fn risks(&self, name: &str, service: &Service<'_>, wanted: &Definition) -> Vec<String> {
@@ -152,15 +178,23 @@ impl Project<'_> {
                 .filter(|it| written(&it.lrp.definition).any(|(other, _)| other == volume))
                 .count()
         };
+        let subpath = |of: &Definition, path: &str| {
+            of.sandbox.to_extras().paths.remove(path).unwrap_or_default().subpath
+        };
+        let keeps = |volume, path| {
+            written(wanted).any(|other| other == (volume, path))
+                && subpath(wanted, path) == subpath(present, path)
+        };
         let named = written(present).map(|(volume, path)| {
-            (format!("the volume {volume} at {path}"), wanted.sandbox.mounts(volume), writers(volume) == 1)
+            (format!("the volume {volume} at {path}"), keeps(volume, path), writers(volume) == 1)
         });
         let kept = wanted.sandbox.kept_paths();
-        let own = present
-            .sandbox
-            .kept_paths()
-            .into_iter()
-            .map(|path| (format!("its own volume at {path}"), kept.contains(&path), true));
+        let is_same_place =
+            (wanted.sandbox.cell, wanted.selector()) == (present.sandbox.cell, present.selector());
+        let own =
+            present.sandbox.kept_paths().into_iter().map(|path| {
+                (format!("its own volume at {path}"), is_same_place && kept.contains(&path), true)
+            });
         let risk = |(data, stays, is_alone): (String, bool, bool)| match stays {
             false => Some(format!("{name} would no longer see {data}")),
             true => (is_alone && wanted.rootfs != present.rootfs)

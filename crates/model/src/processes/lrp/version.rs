@@ -14,6 +14,8 @@ use crate::{machine::encoding::added, time::Timestamp};
 pub const FIRST: u32 = 1;
 /// The number of versions that are kept, beside those that still run.
 pub const KEPT: usize = 10;
+/// From cluster version 6 on, failed versions displace none of so many that were complete.
+pub const COMPLETE_KEPT: usize = 3;
 
 /// Everything that a new version can change. The stored form: a released field is never moved, changed or
 /// removed.

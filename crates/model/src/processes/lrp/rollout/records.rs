@@ -55,7 +55,7 @@ fn version_of_new(lrps: &Lrps, desired: &Desired, rollout: &Rollout) -> u32 {
 }
 
 /// Removes the oldest versions beyond [`version::KEPT`]. The wanted one, the good one, and those that still
-/// run stay.
+/// run stay. So do the newest that were complete, to which a release may have to return after many failures.
 pub(super) fn drop_old(draft: &mut Draft, guid: &ProcessGuid) {
     let lrps = &draft.lrps;
     let surplus = lrps.versions_of(guid).count().saturating_sub(version::KEPT);
@@ -63,6 +63,9 @@ pub(super) fn drop_old(draft: &mut Draft, guid: &ProcessGuid) {
     let records = lrps.groups_of(guid).flat_map(|(_, group)| group.records());
     let mut needed: BTreeSet<u32> = records.map(|(_, actual)| actual.version).collect();
     needed.extend([rollout.wanted].into_iter().chain(rollout.good));
+    let complete = lrps.versions_of(guid).filter(|(_, it)| it.was_complete && draft.allows(versions::V6));
+    needed
+        .extend(Vec::from_iter(complete.map(|(number, _)| number)).iter().rev().take(version::COMPLETE_KEPT));
     let oldest = lrps.versions_of(guid).map(|(number, _)| number).take(surplus);
     let dropped: Vec<u32> = oldest.filter(|number| !needed.contains(number)).collect();
     for number in dropped {

@@ -242,7 +242,7 @@ impl Watch {
         report: &mut impl Report,
     ) -> Result<(P, T), LrpJobError> {
         while !self.is_late {
-            self.is_late = !self.poller.tick().await;
+            self.is_late = !self.poller.tick().await || self.wait_max.is_zero();
             let Some((progress, seen)) = self.poller.read(call()).await? else { continue };
             let shown = progress.to_string();
             if self.shown.replace(shown.clone()).as_ref() != Some(&shown) {
