@@ -113,7 +113,7 @@ run_sequences() {
   local log
   cargo_here build --quiet --package capstan-sequences
   log=$(target_dir)/sequences.log
-  "$ROOT/tools/compose/compare" "$1" -- "$(target_dir)/debug/sequences" "${@:2}" 2>"$log" || die "$(tail -n 100 "$log")"
+  "$ROOT/tools/compose/compare" "$1" run "$(target_dir)/debug/sequences" "${@:2}" 2>"$log" || die "$(tail -n 100 "$log")"
 }
 
 # Debian 12 has only version 1 of docker-compose. docs/reference/compose-differences.md names the versions.

@@ -140,6 +140,16 @@ stop: {after: 0s, within: 1s}
 #$ inside 'grep "10.0.0.77.*printer" /etc/hosts && grep rows.test /etc/resolv.conf && grep ndots:1 /etc/resolv.conf'
 #$ fails wget inside 'wget -T 3 -qO- http://10.0.0.1:8000/'
 
+--- # one-off, needs an image
+run: sleep 600
+like_docker: true
+container: {tmpfs: [/home]}
+one_off: {unmounted: [/home/app], compare: false, replace: {}}
+stop: {after: 0s, within: 1s}
+#$ apply
+#$ prints '^1000$' capstan exec "$ID" -- stat -c %u /home/app
+#$ fails 'beside compare' apply --set 'one_off.replace./a=/b'
+
 --- # docker, needs an image
 run: echo start >>/kept/starts; until test -e /dev/shm/crash; do sleep 1; done; exit 1
 ports: [80]

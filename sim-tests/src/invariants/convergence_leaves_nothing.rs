@@ -1,10 +1,10 @@
 //! Each convergence gives all instances of drained cells other places, also in the middle of an update, unless
-//! they are pinned or proxies. System instances wait for the other work there. The cluster gives up nodes that
-//! stay away for too long, and at the end no node is away.
+//! they are pinned or proxies, or wait with their data for a node that only stops. System instances wait for the other
+//! work there. The cluster gives up nodes that stay away for too long, and at the end no node is away.
 
 use std::collections::BTreeMap;
 
-use capstan_invariants::verdicts::judged;
+use capstan_invariants::{has_data_on, verdicts::judged};
 use capstan_model::{
     ids::NodeId,
     machine::{command::Command, state::State},
@@ -12,7 +12,7 @@ use capstan_model::{
     time::Timestamp,
 };
 
-use super::{Invariant, sites_stay_online::keeps_proxy};
+use super::{Invariant, indexes_keep_their_past::is_awaited, sites_stay_online::keeps_proxy};
 use crate::{ledger::Committed, oracle::Observation};
 
 /// A leader gives up an overdue node before it appends more than this many entries. Only one entry in each
@@ -118,7 +118,10 @@ fn on_drained(state: &State) -> impl Iterator<Item = (&ActualKey, u128)> {
         let group = state.lrps.group(record.key)?;
         let is_wanted = record.actual.stopping().is_none()
             && !record.actual.is_pinned()
-            && !keeps_proxy(state, record.key);
+            && !keeps_proxy(state, record.key)
+            && record.actual.instance().is_none_or(|it| {
+                !(has_data_on(state, record.key, it.cell.node) && is_awaited(state, record.key, it.cell.node))
+            });
         let is_alone = group.instance.is_some() && group.evacuating.is_none();
         let instance = record.actual.instance().filter(|_| is_wanted && is_alone)?;
         Some((record.key, instance.instance_guid))

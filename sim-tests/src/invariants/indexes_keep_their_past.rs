@@ -85,7 +85,7 @@ fn has_other_selectors(state: &State, key: &ActualKey) -> bool {
 }
 
 /// Whether the only instance of an LRP must still wait for a node.
-fn is_awaited(state: &State, key: &ActualKey, node: NodeId) -> bool {
+pub(super) fn is_awaited(state: &State, key: &ActualKey, node: NodeId) -> bool {
     let Some((record, wait)) = state.record(node).zip(state.settings.instance_volume_wait()) else {
         return false;
     };

@@ -225,7 +225,7 @@ impl Project {
 
     /// Each service has all marks of the files that it mounts. Returns their number.
     fn check_marks(&mut self, licence: &Licence) -> io::Result<usize> {
-        let mut found = 0;
+        let (mut found, mut seen) = (0, BTreeSet::new());
         for (service, view) in &self.running {
             // A reader has a copy of a directory until an `up` finds a writer for it.
             for (path, location, _) in locations(service, &view.spec)
@@ -244,8 +244,11 @@ impl Project {
                     demand(has(mark), || format!("{service} lacks the mark {mark} at {path}: {view:?}"))?;
                 }
                 found += marks.len();
+                seen.insert(location);
             }
         }
+        // No service shows which of these were replaced.
+        self.marks.retain(|at, _| !licence.replaces || at.source != Source::Directory || seen.contains(at));
         Ok(found)
     }
 }
