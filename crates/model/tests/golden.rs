@@ -24,7 +24,10 @@ use capstan_model::{
         rejection::Rejection,
         reply::CommandOutput,
     },
-    processes::{compose::ComposeRefusal, lrp::tag::ModificationTag},
+    processes::{
+        compose::{ComposeRefusal, PutCompose},
+        lrp::tag::ModificationTag,
+    },
     requests::{
         ArgTerm, Indexed,
         archive::{Beside, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs},
@@ -60,6 +63,7 @@ fn stored_bytes_are_as_shipped() {
         lines.push(format!("row {} = {}", hex(&key), hex(&value)));
     }
     lines.extend([Beside::Result, Beside::Both].map(|beside| line("beside a log", &beside)));
+    lines.push(line("command", &sample_compose()));
     compare("core.txt", &(lines.join("\n") + "\n"));
 }
 
@@ -73,6 +77,19 @@ fn line<T: Debug + PartialEq + Serialize + DeserializeOwned>(kind: &str, value: 
 fn call() -> Idempotency {
     let [caller, method, path, key] = ["ann", "PUT", "/cluster/v1/variables/a", "k"].map(Arc::from);
     Idempotency { scope: IdempotencyScope { caller, method, path, key }, body_hash: 0xfeed << 64 }
+}
+
+fn sample_compose() -> Command {
+    let record = serde_json::json!({
+        "revision": 300, "services": {"web": {"mounts": [{}]}}, "volumes": {"data": {"kind": "directory"}},
+        "tasks": {"migrate": {}}, "builds": {"web": {}},
+        "releases": [{"at": "2026-11-20T14:00:00Z", "result": "succeeded", "services": {"web": {}}}],
+    });
+    Command::PutCompose(PutCompose {
+        project: "shop".into(),
+        by: "ann".into(),
+        record: serde_json::from_value(record).unwrap(),
+    })
 }
 
 fn sample_entry() -> Entry {

@@ -60,8 +60,9 @@ const VERSIONS: [(u32, &[Table]); 5] = [
         ],
     ),
     (5, &[Table::Blob, Table::Image, Table::Ingress, Table::Certificate]),
-    (6, &[Table::Compose]),
 ];
+/// The tables of the next version, whose release stores its data.
+const UNRELEASED: &[Table] = &[Table::Compose];
 /// The directory of the worker, from version 4 on.
 pub(crate) const WORKER: &str = "worker";
 /// The admin token in the data of version 1. It is valid only there.
@@ -422,7 +423,7 @@ fn the_stored_directories_have_rows_in_every_table() {
     }
     for (version, _) in VERSIONS {
         let later = VERSIONS.iter().filter(|(other, _)| *other > version);
-        let newer: Vec<&Table> = later.flat_map(|(_, added)| *added).collect();
+        let newer: Vec<&Table> = later.flat_map(|(_, added)| *added).chain(UNRELEASED).collect();
         let folder = tempfile::tempdir().unwrap();
         unpack(version, folder.path());
         let mut filled = BTreeSet::new();

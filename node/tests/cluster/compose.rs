@@ -302,7 +302,7 @@ async fn no_command_hides_a_failure_or_takes_data_unasked() {
     shop.run("exec db touch /dev/shm/end").await;
     until("the exit", async || shop.run("ps db").await.out.contains("exited 0").then_some(())).await;
     shop.ends("plan", 0, &["it would restart after its exit"]).await;
-    shop.ends("down --volumes --yes", 0, &["kept volumes: shop-data, shop-dir-rows"]).await;
+    shop.ends("down --volumes --yes", 0, &["kept volumes: shop-cache.0.", ", shop-data, shop-dir-rows"]).await;
     cluster.end().await;
 }
 
@@ -356,7 +356,12 @@ async fn releases_roll_back_without_files_and_nothing_replaces_data_unasked() {
     assert!(shop.user.done(&["volume", "export", &copy.name]).await.contains("orders\n"));
 
     shop.variables.insert("V", "bad".into());
-    shop.ends("up --atomic", 1, &["release 3 has failed", "release 4 runs what release 2 ran"]).await;
+    shop.ends(
+        "up --atomic",
+        1,
+        &["no rollback restores a secret", "release 3 has failed", "release 4 runs what release 2 ran"],
+    )
+    .await;
     assert_eq!(shop.shell("shop-api", "echo $V").await, "two\n");
 
     fs::remove_file(shop.dir.join("compose.yaml")).unwrap();
@@ -365,7 +370,11 @@ async fn releases_roll_back_without_files_and_nothing_replaces_data_unasked() {
     assert_eq!(shop.shell("shop-web", "echo $V").await, "one\n");
     assert_eq!(shop.shell("shop-api", "echo $V; cat /rows/table").await, "one\nlaptop\nmore\n");
     shop.ends("-p shop history", 0, &["first", "failed", "rollback to 1"]).await;
-    shop.ends("ls", 0, &["2 of 2 ready"]).await;
+    shop.user.done(&["lrp", "revert", "shop-web", "--to", "2"]).await;
+    shop.ends("-p shop history", 0, &["changed since release 5: web"]).await;
+    shop.ends("-p shop rollback", 0, &["release 6 runs what release 5 ran"]).await;
+    shop.ends("-p shop stop -t 1 api", 0, &["stopped"]).await;
+    shop.ends("ls", 0, &["1 of 2 ready"]).await;
     shop.ends(
         "-p shop logs -t --no-log-prefix --no-color --tail all --since 1h migrate",
         0,

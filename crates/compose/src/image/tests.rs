@@ -117,3 +117,15 @@ fn bind_mounts_in_a_dockerfile_are_found() {
         ["RUN --mount=dst=/a,type=bind", "RUN --mount=dst=/a", "RUN --mount=type=cache", "# --mount=dst=/a"];
     assert_eq!(texts.map(found), [true, true, false, false]);
 }
+
+#[test]
+fn only_an_argument_that_a_cached_instruction_reads_changes_the_dockerfile() {
+    let keyed = |last: &str, arg: &str| {
+        let (inline, flags) =
+            (Some(format!("FROM a\nARG V=1\nARG W\n{last}")), vec![format!("--build-arg={arg}")]);
+        super::Recipe { inline, flags, ..Default::default() }.with_cache_keys()
+    };
+    assert_eq!(keyed("RUN echo $V", "V=2"), None);
+    assert_ne!(keyed("ENV A=b \\\n V=${V}", "V=2"), keyed("ENV A=b \\\n V=${V}", "V=3"));
+    assert_eq!(keyed("ENV V=$V", "W=2").unwrap(), keyed("ENV V=$V", "W=3").unwrap());
+}

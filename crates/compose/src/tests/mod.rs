@@ -5,9 +5,11 @@ mod converting;
 mod due;
 mod hosts;
 mod loading;
+mod merging;
 mod networks;
 mod ownership;
 mod placing;
+mod releases;
 mod sequences;
 mod step;
 
