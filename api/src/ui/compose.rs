@@ -17,7 +17,11 @@ use capstan_ui::{
 use futures::future::join_all;
 
 use super::{Reading, named, tasks};
-use crate::{context::ports::ReadOutput, http::error::ApiError, ops};
+use crate::{
+    context::ports::{OutputFrom, ReadOutput},
+    http::error::ApiError,
+    ops::{self, instance_output::first_page},
+};
 
 /// A page reads the output of so many tasks.
 const TASKS_SHOWN: usize = 16;
@@ -60,14 +64,27 @@ pub(super) async fn one(reading: &Reading, name: &str) -> Result<Page, ApiError>
 async fn output(reading: &Reading, project: &str, service: &str, task: &ComposeTask) -> TaskOutput {
     let guid = capstan_model::processes::compose::guid_of(project, service);
     let since = task.output_since.and_then(|at| at.unix_nanos().try_into().ok()).map(Timestamp);
-    let lines = match (guid.parse(), parse_cell_id(&task.cell_id), since) {
-        (Ok(parsed), Some(node), Some(since)) if reading.objects.has(ObjectKind::Task, &guid) => {
-            let read =
-                tasks::newest(&reading.api, since, node, ActualKey::new(&parsed, ReadOutput::TASK_INDEX))
-                    .await;
-            read.map_err(|error| error.message(&reading.view.state().names()))
-        }
-        _ => Ok(Vec::new()),
+    let read = async {
+        let (Ok(parsed), Some(since), true) =
+            (guid.parse(), since, reading.objects.has(ObjectKind::Task, &guid))
+        else {
+            return Ok(Vec::new());
+        };
+        let (key, from) = (
+            ActualKey::new(&parsed, ReadOutput::TASK_INDEX),
+            OutputFrom::Lines { since: None, tail: Some(1) },
+        );
+        let last = ReadOutput { key: key.clone(), from, stream: None, grep: None, version: None };
+        let state = reading.view.state();
+        // A short task ends before its client has seen its cell.
+        let node = match parse_cell_id(&task.cell_id).or_else(|| Some(state.tasks.get(&guid)?.cell()?.node)) {
+            Some(node) => node,
+            None => {
+                first_page(&reading.api, &reading.view, &last).await.map_err(|error| error.to_string())?.0
+            }
+        };
+        tasks::newest(&reading.api, since, node, key).await.map_err(|error| error.message(&state.names()))
     };
+    let lines = read.await;
     TaskOutput { service: service.to_owned(), guid, failure: task.failure.clone(), lines }
 }

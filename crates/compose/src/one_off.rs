@@ -157,8 +157,10 @@ impl<'a> OneOffContainer<'a> {
                         observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
                     }
                 });
-            if !task.cell_id.is_empty() {
-                or_default(poller.read(read).await)?;
+            match poller.read(read).await {
+                // The task has not started on a cell.
+                Err(error) if error.status() == Some(400) => {}
+                read => drop(or_default(read)?),
             }
             if task.failed {
                 return Err(Error::refused(

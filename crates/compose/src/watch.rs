@@ -34,6 +34,8 @@ pub(crate) struct Watch {
     /// `Completed` means that the wait is over.
     pub(crate) reached: Option<Condition>,
     pub(crate) reason: String,
+    /// The cell of a task, which the API names only while that runs.
+    pub(crate) cell_id: String,
     /// Its last crash, unless it has recovered.
     pub(crate) crash: Option<Error>,
     /// Whether it has failed, and does not restart.

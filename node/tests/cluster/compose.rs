@@ -302,7 +302,8 @@ async fn no_command_hides_a_failure_or_takes_data_unasked() {
     shop.run("exec db touch /dev/shm/end").await;
     until("the exit", async || shop.run("ps db").await.out.contains("exited 0").then_some(())).await;
     shop.ends("plan", 0, &["it would restart after its exit"]).await;
-    shop.ends("down --volumes --yes", 0, &["kept volumes: shop-cache.0.", ", shop-data, shop-dir-rows"]).await;
+    shop.ends("down --volumes --yes", 0, &["kept volumes: shop-cache.0.", ", shop-data, shop-dir-rows"])
+        .await;
     cluster.end().await;
 }
 

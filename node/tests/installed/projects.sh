@@ -79,8 +79,8 @@ id=$(developer detach mall-staging-deploy)
 prints 'COPY Dockerfile' developer capstan request log "$id" --follow
 await prints 'in production' capstan approval ls
 id=$(capstan request ls --type mall-promote -o json | jq -r '.[0].id')
-fails @mall developer capstan approve "$id"
-capstan approve "$id"
+fails @mall developer capstan request approve "$id"
+capstan request approve "$id"
 capstan request wait "$id"
 [[ $(capstan compose -p mall images -q) == "$(developer capstan compose -p mall-staging images -q)" ]]
 fails read@mall developer capstan compose -p mall history

@@ -517,6 +517,7 @@ steps:
   tell: [echo, "urls ${{ steps.ship.urls | tojson }}"]
   nightly: {compose: {project: $ID, run: [web, grep, hello, /page]}}
 #$ prints 'urls \{"web":' start
+#$ prints 'web \| hello' start
 #$ prints 'succeeded .* first release' capstan compose -p "$ID" history
 #$ prints '^test hello 644 correct-horse$' capstan exec "$ID-web" -- sh -c 'echo $STAGE $(cat /page; stat -c %a /page; cat /run/secrets/password)'
 #$ capstan compose -p "$ID" down

@@ -112,6 +112,23 @@ async fn every_page_fits_its_window_and_logs_nothing() {
     assert!(problems.0.is_empty(), "{:#?}", problems.0);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_page_of_a_compose_project_has_its_migration_and_rolls_back() {
+    let Some([mut reader, _]) = Reader::both().await else { return };
+    let world = World::start().await;
+    releases(&world).await;
+    reader.open(&world.page(1, "compose/blog")).await;
+    reader.sees("main", "applying 0007_tags: <ok>").await;
+    reader.tap("main button", "Roll back to 1").await;
+    reader.sees("#ask", "It does not undo migrate.").await;
+    reader.tap("#ask [value=yes]", "").await;
+    reader.sees("main", "rollback to 1").await;
+    until("the old version", async || {
+        (world.client().compose_project("blog").await.unwrap().running["web"].version == 1).then_some(())
+    })
+    .await;
+}
+
 async fn visit(
     world: &World,
     readers: &mut [Reader],
@@ -241,16 +258,17 @@ async fn update(world: &World) {
 /// Makes a compose project with two releases, a volume and a migration. Host processes stand in for its containers.
 async fn releases(world: &World) {
     let client = world.client();
-    client.create_volume("blog-data", "cell-1").await.unwrap();
+    until("a cell", async || client.create_volume("blog-data", "cell-1").await.ok()).await;
     let task = json!({
         "task_guid": "blog-migrate", "domain": "blog", "rootfs": "preloaded:host",
         "action": script("echo 'applying 0007_tags: <ok>'"),
     });
     client.create_task(&serde_json::from_str(&task.to_string()).unwrap()).await.unwrap();
-    let ran = until("the task", async || {
+    until("the task", async || {
         client.task("blog-migrate").await.ok().filter(|it| it.state == TaskState::Completed)
     })
     .await;
+    client.delete_task("blog-migrate").await.unwrap();
     let mut releases = Vec::new();
     for (number, commit, message) in
         [(1, "9f2c41d07be3", "First version"), (2, "c07a5e119d42", "Add <b>tags</b>")]
@@ -272,7 +290,7 @@ async fn releases(world: &World) {
     }
     let record = json!({
         "releases": releases, "volumes": { "blog-data": { "kind": "declared", "source": "data" } },
-        "tasks": { "migrate": { "cell_id": ran.cell_id, "output_since": "2020-01-01T00:00:00Z" } },
+        "tasks": { "migrate": { "output_since": "2020-01-01T00:00:00Z" } },
     });
     client.put_compose_record("blog", &serde_json::from_value(record).unwrap(), None).await.unwrap();
 }

@@ -242,7 +242,11 @@ impl Starter<'_> {
         match start.kind {
             StartKind::Nothing | StartKind::Return => watch.reached = Some(Condition::Completed),
             StartKind::Task(_) => {
-                let task = client.task(guid).await?;
+                let mut task = client.task(guid).await?;
+                if task.cell_id.is_empty() {
+                    task.cell_id.clone_from(&watch.cell_id);
+                }
+                watch.cell_id.clone_from(&task.cell_id);
                 if deployed::has_ended(&task) {
                     self.finished.insert((*name).to_owned(), finish(name, &task, client, observer).await);
                 }
