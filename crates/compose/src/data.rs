@@ -169,7 +169,10 @@ pub(crate) fn to_hide(
     for old in named.chain(survey.lrp(service.guid()).into_iter().flat_map(|it| own_parts(it, survey))) {
         let Some(holder) = seen.iter().find(|it| contains(&it.mount, &old.mount)) else {
             // A service may leave a volume to another writer, but must not find something else in its place.
-            let is_replaced = targets().any(|path| Path::new(&old.mount.path).starts_with(path));
+            let covers_a_part =
+                |path| is_below(path, &old.mount.path) && old.covered.iter().all(|known| known != path);
+            let is_replaced =
+                targets().any(|path| Path::new(&old.mount.path).starts_with(path) || covers_a_part(path));
             let sees_all =
                 |it: &VolumePart| contains(&it.mount, &old.mount) && (it.covered.is_empty() || *it == old);
             hidden.extend((is_replaced || !others.iter().any(sees_all)).then_some(old));

@@ -1,7 +1,10 @@
 //! The cluster's record of a project. Before cluster version 6 nothing stores it, and each command builds it anew
 //! from the LRPs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use capstan_client::{
     CallError, Client, Extras,
@@ -68,7 +71,9 @@ impl ExistingData {
             let keyed = |path: &String| (lrp.process_guid.clone(), path.clone());
             let is_mounted =
                 |path: &&String| extras.paths.get(*path).is_some_and(|options| !options.mount.is_empty());
-            found.copies.extend(extras.paths.keys().filter(is_mounted).map(keyed));
+            let has_no_volume =
+                |path: &&String| lrp.volumes.iter().all(|mount| !Path::new(&mount.path).starts_with(path));
+            found.copies.extend(extras.paths.keys().filter(is_mounted).filter(has_no_volume).map(keyed));
             for mount in lrp.volumes.iter().filter(|mount| !mount.name.is_empty()) {
                 let below = lrp
                     .files
@@ -127,12 +132,18 @@ pub(crate) fn declare_volumes(record: &mut ComposeRecord, project: &Project, ser
     }
 }
 
-/// Notes a service that is about to be deployed. The mounts of a deployed one follow its LRP.
+/// Notes a service that is about to start, also for a `run`. Only its LRP replaces its earlier mounts, because the
+/// command may end before that exists.
 pub(crate) fn declare_service(record: &mut ComposeRecord, service: &Service, is_deployed: bool) {
     let recorded = record.services.entry(service.name.clone()).or_default();
     recorded.profiles.clone_from(&service.profiles);
     if !is_deployed {
-        recorded.mounts = data::mounts(&service.manifest.lrp, &service.manifest.extras);
+        recorded.mounts.retain(|_| !service.is_task);
+        let mut new = data::mounts(&service.manifest.lrp, &service.manifest.extras);
+        new.retain(|mount| {
+            recorded.mounts.iter().all(|known| !Path::new(&mount.path).starts_with(&known.path))
+        });
+        recorded.mounts.extend(new);
     }
 }
 

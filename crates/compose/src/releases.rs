@@ -51,13 +51,12 @@ impl ProjectPlan {
         for service in self.project.services.iter().filter(|service| self.effects.contains_key(&service.name))
         {
             record::declare_volumes(record, &self.project, service);
+            let is_deployed = lrps.iter().any(|lrp| lrp.marker.service == service.name);
+            if !is_deployed || self.decisions.actions.contains_key(&service.name) {
+                record::declare_service(record, service, is_deployed);
+            }
         }
         for (service, _) in self.actions() {
-            record::declare_service(
-                record,
-                service,
-                lrps.iter().any(|lrp| lrp.marker.service == service.name),
-            );
             if let Some(build) = &service.build {
                 record.builds.retain(|name, kept| {
                     *name != build.name.repository || kept.rootfs == service.manifest.lrp.rootfs

@@ -123,7 +123,7 @@ fn only_an_argument_that_a_cached_instruction_reads_changes_the_dockerfile() {
     let keyed = |last: &str, arg: &str| {
         let (inline, flags) =
             (Some(format!("FROM a\nARG V=1\nARG W\n{last}")), vec![format!("--build-arg={arg}")]);
-        super::Recipe { inline, flags, ..Default::default() }.with_cache_keys()
+        Recipe { inline, flags, ..Default::default() }.with_cache_keys()
     };
     assert_eq!(keyed("RUN echo $V", "V=2"), None);
     assert_ne!(keyed("ENV A=b \\\n V=${V}", "V=2"), keyed("ENV A=b \\\n V=${V}", "V=3"));

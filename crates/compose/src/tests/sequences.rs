@@ -170,11 +170,10 @@ impl Cluster {
         let mut record = survey.record.clone();
         for service in chosen() {
             record::declare_volumes(&mut record, &project, service);
+            record::declare_service(&mut record, service, survey.lrp(service.guid()).is_some());
             service.volumes().try_for_each(|name| self.create(name).map(drop))?;
         }
-        for service in &planned {
-            record::declare_service(&mut record, service, survey.lrp(service.guid()).is_some());
-        }
+
         self.records.insert(project.name.clone(), record);
         for offer in conflicts {
             self.serial += 1;
@@ -246,6 +245,9 @@ impl Cluster {
             fs::remove_dir_all(self.top.join(name))?;
             self.volumes.retain(|volume| volume.name != *name);
             record.volumes.remove(name);
+            for service in record.services.values_mut() {
+                service.mounts.retain(|mount| mount.volume != *name);
+            }
         }
         removal::forget(
             &mut record,

@@ -44,10 +44,10 @@ impl LocalVolumes {
         let is_copy = loader.existing.copies.contains(&(service.guid().to_owned(), target.to_owned()));
         let is_single =
             !service.has_replicas() && service.manifest.lrp.selector.is_empty() && service.pin != Pin::Any;
-        let shared = self
-            .others
-            .iter()
-            .filter(|(_, name)| is_single && (!is_copy || loader.existing.written.contains(*name)));
+        let is_nested = |dir: &Path| self.written.keys().any(|outer| dir.starts_with(outer));
+        let shared = self.others.iter().filter(|(dir, name)| {
+            is_single && (!is_copy || is_nested(dir) || loader.existing.written.contains(*name))
+        });
         shared.chain(&self.written).map(|(dir, name)| (dir.clone(), name.clone())).collect()
     }
 }
