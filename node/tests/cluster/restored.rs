@@ -151,6 +151,8 @@ async fn fill(cluster: &mut Cluster, user: &User) -> Old {
     call(cluster, "PUT", "/v1/domains/tests", &Value::Null, 204).await;
     desire(cluster, &serving(INSTANCES)).await;
     until("version 4 and a cell", async || client.create_volume("data", "cell-1").await.ok()).await;
+    let record = json!({ "volumes": { "data": { "kind": "named" } }, "releases": [{ "number": 1 }] });
+    call(cluster, "PUT", "/cluster/v1/compose/shop", &record, 204).await;
     for (guid, text) in [(DONE_TASK, "exit 0"), (RUNNING_TASK, "sleep 600")] {
         let task = json!({
             "task_guid": guid, "domain": "tests", "rootfs": "preloaded:host", "memory_mb": 8,
@@ -178,6 +180,7 @@ async fn fill(cluster: &mut Cluster, user: &User) -> Old {
         vec![("name", "greeting".to_owned())],
         vec![("version", "current".to_owned())],
         vec![("volume", "data".to_owned())],
+        vec![("project", "shop".to_owned())],
         vec![("process_guid", GUID.to_owned()), ("index", "0".to_owned())],
         vec![("task_guid", DONE_TASK.to_owned())],
         vec![("task_guid", RUNNING_TASK.to_owned())],
