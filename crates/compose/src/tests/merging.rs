@@ -17,7 +17,7 @@ fn after(steps: &str, volume: &Path) -> String {
             "write" => files.for_each(|(name, text)| fs::write(volume.join(name), text).unwrap()),
             "import" => {
                 fs::write(record_of(volume), record_after_import(b"", &fs::read(record_of(volume)).unwrap()))
-                    .unwrap()
+                    .unwrap();
             }
             _ => {
                 let files = files.map(|(name, text)| FileContent {
