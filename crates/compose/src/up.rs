@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// A project whose services are healthy.
-pub struct Deployed {
+pub struct UpReport {
     pub project: String,
     /// The guids of the services with hosts, whose [certificates](crate::certificates) may still be pending.
     pub sites: Vec<String>,
@@ -28,10 +28,10 @@ pub async fn up(
     selection: &Selection,
     client: &Client,
     observer: &mut dyn Observer,
-) -> Result<Deployed, Error> {
+) -> Result<UpReport, Error> {
     let plan = Box::pin(execute(options, selection, client, observer)).await?;
     let sites = plan.actions().filter(|(it, _)| !it.is_task && it.manifest.lrp.routes.contains_key(HOSTS));
-    Ok(Deployed {
+    Ok(UpReport {
         sites: sites.map(|(service, _)| service.guid().to_owned()).collect(),
         project: plan.project.name,
     })

@@ -213,12 +213,13 @@ fn run() -> Result<(), Box<dyn std::error::Error>> {
             Ok(count) => found += count,
             Err(error) => {
                 println!("{error}");
-                failed.push(seed);
+                failed.push(seed.to_string());
             }
         }
         fs::remove_dir_all(top)?;
     }
-    println!("{count} sequences of {length} actions have found {found} marks; failed seeds: {failed:?}");
+    let seeds = if failed.is_empty() { "none".to_owned() } else { failed.join(", ") };
+    println!("{count} sequences of {length} actions have found {found} marks; failed seeds: {seeds}");
     if failed.is_empty() && found > 0 { Ok(()) } else { Err("the sequences have failed".into()) }
 }
 
