@@ -236,7 +236,7 @@ steps:
 #$ capstan request stop "$id" && fails STOPPED capstan request wait "$id"
 #$ not on "$MACHINE" sh -c 'grep -qzx "626[2]" /proc/[0-9]*/cmdline'
 #$ prints "$(grep -om1 'image=images.capstan/.*' "$DIR/first" || echo no-image)" start
-#$ on "$MACHINE" grep -rq --exclude-dir=layers 'test -e /built' /var/lib/capstan-work/images
+#$ on "$MACHINE" grep -rq 'test -e /built' /var/lib/capstan-work/images/images
 
 --- # failed-build
 workspace: true
