@@ -128,7 +128,7 @@ impl ExplainedRecord {
     /// Whether it runs again after a crash, but not for long. `now` is [`LrpExplanation::now`].
     pub fn has_just_restarted(&self, now: Option<UtcTime>) -> bool {
         let is_young = |now: UtcTime| now.unix_nanos().abs_diff(self.since.into()) < RECOVERY.as_nanos();
-        self.crash_count > 0
+        (self.crash_count > 0 || !self.crash_reason.is_empty())
             && self.state == ActualLrpState::Running
             && !self.idle
             && now.is_some_and(is_young)

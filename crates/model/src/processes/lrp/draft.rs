@@ -82,7 +82,18 @@ impl Draft {
         let definition = self.lrps.definition_of(desired, version);
         let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };
         let tag = ModificationTag::drawn(draw, &key.guid, purpose);
-        let actual = Arc::new(waiting(&definition, version, self.at, tag));
+        let mut actual = waiting(&definition, version, self.at, tag);
+        // The count begins again. The reason stays, so that no deployment takes the next start for a recovery.
+        if let Some(crashed) =
+            before.filter(|before| before.phase == Phase::Crashed && before.version == version)
+            && self.allows(versions::V6)
+            && self.lrps.rollout(key.guid.as_str()).is_some()
+        {
+            let has_reason = !crashed.crash_reason.is_empty();
+            actual.crash_reason =
+                if has_reason { crashed.crash_reason.clone() } else { "Exited with status 0".into() };
+        }
+        let actual = Arc::new(actual);
         self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Ordinary, actual });
     }
 
