@@ -114,9 +114,7 @@ impl Stage {
     }
 
     async fn a_terminal_passes_keys_and_sizes(&self) {
-        // crun sets the first size while the program starts. That SIGWINCH would interrupt `read`.
-        let script = "until stty size 2>&1 | grep -q '^[1-9]'; do sleep 0.1; done; \
-                      trap 'stty size' WINCH; trap 'exit 3' INT; stty size; read word; echo got $word $TERM; \
+        let script = "trap 'stty size' WINCH; trap 'exit 3' INT; stty size; read word; echo got $word $TERM; \
                       while :; do sleep 0.1; done";
         let mut terminal = Terminal::start(self.exec(&[], script));
         terminal.shows("30 100").await;

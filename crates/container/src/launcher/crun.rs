@@ -7,7 +7,7 @@ use std::{
         unix::{net::UnixListener, process::CommandExt},
     },
     path::PathBuf,
-    process::Command,
+    process::{Command, ExitStatus},
 };
 
 use nix::unistd::Pid;
@@ -40,7 +40,7 @@ fn crun(verb: &str) -> io::Result<Command> {
 /// Creates the container of `config.json`. Its process becomes a child of this one, and waits for [`start`].
 pub(super) fn create(pipes: [OwnedFd; 3]) -> io::Result<Spawned> {
     // A user may have only 200 keyrings. The seccomp profile hides ours.
-    spawn(crun("create")?.arg("--no-new-keyring"), pipes)
+    spawn(crun("create")?.arg("--no-new-keyring"), pipes, Command::status)
 }
 
 /// The seccomp filter that [`create`] has compiled.
@@ -58,26 +58,35 @@ pub(super) fn kill(signal: &str) -> io::Result<()> {
 }
 
 /// Starts a further process, which becomes a child of this one. Also returns its terminal, if it has one.
-pub(super) fn exec(process: &Value, pipes: [OwnedFd; 3]) -> io::Result<(Spawned, Option<OwnedFd>)> {
+/// `run` runs crun to its end.
+pub(super) fn exec(
+    process: &Value,
+    pipes: [OwnedFd; 3],
+    run: impl FnOnce(&mut Command) -> io::Result<ExitStatus>,
+) -> io::Result<(Spawned, Option<OwnedFd>)> {
     // With arguments instead of this file, crun 1.8 would run the program as root.
     fs::write("process.json", process.to_string())?;
     let mut exec = crun("exec")?;
     // The program stays in this new group.
     exec.args(["--detach", "--process", "process.json"]).process_group(0);
     if process["terminal"] != true {
-        return Ok((spawn(&mut exec, pipes)?, None));
+        return Ok((spawn(&mut exec, pipes, run)?, None));
     }
     let _ = fs::remove_file(CONSOLE);
     let console = UnixListener::bind(CONSOLE)?;
     console.set_nonblocking(true)?;
-    let spawned = spawn(exec.args(["--tty", "--console-socket", CONSOLE]), pipes)?;
+    let spawned = spawn(exec.args(["--tty", "--console-socket", CONSOLE]), pipes, run)?;
     let terminal = spawned.ok().map(|_| receive_fd(&console.accept()?.0)).transpose();
     Ok((spawned, terminal.cannot("get the terminal")?))
 }
 
-fn spawn(crun: &mut Command, [stdin, stdout, stderr]: [OwnedFd; 3]) -> io::Result<Spawned> {
+fn spawn(
+    crun: &mut Command,
+    [stdin, stdout, stderr]: [OwnedFd; 3],
+    run: impl FnOnce(&mut Command) -> io::Result<ExitStatus>,
+) -> io::Result<Spawned> {
     crun.args(["--pid-file", PID_FILE, ID]).stdin(stdin).stdout(stdout).stderr(stderr);
-    let status = crun.status().cannot("run crun")?;
+    let status = run(crun).cannot("run crun")?;
     if status.success() {
         return fs::read_to_string(PID_FILE)?
             .trim()

@@ -8,6 +8,7 @@ mod access;
 pub(crate) mod build;
 mod bundle;
 mod crun;
+mod exec_gate;
 mod filter_cache;
 mod init;
 mod mounts;

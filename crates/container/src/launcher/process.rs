@@ -65,7 +65,7 @@ pub(super) struct Template {
     limits: BTreeMap<String, (u64, u64)>,
     has_shared_dir: bool,
     group_add: Vec<String>,
-    pids_limit: Option<u64>,
+    pub(super) pids_limit: Option<u64>,
 }
 
 impl Template {

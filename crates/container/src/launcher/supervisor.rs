@@ -27,7 +27,7 @@ use rustix::{
 };
 use serde_json::json;
 
-use super::{crun, exit_code, process::Template};
+use super::{crun, exec_gate, exit_code, process::Template};
 use crate::{
     channel::{receive, receive_fd, send, send_fd},
     enter::{Call, Identity, Reply},
@@ -132,10 +132,16 @@ impl Supervisor {
             process["terminal"] = true.into();
             process["consoleSize"] = json!({"height": height, "width": width});
         }
-        match crun::exec(&process, pipes)? {
+        // It has worked for process 1, so it fails only if the program has ended.
+        let template = &self.template;
+        let limit = |program| drop(template.limit(program));
+        let needs_gate = size.is_some() || template.pids_limit.is_some();
+        match crun::exec(&process, pipes, |crun| {
+            if needs_gate { exec_gate::run(crun, limit) } else { crun.status() }
+        })? {
             (Ok(program), terminal) => {
-                // It has worked for process 1, so it fails only if the program has ended.
-                let _ = self.template.limit(program);
+                // The machine may forbid the gate.
+                limit(program);
                 // If the caller is gone, the next poll shows it, and the program is killed.
                 let _ = send(caller, &Reply::Started);
                 let _ = terminal.map(|terminal| send_fd(caller, terminal));

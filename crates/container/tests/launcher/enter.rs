@@ -71,9 +71,7 @@ fn a_terminal_follows_its_size_and_interrupts() {
     let resize =
         |ws_row, ws_col| tcsetwinsize(&master, Winsize { ws_row, ws_col, ws_xpixel: 0, ws_ypixel: 0 });
     resize(24, 91).unwrap();
-    // crun sets the first size while the program starts.
-    let script = "until stty size 2>&1 | grep -q '^[1-9]'; do sleep 0.1; done
-        trap 'stty size' WINCH; trap 'echo interrupted; exit 5' INT; stty -echo; stty size
+    let script = "trap 'stty size' WINCH; trap 'echo interrupted; exit 5' INT; stty -echo; stty size
         read -r word; echo got $word; while :; do sleep 600 & wait; done";
     let enter = Enter { terminal: true, user: "app".into(), ..cell.enter("box", script) };
     let mut program = {

@@ -1,0 +1,71 @@
+//! Holds the program of `crun exec` before its first instruction.
+//!
+//! Unlike `crun create`, that command has no moment at which the process exists and does not run yet. So the launcher
+//! follows crun with ptrace(2) until one of its descendants executes a program.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    os::unix::process::{CommandExt, ExitStatusExt},
+    process::{Command, ExitStatus},
+    thread,
+};
+
+use nix::{
+    errno::Errno,
+    libc,
+    sys::wait::{WaitPidFlag, WaitStatus, waitpid},
+    unistd::Pid,
+};
+
+const OPTIONS: i32 = libc::PTRACE_O_TRACEEXEC
+    | libc::PTRACE_O_TRACEFORK
+    | libc::PTRACE_O_TRACEVFORK
+    | libc::PTRACE_O_TRACECLONE;
+
+/// Runs crun to its end, and then `prepare`. The program starts after both, or at once if the machine forbids tracing.
+pub(super) fn run(crun: &mut Command, prepare: impl FnOnce(Pid) + Send) -> io::Result<ExitStatus> {
+    // A thread of its own waits only for these processes, and its end releases them.
+    thread::scope(|scope| {
+        let tracer = thread::Builder::new().spawn_scoped(scope, || follow(crun, prepare))?;
+        tracer.join().expect("it does not panic")
+    })
+}
+
+#[expect(unsafe_code, reason = "the trace has to begin between fork and exec")]
+fn follow(crun: &mut Command, prepare: impl FnOnce(Pid)) -> io::Result<ExitStatus> {
+    // SAFETY: none of these requests takes a pointer. They fail only if tracing is forbidden, or the process has ended.
+    let ptrace = |request, pid: Pid, data: i32| {
+        _ = unsafe { libc::ptrace(request, pid.as_raw(), 0_usize, libc::c_long::from(data)) }
+    };
+    let begin = move || {
+        ptrace(libc::PTRACE_TRACEME, Pid::from_raw(0), 0);
+        Ok(())
+    };
+    // SAFETY: the closure makes one system call.
+    let root = Pid::from_raw(unsafe { crun.pre_exec(begin) }.spawn()?.id().cast_signed());
+    let (mut status, mut program, mut known) = (None, None, BTreeSet::new());
+    while status.is_none() || status == Some(0) && program.is_none() {
+        match waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD)) {
+            Ok(WaitStatus::Exited(pid, code)) if pid == root => status = Some(code << 8),
+            Ok(WaitStatus::Signaled(pid, signal, _)) if pid == root => status = Some(signal as i32),
+            Ok(WaitStatus::PtraceEvent(pid, _, libc::PTRACE_EVENT_EXEC)) if pid != root => {
+                program = Some(pid);
+            }
+            Ok(WaitStatus::PtraceEvent(pid, ..)) => ptrace(libc::PTRACE_CONT, pid, 0),
+            // The first stop of each process belongs to the trace.
+            Ok(WaitStatus::Stopped(pid, _)) if known.insert(pid) => {
+                ptrace(libc::PTRACE_SETOPTIONS, pid, OPTIONS);
+                ptrace(libc::PTRACE_CONT, pid, 0);
+            }
+            Ok(WaitStatus::Stopped(pid, signal)) => ptrace(libc::PTRACE_CONT, pid, signal as i32),
+            Ok(_) | Err(Errno::EINTR) => {}
+            Err(_) => break,
+        }
+    }
+    if let Some(program) = program {
+        prepare(program);
+        ptrace(libc::PTRACE_DETACH, program, 0);
+    }
+    status.map(ExitStatus::from_raw).ok_or_else(|| Errno::ECHILD.into())
+}
