@@ -7,6 +7,7 @@
 use std::{
     env, fs,
     io::{self, PipeReader, PipeWriter, Read, Write},
+    path::PathBuf,
     process::{self, Command, ExitCode, Stdio},
     thread,
 };
@@ -29,8 +30,12 @@ use serde::{Deserialize, Serialize};
 use super::{
     SecretValues,
     program::{KILL_GROUP, Program, exit_code},
+    secrets::SECRETS_DIRECTORY,
 };
 use crate::work::helper;
+
+/// With the id of a process, the name of the directory with its secret files.
+const LINKS: &str = ".secrets-";
 
 #[derive(Serialize, Deserialize)]
 pub struct InstanceLaunch {
@@ -69,6 +74,18 @@ fn split(launch: &InstanceLaunch) -> io::Result<u8> {
     }
 }
 
+/// The oldest directory with secret files that this process can read.
+fn oldest_links() -> Option<PathBuf> {
+    let all = fs::read_dir(env::current_dir().ok()?)
+        .ok()?
+        .flatten()
+        .filter(|it| it.file_name().to_string_lossy().starts_with(LINKS));
+    let usable = all.filter(|it| {
+        fs::read_dir(it.path()).is_ok_and(|links| links.flatten().any(|link| link.path().exists()))
+    });
+    usable.min_by_key(|it| it.metadata().and_then(|it| it.modified()).ok()).map(|it| it.path())
+}
+
 fn stand_in(supervisor: Pid, mut status: PipeReader) -> io::Result<u8> {
     let forward = move || SigSet::from(Signal::SIGTERM).wait().and_then(|signal| kill(supervisor, signal));
     thread::Builder::new().spawn(move || while forward().is_ok() {})?;
@@ -88,11 +105,16 @@ fn supervise(launch: &InstanceLaunch, start: StartReport, mut status: &PipeWrite
     let stdin = launch.stdin.as_ref().map(|request| memory_file::with(request.as_bytes())).transpose()?;
     command.stdin(stdin.map_or_else(Stdio::null, Stdio::from));
     command.args(&launch.args).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let links = env::current_dir()?.join(format!(".secrets-{}", process::id()));
+    let links = env::current_dir()?.join(format!("{LINKS}{}", process::id()));
     // A killed process with the same id may have left them. They go with the instance at the latest.
     let remove_links = || drop(fs::remove_dir_all(&links));
     remove_links();
-    let _files = launch.secrets.provide(&mut command, &links, launch.is_container)?;
+    let _files = launch.secrets.provide(&mut command, &links, launch.is_container).or_else(|error| {
+        // On a full disk, a health check or a command of `capstan exec` uses the files of the instance's first process.
+        remove_links();
+        command.env(SECRETS_DIRECTORY, oldest_links().ok_or(error)?);
+        io::Result::Ok(Vec::new())
+    })?;
     let entered = if launch.directory.is_empty() { Ok(()) } else { env::set_current_dir(&launch.directory) };
     let entered = entered.map_err(failed_io(StartStep::Directory));
     match entered.and_then(|()| Program::start(command, launch.secrets.masks())) {
