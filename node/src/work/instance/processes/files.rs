@@ -93,6 +93,8 @@ impl HostDriver {
         let (status, output) = self.run(spec, scope).await?;
         if status != 0 {
             tracing::info!(instance = %self.id, status, "cannot unpack an archive");
+            // It may be damaged, and its server would call it up to date for ever. It may have no validators.
+            let _ = tokio::fs::remove_file(downloads::validators(&fetched.archive)).await;
             return Err(DriverError::Process(output));
         }
         Ok(())

@@ -158,7 +158,7 @@ fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> R
     let keep = || {
         // Before the archive changes, so that its validators never belong to another one.
         remove_if_there(&validators(archive))?;
-        draft.rename(archive)?;
+        draft.sync()?.rename(archive)?;
         fs::write(validators(archive), serde_json::to_vec(&new).expect("texts are serialisable"))?;
         io::Result::Ok(bytes)
     };
