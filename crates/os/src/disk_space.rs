@@ -6,11 +6,21 @@ use rustix::fs::{StatVfs, fstatvfs, statvfs};
 
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// The room on a file system, in bytes.
+/// The room on a file system, in bytes. When its inodes run out first, the same share of its size counts as free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
     pub free: u64,
     pub total: u64,
+}
+
+/// The room that one more file takes of [`Space::free`] while inodes are scarce; otherwise 0.
+pub fn bytes_per_scarce_inode(path: &Path) -> u64 {
+    statvfs(path).ok().and_then(|disk| inode_bytes(&disk)).unwrap_or(0)
+}
+
+/// `None` while a fifth of the inodes is free, and on file systems without a fixed number.
+fn inode_bytes(disk: &StatVfs) -> Option<u64> {
+    (disk.f_favail < disk.f_files / 5).then(|| disk.f_blocks.saturating_mul(disk.f_frsize) / disk.f_files)
 }
 
 impl Space {
@@ -28,7 +38,8 @@ impl Space {
 
     fn from_blocks(disk: &StatVfs) -> Self {
         let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        Self { free, total }
+        let of_inodes = inode_bytes(disk).map_or(u64::MAX, |bytes| bytes.saturating_mul(disk.f_favail));
+        Self { free: free.min(of_inodes), total }
     }
 
     /// The smaller of 5 % and 1 GiB. With less than this free, the leader refuses client writes and hands
