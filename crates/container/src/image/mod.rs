@@ -188,7 +188,10 @@ fn remove(dir: &Path) -> Result<(), ImageError> {
 }
 
 /// Gives this process the rights to make and delete files of any user of a container. Call it only once.
-fn own_container_files() -> io::Result<()> {
+///
+/// # Errors
+/// The user has no ids for containers.
+pub fn own_container_files() -> io::Result<()> {
     // Removing a tree takes a file descriptor for each level.
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;

@@ -19,7 +19,7 @@ use std::{
     os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
     process,
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use capstan_os::{Draft, Space};
@@ -175,6 +175,31 @@ impl Store {
     /// Deletes garbage, and then the layers that were unused longest, until at most `bytes_max` are left or all
     /// are in use.
     pub(super) fn shrink(&self, bytes_max: u64) -> io::Result<()> {
+        self.delete_layers(|total, _| total > bytes_max)
+    }
+
+    /// The same for the layers that have been unused for this long, as long as the disk lacks room.
+    ///
+    /// # Errors
+    /// A file cannot be deleted.
+    pub fn free(
+        &self,
+        needed: &[String],
+        unused_for: Duration,
+        lacks_room: impl Fn() -> bool,
+    ) -> io::Result<()> {
+        let open = |image: Image| {
+            image.digest.as_ref().map_or_else(|| self.last_image(&image), |digest| self.open(digest))
+        };
+        let _in_use: Vec<_> =
+            needed.iter().filter_map(|reference| super::parse(reference).ok()).map(open).collect();
+        self.delete_layers(|_, used_at| {
+            used_at.and_then(|at| at.elapsed().ok()).is_none_or(|age| age >= unused_for) && lacks_room()
+        })
+    }
+
+    /// `is_due` gets the size of all layers, and the last use of the next one.
+    fn delete_layers(&self, is_due: impl Fn(u64, Option<SystemTime>) -> bool) -> io::Result<()> {
         let unused = |dir: &Path| lock(dir, |file| Ok(file.try_lock()?));
         for dir in list(&self.dir.join("scratch"))? {
             if let Some(_lock) = unused(&dir)? {
@@ -187,8 +212,8 @@ impl Store {
         }
         layers.sort();
         let mut total: u64 = layers.iter().map(|(_, bytes, _)| bytes).sum();
-        for (_, bytes, dir) in layers {
-            if total > bytes_max
+        for (used_at, bytes, dir) in layers {
+            if is_due(total, used_at)
                 && let Some(_lock) = unused(&dir)?
             {
                 let garbage = self.dir.join("scratch").join(format!("layer-{}", dir.metadata()?.ino()));
