@@ -51,7 +51,10 @@ pub(crate) fn remove_all(data: &Path) -> io::Result<()> {
 /// Unlike [`fs::remove_dir_all`], this needs neither stack nor a descriptor for each level, so no depth
 /// crashes the caller. It also removes read-only directories. It follows no symlink, even if other work
 /// replaces a directory meanwhile, because it names each file relative to an open directory.
-pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
+///
+/// # Errors
+/// A file cannot be removed.
+pub fn remove_tree(path: &Path) -> io::Result<()> {
     /// A directory on the way down, with the entries that are left in it.
     struct Level {
         name: OsString,

@@ -225,6 +225,15 @@ impl Client {
         }
     }
 
+    /// See [`ToGuardian::AwaitSuccessor`]. Returns when the guardian listens.
+    ///
+    /// # Errors
+    /// The guardian is gone.
+    pub async fn await_successor(&self) -> Result<(), GuardianGone> {
+        self.order(&ToGuardian::AwaitSuccessor);
+        self.register().await.map(drop)
+    }
+
     /// Sets the budget for the logs of all tries.
     pub fn limit_logs(&self, bytes_max: u64) {
         self.order(&ToGuardian::LimitLogs { bytes_max });

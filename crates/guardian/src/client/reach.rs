@@ -8,8 +8,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use nix::{
+    sys::socket::{getsockopt, sockopt::PeerCredentials},
+    unistd::Pid,
+};
+
 use super::launch::Guardian;
 use crate::{
+    environment, processes,
     protocol::hello::{HelloReply, ProgramId},
     socket,
 };
@@ -40,6 +46,13 @@ pub enum ServiceError {
 }
 
 impl Guardian {
+    /// Whether it is no service, but the guardian that an earlier incarnation in this process has started.
+    pub fn is_inherited(&self) -> bool {
+        let is_of_node = |pid| processes::variable(Pid::from_raw(pid), environment::GUARDIAN_OF).is_some();
+        self.process.is_none()
+            && getsockopt(&self.socket, PeerCredentials).is_ok_and(|peer| is_of_node(peer.pid()))
+    }
+
     /// Connects to the service of a data directory; `None` if there is none. When this returns, the jobs of
     /// earlier nodes have ended, unless they have a grace period. Blocks for up to 30 seconds, usually for
     /// milliseconds.

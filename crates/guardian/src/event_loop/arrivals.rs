@@ -3,9 +3,10 @@
 use std::{
     convert::Infallible,
     fs::File,
-    io,
+    io, mem,
     os::{fd::AsFd, unix::net::UnixStream},
     path::PathBuf,
+    time::Duration,
 };
 
 use super::{Ending, EventLoop, purge::Spared};
@@ -14,6 +15,7 @@ use crate::{
     clock::BootTime,
     defaults::ProcessDefaults,
     instances::Instances,
+    kept_tries::KeptTries,
     link::Link,
     lock::Lock,
     log::log_line,
@@ -25,6 +27,9 @@ use crate::{
         upgrade::{self, Failure},
     },
 };
+
+/// The time for a node to stop, and to execute its binary again.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(30);
 
 impl EventLoop {
     /// Takes over from another program, which has called [`upgrade::replace`] in this process. Serves the
@@ -52,6 +57,19 @@ impl EventLoop {
         Ok(event_loop)
     }
 
+    /// Makes the guardian of one node a service, until that node has connected again.
+    pub(super) fn await_successor(&mut self) {
+        match Service::listen(&self.defaults.data, SUCCESSOR_WAIT) {
+            Ok(service) => {
+                (self.service, self.awaits_successor, self.kept) =
+                    (Some(service), true, KeptTries::default());
+            }
+            Err(error) => {
+                log_line(format_args!("cannot keep the instances for the next incarnation: {error}"));
+            }
+        }
+    }
+
     /// Accepts the next node, or reads more of its greeting.
     pub(super) fn receive_caller(&mut self) {
         // An earlier event of this turn may have begun a purge.
@@ -60,6 +78,8 @@ impl EventLoop {
         }
         match self.service.as_mut().and_then(|service| service.receive(BootTime::now())) {
             Some(Arrival::Node(node)) => self.serve(node),
+            // This is not its node, which is gone for good.
+            Some(Arrival::Newer { .. }) if self.awaits_successor => self.exit(),
             Some(Arrival::Newer { node, program }) => self.upgrade(&node, program),
             None => {}
         }
@@ -67,6 +87,9 @@ impl EventLoop {
 
     fn serve(&mut self, node: UnixStream) {
         self.spool.cancel_flushes();
+        if mem::take(&mut self.awaits_successor) {
+            self.service = None;
+        }
         // If the node is gone by now, the link shows it.
         let _ = HelloReply::Ready.write(&node);
         match Link::new(node) {

@@ -28,7 +28,7 @@ use nix::{
     },
 };
 
-use self::purge::{AfterPurge, Purge, Spared};
+use self::purge::{AfterPurge, Purge};
 use crate::{
     child::{Child, Pipe},
     clock::BootTime,
@@ -59,6 +59,8 @@ pub(crate) struct EventLoop {
     link: Option<Link>,
     /// `None` if the guardian ends with its node.
     service: Option<Service>,
+    /// Whether it is a service only until the next node connects.
+    awaits_successor: bool,
     signals: SignalFd,
     timer: TimerFd,
     register: Register<Child>,
@@ -135,6 +137,7 @@ impl EventLoop {
             register: Register::default(),
             kept: KeptTries::default(),
             kept_in: None,
+            awaits_successor: false,
             instances,
             keepers: KeeperPool::default(),
             lease: Lease::default(),
@@ -282,8 +285,7 @@ impl EventLoop {
         while let Some(signal) = self.signals.read_signal()? {
             if signal.ssi_signo.cast_signed() != Signal::SIGCHLD as i32 {
                 log_line(format_args!("stopping: signal {}", signal.ssi_signo));
-                self.ending = Some(Ending::Exit);
-                self.start_purge(Spared::Nothing);
+                self.exit();
             }
         }
         Ok(())

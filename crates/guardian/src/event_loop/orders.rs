@@ -2,7 +2,7 @@
 
 use std::io;
 
-use capstan_base::ids::Incarnation;
+use capstan_base::ids::{Incarnation, NodeId};
 
 use super::{
     EventLoop,
@@ -14,7 +14,10 @@ use crate::{
     clock::BootTime,
     kept_tries::KeptTries,
     log::log_line,
-    protocol::{StartAnswer, StartSpec, StartStep, ToGuardian, ToNode, instance::InstanceSpec},
+    protocol::{
+        StartAnswer, StartSpec, StartStep, ToGuardian, ToNode,
+        instance::{InstanceSpec, ProcessPlacement},
+    },
     work::Work,
 };
 
@@ -110,6 +113,7 @@ impl EventLoop {
                 let answer = work.map(|work| self.defaults.work.insert(work).directory.clone());
                 self.send(&ToNode::Isolated { id, answer });
             }
+            ToGuardian::AwaitSuccessor => self.await_successor(),
             ToGuardian::LimitLogs { bytes_max } => self.spool.set_budget(bytes_max),
             ToGuardian::WriteLog { key, pieces } => self.spool.write_whole(key, pieces),
             ToGuardian::FlushLogs { id } => self.spool.begin_flush(id),
@@ -163,7 +167,10 @@ impl EventLoop {
 
     /// Starts a process of an instance. Reports its events so far before the response.
     fn start_in_instance(&mut self, spec: &InstanceSpec) -> StartAnswer {
-        let Some(incarnation) = self.incarnation else {
+        // A node has to make room on a full disk before it can store the number of its incarnation.
+        let is_chore = spec.step.is_none() && spec.place == ProcessPlacement::Beside && self.purge.is_none();
+        let unnumbered = is_chore.then_some(Incarnation { node: NodeId(0), boot: 0, nonce: 0 });
+        let Some(incarnation) = self.incarnation.or(unnumbered) else {
             return StartAnswer::NotBegun;
         };
         if !self.has_lock() {

@@ -64,10 +64,7 @@ impl EventLoop {
                     service.note_node_gone(now);
                     self.start_purge(Spared::Steps);
                 }
-                None => {
-                    self.ending = Some(Ending::Exit);
-                    self.start_purge(Spared::Nothing);
-                }
+                None => self.exit(),
             }
         } else if self.lock.is_held() && !self.lease.permits(now) && self.has_orphans()? {
             self.start_purge(Spared::Instances);
@@ -81,9 +78,19 @@ impl EventLoop {
             self.start_purge(Spared::Instances);
         }
         if self.service.as_mut().is_some_and(|service| service.tick(now)) {
-            self.start_purge(Spared::Tries);
+            if self.awaits_successor {
+                self.exit();
+            } else {
+                self.start_purge(Spared::Tries);
+            }
         }
         Ok(())
+    }
+
+    /// Ends all processes, and then the guardian.
+    pub(super) fn exit(&mut self) {
+        self.ending = Some(Ending::Exit);
+        self.start_purge(Spared::Nothing);
     }
 
     /// The first deadline of a job. While all jobs have a valid lease, none comes before its end, and this saves

@@ -82,7 +82,11 @@ impl LogDirectory {
         Ok(kept)
     }
 
-    fn path_of(&self, (request, job, try_no): LogKey) -> PathBuf {
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn path_of(&self, (request, job, try_no): LogKey) -> PathBuf {
         self.0.join(format!("{request}-{job}-{try_no}"))
     }
 }

@@ -94,6 +94,8 @@ pub enum ToGuardian {
     Adopt { keys: Vec<ProcessKey> },
     /// Writes the whole output of an ended try that has no log yet.
     WriteLog { key: ProcessKey, pieces: Vec<OutputPiece> },
+    /// The node is about to execute its binary again. Its own guardian keeps the instances once, as a service would.
+    AwaitSuccessor,
 }
 
 /// From the guardian. New variants go at the end. An `id` is that of the question.
