@@ -34,10 +34,13 @@ pub(crate) fn check(calls: &Calls, guid: &str, response: &Response<Bytes>) -> Op
 /// The first difference between a list and the instances that it should have.
 fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<String> {
     let guid: ProcessGuid = guid.parse().ok()?;
+    let is_served =
+        state.lrps.groups_of(&guid).any(|(_, group)| group.records().any(|(_, actual)| actual.is_serving()));
     let is_right = |endpoint: &Endpoint| {
         let key = ActualKey::new(&guid, endpoint.instance);
         let group = state.lrps.group(&key).filter(|_| state.lrps.is_desired(&key));
         group.is_some_and(|group| group.records().any(|(_, actual)| serves(actual, endpoint)))
+            || !is_served && state.lrps.stranded(&key).is_some_and(|actual| serves(actual, endpoint))
     };
     if let Some(wrong) = shown.iter().find(|endpoint| !is_right(endpoint)) {
         return Some(format!("{wrong:?} is there"));
@@ -105,6 +108,7 @@ mod tests {
             crash_reason: "".into(),
             crash_cause: None,
             placement_cause: None,
+            prepared: None,
             since: Timestamp::ZERO,
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,

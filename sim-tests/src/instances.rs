@@ -128,6 +128,10 @@ impl Instances {
         self.oracle.observe(&Observation::Checked { unit, is_healthy });
     }
 
+    pub(crate) fn closed(&self, unit: &Unit) {
+        self.oracle.observe(&Observation::UnitClosed { unit });
+    }
+
     /// Notes that a machine had no room for a process.
     pub(crate) fn refused(&self, unit: &Unit) {
         self.oracle.observe(&Observation::UnitRefused { unit });

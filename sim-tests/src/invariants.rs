@@ -15,6 +15,7 @@ mod children_follow_parents;
 mod committed_agreement;
 mod committed_is_kept;
 pub(crate) mod convergence_leaves_nothing;
+mod crashed_instances_restart;
 mod cursors_are_honoured;
 mod election_safety;
 mod ends_are_true;
@@ -25,6 +26,7 @@ mod events_in_order;
 mod finally_runs_once;
 mod former_lives_run_nothing;
 mod free_of_bugs;
+mod healthy_instances_stay;
 mod held_runs_nothing;
 mod impaired_are_avoided;
 mod indexes_keep_their_past;
@@ -199,6 +201,8 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<log_time_is_true::LogTimeIsTrue>::default(),
         Box::<nodes_return::NodesReturn>::default(),
         Box::<instances_match_desires::InstancesMatchDesires>::default(),
+        Box::<healthy_instances_stay::HealthyInstancesStay>::default(),
+        Box::<crashed_instances_restart::CrashedInstancesRestart>::default(),
         Box::<last_copies_are_kept::LastCopiesAreKept>::default(),
         Box::<units_start_claimed::UnitsStartClaimed>::default(),
         Box::<cells_report_truly::CellsReportTruly>::default(),

@@ -162,6 +162,8 @@ pub enum Observation<'a> {
     Checked { unit: &'a Unit, is_healthy: bool },
     /// A machine had no room for a process of this unit.
     UnitRefused { unit: &'a Unit },
+    /// A cell has ended all that was left of an instance or a task.
+    UnitClosed { unit: &'a Unit },
     /// The cluster has called the URL of a task that has ended.
     CalledBack { url: &'a str, body: &'a str },
     /// A call about LRPs, domains or tasks has ended.

@@ -5,7 +5,7 @@ use http::StatusCode;
 use crate::{
     context::{Context, read},
     http::{
-        error::{ApiError, InputError},
+        error::{ApiError, InputError, OutputError},
         query,
         request::Head,
         response::{self, Response, at_index},
@@ -29,4 +29,17 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, node: &str) -> Result<Re
     let machine =
         machines::to_wire(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
     Ok(at_index(response::json(StatusCode::OK, &machine), view.index()))
+}
+
+pub(crate) async fn disks(api: &Context, head: &Head<'_>, node: &str) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    let node = nodes::find(view.state(), node)?;
+    machines::to_wire(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
+    let disks = api
+        .parts
+        .other_nodes
+        .disk_usage(node)
+        .await
+        .map_err(|error| OutputError::Unmeasured { node, reason: error.to_string() })?;
+    Ok(at_index(response::json(StatusCode::OK, &disks), view.index()))
 }

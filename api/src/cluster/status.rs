@@ -1,5 +1,6 @@
 //! `/cluster/v1/status`: the cluster as this node sees it. The response needs no other node.
 
+use capstan_model::auth::projects::ObjectKind;
 use capstan_types::cluster::Diagnosis;
 use http::StatusCode;
 
@@ -9,16 +10,23 @@ use crate::{
         request::Head,
         response::{self, Response},
     },
-    ops::status::seen,
+    ops::{problems, status::seen},
 };
 
 pub(crate) fn status(api: &Context, head: &Head<'_>) -> Response {
     let mut status = seen(api);
     // Clients need the servers, the version and the platform. Problems may name the objects of any project.
-    if !Visible::objects(&api.parts.cluster.view(), head).is_all() {
+    let view = api.parts.cluster.view();
+    let visible = Visible::objects(&view, head);
+    if !visible.is_all() {
         status.alarms.clear();
         status.diagnosis = status.diagnosis.map(|all| Diagnosis {
             redacted: true,
+            outages: problems::sites_down(
+                view.state(),
+                |guid| visible.has(ObjectKind::Lrp, guid),
+                api.parts.clock.wall(),
+            ),
             led: all.led,
             auth_required: all.auth_required,
             held: all.held,

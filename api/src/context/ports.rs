@@ -22,7 +22,7 @@ use capstan_model::{
 };
 use capstan_raft_store::peer::PeerError;
 pub use capstan_types::cluster::ClusterStatus;
-use capstan_types::cluster::{Diagnosis, ImagePull, UsageHistory};
+use capstan_types::cluster::{Diagnosis, DiskUsage, ImagePull, UsageHistory};
 use futures::{future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
@@ -145,6 +145,11 @@ pub trait OtherNodes: Send + Sync + 'static {
     /// status.
     fn pulls_of_worker(&self, _node: NodeId) -> BoxFuture<'static, Vec<ImagePull>> {
         Box::pin(std::future::ready(Vec::new()))
+    }
+
+    /// What fills the disks of any machine, also of this one. That takes some seconds at most.
+    fn disk_usage(&self, _node: NodeId) -> BoxFuture<'static, Result<Vec<DiskUsage>, RpcError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// The host name of any machine, also of this one; `None` if it does not respond for about a second.

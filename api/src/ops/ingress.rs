@@ -38,7 +38,10 @@ pub(crate) fn to_wire(state: &State, desired: &Desired, route: Result<Route, Rou
             let port =
                 if config.https_port == 443 { String::new() } else { format!(":{}", config.https_port) };
             (shown.host, shown.url) = (Some(host.to_string()), Some(format!("https://{host}{port}{path}")));
-            shown.instances = routes::backends(&state.lrps, &desired.guid, &route).len() as u64;
+            // The proxies also try stranded instances, but nothing shows that these are healthy.
+            if state.lrps.last_resorts(&desired.guid).next().is_none() {
+                shown.instances = routes::backends(&state.lrps, &desired.guid, &route).len() as u64;
+            }
         }
     }
     shown

@@ -137,7 +137,7 @@ pub(crate) fn jobs(state: &State, host: Incarnation) -> u64 {
     state.placed_under(host).count().max(state.workspaces_of(host).count()) as u64
 }
 
-fn machine_state(state: &State, node: NodeId) -> MachineState {
+pub(super) fn machine_state(state: &State, node: NodeId) -> MachineState {
     let cell = state.lrps.cell_on(node);
     match state.record(node) {
         _ if state.is_leaving(node) => MachineState::Leaving,

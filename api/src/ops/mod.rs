@@ -11,6 +11,7 @@ pub(crate) mod job_output;
 pub(crate) mod lrps;
 pub(crate) mod machines;
 pub(crate) mod nodes;
+pub(crate) mod problems;
 pub(crate) mod requests;
 pub(crate) mod secrets;
 pub(crate) mod specs;

@@ -46,6 +46,7 @@ fn record(phase: Phase) -> Actual {
         crash_reason: "".into(),
         crash_cause: None,
         placement_cause: None,
+        prepared: None,
         since: Timestamp(1_795_184_892_022_392_276),
         tag: TAG,
         version: 1,

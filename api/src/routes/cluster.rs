@@ -13,13 +13,14 @@ use capstan_model::{
 use capstan_types::{
     cluster::{
         ApprovalList, AuditPage, AuthChange, AuthStatus, CellDetail, CellStatus, ClusterRelease,
-        ClusterStatus, Decide, ErrorBody, EventPage, ExportedRequest, InvitationCreate, InvitationCreated,
-        JobEvent, JobOutputLine, JobTry, LabelsChange, LrpExplanation, LrpOutputRecord, LrpSummary,
-        LrpUpdateEvent, Machine, MachineList, NodeBundle, NodeDrain, NodeEvent, NodeLead, NodeRemoval,
-        NodeView, OpenUpdateList, RequestDetail, RequestEvent, RequestOutline, RequestPlan, RetryRequest,
-        SecretEvent, SessionCode, SessionCreate, SessionCreated, SettingEntry, SettingList, SpecsContent,
-        SpecsList, SpecsPush, SpecsPushed, SpecsRefused, TaskEvent, TokenCreate, TokenCreated, TokenList,
-        TriggerEvent, UsageHistory, VariableEvent, VariableList, VariablePut, VersionChange, VersionChanged,
+        ClusterStatus, Decide, DiskUsage, ErrorBody, EventPage, ExportedRequest, InvitationCreate,
+        InvitationCreated, JobEvent, JobOutputLine, JobTry, LabelsChange, LrpExplanation, LrpOutputRecord,
+        LrpSummary, LrpUpdateEvent, Machine, MachineList, NodeBundle, NodeDrain, NodeEvent, NodeLead,
+        NodeRemoval, NodeView, OpenUpdateList, RequestDetail, RequestEvent, RequestOutline, RequestPlan,
+        RetryRequest, SecretEvent, SessionCode, SessionCreate, SessionCreated, SettingEntry, SettingList,
+        SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, TaskEvent, TokenCreate, TokenCreated,
+        TokenList, TriggerEvent, UsageHistory, VariableEvent, VariableList, VariablePut, VersionChange,
+        VersionChanged,
     },
     spin_cycle::CreateRequest,
 };
@@ -398,6 +399,16 @@ pub(super) const ROUTES: &[Route] = &[
         .responses(&[(200, json::<Machine>())])
         .scoped(Scoped::Shared)
         .by(serve!(|api, call| machines::get(api, call.head, call.params[0]).await)),
+    get(
+        "get_machine_disks",
+        "/cluster/v1/machines/{machine}/disks",
+        Granted(Read),
+        "Measure what fills the disks of a machine",
+    )
+    .counted_as("list_machines")
+    .reads()
+    .responses(&[(200, json::<Vec<DiskUsage>>())])
+    .by(serve!(|api, call| machines::disks(api, call.head, call.params[0]).await)),
     get(
         "get_machine_usage",
         "/cluster/v1/machines/{machine}/usage",

@@ -10,9 +10,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::cluster::settings::PlainHttp;
+use capstan_model::{cluster::settings::PlainHttp, requests::triggers::Problems};
 use capstan_types::cluster::ClusterStatus;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, future::BoxFuture};
 use http::{HeaderMap, Method, Request, Response, Uri};
 use http_body_util::Full;
 use hyper::{body::Body, service::Service};
@@ -81,6 +81,11 @@ impl Api {
     /// The cluster as this node sees it. Other nodes may ask for it.
     pub fn status(&self) -> ClusterStatus {
         ops::status::seen(&self.context)
+    }
+
+    /// The problems of which triggers tell.
+    pub fn problems(&self) -> BoxFuture<'_, Problems> {
+        Box::pin(ops::problems::all(&self.context))
     }
 
     /// Follows the lists of healthy endpoints of this node.

@@ -22,7 +22,7 @@ use capstan_model::{
 use capstan_raft_store::handle::View;
 use capstan_types::{
     attention::Attention,
-    cluster::{ClusterStatus, LrpSummary, OpenUpdate, UpdateStage},
+    cluster::{ClusterStatus, LrpSummary, OpenUpdate, Outage, UpdateStage},
     doctor::{self, Finding},
     input::when,
 };
@@ -116,7 +116,11 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
 /// The problems that the doctor finds now.
 async fn findings(reading: &Reading) -> Vec<Finding> {
     if !reading.objects.is_all() {
-        return Vec::new();
+        let is_visible = |guid: &str| reading.objects.has(ObjectKind::Lrp, guid);
+        return ops::problems::sites_down(reading.view.state(), is_visible, timestamp(reading.now))
+            .iter()
+            .map(Outage::finding)
+            .collect();
     }
     let views = nodes::views(&reading.api).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();

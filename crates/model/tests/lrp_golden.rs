@@ -144,7 +144,11 @@ fn lrp_after(command: &LrpCommand) -> Option<LrpCommand> {
             LrpCommand::AnnounceKept { announcement: Box::new(announcement()), kept: vec![7, 300] }
         }
         // `with_labels` and `assignment.rs` have the later ones.
-        LrpCommand::AnnounceKept { .. } | LrpCommand::Rebalance { .. } | LrpCommand::Attach { .. } => {
+        LrpCommand::AnnounceKept { .. }
+        | LrpCommand::Rebalance { .. }
+        | LrpCommand::Attach { .. }
+        | LrpCommand::Healed { .. }
+        | LrpCommand::Prepared { .. } => {
             return None;
         }
     })

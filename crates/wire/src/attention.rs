@@ -43,6 +43,9 @@ impl Attention {
             Problem::MissedSchedule => triggers.iter().all(|entry| entry.open_miss().is_none()),
             _ => true,
         });
+        processes.retain(|lrp| {
+            findings.iter().all(|finding| finding.outage_of.as_ref() != Some(&lrp.process_guid))
+        });
         updates.sort_by_key(|OpenUpdate { update, .. }| {
             Reverse((update.stage == UpdateStage::Waiting, update.failed.as_ref().map(|failed| failed.at)))
         });

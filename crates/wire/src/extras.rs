@@ -79,6 +79,10 @@ pub struct Extras {
     /// Marks a container that `capstan compose` runs beside the services. It needs cluster version 6.
     #[serde(skip_serializing_if = "is_default")]
     pub one_off: Option<OneOff>,
+    /// Lets an update start the new instance while the old one still uses their volumes. That suits uploads, and destroys
+    /// a database. It needs cluster version 6, but no image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub overlap: bool,
 }
 
 /// A container that copies its `files` only into volumes that no program has written to.

@@ -1,9 +1,12 @@
 //! The dependencies of all actors of a node.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use capstan_api::{
-    SpecsInUse,
+    Api, SpecsInUse,
     ports::{Authorities, SecretKeys},
 };
 use capstan_model::cluster::settings::PlainHttp;
@@ -34,6 +37,8 @@ pub struct Tools {
     pub specs: Arc<SpecsInUse>,
     pub secret_keys: Arc<dyn SecretKeys>,
     pub blobs: BlobStore,
+    /// Finds problems, once this node serves HTTP.
+    pub api: Arc<OnceLock<Api>>,
     /// For waits, and for the times in reports.
     pub clock: Arc<dyn Clock>,
     /// `None` if this node is not a cell.

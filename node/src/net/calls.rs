@@ -93,6 +93,10 @@ pub const READ_BLOB: PeerCall<(BlobId, u64), Result<Bytes, BlobError>> = PeerCal
 pub const COPY_BLOB: PeerCall<(BlobId, u64), Result<bool, BlobError>> = PeerCall::new(47, 47);
 /// Passes a chunk of an upload, with its offset, to a server that may have room for it.
 pub const PUT_BLOB: PeerCall<(BlobId, u64, Bytes), Result<BlobReply, BlobError>> = PeerCall::new(48, 48);
+/// `MachineFacts` in JSON.
+pub const MACHINE_FACTS: PeerCall<(), Vec<u8>> = PeerCall::new(50, 50);
+/// A list of `DiskUsage` in JSON.
+pub const DISK_USAGE: PeerCall<(), Vec<u8>> = PeerCall::new(51, 51);
 
 /// The reply of the blob store, to a server or a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,12 +16,14 @@ use capstan_raft_store::peer::{
 use futures::future::{BoxFuture, FutureExt, ready};
 use tracing::Instrument;
 
+use super::machine::OwnMachine;
 use crate::{
     net::{
         blobs::BlobStore,
         calls::{
-            CREATE_EXEC, GET_KEY, HOST_NAME, IMAGE_PULLS, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS,
-            READ_EXEC, READ_OUTPUT, READ_TAGGED_OUTPUT, SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
+            CREATE_EXEC, DISK_USAGE, GET_KEY, HOST_NAME, IMAGE_PULLS, LIVE_STATUS, MACHINE_FACTS,
+            MEASURE_INSTANCES, NODE_STATUS, READ_EXEC, READ_OUTPUT, READ_TAGGED_OUTPUT, SEARCH_OUTPUT,
+            STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
         },
         gateway::Gateway,
         keyring::Keyring,
@@ -55,6 +57,8 @@ pub struct Dispatcher {
     pub drivers: Option<Arc<dyn Drivers>>,
     /// For [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
     pub sessions: Sessions,
+    /// For [`MACHINE_FACTS`] and [`DISK_USAGE`].
+    pub machine: OwnMachine,
 }
 
 /// The handlers that only a server has.
@@ -172,6 +176,12 @@ impl Dispatcher {
         }
         if let Some(instance) = USAGE_HISTORY.read_request(message) {
             return ready(instance_usage::history_reply(&self.sampler.history(instance))).boxed();
+        }
+        if MACHINE_FACTS.read_request(message).is_some() {
+            return ready(self.machine.facts_reply()).boxed();
+        }
+        if DISK_USAGE.read_request(message).is_some() {
+            return self.machine.clone().usage_reply().boxed();
         }
         if HOST_NAME.read_request(message).is_some() {
             return ready(HOST_NAME.reply(&node_status::own_host_name())).boxed();

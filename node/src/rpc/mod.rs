@@ -9,6 +9,7 @@ pub mod job_logs;
 mod job_output;
 mod live_status;
 pub(crate) mod log_pruning;
+pub mod machine;
 pub mod node_status;
 pub(crate) mod spans;
 pub mod tries;

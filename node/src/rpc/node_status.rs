@@ -8,13 +8,13 @@ use capstan_api::{
 };
 use capstan_model::ids::NodeId;
 use capstan_raft_store::peer::{PeerReply, Transport};
-use capstan_types::cluster::{ClusterStatus, ImagePull};
+use capstan_types::cluster::{ClusterStatus, DiskUsage, ImagePull};
 use futures::future::{BoxFuture, FutureExt, ready};
 use nix::unistd::gethostname;
 
 use crate::{
     net::calls::{HOST_NAME, IMAGE_PULLS, NODE_STATUS},
-    work::images::Images,
+    work::{disk::DiskKeeper, images::Images},
 };
 
 /// The time limit of a call.
@@ -25,6 +25,8 @@ const HOST_NAME_CHARS_MAX: usize = 64;
 pub struct AskedNodes {
     pub me: NodeId,
     pub transport: Arc<dyn Transport>,
+    /// That of this machine. Without it, this node is called as any other.
+    pub keeper: Option<Arc<DiskKeeper>>,
 }
 
 impl OtherNodes for AskedNodes {
@@ -38,6 +40,15 @@ impl OtherNodes for AskedNodes {
         let call = IMAGE_PULLS.call(&*self.transport, node, &(), CALL_MAX);
         call.map(|reply| reply.ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default())
             .boxed()
+    }
+
+    fn disk_usage(&self, node: NodeId) -> BoxFuture<'static, Result<Vec<DiskUsage>, RpcError>> {
+        match self.keeper.clone().filter(|_| node == self.me) {
+            Some(own) => {
+                async move { own.usage().await.map_err(|error| RpcError::Failed(error.to_string())) }.boxed()
+            }
+            None => super::machine::disk_usage(Arc::clone(&self.transport), node).boxed(),
+        }
     }
 
     fn host_name(&self, node: NodeId) -> BoxFuture<'static, Option<String>> {
@@ -108,7 +119,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_has_a_status_or_a_reason() {
-        let nodes = AskedNodes { me: NodeId(9), transport: Arc::new(Three) };
+        let nodes = AskedNodes { me: NodeId(9), transport: Arc::new(Three), keeper: None };
         assert_eq!(nodes.status(NodeId(1)).await.unwrap().applied, 8);
         for (node, expected) in [(2, "still starting"), (3, "cannot be read"), (4, "connection refused")] {
             let reason = nodes.status(NodeId(node)).await.unwrap_err().to_string();

@@ -18,7 +18,9 @@ use crate::{
     net::dns::DnsServer,
     os::work_user::{WorkUser, default_user},
     work::{
+        cache_store::CacheStore,
         cell::{self, CellTools, local::CellMachine},
+        disk::DiskKeeper,
         exec::transfers::HostTransfers,
         executor::local::HostExecutor,
         images::Images,
@@ -60,6 +62,29 @@ pub(super) fn images(
         )
     };
     Ok(Some(Arc::new(make().map_err(ServerError::system("prepare for containers"))?)))
+}
+
+/// Call it after the work is isolated. It writes nothing, because the disk may be full.
+pub(super) fn disk_keeper(
+    config: &Config,
+    executor: &Arc<HostExecutor>,
+    caches: CacheStore,
+) -> io::Result<DiskKeeper> {
+    let (data, work, settings) =
+        (config.data.canonicalize()?, executor.work_directory(), &config.settings.cell);
+    let Volumes { directory: volumes, user, .. } = volumes(config, executor)?;
+    Ok(DiskKeeper {
+        folders: work.map_or_else(|| Folders::of(&data), |work| Folders::of(&data).with_work_in(work)),
+        images: (settings.enabled && settings.images)
+            .then(|| Images::store_in(settings, work.unwrap_or(&data.join("cell")))),
+        work: work.unwrap_or(&data).to_owned(),
+        data,
+        volumes,
+        caches,
+        user,
+        executor: Arc::clone(executor),
+        measuring: Default::default(),
+    })
 }
 
 /// The package `capstan-containers` gives none to the user of the node.

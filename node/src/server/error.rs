@@ -9,6 +9,7 @@ use capstan_model::{
     ids::{ClusterId, NodeId},
     machine::rejection::Rejection,
 };
+use capstan_os::Space;
 use capstan_raft_store::{
     cluster::{OpenError, StartError},
     restore::RestoreError,
@@ -107,6 +108,9 @@ pub enum ServerError {
         "cannot run work as another user: {0}\nnext: to let work read the keys of this node instead, set work.isolate = false"
     )]
     Work(#[source] NotIsolated),
+    /// An error that would otherwise count as one of the configuration. A restart helps once there is room.
+    #[error("the disk of {} is full: {source}", path.display())]
+    DiskFull { path: PathBuf, source: Box<Self> },
     #[error("cannot {attempt}: {source}")]
     System { attempt: &'static str, source: io::Error },
 }
@@ -115,6 +119,18 @@ impl ServerError {
     /// Adds the failed `attempt` to an error of the system.
     pub(super) fn system(attempt: &'static str) -> impl Fn(io::Error) -> Self {
         move |source| Self::System { attempt, source }
+    }
+
+    /// Blames a full disk for a failed write, if one of these directories is on one. They may be missing.
+    pub(super) fn or_disk_full(self, directories: &[PathBuf]) -> Self {
+        let is_full =
+            |path: &&PathBuf| path.ancestors().find_map(|it| Space::at(it).ok()).is_some_and(Space::is_low);
+        match (&self, directories.iter().find(is_full)) {
+            (Self::Data { .. } | Self::Work(_) | Self::Containers(_), Some(path)) => {
+                Self::DiskFull { path: path.clone(), source: Box::new(self) }
+            }
+            _ => self,
+        }
     }
 
     pub fn exit_code(&self) -> u8 {
@@ -146,7 +162,7 @@ impl ServerError {
                 RestoreError::Disk { .. } | RestoreError::InUse(_) => EXIT_STORAGE,
                 _ => EXIT_CONFIG,
             },
-            Self::Store { .. } => EXIT_STORAGE,
+            Self::Store { .. } | Self::DiskFull { .. } => EXIT_STORAGE,
             Self::Guardian | Self::GuardianService(_) | Self::EarlierProcesses(_) => EXIT_GUARDIAN,
             Self::Join(JoinError::NoAnswer { .. } | JoinError::NotNow { .. })
             | Self::NoAddress { .. }

@@ -1,6 +1,7 @@
 //! The health of the node without that of the store, which the API adds.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -15,13 +16,18 @@ use capstan_client::{
 };
 use capstan_model::machine::versions;
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock};
+use capstan_types::cluster::MachineFacts;
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 
 use super::{backups::Backups, machine::Machine, open_node::OpenNode, specs::OwnSpecs};
 use crate::{
-    net::{gateway::Gateway, tls::http::OwnCertificate},
+    net::{gateway::Gateway, peer::PeerNet, tls::http::OwnCertificate},
     os::clock::SystemClock,
+    rpc::machine::{OwnMachine, facts_of},
     work::images::Images,
 };
+
+const MACHINES_POLL_EVERY: Duration = Duration::from_secs(2);
 
 /// A new cluster keeps the first version if a voter has the first release, or fails right after the bootstrap.
 /// The others can still serve, so they are ready after this time.
@@ -41,6 +47,8 @@ pub(super) struct Health {
     machine: Arc<Machine>,
     images: Option<Arc<Images>>,
     pub(super) gateway: Gateway,
+    /// The facts of the machines that have a problem, by name.
+    machines: watch::Sender<BTreeMap<String, MachineFacts>>,
 }
 
 impl Health {
@@ -61,7 +69,32 @@ impl Health {
             backups,
             machine,
             images: node.host.images.clone(),
+            machines: watch::Sender::default(),
             gateway,
+        }
+    }
+
+    /// Examines this machine and, on the leader, asks workers for the causes of their alarms. Never returns.
+    pub(super) async fn follow_machines(
+        self: Arc<Self>,
+        cluster: ClusterHandle,
+        own: OwnMachine,
+        net: PeerNet,
+    ) {
+        let transport = self.gateway.transport(Arc::new(net));
+        loop {
+            sleep(MACHINES_POLL_EVERY).await;
+            let names = self.gateway.summary().into_iter().flat_map(|health| health.alarmed.names);
+            let alarmed = names
+                .filter_map(|name| cluster.view().state().named(&name).map(|node| (name, node)))
+                .collect();
+            let (mut all, own) = (facts_of(&*transport, alarmed).await, own.clone());
+            let mut own = spawn_blocking(move || own.facts()).await.unwrap_or_default();
+            // The status has the disk of the data directory already.
+            own.disks.drain(..own.disks.len().min(1));
+            all.insert(cluster.view().state().name(cluster.node_id()).to_string(), own);
+            all.retain(|_, facts| facts.show_problem());
+            self.machines.send_replace(all);
         }
     }
 
@@ -119,6 +152,7 @@ impl NodeHealth for Health {
             alarms: self.known_alarms(),
             pulls: self.images.iter().flat_map(|images| images.pulls.all()).collect(),
             workers: self.gateway.summary(),
+            machines: self.machines.borrow().clone(),
             ..self.machine.facts()
         }
     }

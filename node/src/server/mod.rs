@@ -78,7 +78,22 @@ pub enum End {
 
 /// Runs one node until it is stopped, or the cluster declares it lost. Call it while the process has one
 /// thread. `log_lines` are those of this process.
-pub fn run(mut config: Config, supervision: Supervision, log_lines: RecentLines) -> Result<End, ServerError> {
+pub fn run(config: Config, supervision: Supervision, log_lines: RecentLines) -> Result<End, ServerError> {
+    let work = config
+        .settings
+        .work
+        .directory
+        .clone()
+        .unwrap_or_else(|| format!("{}-work", config.data.display()).into());
+    let directories = [config.data.clone(), work];
+    run_node(config, supervision, log_lines).map_err(|error| error.or_disk_full(&directories))
+}
+
+fn run_node(
+    mut config: Config,
+    supervision: Supervision,
+    log_lines: RecentLines,
+) -> Result<End, ServerError> {
     startup::addresses::resolve(&mut config)?;
     log_start(&config);
     let (data, worker_threads) = (config.data.clone(), config.worker_threads);

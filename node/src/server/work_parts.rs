@@ -25,6 +25,7 @@ use crate::{
     rpc::{
         dispatch::Dispatcher,
         job_logs::LogFiles,
+        machine::OwnMachine,
         tries::{Tries, TryList},
     },
     work::{
@@ -41,6 +42,7 @@ use crate::{
 
 pub(super) struct Host {
     pub(super) sessions: SessionTable,
+    pub(super) machine: OwnMachine,
     pub(super) job_types: JobTypes,
     pub(super) executor: Arc<HostExecutor>,
     /// `None` without `cell.images`.
@@ -110,6 +112,10 @@ impl Host {
                 .map_err(ServerError::system("find the directory of the caches"))?,
             bytes_max: config.settings.jobs.caches_max.as_u64(),
         };
+        let keeper = cell::disk_keeper(config, &executor, job_types.caches.clone());
+        let machine =
+            OwnMachine::new(keeper.map_err(ServerError::system("find the directories of this node"))?);
+        machine.keeper.sweep_at_start().await;
         let images = cell::images(config, &executor, dns)?;
         if let Some(directory) = &config.settings.jobs.directory {
             plugin::discover(directory, &(Arc::clone(&executor) as Arc<dyn Executor>), &mut job_types)?;
@@ -118,7 +124,7 @@ impl Host {
             executor.clean_up_with(images);
             job_types.run_images(Arc::clone(images) as _);
         }
-        Ok((Self { job_types, executor, images, sessions: SessionTable::default() }, guardian_end))
+        Ok((Self { job_types, machine, executor, images, sessions: SessionTable::default() }, guardian_end))
     }
 
     /// Ends the processes of earlier incarnations, and makes the machine ready for those of this one. Returns
@@ -131,7 +137,8 @@ impl Host {
         host: &str,
         keeps: bool,
     ) -> Result<Option<CellTools>, ServerError> {
-        if !self.executor.is_service() {
+        self.machine.note_address(config.cell_address.as_deref().unwrap_or(host));
+        if !self.executor.has_inheritance() {
             end_earlier_processes(config).await?;
         }
         self.executor.begin_with(incarnation, keeps && config.settings.cell.enabled).await?;
@@ -156,7 +163,17 @@ impl Host {
         let tries =
             Tries { list, logs, executor: Arc::clone(&self.executor) as _, jobs: self.job_types.clone() };
         let images = self.images.clone();
-        Dispatcher { server: None, tries, images, folders, guardian, sampler, drivers, sessions }
+        Dispatcher {
+            server: None,
+            tries,
+            images,
+            folders,
+            guardian,
+            sampler,
+            drivers,
+            sessions,
+            machine: self.machine.clone(),
+        }
     }
 
     /// Ends the instances that a guardian service has kept, for a node that is stopped before it could take

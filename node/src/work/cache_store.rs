@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_guardian::BootTime;
+use capstan_guardian::{BootTime, scratch};
 use capstan_model::machine::sha256;
 use capstan_os::{Space, boot_id};
 use serde::{Deserialize, Serialize};
@@ -75,6 +75,19 @@ impl CacheStore {
             if room.is_none() || copy.returned_at.is_none() || number >= COPIES_MAX {
                 // Another try may have taken it.
                 let _ = fs::rename(&copy.path, trash.join(format!("evicted-{number}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the oldest copies as long as the disk lacks room. Only one process at a time may call it.
+    pub(super) fn free(&self, lacks_room: impl Fn() -> bool) -> io::Result<()> {
+        let trash = self.directory.join("trash");
+        scratch::remove_tree(&trash)?;
+        for copy in self.copies()?.iter().rev().take_while(|_| lacks_room()) {
+            // A try may have taken it.
+            if fs::rename(&copy.path, &trash).is_ok() {
+                scratch::remove_tree(&trash)?;
             }
         }
         Ok(())

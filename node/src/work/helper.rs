@@ -30,10 +30,11 @@ pub enum Subcommand {
     HttpRequest,
     LrpJob,
     Compose,
+    Disk,
 }
 
 impl Subcommand {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Guardian,
         Self::Keeper,
         Self::Launch,
@@ -43,6 +44,7 @@ impl Subcommand {
         Self::HttpRequest,
         Self::LrpJob,
         Self::Compose,
+        Self::Disk,
     ];
 
     pub fn parse(argument: &str) -> Option<Self> {
@@ -60,6 +62,7 @@ impl Subcommand {
             Self::HttpRequest => "__http-request",
             Self::LrpJob => "__lrp-job",
             Self::Compose => "__compose",
+            Self::Disk => "__disk",
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::{env, ffi::OsString, process::ExitCode};
 
+use super::disk;
 use crate::work::{exec, helper::Subcommand, instance, jobs, launch};
 
 impl Subcommand {
@@ -17,6 +18,7 @@ impl Subcommand {
             Self::HttpRequest => jobs::http_request::call::main(),
             Self::LrpJob => jobs::lrp::process::main(),
             Self::Compose => jobs::compose::main(),
+            Self::Disk => disk::helper::main(),
         }
     }
 }

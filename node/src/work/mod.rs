@@ -8,6 +8,7 @@
 
 pub mod cache_store;
 pub mod cell;
+pub mod disk;
 pub mod exec;
 pub mod executor;
 pub mod helper;

@@ -62,7 +62,7 @@ const VERSIONS: [(u32, &[Table]); 5] = [
     (5, &[Table::Blob, Table::Image, Table::Ingress, Table::Certificate]),
 ];
 /// The tables of the next version, whose release stores its data.
-const UNRELEASED: &[Table] = &[Table::Compose];
+const UNRELEASED: &[Table] = &[Table::Compose, Table::StrandedLrp, Table::Incident];
 /// The directory of the worker, from version 4 on.
 pub(crate) const WORKER: &str = "worker";
 /// The admin token in the data of version 1. It is valid only there.

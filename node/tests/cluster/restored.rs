@@ -50,6 +50,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("/cluster/v1/nodes", "the nodes are others"),
     ("/cluster/v1/machines", "the nodes are others"),
     ("/cluster/v1/machines/{machine}", "the nodes are others"),
+    ("/cluster/v1/machines/{machine}/disks", "the nodes are others"),
     ("/cluster/v1/machines/{machine}/usage", "the nodes are others"),
     ("/cluster/v1/lrps/{process_guid}/usage", "nothing runs before the release"),
     ("/cluster/v1/bundle", "the nodes are others"),

@@ -17,6 +17,17 @@ stop: {within: 1s}
 #$ inside 'test "$PASSWORD $(cat "$CAPSTAN_SECRETS/key")" = "correct-horse correct-horse"'
 #$ prints "^$([[ $KIND == host ]] && echo capstan-work || echo app)$" capstan exec "$ID" -- id -un
 
+--- # overlap
+cell: $MACHINE
+run: until [ -e data/second ]; do sleep 0.1; done; echo "saw the next one"; exec sleep 600
+volumes: [{name: $ID, path: $TOPdata}]
+overlap: true
+stop: {within: 1s}
+#$ capstan volume create "$ID" --cell "$MACHINE"
+#$ apply
+#$ apply --set 'run=touch data/second; exec sleep 600' --set update.healthy_for=5s
+#$ prints 'saw the next one' capstan lrp logs "$ID" --version 1
+
 --- # storage
 cell: $MACHINE
 run: echo start >>data/starts; cp data/starts host/; exec sleep 600
@@ -164,7 +175,7 @@ group_add: ["4321"]
 stop: {after: 0s, within: 1s}
 #$ apply
 #$ inside 'test -z "${PORT:-}" && test -c /dev/own && id -G | grep 4321 && grep 777 /proc/sys/net/ipv4/tcp_keepalive_time'
-#$ inside 'grep "processes *50 " /proc/1/limits'
+#$ inside 'grep "processes *50 " /proc/self/limits'
 #$ inside 'grep "^50000 " /sys/fs/cgroup/cpu.max' || logs 'cannot limit CPU'
 #$ inside 'touch /dev/shm/crash' || true
 #$ await inside 'test "$(grep -c start /kept/starts)" = 2'

@@ -203,6 +203,14 @@ fn driver(cell: Arc<HostCell>, given: &Given, ports: PortLease, last_number: Opt
     };
     let output = output_name("some-app", 3);
     let contents = Contents { user: "root".into(), ..Contents::default() };
-    let instance = Instance { id: ID, output, environment, resources, contents, ports, last_number };
+    let instance = Instance {
+        id: ID,
+        output,
+        environment,
+        resources,
+        contents: contents.into(),
+        ports: ports.into(),
+        last_number,
+    };
     Arc::new(HostDriver::new(cell, instance))
 }

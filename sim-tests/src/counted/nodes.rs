@@ -124,6 +124,7 @@ impl Nodes {
 fn tools(parts: &Parts, jobs: &JobTypes) -> Tools {
     let timing = Timing::default();
     Tools {
+        api: Arc::default(),
         alarm: Alarm::default(),
         cluster: parts.cluster.clone(),
         executor: Arc::new(SimExecutor::without_guardian()),

@@ -38,6 +38,7 @@ use capstan_node::work::{
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::{sync::oneshot, time::sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     images, launcher,
@@ -229,6 +230,18 @@ impl Drivers for SimDrivers {
         let contents =
             Contents::new(&definition.rootfs, &definition.env, &definition.sandbox, definition.bindings());
         Ok(self.driver(unit, task.instance_guid(), &[], contents)?)
+    }
+
+    fn prepare(
+        &self,
+        key: &ActualKey,
+        version: u32,
+        definition: &Definition,
+        _: CancellationToken,
+    ) -> BoxFuture<'static, Result<(), DriverError>> {
+        let (rootfs, draw) =
+            (Arc::clone(&definition.rootfs), u128::from(version) << 32 | u128::from(key.index));
+        async move { images::pull(&rootfs, draw).await }.boxed()
     }
 
     fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {

@@ -125,7 +125,12 @@ impl Units {
                 answer(to, listens);
             }
             Order::Since(step, to) => answer(to, self.since(guid, step)),
-            Order::End(gone) => self.end(rng, guid, gone),
+            Order::End(gone) => {
+                if let Some(open) = self.open.get(&guid) {
+                    post.instances.closed(&open.unit);
+                }
+                self.end(rng, guid, gone);
+            }
         }
     }
 

@@ -471,7 +471,11 @@ fn right(command: &Command) -> Option<&'static str> {
             "lrps:write"
         }
         Command::Certificates(_) | Command::Auth(AuthCommand::ChangeProject(_)) => "auth:admin",
-        Command::Trigger(command) if !matches!(command, TriggerCommand::Declare { .. }) => "requests:start",
+        Command::Trigger(command)
+            if !matches!(command, TriggerCommand::Declare { .. } | TriggerCommand::NoteIncident { .. }) =>
+        {
+            "requests:start"
+        }
         Command::Lrp(
             LrpCommand::Desire(_)
             | LrpCommand::Update(_)

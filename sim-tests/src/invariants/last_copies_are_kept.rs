@@ -216,10 +216,14 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
     let is_cell_gone =
         [&committed.before, &committed.after].iter().any(|state| !state.lrps.is_present(gone.cell));
     // The next instance on the same cell needs its data.
-    let has_data = |actual: &Actual| actual.bindings.as_ref().is_some_and(|it| it.has_local_data());
+    let has_data = |actual: &Actual| {
+        actual.bindings.as_ref().is_some_and(|it| it.has_local_data() || !it.volumes.is_empty())
+    };
     let next = committed.after.lrps.group(key).and_then(|group| group.instance.as_deref());
-    let makes_way =
-        next.and_then(Actual::instance).is_some_and(|it| is_other(it) && it.cell.node == gone.cell.node)
-            && next.into_iter().chain(record_of(&committed.before, key, gone)).any(has_data);
+    let makes_way = next
+        .filter(|next| !next.overlaps())
+        .and_then(Actual::instance)
+        .is_some_and(|it| is_other(it) && it.cell.node == gone.cell.node)
+        && next.into_iter().chain(record_of(&committed.before, key, gone)).any(has_data);
     is_told || makes_way || is_replaced || has_other || is_cell_gone
 }

@@ -14,6 +14,7 @@ use capstan_model::{
         versions::{FIRST, MEMBERS, UPDATES, V4, V5, V6},
     },
     processes::{lrp::command::LrpCommand, volumes::VolumeCommand},
+    requests::triggers::TriggerCommand,
 };
 
 use super::Invariant;
@@ -55,6 +56,8 @@ const LATER_TABLES: &[(Table, u32)] = &[
     (Table::Ingress, V5),
     (Table::Certificate, V5),
     (Table::Compose, V6),
+    (Table::StrandedLrp, V6),
+    (Table::Incident, V6),
 ];
 
 /// A cluster begins at the first version. Its version changes only in an entry without commands, and no
@@ -138,7 +141,9 @@ fn since(command: &Command) -> u32 {
         Command::Members(_)
         | Command::Release
         | Command::Auth(AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_)) => MEMBERS,
-        Command::PutCompose(_) => V6,
+        Command::PutCompose(_)
+        | Command::Lrp(LrpCommand::Healed { .. } | LrpCommand::Prepared { .. })
+        | Command::Trigger(TriggerCommand::NoteIncident { .. }) => V6,
         Command::SetSetting(setting) if setting.name() == "instance_volume_minutes" => V6,
         Command::SetSetting(setting)
             if matches!(setting.name(), "artifact_days" | "blob_quota_mb" | "unused_image_minutes") =>

@@ -62,7 +62,9 @@ impl SchedulesFireOnce {
                     *open.entry(&fire.trigger).or_default() += count;
                     scheduled.extend(fire.request.as_ref().ok().map(|request| request.create.id));
                 }
-                TriggerCommand::Pause { .. } | TriggerCommand::NoteDelivery { .. } => {}
+                TriggerCommand::Pause { .. }
+                | TriggerCommand::NoteDelivery { .. }
+                | TriggerCommand::NoteIncident { .. } => {}
             }
         }
         for event in &committed.events {

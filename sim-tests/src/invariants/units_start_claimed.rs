@@ -1,5 +1,6 @@
 //! An instance or a task starts at most once, on its cell, after that node has applied the placement. A node
-//! that has restarted continues it without starting any step again. No two share a port.
+//! that has restarted continues it without starting any step again. No two share a port. Only the incarnation that has
+//! ended an instance may restart it in place, and only until it has reported that end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use capstan_model::{
 
 use super::Invariant;
 use crate::{
-    instances::{UnitId, UnitProcess},
+    instances::{Unit, UnitId, UnitProcess},
     ledger::Committed,
     oracle::Observation,
 };
@@ -29,6 +30,9 @@ pub(crate) struct UnitsStartClaimed {
     /// The progress of nodes that are down. Their guardians still act on earlier messages.
     last_applied: BTreeMap<u64, u64>,
     started: BTreeSet<(UnitId, String)>,
+    /// The instances that their cells have ended.
+    closed: BTreeSet<Unit>,
+    reported: BTreeSet<UnitId>,
     /// The owner of each port, by machine and port, and the number of its processes.
     ports: BTreeMap<(u64, u16), (UnitId, u32)>,
 }
@@ -43,6 +47,14 @@ impl Invariant for UnitsStartClaimed {
             Observation::Committed(committed) => {
                 self.heed_placements(committed);
                 self.heed_restarts(committed);
+                for (command, _) in &committed.commands {
+                    if let Command::Lrp(
+                        LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. },
+                    ) = command
+                    {
+                        self.reported.insert(UnitId::Instance(instance.instance_guid));
+                    }
+                }
             }
             Observation::Applied { node, index, .. } => {
                 self.applied.insert(*node, *index);
@@ -55,6 +67,9 @@ impl Invariant for UnitsStartClaimed {
                 self.last_applied.extend(self.applied.remove(node).map(|index| (*node, index)));
             }
             Observation::UnitStarted { process } => return self.started(process),
+            Observation::UnitClosed { unit: unit @ Unit::Instance { .. } } => {
+                self.closed.insert((*unit).clone());
+            }
             Observation::UnitContinued { process } => return self.was_given(process),
             Observation::UnitEnded { process, .. } => self.give_ports_back(process),
             _ => {}
@@ -106,6 +121,9 @@ impl UnitsStartClaimed {
     fn started(&mut self, process: &UnitProcess) -> Result<(), String> {
         self.was_given(process)?;
         let unit = process.unit.id();
+        if self.closed.remove(&process.unit) && !self.reported.contains(&unit) {
+            self.started.retain(|(of, _)| *of != unit);
+        }
         if !process.is_check && !self.started.insert((unit.clone(), process.program.to_string())) {
             return Err(format!("{process:?} was started before"));
         }

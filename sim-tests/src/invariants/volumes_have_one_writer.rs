@@ -1,4 +1,4 @@
-//! Two instances of an LRP never use a volume at the same time, and two instances on a machine never have the
+//! Without `overlap`, two instances of an LRP never use a volume at the same time, and two instances on a machine never have the
 //! same fixed port. An instance with a volume starts only on the machine that the cluster names for it. A volume
 //! leaves no machine on which a process uses it, or may use it unnoticed.
 
@@ -84,7 +84,9 @@ impl VolumesHaveOneWriter {
                 has.ports.iter().any(|port| uses.ports.iter().any(|own| own.collides_with(port)));
             other.node == process.node
                 && other.unit.id() != process.unit.id()
-                && (shares_volume || shares_port || of == key && has.writes_to_host && uses.writes_to_host)
+                && (shares_port
+                    || !uses.overlaps
+                        && (shares_volume || of == key && has.writes_to_host && uses.writes_to_host))
         };
         judged();
         if let Some(other) = self.running.values().find(collides) {

@@ -46,6 +46,7 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell
         Kind::Volume => {
             manifest["volumes"] =
                 json!([{ "name": volume, "path": if has_image { "/data" } else { "data" } }]);
+            manifest["overlap"] = json!(manifest["memory_mb"] == 3);
         }
         Kind::FixedPort => manifest["publish"] = json!([PORTS.choose(rng)]),
         Kind::LikeDocker => {

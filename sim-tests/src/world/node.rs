@@ -1,7 +1,12 @@
 //! One incarnation of a server: the real store, actors, gateway and API on a simulated machine, and the tasks
 //! that observe it.
 
-use std::{io, ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{
+    io,
+    ops::RangeInclusive,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use capstan_api::{
@@ -199,7 +204,9 @@ impl NodeParts {
             gateway: gateway.clone(),
             tries,
         });
+        let own_api = Arc::<OnceLock<Api>>::default();
         let tools = Tools {
+            api: Arc::clone(&own_api),
             alarm: Alarm::default(),
             cluster: handle.clone(),
             executor,
@@ -239,6 +246,7 @@ impl NodeParts {
             .lock()
             .expect("nothing panics while holding it")
             .insert(self.node, handle.clone());
+        own_api.get_or_init(|| api.clone());
         let services = Services { peers, api, gateway, cluster: handle.clone() };
         self.machines.net.serve(self.node, self.incarnation_no, services);
         if !directory.files.is_empty() {

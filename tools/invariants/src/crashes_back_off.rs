@@ -44,6 +44,7 @@ impl Invariant for CrashesBackOff {
             }
             let follows = match (&before.phase, &after.phase) {
                 (Phase::Crashed, _) => is_due(now, before) && after.crash_count == before.crash_count,
+                (was, is) if was == is && was_healed(committed, after) => true,
                 _ if has_crashed(committed, before) => is_counted(now, before, after),
                 (_, Phase::Crashed) => false,
                 _ => after.crash_count == before.crash_count,
@@ -71,6 +72,17 @@ fn has_crashed(committed: &Committed, before: &Actual) -> bool {
         _ => false,
     });
     is_reported && !is_evacuated
+}
+
+/// Whether its cell reports this count of crashes, after a restart in place that the rules allow.
+fn was_healed(committed: &Committed, after: &Actual) -> bool {
+    may_restart(after)
+        && committed.commands.iter().any(|(command, _)| match command {
+            Command::Lrp(LrpCommand::Healed { instance, crash_count, .. }) => {
+                after.instance() == Some(*instance) && *crash_count == after.crash_count
+            }
+            _ => false,
+        })
 }
 
 fn is_due(now: Timestamp, crashed: &Actual) -> bool {

@@ -88,6 +88,12 @@ impl RecordsAreUnique {
                 let earlier = Arc::make_mut(known).attachment.replace(attachment.clone());
                 if earlier.is_some() { Err("the instance had an address") } else { Ok(Some(key.clone())) }
             }
+            LrpEvent::Prepared { key, version } => {
+                let known =
+                    self.records.get_mut(&(key.clone(), Presence::Ordinary)).ok_or("there is no record")?;
+                Arc::make_mut(known).prepared = Some(*version);
+                Ok(Some(key.clone()))
+            }
             LrpEvent::Adopted { key, presence, cell } => {
                 let known = self.records.get_mut(&(key.clone(), *presence)).ok_or("there is no record")?;
                 match &mut Arc::make_mut(known).phase {

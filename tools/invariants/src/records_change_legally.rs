@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use capstan_model::{
-    machine::event::Event,
+    ids::NodeId,
+    machine::{event::Event, versions::V6},
     processes::lrp::{
         actual::{Actual, ActualKey, Phase, Presence},
         crash::Restarts,
@@ -17,6 +18,8 @@ use crate::{Committed, Invariant, verdicts::judged};
 #[derive(Default)]
 pub(crate) struct RecordsChangeLegally {
     epochs: BTreeSet<(ActualKey, u128)>,
+    /// The healthy instances whose records were removed, with their nodes and versions.
+    removed: BTreeSet<(u128, NodeId, u32)>,
 }
 
 impl Invariant for RecordsChangeLegally {
@@ -28,10 +31,17 @@ impl Invariant for RecordsChangeLegally {
         for event in &committed.events {
             let wrong = match event {
                 Event::Lrp(LrpEvent::ActualCreated { key, presence, actual }) => {
-                    let continues = *presence == Presence::Ordinary && was_evacuating(committed, key, actual);
+                    let continues = *presence == Presence::Ordinary
+                        && (was_evacuating(committed, key, actual) || self.has_returned(actual));
                     self.wrong_start(key, if continues { Presence::Evacuating } else { *presence }, actual)
                 }
                 Event::Lrp(LrpEvent::ActualChanged { before, after, .. }) => wrong_change(before, after),
+                Event::Lrp(LrpEvent::ActualRemoved { actual, .. })
+                    if actual.is_serving() && committed.before.allows(V6) =>
+                {
+                    self.removed.extend(identity(actual));
+                    None
+                }
                 _ => None,
             };
             if let Some(wrong) = wrong {
@@ -42,7 +52,16 @@ impl Invariant for RecordsChangeLegally {
     }
 }
 
+fn identity(actual: &Actual) -> Option<(u128, NodeId, u32)> {
+    actual.instance().map(|it| (it.instance_guid, it.cell.node, actual.version))
+}
+
 impl RecordsChangeLegally {
+    /// Whether a new record continues an instance whose node was unreachable.
+    fn has_returned(&mut self, actual: &Actual) -> bool {
+        identity(actual).is_some_and(|it| self.removed.remove(&it))
+    }
+
     fn wrong_start(
         &mut self,
         key: &ActualKey,
@@ -87,6 +106,10 @@ fn wrong_change(before: &Actual, after: &Actual) -> Option<&'static str> {
             placement_error.is_empty() && after.crash_count == 0 && before.stopping().is_none()
         }
         _ if is_renewed => false,
+        // Restarted in place.
+        (Phase::Claimed { stopping: None, .. }, same) if before.phase == *same => {
+            after.crash_count > before.crash_count
+        }
         (Phase::Unclaimed { .. }, Phase::Claimed { stopping: None, .. }) => true,
         (Phase::Unclaimed { .. }, Phase::Unclaimed { placement_error }) => {
             !placement_error.is_empty() || Restarts::of(after).has_run && !Restarts::of(before).has_run

@@ -2,6 +2,8 @@
 
 mod traefik;
 
+use std::time::Duration;
+
 use capstan_model::{
     auth::projects::ObjectKind,
     ingress::{PROXY, routes},
@@ -9,6 +11,7 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::Consistency;
 use http::{HeaderValue, StatusCode, header::CACHE_CONTROL};
+use tokio::time::timeout;
 
 use crate::{
     context::{Context, Visible, busy, read},
@@ -21,13 +24,22 @@ use crate::{
     ops::{certificates, ingress},
 };
 
+/// A proxy sends this header once it has a configuration. Before that, an old one is better than none.
+const HAS_ROUTES: &str = "x-capstan-has-routes";
+/// A proxy waits two seconds for a response.
+const MAJORITY_WAIT: Duration = Duration::from_secs(1);
+
 /// Traefik keeps its configuration after an error, so an error is better than an old or partial one.
 pub(crate) async fn configuration(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let (cluster, index) = (&api.parts.cluster, query::index(head.query)?);
     let is_managed = index.is_some();
-    let view = if is_managed {
+    let view = if is_managed && head.headers.contains_key(HAS_ROUTES) {
         // These proxies ask the servers in turn, and must never go back in time.
         cluster.read(Consistency::Linearizable).await?
+    } else if is_managed
+        && let Ok(Ok(view)) = timeout(MAJORITY_WAIT, cluster.read(Consistency::Linearizable)).await
+    {
+        view
     } else {
         api.endpoints.reach(cluster, 0).await?;
         cluster.view()

@@ -23,6 +23,13 @@ pub(super) fn configuration(state: &State, certificates: &[Served], is_managed: 
         // So a proxy is healthy only once it has its routes.
         http["routers"]["ready"] =
             json!({ "entryPoints": ["capstan"], "rule": "Path(`/ready`)", "service": "ping@internal" });
+        // It takes the place of the proxy's fixed router for polls.
+        http["routers"]["servers"] = json!({
+            "entryPoints": ["capstan"], "priority": 10_000, "middlewares": ["has-routes", "next-server@file"],
+            "rule": "ClientIP(`127.0.0.1`) && Host(`127.0.0.1`) && Path(`/cluster/v1/ingress`)", "service": "servers@file",
+        });
+        http["middlewares"]["has-routes"] =
+            json!({ "headers": { "customRequestHeaders": { super::HAS_ROUTES: "true" } } });
     }
     for (site, backends) in sites {
         let name = format!("site-{site}");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_types::cluster::ScheduleRequest;
+use capstan_types::{cluster::ScheduleRequest, words};
 
 use crate::{
     context::Context,
@@ -13,7 +13,7 @@ use crate::{
         response::Response,
         times::timestamp,
     },
-    ops::requests::create,
+    ops::{problems, requests::create},
 };
 
 /// The latest start. A later one is probably a typo.
@@ -30,6 +30,13 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
             reason: format!("at is {at}: expected a time within the next ten years"),
         }
         .into());
+    }
+    if let Some(ahead) = problems::time_ahead(api).filter(|_| start > api.parts.clock.wall()) {
+        let reason = format!(
+            "at is {at}, but the request would start early: the time of the cluster is {} ahead; see capstan cluster doctor",
+            words::duration(ahead)
+        );
+        return Err(InputError::Body { reason }.into());
     }
     let (args, idempotency) = (create::args_of(&args), headers::idempotency(head, body)?);
     let (_, committed) = create::build_and_store(api, head, (&kind, &args), Some(start), idempotency).await?;

@@ -249,6 +249,8 @@ pub enum OutputError {
     /// The node runs a release without `grep`, or the search took too long.
     #[error("{}", self.message(&MachineNames::default()))]
     Unsearchable { node: NodeId, reason: String },
+    #[error("{}", self.message(&MachineNames::default()))]
+    Unmeasured { node: NodeId, reason: String },
 }
 
 impl OutputError {
@@ -259,6 +261,9 @@ impl OutputError {
             }
             Self::Unreadable { node, reason } => {
                 format!("the output on node {} cannot be read: {reason}", names.node(*node))
+            }
+            Self::Unmeasured { node, reason } => {
+                format!("node {} cannot measure its disks: {reason}", names.node(*node))
             }
             Self::Unsearchable { node, reason } => {
                 format!("the output on node {} cannot be searched: {reason}", names.node(*node))

@@ -338,7 +338,9 @@ impl ApiError {
                 ExecError::NotRunning(_) => (S::CONFLICT, "not_running"),
             },
             Self::Output(e) => match e {
-                OutputError::Unreachable { .. } => (S::SERVICE_UNAVAILABLE, "cell_unreachable"),
+                OutputError::Unreachable { .. } | OutputError::Unmeasured { .. } => {
+                    (S::SERVICE_UNAVAILABLE, "cell_unreachable")
+                }
                 OutputError::Unreadable { .. } => (S::INTERNAL_SERVER_ERROR, "output"),
                 OutputError::Unsearchable { .. } => (S::CONFLICT, "search_failed"),
             },

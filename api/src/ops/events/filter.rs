@@ -179,6 +179,8 @@ fn process_of(event: &PublicEvent) -> Option<&str> {
         | LrpEvent::DomainExpired { .. }
         | LrpEvent::CellChanged(_)
         | LrpEvent::CellEnded { .. }
+        | LrpEvent::Stranded { .. }
+        | LrpEvent::Prepared { .. }
         | LrpEvent::Restarted { .. } => return None,
     };
     Some(guid.as_str())
@@ -259,6 +261,7 @@ mod tests {
             crash_reason: "".into(),
             crash_cause: None,
             placement_cause: None,
+            prepared: None,
             since: Timestamp(1),
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,

@@ -50,6 +50,8 @@ pub(crate) fn to_wire(event: &LrpEvent, at: Option<UtcTime>) -> Option<Frame> {
         | LrpEvent::Adopted { .. }
         | LrpEvent::Attached { .. }
         | LrpEvent::CrashedAgain { .. }
+        | LrpEvent::Stranded { .. }
+        | LrpEvent::Prepared { .. }
         | LrpEvent::Restarted { .. } => return None,
     })
 }

@@ -193,6 +193,7 @@ mod tests {
             crash_reason: "".into(),
             crash_cause: None,
             placement_cause: None,
+            prepared: None,
             since: Timestamp(1),
             tag: ModificationTag { epoch: 1, index: 0 },
             version,

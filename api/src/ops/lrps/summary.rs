@@ -38,7 +38,7 @@ pub(crate) fn summaries(
     }
 }
 
-fn to_wire(state: &State, desired: &Desired, summary: &Summary<'_>) -> LrpSummary {
+pub(crate) fn to_wire(state: &State, desired: &Desired, summary: &Summary<'_>) -> LrpSummary {
     let problem = summary.problem.map(|record| problem(state, record.key, record.actual));
     LrpSummary {
         process_guid: desired.guid.to_string(),

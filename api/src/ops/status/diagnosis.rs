@@ -8,7 +8,7 @@ use capstan_model::{
     ids::NodeId,
     ingress::routes,
     machine::state::State,
-    processes::lrp::{cell::cell_id, guid::ProcessGuid},
+    processes::lrp::{cell::cell_id, guid::ProcessGuid, isolation::Limit},
     requests::request::{LiveRequest, RequestState},
     time::Timestamp,
 };
@@ -23,7 +23,7 @@ use crate::{
         certificates::{host_certificates, is_certificate_failing},
         ingress,
         lrps::shapes::placement_error,
-        volumes,
+        problems, volumes,
     },
 };
 
@@ -80,6 +80,12 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         proxy_problem: ingress::proxy_problem(state),
         dead_proxies: ingress::dead_proxies(state),
         unheard_proxies: ingress::unheard_proxies(api, state),
+        outages: problems::sites_down(state, |_| true, api.parts.clock.wall()),
+        unenforced_memory: counted(state.lrps.cells().filter_map(|(node, cell)| {
+            let lacking = cell.isolation.unlimited.iter().find(|it| it.limit == Limit::Memory)?;
+            (state.lrps.used(cell.incarnation).memory_mb > 0).then(|| (state.name(node), &lacking.reason))
+        })),
+        time_ahead_seconds: problems::time_ahead(api).map(|ahead| ahead.as_secs()),
         servers_max: Some(SERVERS_MAX as u64),
         blobs: (state.blobs.count() > 0).then(|| blob_store(state, &cluster.status().voters)),
         fsync_ms,

@@ -235,6 +235,7 @@ mod tests {
             crash_reason: "exit 1".into(),
             crash_cause: None,
             placement_cause: None,
+            prepared: None,
             since: Timestamp(0),
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,

@@ -3,7 +3,7 @@
 use super::{Client, ReadOptions, call::HttpRequest, error::CallError, requests::next_header, segment};
 use crate::{
     Selector,
-    cluster::{CellStatus, Machine, MachineList},
+    cluster::{CellStatus, DiskUsage, Machine, MachineList},
 };
 
 /// The machines or cells that one HTTP request asks for.
@@ -35,6 +35,12 @@ impl Client {
     /// Reads a machine by its id or its name. The status is 404 if there is none.
     pub async fn machine(&self, node: &str) -> Result<Machine, CallError> {
         let path = format!("/cluster/v1/machines/{}", segment(node)?);
+        self.read_json(path, Vec::new(), ReadOptions::default()).await
+    }
+
+    /// Lets a machine measure what fills its disks.
+    pub async fn machine_disks(&self, node: &str) -> Result<Vec<DiskUsage>, CallError> {
+        let path = format!("/cluster/v1/machines/{}/disks", segment(node)?);
         self.read_json(path, Vec::new(), ReadOptions::default()).await
     }
 

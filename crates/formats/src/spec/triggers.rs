@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::requests::{
     steps::{Data, Expression, Scope, check_arg},
-    triggers::{Overlap, Schedule, TriggerSpec, When},
+    triggers::{CLUSTER_PROBLEMS, Overlap, Schedule, TriggerSpec, When},
 };
 
 use super::{Arg, ArgKind, Level, Position, Rule, Wait, decode::Reader, did_you_mean, strict::Fields};
@@ -22,11 +22,12 @@ const HABITS: [(&[&str], &str); 5] = [
     (&["startingDeadlineSeconds"], "write late: 10m"),
 ];
 /// What `after` can wait for, with the ends of each.
-const SUBJECTS: [(&str, &[&str]); 4] = [
+const SUBJECTS: [(&str, &[&str]); 5] = [
     ("request", &["COMPLETE", "FAIL", "STOPPED"]),
     ("lrp", &["UPDATED", "REVERTED", "CRASHED"]),
     ("node", &["LOST"]),
     ("trigger", &["MISSED"]),
+    ("problem", &["OPEN", "RESOLVED"]),
 ];
 
 pub(super) fn read(
@@ -129,6 +130,11 @@ fn cron(reader: &mut Reader, tree: &Tree, fields: &Fields<'_>) -> Option<When> {
     Some(When::Cron { cron, zone, overlap: overlap?, late: late? })
 }
 
+fn is_problem(name: &str) -> bool {
+    matches!(name.split_once('/'), Some(("lrp" | "node", own)) if !own.is_empty())
+        || CLUSTER_PROBLEMS.iter().any(|(known, _)| *known == name)
+}
+
 fn after(reader: &mut Reader, tree: &Tree, state: Option<&Tree>, args: &Data) -> Option<When> {
     let subject = reader.literal(tree, "after")?;
     let (kind, name) = subject.split_once('/').unwrap_or_default();
@@ -137,10 +143,18 @@ fn after(reader: &mut Reader, tree: &Tree, state: Option<&Tree>, args: &Data) ->
         reader.unexpected(
             tree,
             "after",
-            "request/NAME, lrp/NAME, node/NAME or trigger/REQUEST/NAME; NAME may be *",
+            "request/NAME, lrp/NAME, node/NAME, problem/NAME or trigger/REQUEST/NAME; NAME may be *",
         );
         return None;
     };
+    if kind == "problem" && name != "*" && !is_problem(name) {
+        let of_cluster = CLUSTER_PROBLEMS.map(|(name, _)| name).join(", ");
+        reader.fail(
+            Rule::P1,
+            tree.at,
+            format!("there is no problem '{name}'; write *, lrp/NAME, node/NAME, {of_cluster}"),
+        );
+    }
     if kind == "request" && name != "*" && !name.contains('@') {
         reader.mentions.awaited.push(Text { value: name.to_owned(), at: tree.at });
     }

@@ -195,7 +195,7 @@ impl Operation {
             | Command::NodeLost { .. }
             | Command::TakeOver
             | Command::StartChild(_)
-            | Command::Trigger(TriggerCommand::Declare { .. })
+            | Command::Trigger(TriggerCommand::Declare { .. } | TriggerCommand::NoteIncident { .. })
             | Command::ReportBudget { .. }
             | Command::NodeLeaving { .. }
             | Command::EndSuspended { .. }
@@ -229,6 +229,8 @@ fn of_lrps(command: &LrpCommand) -> Option<Operation> {
         | LrpCommand::CellHeard { .. }
         | LrpCommand::Place(_)
         | LrpCommand::Attach { .. }
+        | LrpCommand::Healed { .. }
+        | LrpCommand::Prepared { .. }
         | LrpCommand::Running { .. }
         | LrpCommand::Crashed { .. }
         | LrpCommand::Stopped { .. }

@@ -99,7 +99,7 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
             | VolumeCommand::AdvanceTransfer { .. },
         )
         | Command::StartChild(_)
-        | Command::Trigger(TriggerCommand::Declare { .. })
+        | Command::Trigger(TriggerCommand::Declare { .. } | TriggerCommand::NoteIncident { .. })
         | Command::NodeJoined(_)
         | Command::FinishTry(_)
         | Command::StartRetry(_)
@@ -140,6 +140,8 @@ fn of_lrps(command: &LrpCommand) -> String {
         | LrpCommand::CellHeard { .. }
         | LrpCommand::Place(_)
         | LrpCommand::Attach { .. }
+        | LrpCommand::Healed { .. }
+        | LrpCommand::Prepared { .. }
         | LrpCommand::Running { .. }
         | LrpCommand::Crashed { .. }
         | LrpCommand::Stopped { .. }

@@ -281,6 +281,8 @@ fn is_public(event: &LrpEvent) -> bool {
         | LrpEvent::Adopted { .. }
         | LrpEvent::Attached { .. }
         | LrpEvent::CrashedAgain { .. }
+        | LrpEvent::Stranded { .. }
+        | LrpEvent::Prepared { .. }
         | LrpEvent::Restarted { .. } => false,
     }
 }

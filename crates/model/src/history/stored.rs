@@ -114,6 +114,8 @@ impl StoredEvent {
             | LrpEvent::Adopted { .. }
             | LrpEvent::Attached { .. }
             | LrpEvent::CrashedAgain { .. }
+            | LrpEvent::Stranded { .. }
+            | LrpEvent::Prepared { .. }
             | LrpEvent::Restarted { .. } => unreachable!("the history stores only public events: {event:?}"),
         }
     }
@@ -211,6 +213,7 @@ mod tests {
                 crash_reason: "".into(),
                 crash_cause: None,
                 placement_cause: None,
+                prepared: None,
                 since: Timestamp(1),
                 tag: ModificationTag { epoch: 1, index: 0 },
                 version,

@@ -145,8 +145,9 @@ pub(crate) fn check(lrps: &Lrps, apply: &Apply) -> Result<(), Rejection> {
 
 /// `ADDRESS:PORT` of each instance that takes the requests of a route.
 pub fn backends(lrps: &Lrps, guid: &ProcessGuid, route: &Route) -> Vec<String> {
-    let listed = lrps.groups_of(guid).filter_map(|(key, _)| {
-        let net = endpoints::listed(lrps, key)?.net;
+    let healthy = lrps.groups_of(guid).filter_map(|(key, _)| endpoints::listed(lrps, key));
+    let stranded = endpoints::last_resorts(lrps, guid).map(|(_, instance)| instance);
+    let listed = healthy.chain(stranded).filter_map(|endpoints::Instance { net, .. }| {
         let port =
             net.ports.iter().find(|it| route.port.is_none_or(|port| port == it.container_port))?.host_port;
         let address = &net.address;

@@ -105,7 +105,12 @@ impl Part {
             T::Request | T::Chain | T::Job | T::Sequence | T::Parallel | T::Terms | T::Control | T::Host => {
                 Self::Requests
             }
-            T::LrpDefinition | T::LrpChangeable | T::ActualLrp | T::LrpVersion | T::Rollout => Self::Lrps,
+            T::LrpDefinition
+            | T::LrpChangeable
+            | T::ActualLrp
+            | T::StrandedLrp
+            | T::LrpVersion
+            | T::Rollout => Self::Lrps,
             T::TaskDefinition | T::Task => Self::Tasks,
             T::SpecVersion | T::SpecText => Self::Specs,
             T::Idempotency => Self::IdempotencyKeys,

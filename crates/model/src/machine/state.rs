@@ -314,6 +314,7 @@ impl State {
             | Table::Cell
             | Table::LrpVersion
             | Table::Rollout
+            | Table::StrandedLrp
             | Table::Restart => {
                 self.lrps.load_row(key, value)?;
             }
@@ -328,7 +329,7 @@ impl State {
             }
             Table::Secret | Table::SecretKeys => self.secrets.load_row(table, key, value)?,
             Table::Ingress | Table::Certificate => self.certificates.load_row(table, key, value)?,
-            Table::Triggers | Table::Trigger | Table::PendingTrigger => {
+            Table::Triggers | Table::Trigger | Table::PendingTrigger | Table::Incident => {
                 self.triggers.load_row(table, key, value)?;
             }
             Table::Image => self.blobs.load_image(key, value)?,

@@ -49,6 +49,10 @@ pub(crate) fn describe_event(event: &LrpEvent) -> String {
         LrpEvent::Adopted { key, presence, cell } => {
             format!("{} now belongs to {}.{}", name(key, presence), cell.node, cell.boot)
         }
+        LrpEvent::Stranded { key, now } => {
+            format!("{key} is {}stranded", if now.is_some() { "" } else { "no longer " })
+        }
+        LrpEvent::Prepared { key, version } => format!("{key} has prepared version {version}"),
         LrpEvent::Restarted { node, now } => match now {
             Some(Restart::Away { until, .. }) => format!("node {node} is away until {} s", until.as_secs()),
             Some(Restart::Over { kept, lost, .. }) => {

@@ -26,7 +26,7 @@ use self::{
 };
 use super::{
     amounts::{count, free, number, used},
-    now::{attention::finding, stops_cluster},
+    now::{attention::finding, is_outage},
     requests,
     text::node_link,
 };
@@ -122,7 +122,7 @@ fn problems(findings: &[Finding]) -> Markup {
     html! {
         @if !findings.is_empty() { h2 { (count(findings.len() as u64, "problem")) } }
         @for found in findings {
-            (finding(found, if stops_cluster(found.code) { Look::Bad } else { Look::Asks }))
+            (finding(found, if is_outage(found) { Look::Bad } else { Look::Asks }))
             @if let Some((name, address)) = more_about(found.code) {
                 p.more-about { a href=(address) { (name) } }
             }

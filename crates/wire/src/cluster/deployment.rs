@@ -22,6 +22,8 @@ pub struct Deployment {
     pub records: Vec<ExplainedRecord>,
     /// Whether all of them are healthy, and the update is complete.
     pub has_succeeded: bool,
+    /// Whether no instance of any version is healthy.
+    pub is_down: bool,
     /// Why a caller should stop waiting.
     pub failure: Option<DeploymentFailure>,
 }
@@ -45,6 +47,7 @@ impl Deployment {
     pub fn of(explained: LrpExplanation, version: u32) -> Option<Self> {
         let LrpExplanation { update, mut records, desired, now, .. } = explained;
         let update = update?;
+        let is_down = records.iter().all(|record| record.state != ActualLrpState::Running);
         records.retain(|record| record.version == version && !record.stopping);
         let crashed = records.iter().find(|record| record.state == ActualLrpState::Crashed);
         let nowhere = desired.and_then(ExplainedDesire::lack_of_machines);
@@ -70,7 +73,7 @@ impl Deployment {
             && update.course_of(version) == Course::Complete
             && update.updated >= update.instances
             && !records.iter().any(|record| record.has_just_restarted(now));
-        Some(Self { update, records, has_succeeded, failure })
+        Some(Self { update, records, has_succeeded, is_down, failure })
     }
 
     /// The failure for people, and the index of the instance whose output may explain it.

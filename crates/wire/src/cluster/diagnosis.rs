@@ -100,6 +100,46 @@ pub struct Diagnosis {
     /// The blob store, which keeps artifacts and images; absent while it is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blobs: Option<BlobStoreStatus>,
+    /// The first sites without a healthy instance; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<Outage>,
+    /// What machines have found about themselves, by name: this node, and on the leader the first workers with an alarm.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub machines: BTreeMap<String, MachineFacts>,
+    /// Cells that run work with a memory limit, and cannot enforce it; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unenforced_memory: Option<Waiting>,
+    /// How far the time of the cluster is ahead of the node's clock, in seconds; absent if that does not matter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_ahead_seconds: Option<u64>,
+}
+
+/// An LRP that should run, and has no healthy instance.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Outage {
+    /// The guid of the LRP.
+    pub process_guid: String,
+    /// Its host names, with their paths.
+    pub sites: Vec<String>,
+    /// Its worst problem; empty if its instances are only starting.
+    pub reason: String,
+    /// Whether an update is under way that could be reverted.
+    pub is_updating: bool,
+}
+
+/// What only a machine itself can see.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MachineFacts {
+    /// The file systems of its data, its work and its volumes.
+    pub disks: Vec<DiskSpace>,
+    /// The address that its node has announced, if the machine no longer has it.
+    pub lost_address: Option<String>,
 }
 
 /// The size and the health of the blob store.

@@ -9,6 +9,7 @@ mod compose;
 mod course;
 mod deployment;
 mod diagnosis;
+mod disks;
 mod endpoints;
 mod events;
 mod exec;
@@ -52,8 +53,9 @@ pub use course::Course;
 pub use deployment::{Deployment, DeploymentFailure};
 pub use diagnosis::{
     AlarmStatus, BackupStatus, BlobStoreStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode,
-    ImagePull, StateBudget, Waiting,
+    ImagePull, MachineFacts, Outage, StateBudget, Waiting,
 };
+pub use disks::DiskUsage;
 pub use endpoints::{Endpoint, EndpointList, EndpointLists};
 pub use events::{
     ALL_EVENT_KINDS, EVENT_KINDS, JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent,

@@ -5,7 +5,7 @@ use super::{
     seen::Observations,
     work::{number, reason},
 };
-use crate::cluster::Diagnosis;
+use crate::cluster::{Diagnosis, Outage};
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = &seen.best.diagnosis else { return Vec::new() };
@@ -24,6 +24,26 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         Finding::new(Problem::Alarm, "visitors may reach an address without a proxy", evidence, next)
     });
     proxy.into_iter().chain(dead).chain(routes).collect()
+}
+
+impl Outage {
+    /// Describes it for people.
+    pub fn finding(&self) -> Finding {
+        let Self { process_guid: guid, sites, reason, is_updating } = self;
+        let problem = match &sites[..] {
+            [] => format!("{guid} is down"),
+            [site] => format!("{site} is down"),
+            [site, others @ ..] => format!("{site} and {} more are down", others.len()),
+        };
+        let evidence =
+            format!("{guid} has no healthy instance{}{reason}", if reason.is_empty() { "" } else { ": " });
+        let next = if *is_updating {
+            NextStep::run(format!("capstan lrp revert {guid}")).after("wait for its update, or go back")
+        } else {
+            NextStep::run(format!("capstan lrp explain {guid}"))
+        };
+        Finding { outage_of: Some(guid.clone()), ..Finding::new(Problem::Alarm, problem, evidence, next) }
+    }
 }
 
 /// Names the addresses that DNS should not lead to; `None` if there are none.

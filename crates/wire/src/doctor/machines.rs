@@ -2,9 +2,13 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use super::{Finding, NextStep, Problem, seen::Observations};
+use super::{
+    Finding, NextStep, Problem,
+    seen::Observations,
+    work::{number, reason},
+};
 use crate::{
-    cluster::{DiskSpace, NextVersion, StateBudget},
+    cluster::{DiskSpace, MachineFacts, NextVersion, StateBudget},
     input::search::quoted,
     words,
 };
@@ -21,12 +25,67 @@ const STATE_PERCENT_MAX: u64 = 80;
 const FSYNC_MS_MAX: u64 = 200;
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
-    let disks = seen.diagnoses().filter_map(|(node, facts)| disk(seen, node, facts.disk.as_ref()?));
+    let disks = seen
+        .diagnoses()
+        .filter_map(|(node, facts)| disk(seen, &seen.best.name_of(node), facts.disk.as_ref()?));
+    let disks = disks.chain(
+        machines(seen).flat_map(|(name, facts)| facts.disks.iter().filter_map(|it| disk(seen, name, it))),
+    );
     // A machine for development is busy with other work too, so the speed of its disk says little.
     let slow = seen.diagnoses().filter(|_| !seen.is_local());
     let slow = slow.filter_map(|(node, facts)| slow_disk(seen, node, facts.fsync_ms?));
-    let of_cluster = [state_nearly_full(seen), differs(seen), bug(seen), version(seen)];
+    let of_cluster = [time_ahead(seen), state_nearly_full(seen), differs(seen), bug(seen), version(seen)];
     clocks(seen).chain(disks).chain(slow).chain(of_cluster.into_iter().flatten()).collect()
+}
+
+/// Problems without a code of their own.
+pub(super) fn find_others(seen: &Observations<'_>) -> Vec<Finding> {
+    let moved = machines(seen).filter_map(|(name, facts)| {
+        let problem = format!("node {name} no longer has the address {}", facts.lost_address.as_ref()?);
+        let next = NextStep::run("systemctl restart capstan").after(format!(
+            "give it that address again, or correct any setting that names it and run on {name}"
+        ));
+        Some(Finding::new(
+            Problem::WorkerAlarm,
+            problem,
+            "other machines still call its instances there",
+            next,
+        ))
+    });
+    let unenforced = seen
+        .best
+        .diagnosis
+        .iter()
+        .filter(|_| !seen.is_local())
+        .filter_map(|facts| facts.unenforced_memory.as_ref());
+    let unenforced = unenforced.map(|cells| {
+let problem = format!("{} enforce the memory limits of instances", number(cells, "machine cannot", "machines cannot"));
+let next = "enable the memory controller of cgroup v2 there, and run the node with the systemd units of the package";
+Finding::new(Problem::Alarm, problem, reason(cells), next) });
+    moved.chain(unenforced).collect()
+}
+
+fn machines<'a>(seen: &Observations<'a>) -> impl Iterator<Item = (&'a String, &'a MachineFacts)> {
+    seen.diagnoses().flat_map(|(_, facts)| &facts.machines)
+}
+
+impl MachineFacts {
+    /// Whether they lead to a finding.
+    pub fn show_problem(&self) -> bool {
+        self.lost_address.is_some()
+            || self.disks.iter().any(|disk| disk.free_bytes / RESERVES_MIN < disk.reserve_bytes)
+    }
+}
+
+/// One slow clock has its own finding, so all nodes have to agree.
+fn time_ahead(seen: &Observations<'_>) -> Option<Finding> {
+    let ahead = Duration::from_secs(seen.diagnoses().map(|(_, facts)| facts.time_ahead_seconds).min()??);
+    Some(Finding::new(
+        Problem::WrongClock,
+        format!("the time of the cluster is {} ahead of the clocks of its servers", words::duration(ahead)),
+        "their clocks were ahead once, and its time never goes back; schedules run at the wrong times",
+        "it loses 14 minutes a day by itself; to correct more, restore a backup from before the jump",
+    ))
 }
 
 fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
@@ -64,12 +123,12 @@ fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn disk(seen: &Observations<'_>, node: u64, disk: &DiskSpace) -> Option<Finding> {
+fn disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding> {
     let DiskSpace { path, free_bytes, total_bytes, reserve_bytes, full_in_hours } = disk;
-    let named = seen.named(&[node]);
+    let named = format!("node {node}");
     let problem = if free_bytes < reserve_bytes {
-        format!("the disk of {named} is full: the node cannot lead, and may stop")
-    } else if *free_bytes < RESERVES_MIN * reserve_bytes {
+        format!("the disk of {named} is full: its work may fail, and the node may stop")
+    } else if free_bytes / RESERVES_MIN < *reserve_bytes {
         format!("the disk of {named} is nearly full")
     } else {
         let hours = full_in_hours.filter(|hours| *hours < FULL_IN_HOURS && !seen.is_local())?;
@@ -77,7 +136,7 @@ fn disk(seen: &Observations<'_>, node: u64, disk: &DiskSpace) -> Option<Finding>
         format!("the disk of {named} will be full in {}", words::duration(left))
     };
     let evidence = format!(
-        "{} of {} are free, and {} must stay free",
+        "at {path}, {} of {} are free, and {} must stay free; see capstan node show {node}",
         words::size(*free_bytes),
         words::size(*total_bytes),
         words::size(*reserve_bytes)

@@ -33,7 +33,10 @@ pub use self::{
     ingress::{dead_proxies, proxy_problem},
     seen::{best, reports},
 };
-use crate::{cluster::ClusterStatus, spin_cycle::UtcTime};
+use crate::{
+    cluster::{ClusterStatus, Outage},
+    spin_cycle::UtcTime,
+};
 
 /// The kind of a problem: a stable word for programs. `docs/reference/problems.md` explains each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +154,9 @@ pub struct Finding {
     pub next: String,
     /// The same in its parts.
     pub next_step: NextStep,
+    /// The LRP whose sites are down, if that is the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage_of: Option<String>,
 }
 
 /// What to do about a problem. A string converts to advice without a command.
@@ -204,6 +210,7 @@ impl Finding {
             evidence: evidence.into(),
             next: next_step.to_string(),
             next_step,
+            outage_of: None,
         }
     }
 }
@@ -222,7 +229,10 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     found.extend(certificates::find(&seen));
     found.extend(ingress::find(&seen));
     found.extend(blobs::find(&seen));
-    found
+    found.extend(machines::find_others(&seen));
+    // Without a leader, the facts about instances are old, and nothing else can be repaired.
+    let outages = seen.best.diagnosis.iter().filter(|_| seen.has_leader()).flat_map(|facts| &facts.outages);
+    outages.map(Outage::finding).chain(found).collect()
 }
 
 /// The findings of a second look whose problems the first one had found too.

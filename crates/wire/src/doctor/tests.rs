@@ -568,6 +568,36 @@ fn a_lost_node_may_be_the_one_that_makes_backups() {
     assert!(found(&all).iter().all(|finding| finding.code != Problem::NoBackups));
 }
 
+#[test]
+fn an_outage_comes_first_and_other_findings_name_their_machine() {
+    let mut all = [status(1, 3), status(2, 3), status(3, 3)];
+    all.iter_mut().for_each(|status| facts(status).time_ahead_seconds = Some(7_200));
+    let disk = json!({ "path": "/work", "free_bytes": 1, "total_bytes": 100, "reserve_bytes": 5 });
+    let news: Diagnosis = serde_json::from_value(json!({
+        "outages": [{ "process_guid": "shop-web", "sites": ["shop.test"] }],
+        "machines": { "w1": { "disks": [disk], "lost_address": "10.0.0.14" } },
+        "workers": { "alarmed": { "count": 1, "names": ["w1"] } },
+        "unenforced_memory": { "count": 1, "example": "w1", "reason": "no controller" },
+    }))
+    .unwrap();
+    let Diagnosis { outages, machines, workers, unenforced_memory, .. } = news;
+    *facts(&mut all[0]) =
+        Diagnosis { outages, machines, workers, unenforced_memory, ..facts(&mut all[0]).clone() };
+    let starts = [
+        "shop.test is down",
+        "the disk of node w1 is full",
+        "the time of the cluster is 2 h",
+        "node w1 no longer has the address 10.0.0.14",
+        "1 machine cannot enforce",
+    ];
+    let found = found(&all);
+    assert!(
+        found.len() == starts.len()
+            && found.iter().zip(starts).all(|(it, start)| it.problem.starts_with(start)),
+        "{found:#?}"
+    );
+}
+
 /// Each alert has the label `problem` with the code of the finding that explains it.
 #[test]
 fn the_alerts_follow_the_findings() {

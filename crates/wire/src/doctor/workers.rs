@@ -9,6 +9,11 @@ const SERVERS_PERCENT: u64 = 80;
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = &seen.best.diagnosis else { return Vec::new() };
     let of_workers = facts.workers.iter().flat_map(|health| unwell(health, seen.best.workers));
+    // A worker that has named the cause of its alarm has a finding of its own.
+    let are_explained = facts.workers.as_ref().is_some_and(|WorkerHealth { alarmed, .. }| {
+        alarmed.names.iter().filter(|name| facts.machines.contains_key(*name)).count() as u64 == alarmed.count
+    });
+    let of_workers = of_workers.filter(|finding| finding.code != Problem::WorkerAlarm || !are_explained);
     let of_servers = facts.servers_max.and_then(|max| many_servers(seen.best.members.len() as u64, max));
     of_workers.chain(of_servers).collect()
 }

@@ -39,7 +39,9 @@ use crate::{
         cell::{
             CellTools,
             counted::Counted,
+            healing::Healer,
             plan::{CellAction, Held, Unit, plan},
+            preparation::{Preparation, Preparations},
             report::{Reporter, Subject},
             transfers,
             volumes::{self, VolumeWork},
@@ -68,6 +70,7 @@ pub(crate) enum CellMessage {
     KeptOver,
     /// An attempt to delete or transfer the directory of this volume has ended.
     VolumeWorkOver(VolumeName),
+    PreparationOver(Preparation),
 }
 
 /// Has the instances and tasks of one incarnation of the node. They end with it, unless the guardian keeps
@@ -81,6 +84,7 @@ pub(crate) struct Cell {
     /// The number of kept units that are ending. Their volumes and ports are unknown.
     kept_ending: usize,
     volume_work: VolumeWork,
+    preparations: Preparations,
     /// Whether a transfer may have left data, also in an earlier incarnation.
     needs_sweep: bool,
     /// The assignment of the last look.
@@ -102,10 +106,15 @@ impl Cell {
             link: Arc::clone(&tools.link),
             alarm: tools.alarm.clone(),
             cell,
-            reporter: Reporter { link: Arc::clone(&tools.link), counted: Counted::new() },
+            reporter: Reporter {
+                link: Arc::clone(&tools.link),
+                counted: Counted::new(),
+                lingering: Default::default(),
+            },
             held: BTreeMap::new(),
             kept_ending: 0,
             volume_work: VolumeWork::default(),
+            preparations: Preparations::default(),
             needs_sweep: true,
             known: Arc::default(),
             is_announcing: false,
@@ -119,6 +128,7 @@ impl Cell {
             return;
         }
         self.known = self.link.assignment();
+        self.reporter.lingering.send_replace(self.lingering());
         let held = self.held.iter().map(|(unit, holding)| (unit.clone(), holding.view())).collect();
         let kept: BTreeSet<u128> = self.cell.drivers.kept().into_iter().collect();
         let knows_all_units = kept.is_empty() && self.kept_ending == 0;
@@ -142,6 +152,10 @@ impl Cell {
                 CellAction::EndKept(guid) => self.end_kept(guid, ctx),
             }
         }
+        for preparation in self.preparations.begin(&self.known) {
+            let run = preparation.clone().run(Arc::clone(&self.cell.drivers), self.reporter.clone());
+            self.spawn(run, CellMessage::PreparationOver(preparation), ctx);
+        }
         if knows_all_units {
             self.tend_volumes(ctx);
         }
@@ -151,6 +165,23 @@ impl Cell {
                 cell.reconcile(ctx);
             });
         }
+    }
+
+    /// See [`Reporter::lingering`].
+    fn lingering(&self) -> BTreeSet<ActualKey> {
+        let with_volumes = self
+            .held
+            .iter()
+            .filter(|(_, holding)| holding.bindings.as_ref().is_some_and(|it| !it.volumes.is_empty()));
+        let keys = with_volumes.filter_map(|(unit, _)| match unit {
+            Unit::Instance { key, instance }
+                if !self.known.instances.contains_key(&instance.instance_guid) =>
+            {
+                Some(key.clone())
+            }
+            _ => None,
+        });
+        keys.collect()
     }
 
     /// Whether the assignment differs from that of the last look in more than tries and networks.
@@ -266,7 +297,8 @@ impl Cell {
         }
         let (observations, seen) = mpsc::unbounded_channel();
         let subject = Subject { key, instance, net: driven.net };
-        if given.bindings.as_ref().and_then(|bindings| bindings.restarts).is_some_and(|it| it.has_run) {
+        let restarts = given.bindings.as_ref().and_then(|bindings| bindings.restarts).unwrap_or_default();
+        if restarts.has_run {
             return self.run_to_its_end(unit, async move { reporter.idle(&subject).await }, ctx);
         }
         let clearance =
@@ -276,7 +308,7 @@ impl Cell {
             health: program.health,
             // Only LRPs with versions have rules.
             version: given.stop_ms.and(Some(given.version)),
-            driver: Arc::clone(&driven.driver),
+            driver: driven.driver,
             continues,
             was_healthy: continues && given.net.as_ref() == Some(&subject.net),
             checks: Arc::clone(&self.cell.checks),
@@ -284,12 +316,13 @@ impl Cell {
             stop_rules: StopRules::from(&*given),
             observations,
         };
-        let run = self.cell.shutdown.waits_for(run.finish(clearance));
-        let driver = driven.driver;
+        let drivers = Arc::clone(&self.cell.drivers);
+        let healer = Healer { drivers, reporter: reporter.clone(), subject: subject.clone(), restarts };
+        let run = self.cell.shutdown.waits_for(healer.supervise(run, clearance));
         self.run_to_its_end(
             unit,
             async move {
-                futures::join!(run, reporter.follow(&subject, seen));
+                let (driver, ()) = futures::join!(run, reporter.follow(&subject, seen));
                 // The driver must exist until the report: see `Drivers::leave`.
                 drop(driver);
             },
@@ -458,6 +491,7 @@ impl Handler<CellMessage> for Cell {
             CellMessage::Over(unit) => {
                 self.held.remove(&unit);
             }
+            CellMessage::PreparationOver(preparation) => self.preparations.finish(&preparation),
             CellMessage::KeptOver => self.kept_ending -= 1,
             CellMessage::VolumeWorkOver(name) => {
                 self.volume_work.finish(&name);

@@ -6,6 +6,7 @@ pub mod auctioneer;
 mod certifier;
 pub mod converger;
 mod expirer;
+mod incidents;
 pub mod liveness;
 mod placer;
 pub(super) mod proposals;
@@ -34,6 +35,7 @@ struct LeaderActors {
     converger: Addr<Converger>,
     placer: JoinHandle<()>,
     expirer: JoinHandle<()>,
+    incidents: JoinHandle<()>,
     certifier: JoinHandle<()>,
     resolver: Addr<Resolver>,
     scheduler: Addr<Scheduler>,
@@ -50,6 +52,7 @@ impl LeaderActors {
             converger: Converger::new(tools.clone(), changes.clone()).start(),
             placer: actix::spawn(placer::run(tools.clone())),
             expirer: actix::spawn(expirer::run(tools.clone())),
+            incidents: actix::spawn(incidents::run(term, tools.clone())),
             certifier: actix::spawn(certifier::run(tools.clone())),
             resolver: Resolver::new(tools.clone(), changes.clone()).start(),
             scheduler: Scheduler::new(tools.clone()).start(),
@@ -64,6 +67,7 @@ impl LeaderActors {
         self.converger.do_send(ConvergerMessage::TermEnded);
         self.placer.abort();
         self.expirer.abort();
+        self.incidents.abort();
         self.certifier.abort();
         self.resolver.do_send(ResolverMessage::TermEnded);
         self.scheduler.do_send(scheduler::TermEnded);

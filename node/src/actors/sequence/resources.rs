@@ -21,7 +21,8 @@ pub(super) fn limits(&StepResources { memory_mb, cpu_millis, .. }: &StepResource
 /// Makes sure that each volume has its directory, as the cell does for a task.
 pub(super) async fn mounts(host: &HostTools, resources: &StepResources) -> Result<Vec<Bind>, Obstacle> {
     let drivers = &*host.cell.as_ref().ok_or_else(|| "this machine is no longer a cell".to_owned())?.drivers;
-    let reporter = Reporter { link: Arc::clone(&host.link), counted: Counted::new() };
+    let reporter =
+        Reporter { link: Arc::clone(&host.link), counted: Counted::new(), lingering: Default::default() };
     let mut binds = Vec::new();
     for mount in &resources.volumes {
         if let Source::Volume(name) = &mount.source {

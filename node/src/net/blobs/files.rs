@@ -17,6 +17,7 @@ use capstan_model::{
     mutant, sometimes,
 };
 use capstan_raft_store::engine::Disk;
+use tokio::sync::watch;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// In the data directory.
@@ -55,11 +56,13 @@ pub(super) struct BlobFiles {
     chunk_bytes: u64,
     /// The blobs that are arriving. After a restart they begin again. Locked during each change of the directory.
     partial: Mutex<BTreeMap<BlobId, BlobHasher>>,
+    /// The bytes that were missing for the last refused blob.
+    pub(super) refusals: watch::Sender<u64>,
 }
 
 impl BlobFiles {
     pub(super) fn new(disk: Arc<dyn Disk>, chunk_bytes: u64) -> Self {
-        Self { disk, chunk_bytes, partial: Mutex::default() }
+        Self { disk, chunk_bytes, partial: Mutex::default(), refusals: watch::Sender::new(0) }
     }
 
     /// Ignores other files. The names are durable only after [`Self::sync_names`].
@@ -190,6 +193,7 @@ impl BlobFiles {
             return Ok(());
         }
         sometimes!("a disk has no room for a blob");
+        self.refusals.send_replace(missing_bytes);
         Err(FileError::Full { missing_bytes })
     }
 

@@ -33,6 +33,7 @@ use capstan_raft_store::{
 use capstan_types::cluster::ImagePush;
 use futures::{FutureExt, future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::sync::watch;
 
 use self::files::{BlobFiles, FileError};
 pub use self::{
@@ -71,6 +72,11 @@ pub struct BlobStore {
 }
 
 impl BlobStore {
+    /// Changes whenever the disk has no room for a blob. The value is the number of missing bytes.
+    pub(crate) fn refusals(&self) -> watch::Receiver<u64> {
+        self.files.refusals.subscribe()
+    }
+
     /// `chunk_bytes` is [`CHUNK_BYTES`], except in tests.
     pub fn new(
         cluster: ClusterHandle,

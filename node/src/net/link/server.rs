@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use capstan_api::ports::{SecretError, SecretKeys};
 use capstan_model::{
     blobs::BlobError,
+    cluster::labels::LabelTable,
     ids::Incarnation,
     machine::state::State,
     placement::assignment::{Assignment, Networks, Report},
@@ -35,12 +36,15 @@ pub struct ServerLink {
     changes: watch::Sender<u64>,
 }
 
-/// An assignment, and the LRPs and tasks that it comes from.
+/// An assignment, and the parts of the state that its instances and tasks come from.
 #[derive(Default)]
 struct Newest {
     assignment: Arc<Assignment>,
     lrps: Lrps,
     tasks: Tasks,
+    labels: LabelTable,
+    /// The cluster version.
+    version: u32,
 }
 
 impl ServerLink {
@@ -97,10 +101,13 @@ impl Link for ServerLink {
         if state.index() == known.index {
             return known;
         }
-        let now = if state.lrps.is_unchanged(&newest.lrps) && state.tasks.is_unchanged(&newest.tasks) {
+        let is_same = state.lrps.is_unchanged(&newest.lrps) && state.tasks.is_unchanged(&newest.tasks);
+        let now = if is_same && state.labels.is_unchanged(&newest.labels) && state.version() == newest.version
+        {
             known.refreshed_without_cell(state, me)
         } else {
             (newest.lrps, newest.tasks) = (state.lrps.clone(), state.tasks.clone());
+            (newest.labels, newest.version) = (state.labels.clone(), state.version());
             known.refreshed(state, me)
         };
         if !now.tries.ptr_eq(&known.tries) || now.workspaces != known.workspaces {

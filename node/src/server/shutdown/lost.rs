@@ -2,7 +2,7 @@
 //!
 //! The cluster ignores proposals of a lost incarnation and has given its requests to other nodes, so the node
 //! needs a new incarnation. It executes its program again in the same process: a supervisor sees no end, and
-//! no state of the old incarnation remains. A guardian service keeps the instances meanwhile, and the new
+//! no state of the old incarnation remains. Its guardian keeps the instances meanwhile, and the new
 //! incarnation ends those that the cluster has replaced.
 
 use std::{convert::Infallible, io, os::unix::process::CommandExt, process::Command, time::Duration};

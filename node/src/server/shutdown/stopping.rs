@@ -118,6 +118,7 @@ impl<R: Role> Running<R> {
             Ok(End::Stopped) => {}
             Ok(End::Lost) => {
                 warn!("the cluster has declared this node lost and given its work to others: restarting");
+                self.executor.await_successor().await;
             }
             Ok(End::Removed) => warn!("this node was removed from its cluster: stopping"),
             Err(error) => error!("stopping: {error}"),

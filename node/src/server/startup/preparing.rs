@@ -1,6 +1,6 @@
 //! Prepares a server, up to its open store. Until then, the node starts no work and responds to no calls.
 
-use std::{io, sync::Arc};
+use std::{env, io, sync::Arc};
 
 use capstan_guardian::Guardian;
 use capstan_model::machine::versions;
@@ -122,9 +122,10 @@ impl Preparation {
             job_types: &host.job_types,
             net: &net,
         };
-        let opened = match supervision {
-            Supervision::None => open_unless_stopped(store, data_directory(&config, shares)?, stop).await?,
-            Supervision::Stdin => open_once_there_is_room(store, shares, stop).await?,
+        let opened = if supervision == Supervision::Stdin || env::var_os("NOTIFY_SOCKET").is_some() {
+            open_once_there_is_room(store, shares, &host.machine.keeper, stop).await?
+        } else {
+            open_unless_stopped(store, data_directory(&config, shares)?, stop).await?
         };
         let Some(Started { handle: cluster, peers: store_service }) = opened else {
             host.end_kept(stop).await;
@@ -137,7 +138,9 @@ impl Preparation {
             node.may_start()?;
             node.raise_version_if_founding()?;
             node.log_opened();
-            let (incarnation, keeps) = (node.cluster.incarnation(), node.keeps_instances());
+            let keeps =
+                node.host.executor.has_inheritance() && node.cluster.view().state().allows(versions::UPDATES);
+            let incarnation = node.cluster.incarnation();
             node.host.begin_incarnation(&node.config, incarnation, &node.member.host, keeps).await
         };
         let cell = begin.await;

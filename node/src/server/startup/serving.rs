@@ -94,6 +94,9 @@ impl Prepared {
         let mut dispatcher = node.host.dispatcher(config, cell.as_ref(), TryList::State(cluster.clone()));
         dispatcher.server = Some(handlers.clone());
         sample_usage(&dispatcher, cluster.clone());
+        tokio::spawn(
+            Arc::clone(&node.host.machine.keeper).run(dispatcher.drivers.clone(), Some(blobs.refusals())),
+        );
         let workers = WorkerPort::new(cluster.clone(), gateway.clone(), shares.workers);
         let service = ServerService { store: store_service, dispatcher: dispatcher.clone() };
         node.net.serve_with(peer_listener, Arc::new(service), Some(workers));
@@ -117,6 +120,11 @@ impl Prepared {
             backups.clone(),
             Arc::clone(&machine),
             gateway.clone(),
+        ));
+        tokio::spawn(Arc::clone(&health).follow_machines(
+            cluster.clone(),
+            node.host.machine.clone(),
+            node.net.clone(),
         ));
         let api = api(&node, dispatcher, handlers, &shown, &health);
         gateway.list_endpoints(api.endpoints());
@@ -182,6 +190,7 @@ fn tools(
         jobs: node.host.job_types.clone(),
         specs: Arc::default(),
         secret_keys: Arc::new(server.keyring.clone()),
+        api: Arc::clone(&server.api),
         blobs: server.blobs.clone(),
         clock: Arc::new(SystemClock),
         cell,
@@ -233,7 +242,11 @@ fn api(node: &OpenNode, own: Dispatcher, server: ServerHandlers, shown: &Shown, 
             transport: transport(),
         }),
         providers: Arc::new(HttpProviders::default()),
-        other_nodes: Arc::new(AskedNodes { me, transport: transport() }),
+        other_nodes: Arc::new(AskedNodes {
+            me,
+            transport: transport(),
+            keeper: Some(Arc::clone(&node.host.machine.keeper)),
+        }),
         health: Arc::clone(health) as _,
         metrics: Arc::new(metrics),
         log_lines: Arc::new(shown.log_lines.clone()),

@@ -5,6 +5,8 @@ use std::time::Duration;
 use capstan_raft_store::engine::{Disk, Space};
 use tracing::{info, warn};
 
+use crate::work::disk::DiskKeeper;
+
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Looks between two warnings in the log.
 const LOOKS_PER_WARNING: u32 = 30;
@@ -31,7 +33,7 @@ impl Room {
 
     /// Waits until the disk has this much free. Without the wait, a supervisor would restart the node again
     /// and again.
-    pub(crate) async fn wait_for(self, disk: &dyn Disk) {
+    pub(crate) async fn wait_for(self, disk: &dyn Disk, keeper: &DiskKeeper) {
         for look in 0_u32.. {
             match disk.space() {
                 Ok(space) if space.free >= self.bytes(space) => {
@@ -46,6 +48,7 @@ impl Room {
                         wanted_bytes = self.bytes(space),
                         "the disk is nearly full: waiting for space before opening the store"
                     );
+                    keeper.sweep_at_start().await;
                 }
                 Ok(_) => {}
                 Err(error) => {

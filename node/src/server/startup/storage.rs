@@ -20,7 +20,7 @@ use crate::{
         error::{EXIT_STORAGE, ServerError},
         shutdown::signals::Stop,
     },
-    work::jobs::JobTypes,
+    work::{disk::DiskKeeper, jobs::JobTypes},
 };
 
 /// The parts of a node that its store needs.
@@ -37,12 +37,13 @@ pub(crate) struct Opening<'a> {
 pub(super) async fn open_once_there_is_room(
     opening: Opening<'_>,
     shares: Shares,
+    keeper: &DiskKeeper,
     stop: &mut Stop,
 ) -> Result<Option<Started>, ServerError> {
     let mut wanted = Room::RESERVE;
     loop {
         let disk = data_directory(opening.config, shares)?;
-        if stop.unless_requested(wanted.wait_for(&disk)).await.is_none() {
+        if stop.unless_requested(wanted.wait_for(&disk, keeper)).await.is_none() {
             return Ok(None);
         }
         match open_unless_stopped(opening, disk, stop).await {

@@ -4,21 +4,16 @@
 
 pub(super) mod join;
 
-use std::{
-    fs::File,
-    io,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{fs::File, io, path::Path, sync::Arc, time::Duration};
 
 use capstan_guardian::Guardian;
 use capstan_model::{ids::Incarnation, machine::versions};
-use capstan_raft_store::{engine::Space, peer::NodeFacts, ports::Entropy};
+use capstan_raft_store::{peer::NodeFacts, ports::Entropy};
 use futures::future::{Fuse, FutureExt};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
+    task::spawn_blocking,
     time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -47,13 +42,10 @@ use crate::{
         worker::connection::{Connection, Ended, WorkerLink, WorkerParts},
     },
     os::{clock::SystemClock, entropy::SystemEntropy},
-    rpc::tries::TryList,
+    rpc::{machine::OwnMachine, tries::TryList},
     server::shutdown::leave,
     work::{
-        executor::{
-            DISK_POLL_EVERY, Executor, lease,
-            local::{HostExecutor, space_at},
-        },
+        executor::{DISK_POLL_EVERY, lease, local::HostExecutor},
         jobs::JobTypes,
     },
 };
@@ -105,7 +97,7 @@ impl WorkerStart {
         };
         let (identity, address) = identified?;
         let (link, connection) = link_of(&config, &host, &identity, &address, dialer);
-        let keeps_instances = host.executor.is_service();
+        let keeps_instances = host.executor.has_inheritance();
         let cell = host.begin_incarnation(&config, link.incarnation(), &address, keeps_instances).await?;
         if let Some(dns) = dns {
             dns.serve(Lists::Fetched(link.clone())).map_err(ServerError::system("serve DNS"))?;
@@ -116,10 +108,11 @@ impl WorkerStart {
             move || link.assignment().instances.keys().copied().collect()
         };
         tokio::spawn(calls.sampler.clone().run(host.executor.instances(), assigned));
-        let Host { executor, job_types, .. } = host;
+        let Host { executor, job_types, machine, .. } = host;
+        tokio::spawn(Arc::clone(&machine.keeper).run(calls.drivers.clone(), None));
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
         tokio::spawn(join::keep_servers(config.data.clone(), identity, link.servers()));
-        tokio::spawn(watch_disk(config.data.clone(), Arc::clone(&executor), link.clone()));
+        tokio::spawn(watch_machine(machine, link.clone()));
         let tools = HostTools {
             link: Arc::new(link.clone()),
             executor: Arc::clone(&executor) as _,
@@ -136,7 +129,7 @@ impl WorkerStart {
         systemd.ready();
 
         let connection = AbortOnDropHandle::new(connection).fuse();
-        let role = Worker { link: link.clone(), connection, keeps_instances };
+        let role = Worker { link: link.clone(), connection, executor: Arc::clone(&executor) };
         Running { role, link: Arc::new(link), executor, guardian_end, actors, cell }.until_stopped(stop).await
     }
 }
@@ -179,18 +172,27 @@ fn link_of(
     })
 }
 
-/// Raises the alarm of this worker while one of its disks is nearly full.
-async fn watch_disk(data: PathBuf, executor: Arc<HostExecutor>, link: WorkerLink) {
-    let mut was_low = false;
+/// Raises the alarm of this worker while one of its disks is nearly full, or its address is gone.
+async fn watch_machine(machine: OwnMachine, link: WorkerLink) {
+    let mut had_alarm = false;
     loop {
-        let is_data_low = space_at(data.clone()).await.is_none_or(Space::is_low);
-        let is_low = is_data_low || executor.lacks_space().await;
-        if is_low && !was_low {
-            let directory = executor.work_directory().filter(|_| !is_data_low).unwrap_or(&data);
-            warn!(directory = %directory.display(), "the disk is nearly full, or cannot be read");
+        let machine = machine.clone();
+        let facts = spawn_blocking(move || machine.facts()).await.unwrap_or_default();
+        let low = facts.disks.iter().find(|disk| disk.free_bytes < disk.reserve_bytes);
+        let has_alarm = low.is_some() || facts.disks.is_empty() || facts.lost_address.is_some();
+        match &facts.lost_address {
+            _ if had_alarm || !has_alarm => {}
+            Some(address) => warn!(
+                address,
+                "this machine no longer has the address that it has announced: restart the node"
+            ),
+            None => warn!(
+                directory = low.map(|disk| display(&disk.path)),
+                "the disk is nearly full, or cannot be read"
+            ),
         }
-        link.set_alarm(is_low);
-        was_low = is_low;
+        link.set_alarm(has_alarm);
+        had_alarm = has_alarm;
         sleep(DISK_POLL_EVERY).await;
     }
 }
@@ -198,7 +200,7 @@ async fn watch_disk(data: PathBuf, executor: Arc<HostExecutor>, link: WorkerLink
 struct Worker {
     link: WorkerLink,
     connection: Fuse<AbortOnDropHandle<Ended>>,
-    keeps_instances: bool,
+    executor: Arc<HostExecutor>,
 }
 
 impl Role for Worker {
@@ -212,7 +214,7 @@ impl Role for Worker {
     }
 
     fn keeps_instances(&self) -> bool {
-        self.keeps_instances
+        self.executor.is_service()
     }
 
     async fn hand_over(&self, restarts: bool) {

@@ -58,6 +58,7 @@ impl Work<'_> {
             user: user_of(action),
             container,
             mounts: sandbox.volumes.clone(),
+            overlaps: sandbox.extras.as_ref().is_some_and(|extras| extras.overlap),
             files: sandbox.files.iter().map(file).collect(),
         })
     }

@@ -50,9 +50,10 @@ impl Counted {
         let counter = match seen {
             Observation::Running => &self.healthy,
             Observation::Idle => return,
-            Observation::Crashed { .. } | Observation::NoKey { .. } | Observation::Refused { .. } => {
-                &self.crashes
-            }
+            Observation::Crashed { .. }
+            | Observation::Restarted { .. }
+            | Observation::NoKey { .. }
+            | Observation::Refused { .. } => &self.crashes,
             Observation::Stopped => &self.stops,
         };
         counter.increment(1);

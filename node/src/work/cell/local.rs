@@ -1,19 +1,20 @@
 //! Instances and tasks as processes of this machine.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs},
     ops::Range,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, Weak},
-    time::Duration,
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    time::{Duration, Instant},
 };
 
 use capstan_api::ports::ResolveError;
 use capstan_container::{AddressRange, request::Bind};
 use capstan_guardian::{
     client::InstanceClient,
+    output::Bounds,
     protocol::instance::{InstanceId, KeptInstance, Resources},
 };
 use capstan_model::processes::{
@@ -32,6 +33,7 @@ use capstan_raft_store::ports::Entropy;
 use capstan_types::IMAGE_SCHEME;
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::{CellTools, Driven, Drivers, capacity, contents::Work};
 use crate::{
@@ -47,7 +49,7 @@ use crate::{
             network::{self, Networks},
             ports::{HostPorts, PortLease, PortMapping},
             processes::{
-                DoorLease, Folders, HostCell, HostDriver, Instance, Kept, Volumes, output_name,
+                DoorLease, Folders, HostCell, HostDriver, Instance, Kept, TASKS, Volumes, output_name,
                 task_output_name,
             },
             stop::StopRules,
@@ -55,8 +57,11 @@ use crate::{
     },
 };
 
-/// A starting node removes older output.
-const OUTPUT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// An update that has not started its instance by then has probably been given up.
+const PREPARED_FOR_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// The images for the next instance of each index, with the time of their pull.
+type PreparedImages = BTreeMap<ActualKey, (Vec<String>, Instant)>;
 
 struct HostDrivers {
     cell: Arc<HostCell>,
@@ -66,6 +71,9 @@ struct HostDrivers {
     /// `cell.devices`.
     devices: Vec<PathBuf>,
     limits_cpu: bool,
+    /// The kept instances that 0.3.0 has started. Their data may be in their own files.
+    irreplaceable: BTreeSet<u128>,
+    prepared: Mutex<PreparedImages>,
     /// The instances and tasks that the guardian has kept and that no driver continues yet, by guid.
     kept: Mutex<BTreeMap<u128, Allocation>>,
     /// The drivers by guid, for `capstan exec`.
@@ -117,7 +125,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
     let cell = HostCell::new(host.clone(), folders.clone(), config.allow_root, networks, volumes, images);
     let kept = continuable(&host, &folders, kept)?;
     let remove = |folder: &Path| Handle::current().block_on(cell.remove(folder.to_owned()));
-    folders.clean_up(OUTPUT_AGE_MAX, &kept, remove)?;
+    folders.clean_up(Bounds::default().age_max, &kept, remove)?;
     if work.is_some() {
         // They are left from the time before the work was isolated.
         host.remove(&in_data.instances)?;
@@ -150,6 +158,8 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
             },
         )
     };
+    let is_old = |kept: &&Kept| kept.stop_rules.is_none() && !kept.output.starts_with(TASKS);
+    let irreplaceable = kept.iter().filter(is_old).map(|kept| kept.id.0).collect();
     let kept = Mutex::new(kept.into_iter().map(place).collect());
     let (devices, limits_cpu) = (config.devices.clone(), unlimited.iter().all(|it| it.limit != Limit::Cpu));
     let drivers = HostDrivers {
@@ -160,6 +170,8 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         devices,
         limits_cpu,
         kept,
+        irreplaceable,
+        prepared: Mutex::default(),
         drivers: Mutex::default(),
     };
     let preloaded = config.rootfs.iter().map(|name| name.as_str().into()).collect();
@@ -231,6 +243,7 @@ impl Drivers for HostDrivers {
             place,
         };
         let instance = self.describe(id, parts)?;
+        self.prepared().remove(key);
         let shown =
             |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
         let ports = instance.environment.ports.iter().map(shown).collect();
@@ -250,6 +263,32 @@ impl Drivers for HostDrivers {
             place: self.place(id, &[], false)?,
         };
         Ok(self.driver(self.describe(id, parts)?))
+    }
+
+    fn renew(&self, guid: u128, _ended: Arc<dyn Driver>) -> Arc<dyn Driver> {
+        self.register(guid, self.find(guid).expect("the caller holds the last driver").renewed())
+    }
+
+    fn prepare(
+        &self,
+        key: &ActualKey,
+        version: u32,
+        definition: &Definition,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, Result<(), DriverError>> {
+        let (id, Definition { rootfs, action, sandbox, .. }) = (InstanceId(SystemEntropy.u128()), definition);
+        let instance = self.place(id, &[], false).and_then(|place| {
+            let work = Work { guid: key.guid.as_str(), rootfs, action, sandbox, publish: &[] };
+            let output = output_name(key.guid.as_str(), key.index);
+            self.describe(
+                id,
+                Parts { work, output, identity: None, env: Vec::new(), resources: resources(0, 0), place },
+            )
+        });
+        self.prepared()
+            .extend(instance.iter().map(|it| (key.clone(), (it.contents.images(), Instant::now()))));
+        let (cell, source) = (Arc::clone(&self.cell), Arc::clone(&definition.log_source));
+        async move { HostDriver::new(cell, instance?).rehearse(version, &source, stop).await }.boxed()
     }
 
     fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
@@ -281,6 +320,35 @@ impl Drivers for HostDrivers {
         async move { images.ok_or(ResolveError::NoCell)?.resolve(query, image).await }.boxed()
     }
 
+    fn evict(&self, directory: &Path, reason: &str) -> bool {
+        let is_it = |guid: &u128| {
+            self.cell.folders.instance(InstanceId(*guid)) == directory && !self.irreplaceable.contains(guid)
+        };
+        let guid = self.drivers.lock().expect("no holder panics").keys().copied().find(is_it);
+        guid.and_then(|guid| self.find(guid)).is_some_and(|driver| driver.evict(reason))
+    }
+
+    fn needed_images(&self) -> Vec<String> {
+        let mut needed: Vec<_> = self.prepared().values().flat_map(|(images, _)| images.clone()).collect();
+        let drivers = self.drivers.lock().expect("no holder panics");
+        needed.extend(drivers.values().filter_map(Weak::upgrade).flat_map(|driver| driver.contents.images()));
+        needed
+    }
+
+    fn expire_output(&self, age_max: Duration) -> io::Result<()> {
+        if !self.kept().is_empty() {
+            return Ok(());
+        }
+        let running: Vec<_> = self
+            .drivers
+            .lock()
+            .expect("no holder panics")
+            .values()
+            .filter_map(|it| Some(it.upgrade()?.output.clone()))
+            .collect();
+        self.cell.folders.expire_output(age_max, running.iter().map(PathBuf::as_path))
+    }
+
     fn address_pool(&self) -> Range<u32> {
         self.range().of_instances()
     }
@@ -294,7 +362,7 @@ impl Drivers for HostDrivers {
     }
 
     fn exec(&self, guid: u128, process: ExecProcess) -> BoxFuture<'static, Result<Running, DriverError>> {
-        let driver = self.drivers.lock().expect("no holder panics").get(&guid).and_then(Weak::upgrade);
+        let driver = self.find(guid);
         async move { driver.ok_or(DriverError::NotOnCell)?.exec(process).await }.boxed()
     }
 
@@ -326,6 +394,12 @@ struct Parts<'a> {
 impl HostDrivers {
     fn range(&self) -> AddressRange {
         self.cell.images.as_ref().map(|images| images.range).unwrap_or_default()
+    }
+
+    fn prepared(&self) -> MutexGuard<'_, PreparedImages> {
+        let mut prepared = self.prepared.lock().expect("no holder panics");
+        prepared.retain(|_, (_, since)| since.elapsed() < PREPARED_FOR_MAX);
+        prepared
     }
 
     fn take_kept(&self, guid: u128) -> Option<Allocation> {
@@ -372,11 +446,27 @@ impl HostDrivers {
             None if work.publish.is_empty() => environment.inside = Some(network::ADDRESS),
             None => return Err(DriverError::PublishNeedsImage),
         }
-        Ok(Instance { id, output, environment, resources, contents, ports, last_number })
+        Ok(Instance {
+            id,
+            output,
+            environment,
+            resources,
+            contents: Arc::new(contents),
+            ports: Arc::new(ports),
+            last_number,
+        })
     }
 
     fn driver(&self, instance: Instance) -> Arc<dyn Driver> {
-        let (guid, driver) = (instance.id.0, Arc::new(HostDriver::new(Arc::clone(&self.cell), instance)));
+        self.register(instance.id.0, HostDriver::new(Arc::clone(&self.cell), instance))
+    }
+
+    fn find(&self, guid: u128) -> Option<Arc<HostDriver>> {
+        self.drivers.lock().expect("no holder panics").get(&guid).and_then(Weak::upgrade)
+    }
+
+    fn register(&self, guid: u128, driver: HostDriver) -> Arc<dyn Driver> {
+        let driver = Arc::new(driver);
         let mut drivers = self.drivers.lock().expect("no holder panics");
         drivers.retain(|_, driver| driver.strong_count() > 0);
         drivers.insert(guid, Arc::downgrade(&driver));

@@ -2,6 +2,7 @@
 //!
 //! * `plan` lists the steps for the actor of the cell.
 //! * `report` reports the events to the cluster, and `counted` has the metrics.
+//! * `healing` restarts crashed instances without the servers. `preparation` pulls the images of updates.
 //! * `volumes` decides when the directories of volumes are created and deleted; [`transfers`] copies them.
 //! * [`Shutdown`] stops all instances and tasks before the node ends.
 //! * [`local`] makes instances and tasks processes of this machine; `contents` translates their definitions.
@@ -11,14 +12,16 @@ pub mod capacity;
 mod contents;
 pub(crate) mod counted;
 mod group_limit;
+pub(crate) mod healing;
 pub mod local;
 pub(crate) mod plan;
+pub(crate) mod preparation;
 pub(crate) mod report;
 mod shutdown;
 pub mod transfers;
 pub(crate) mod volumes;
 
-use std::{io, ops::Range, sync::Arc, time::Duration};
+use std::{io, ops::Range, path::Path, sync::Arc, time::Duration};
 
 use capstan_api::ports::ResolveError;
 use capstan_container::request::Bind;
@@ -34,6 +37,7 @@ use capstan_model::processes::{
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 pub use self::shutdown::Shutdown;
 use crate::{
@@ -89,6 +93,22 @@ pub trait Drivers: Send + Sync {
     /// As for an instance.
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, DriverError>;
 
+    /// The driver for another run of an instance that has ended, with the same ports.
+    fn renew(&self, _guid: u128, ended: Arc<dyn Driver>) -> Arc<dyn Driver> {
+        ended
+    }
+
+    /// Pulls the images of a version, and checks its host paths and devices. It returns early after `stop`.
+    fn prepare(
+        &self,
+        _key: &ActualKey,
+        _version: u32,
+        _definition: &Definition,
+        _stop: CancellationToken,
+    ) -> BoxFuture<'static, Result<(), DriverError>> {
+        ready(Ok(())).boxed()
+    }
+
     /// Whether a volume has a directory.
     fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>>;
 
@@ -116,6 +136,24 @@ pub trait Drivers: Send + Sync {
     /// process ends with the node.
     fn exec(&self, _guid: u128, _process: ExecProcess) -> BoxFuture<'static, Result<Running, DriverError>> {
         ready(Err(DriverError::NoExec)).boxed()
+    }
+
+    /// Ends the instance or the task with this directory, which fails for this reason. Returns whether it does.
+    fn evict(&self, _directory: &Path, _reason: &str) -> bool {
+        false
+    }
+
+    /// The images of instances, also between two runs, and those that were pulled for updates.
+    fn needed_images(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Deletes the output of ended instances and tasks that has no younger line. Blocks.
+    ///
+    /// # Errors
+    /// A file cannot be deleted.
+    fn expire_output(&self, _age_max: Duration) -> io::Result<()> {
+        Ok(())
     }
 
     /// The addresses that instances may get in their networks.

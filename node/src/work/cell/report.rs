@@ -1,6 +1,6 @@
 //! Reports the events of this cell. Each report is repeated until it is committed, or refused as stale.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use capstan_client::{cluster::CrashCause, words};
 use capstan_model::{
@@ -18,7 +18,10 @@ use capstan_model::{
     sometimes,
     time::Timestamp,
 };
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::{mpsc, watch},
+    time::sleep,
+};
 
 use super::counted::Counted;
 use crate::{
@@ -34,6 +37,8 @@ const TRY_AGAIN: Duration = Duration::from_millis(200);
 pub(crate) struct Reporter {
     pub(crate) link: Arc<dyn Link>,
     pub(crate) counted: Counted,
+    /// The indexes with a copy that has lost its record, but still uses a volume.
+    pub(crate) lingering: watch::Sender<BTreeSet<ActualKey>>,
 }
 
 #[derive(Clone)]
@@ -50,13 +55,24 @@ impl Reporter {
         subject: &Subject,
         mut observations: mpsc::UnboundedReceiver<Observation>,
     ) {
-        while let Some(seen) = observations.recv().await {
-            self.counted.observe(&seen);
-            if seen != Observation::Running {
-                failpoint!("instance: ended, not reported");
+        let mut batch = Vec::new();
+        while observations.recv_many(&mut batch, usize::MAX).await > 0 {
+            batch.iter().for_each(|seen| self.counted.observe(seen));
+            // After an outage, only the last restart matters.
+            let outdated = batch.iter().rposition(|seen| matches!(seen, Observation::Restarted { .. }));
+            for seen in batch.drain(..).skip(outdated.unwrap_or(0)) {
+                if seen != Observation::Running {
+                    failpoint!("instance: ended, not reported");
+                }
+                self.commit(subject.report(seen, &*self.link), || true).await;
             }
-            self.commit(subject.report(seen, &*self.link), || true).await;
         }
+    }
+
+    /// Waits until a report without effect is committed.
+    pub(super) async fn await_contact(&self, subject: &Subject) {
+        self.commit(subject.report(Observation::Restarted { count: 0, reason: None }, &*self.link), || true)
+            .await;
     }
 
     /// Gets the address of an instance that needs one.
@@ -106,6 +122,13 @@ impl Reporter {
     }
 
     pub(super) async fn commit(&self, report: Report, is_current: impl Fn() -> bool) {
+        // The last record of an index keeps its volumes from moving, also for an overlapping copy that is still stopping.
+        if let Report::Stopped { key, instance_guid } | Report::Crashed { key, instance_guid, .. } = &report {
+            let may_end = |lingering: &BTreeSet<_>| {
+                !lingering.contains(key) || !self.link.assignment().instances.contains_key(instance_guid)
+            };
+            drop(self.lingering.subscribe().wait_for(may_end).await);
+        }
         while is_current() {
             match self.link.report(report.clone()).await {
                 Ok(reported) => {
@@ -154,6 +177,12 @@ impl Subject {
                 let reason = crash::reason_without_key(node, &reason);
                 Report::Crashed { key, instance_guid, reason: reason.into(), cause }
             }
+            Observation::Restarted { count, reason } => Report::Healed {
+                key,
+                instance_guid,
+                crash_count: count,
+                reason: reason.unwrap_or_default().into(),
+            },
             Observation::Stopped => Report::Stopped { key, instance_guid },
         }
     }

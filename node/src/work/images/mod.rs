@@ -84,13 +84,7 @@ impl Images {
         cluster_dns: Option<(SocketAddr, String)>,
     ) -> io::Result<Self> {
         let socket = ImageSocket::bind(&directory.join("pulls"))?;
-        let store = Store {
-            dir: directory.join("images"),
-            bytes_max: settings.images_max.as_u64(),
-            insecure_registries: settings.insecure_registries.clone(),
-            auth_file: settings.auth_file.clone(),
-            socket: Some(socket.path.clone()),
-        };
+        let store = Store { socket: Some(socket.path.clone()), ..Self::store_in(settings, directory) };
         let networks = NetworkFiles::open(&directory.join("networks"))?;
         Ok(Self {
             store,
@@ -104,6 +98,16 @@ impl Images {
             has_buildah: capstan_container::has_buildah(),
             range,
         })
+    }
+
+    pub(crate) fn store_in(settings: &CellSettings, directory: &Path) -> Store {
+        Store {
+            dir: directory.join("images"),
+            bytes_max: settings.images_max.as_u64(),
+            insecure_registries: settings.insecure_registries.clone(),
+            auth_file: settings.auth_file.clone(),
+            socket: None,
+        }
     }
 
     /// A container with the settings of this node, which runs the image's command and has nothing else.

@@ -223,6 +223,8 @@ mod tests {
             stop_ms: None,
             address: Address::None,
             tags_output: false,
+            crash_count: None,
+            upcoming: None,
         };
         assignment.instances.insert(1, Arc::new(stopping));
         assert!(has_file(&assignment), "an instance stops");

@@ -13,6 +13,8 @@ pub enum Observation {
         /// `None` if it has no monitor and its action succeeded.
         reason: Option<String>,
     },
+    /// The cell has restarted it in place, after this many crashes in a row. The events of that run follow.
+    Restarted { count: u32, reason: Option<String> },
     /// It ended because the node stopped it. Nothing of it is left.
     Stopped,
     /// It did not start, because the node lacks the key of a secret.

@@ -64,6 +64,8 @@ pub(super) fn of_lrps<'a>(state: &'a State, command: &'a LrpCommand) -> Option<F
         | LrpCommand::CellHeard { .. }
         | LrpCommand::Place(_)
         | LrpCommand::Attach { .. }
+        | LrpCommand::Healed { .. }
+        | LrpCommand::Prepared { .. }
         | LrpCommand::Running { .. }
         | LrpCommand::Crashed { .. }
         | LrpCommand::Stopped { .. }

@@ -17,7 +17,7 @@ use crate::{
         reply::CommandOutput,
         state::State,
     },
-    processes::{lrp::event::LrpEvent, volumes},
+    processes::{lrp::restart, volumes},
     time::Timestamp,
 };
 
@@ -146,7 +146,7 @@ fn forget(state: &State, node: NodeId) -> Vec<Event> {
         events.extend(nodes::leave(state, record.incarnation).unwrap_or_default());
         events.extend(nodes::end(state, record));
     }
-    events.extend(state.lrps.restart_of(node).map(|_| Event::Lrp(LrpEvent::Restarted { node, now: None })));
+    events.extend(restart::give_up(&state.lrps, node).map(Event::Lrp));
     events.extend(labels::remove(state, node));
     events.push(Event::WorkerChanged { node, now: None });
     events

@@ -133,6 +133,10 @@ pub enum Table {
     Certificate = 0x41,
     /// By name: the record of a compose project.
     Compose = 0x42,
+    /// By guid, index: the last record of an instance on an unreachable cell.
+    StrandedLrp = 0x43,
+    /// By name: a problem of which triggers have told.
+    Incident = 0x44,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -177,7 +181,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 72] = [
+    const ALL: [Self; 74] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -231,6 +235,8 @@ impl Table {
         Self::Ingress,
         Self::Certificate,
         Self::Compose,
+        Self::StrandedLrp,
+        Self::Incident,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    machine::encoding::added,
+    machine::{encoding::added, state::State, versions},
     processes::lrp::{
-        Lrps, Record,
-        actual::{ActualKey, NetInfo, Phase},
+        Record,
+        actual::{ActualKey, NetInfo, Phase, Presence},
         bindings::Bindings,
         guid::ProcessGuid,
+        rollout,
     },
 };
 
@@ -41,6 +42,12 @@ pub struct AssignedInstance {
     /// Whether the cell stores its output with versions and events, which 0.3.0 cannot read.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub tags_output: bool,
+    /// Its crashes in a row. Only with them may the cell restart it in place. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub crash_count: Option<u32>,
+    /// The next version, which the cell has to prepare. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub upcoming: Option<u32>,
 }
 
 /// The [address](crate::processes::lrp::addresses) of an instance.
@@ -56,11 +63,7 @@ pub enum Address {
 
 impl AssignedInstance {
     /// With the guid of the instance. `None` if the cell has nothing to do for the record.
-    pub(super) fn of(
-        lrps: &Lrps,
-        Record { key, actual, .. }: Record<'_>,
-        knows_v5: bool,
-    ) -> Option<(u128, Self)> {
+    pub(super) fn of(state: &State, Record { key, actual, .. }: Record<'_>) -> Option<(u128, Self)> {
         let (instance, wish, net) = match &actual.phase {
             // Only its record is left.
             Phase::Running { stopping: None, .. } if actual.is_idle() => return None,
@@ -73,6 +76,9 @@ impl AssignedInstance {
             }
             Phase::Unclaimed { .. } | Phase::Crashed => return None,
         };
+        let (lrps, knows_v5) = (&state.lrps, state.allows_on(instance.cell.node, versions::V5));
+        let is_ordinary =
+            || lrps.group(key).and_then(|group| group.presence_of(*instance)) == Some(Presence::Ordinary);
         let is_member = || {
             lrps.program(&key.guid, actual.version).is_some_and(|it| it.definition.sandbox.network.is_some())
         };
@@ -90,6 +96,8 @@ impl AssignedInstance {
             stop_ms: lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules.stop_ms()),
             address,
             tags_output: knows_v5,
+            crash_count: state.allows_on(instance.cell.node, versions::V6).then_some(actual.crash_count),
+            upcoming: rollout::upcoming(state, key, actual).filter(|_| is_ordinary()),
         };
         Some((instance.instance_guid, given))
     }

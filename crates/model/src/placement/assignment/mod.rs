@@ -31,7 +31,7 @@ pub use self::{
 use crate::{
     blobs::{ImageId, image_users},
     ids::{Incarnation, JobId, NodeId, RequestId},
-    machine::{encoding, state::State, versions},
+    machine::{encoding, state::State},
     processes::{
         lrp::{
             guid::{Guid, ProcessGuid},
@@ -116,7 +116,7 @@ impl Assignment {
         now
     }
 
-    /// As [`Self::refreshed`], for a caller who knows that no LRP and no task has changed.
+    /// As [`Self::refreshed`], for a caller who knows that no LRP, task, label or cluster version has changed.
     pub fn refreshed_without_cell(&self, state: &State, me: Incarnation) -> Self {
         let mut now = self.clone();
         now.refresh_rest(state, me);
@@ -124,13 +124,16 @@ impl Assignment {
     }
 
     fn refresh_cell(&mut self, state: &State, me: Incarnation) {
-        let knows_v5 = state.allows_on(me.node, versions::V5);
+        let stranded =
+            state.lrps.stranded_on(me.node).filter(|it| it.actual.instance().is_some_and(|it| it.cell == me));
         let instances =
-            state.lrps.on_cell(me).filter_map(|record| AssignedInstance::of(&state.lrps, record, knows_v5));
+            state.lrps.on_cell(me).chain(stranded).filter_map(|record| AssignedInstance::of(state, record));
         set_all(&mut self.instances, instances.map(|(guid, given)| (guid, Arc::new(given))));
         // The LRP of a stopping instance may be gone, and another one may have its guid.
         let running = self.instances.values().filter(|given| given.wish != DesiredState::End);
-        let versions: BTreeSet<_> = running.map(|given| given.program_key()).collect();
+        let upcoming =
+            self.instances.values().filter_map(|given| Some((given.key.guid.clone(), given.upcoming?)));
+        let versions: BTreeSet<_> = running.map(|given| given.program_key()).chain(upcoming).collect();
         let with_program = |key: (ProcessGuid, u32)| state.lrps.program(&key.0, key.1).map(|it| (key, it));
         set_all(&mut self.programs, versions.into_iter().filter_map(with_program));
         set_all(&mut self.tasks, state.tasks.on_cell(me).map(|task| (task.guid.clone(), task.clone())));

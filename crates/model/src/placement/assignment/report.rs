@@ -121,6 +121,20 @@ pub enum Report {
         revision: u64,
         progress: TransferProgress,
     },
+    /// See [`LrpCommand::Healed`].
+    Healed {
+        key: ActualKey,
+        instance_guid: u128,
+        crash_count: u32,
+        reason: Arc<str>,
+    },
+    /// See [`LrpCommand::Prepared`].
+    Prepared {
+        key: ActualKey,
+        instance_guid: u128,
+        version: u32,
+        error: Option<Arc<str>>,
+    },
 }
 
 /// A report that must not enter the log. An honest machine may send one too: the repeat of a
@@ -198,7 +212,7 @@ impl Report {
                 } else {
                     legacy::node_without_key(&reason).map(|_| CrashCause::NoKey)
                 };
-                let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into();
+                let reason = shortened(&reason);
                 Command::Lrp(LrpCommand::Crashed {
                     instance: instance(&key, instance_guid)?,
                     key,
@@ -209,6 +223,17 @@ impl Report {
             }
             Self::Stopped { key, instance_guid } => {
                 Command::Lrp(LrpCommand::Stopped { instance: instance(&key, instance_guid)?, key, draw })
+            }
+            Self::Healed { .. } | Self::Prepared { .. } if !state.allows(versions::V6) => {
+                return Err(ForeignReport::NotOwn);
+            }
+            Self::Healed { key, instance_guid, crash_count, reason } => {
+                let (instance, reason) = (instance(&key, instance_guid)?, shortened(&reason));
+                Command::Lrp(LrpCommand::Healed { key, instance, crash_count, reason })
+            }
+            Self::Prepared { key, instance_guid, version, error } => {
+                let (instance, error) = (instance(&key, instance_guid)?, error.as_deref().map(shortened));
+                Command::Lrp(LrpCommand::Prepared { key, instance, version, error })
             }
             Self::TaskEnded { guid, created_at, outcome } => {
                 check_value(&outcome)?;
@@ -275,6 +300,10 @@ fn sender(from: Incarnation, holder: Option<Incarnation>) -> Result<Incarnation,
         Some(_) => Err(ForeignReport::NotOwn),
         None => Ok(from),
     }
+}
+
+fn shortened(reason: &str) -> Arc<str> {
+    reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into()
 }
 
 fn check_value(value: &impl Serialize) -> Result<(), ForeignReport> {

@@ -66,6 +66,9 @@ pub struct Actual {
     /// Read it with [`Self::placement_error`]. Since version 5.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub placement_cause: Option<Arc<PlacementError>>,
+    /// The next version, once the cell of the instance has its image. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub prepared: Option<u32>,
 }
 
 fn first_version() -> u32 {
@@ -231,6 +234,16 @@ impl Actual {
         matches!(self.phase, Phase::Running { .. })
     }
 
+    /// Whether it is healthy, has a process, and need not stop.
+    pub fn is_serving(&self) -> bool {
+        self.is_running() && !self.is_idle() && self.stopping().is_none()
+    }
+
+    /// Whether a copy on another cell would not be equivalent.
+    pub(super) fn has_data_or_pin(&self) -> bool {
+        self.bindings.as_ref().is_some_and(|it| it.is_pinned() || it.has_local_data())
+    }
+
     /// See [`NetInfo::is_idle`].
     pub fn is_idle(&self) -> bool {
         matches!(&self.phase, Phase::Running { net, .. } if net.is_idle)
@@ -239,6 +252,11 @@ impl Actual {
     /// Whether only one cell may run the instance.
     pub fn is_pinned(&self) -> bool {
         self.bindings.as_ref().is_some_and(|bindings| bindings.is_pinned())
+    }
+
+    /// See [`Bindings::overlaps`].
+    pub fn overlaps(&self) -> bool {
+        self.bindings.as_ref().is_some_and(|bindings| bindings.overlaps)
     }
 
     pub fn volumes(&self) -> &[VolumeName] {
@@ -365,6 +383,7 @@ mod tests {
             crash_reason: "".into(),
             crash_cause: None,
             placement_cause: None,
+            prepared: None,
             since: Timestamp(1),
             tag: ModificationTag { epoch: 1, index: 0 },
             version: version::FIRST,

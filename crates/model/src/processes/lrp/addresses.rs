@@ -62,13 +62,18 @@ pub(super) fn attach(state: &State, key: &ActualKey, instance: InstanceKey, atta
     }])
 }
 
+impl Lrps {
+    pub(super) fn has_address(&self, address: u32) -> bool {
+        [Presence::Ordinary, Presence::Evacuating]
+            .iter()
+            .any(|it| self.indexes.addresses.contains(&(address, *it)))
+    }
+}
+
 fn find_free(lrps: &Lrps, key: &ActualKey, pool: &Range<u32>) -> Option<u32> {
     let hash = xxh3_64_with_seed(key.guid.as_str().as_bytes(), key.index.into());
     let first = pool.start + hash.checked_rem(pool.len() as u64)? as u32;
-    let is_taken = |address: u32| {
-        let is_held = |presence| lrps.indexes.addresses.contains(&(address, presence));
-        (is_held(Presence::Ordinary) || is_held(Presence::Evacuating)) && !mutant!("address-given-twice")
-    };
+    let is_taken = |address: u32| lrps.has_address(address) && !mutant!("address-given-twice");
     sometimes!("the usual address of an index is taken", is_taken(first));
     // Some programs take these for the address of a network, or for its broadcast.
     let is_plain = |address: &u32| !matches!(address % 256, 0 | 255);

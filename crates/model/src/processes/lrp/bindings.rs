@@ -31,6 +31,9 @@ pub struct Bindings {
     /// Whether it is a proxy of the ingress, which visitors may still reach when the leader cannot.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub is_proxy: bool,
+    /// Whether it may start while the old instance of its index still uses their data. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub overlaps: bool,
 }
 
 impl Bindings {
@@ -43,6 +46,7 @@ impl Bindings {
                 !mount.read_only
                     && matches!(&mount.source, Source::Host(path) if !TIME_ZONE_PATHS.contains(&&**path))
             };
+            bindings.overlaps = extras.overlap;
             bindings.has_own_volume = !sandbox.kept_paths().is_empty();
             bindings.writes_to_host = extras.like_docker && sandbox.volumes.iter().any(writes);
             bindings.restarts = Some(Restarts {
@@ -64,7 +68,7 @@ impl Bindings {
         self.is_pinned() || self.has_own_volume || self.is_proxy
     }
 
-    /// Whether the old instance has to end before an update starts the new one.
+    /// Whether the old instance has to end before an update starts the new one, unless that [overlaps](Self::overlaps).
     pub fn is_exclusive(&self) -> bool {
         !self.volumes.is_empty() || !self.ports.is_empty() || self.has_local_data()
     }

@@ -1,6 +1,13 @@
 //! Compares the LRPs of two states, for [`crate::placement::assignment::changed`].
 
-use super::{Lrps, actual::Group, guid::ProcessGuid};
+use std::sync::Arc;
+
+use super::{
+    Lrps,
+    actual::{Actual, Group},
+    guid::ProcessGuid,
+    rollout::Rollout,
+};
 use crate::{ids::NodeId, placement::assignment::diff};
 
 impl Lrps {
@@ -10,9 +17,22 @@ impl Lrps {
         let restarts = diff(&before.restarts, &self.restarts).map(|(node, ..)| *node);
         let records =
             diff(&before.actual, &self.actual).flat_map(|(_, then, now)| then.into_iter().chain(now));
+        let target =
+            |rollout: &Arc<Rollout>| (rollout.is_active(), rollout.wanted, rollout.good, rollout.rules.order);
+        let retargeted = diff(&before.rollouts, &self.rollouts)
+            .filter(move |(_, then, now)| then.map(target) != now.map(target));
         let redefined =
-            self.redefined_since(before).flat_map(|guid| self.groups_of(guid).map(|(_, group)| group));
-        cells.chain(restarts).chain(records.chain(redefined).flat_map(nodes_of))
+            self.redefined_since(before).chain(retargeted.map(|(guid, ..)| guid)).flat_map(|guid| {
+                let stranded = self.stranded_of(guid).filter_map(|(_, actual)| node_of(actual));
+                self.groups_of(guid).flat_map(|(_, group)| nodes_of(group)).chain(stranded)
+            });
+        let stranded =
+            diff(&before.stranded, &self.stranded).flat_map(|(_, then, now)| then.into_iter().chain(now));
+        cells
+            .chain(restarts)
+            .chain(records.flat_map(nodes_of))
+            .chain(redefined)
+            .chain(stranded.filter_map(node_of))
     }
 
     /// At least the LRPs whose programs or stop rules differ. Scaling and the steps of an update change neither.
@@ -30,5 +50,9 @@ impl Lrps {
 }
 
 fn nodes_of(group: &Group) -> impl Iterator<Item = NodeId> {
-    group.records().filter_map(|(_, actual)| Some(actual.instance()?.cell.node))
+    group.records().filter_map(|(_, actual)| node_of(actual))
+}
+
+fn node_of(actual: &Arc<Actual>) -> Option<NodeId> {
+    Some(actual.instance()?.cell.node)
 }

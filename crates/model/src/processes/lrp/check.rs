@@ -48,6 +48,11 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
             }
         }
     }
+    for (key, actual) in &lrps.stranded {
+        if !actual.is_serving() || !lrps.is_desired(key) && !lrps.is_system(&key.guid) {
+            return Err(format!("{key} is stranded, but was not healthy or is not desired"));
+        }
+    }
     for (node, restart) in &lrps.restarts {
         check_restart(state, *node, restart).map_err(|reason| format!("restart of node {node}: {reason}"))?;
     }
@@ -81,8 +86,14 @@ fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String
         if !lrps.is_desired(key) && actual.stopping().is_none() {
             return Err(format!("{presence:?}: it is neither desired nor being stopped"));
         }
-        let is_first = (key.index, presence) == (0, Presence::Ordinary);
-        if !is_first && actual.instance().is_some() && !actual.volumes().is_empty() {
+        // With `overlap`, the old copy keeps its volumes until the next instance is placed or healthy.
+        let is_shared = presence == Presence::Evacuating
+            && group.instance.as_ref().is_some_and(|next| {
+                next.instance().is_some()
+                    && !next.overlaps()
+                    && next.volumes().iter().any(|it| actual.volumes().contains(it))
+            });
+        if (key.index > 0 || is_shared) && actual.instance().is_some() && !actual.volumes().is_empty() {
             return Err(format!("{presence:?}: it is a second instance with volumes"));
         }
     }

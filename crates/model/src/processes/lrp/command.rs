@@ -107,6 +107,11 @@ pub enum LrpCommand {
     },
     /// Gives an instance its [address](super::addresses).
     Attach { key: ActualKey, instance: InstanceKey, attach: Box<Attach> },
+    /// A cell has restarted an instance in place, after this many crashes in a row. With 0 nothing changes: the cell only
+    /// learns that it can commit.
+    Healed { key: ActualKey, instance: InstanceKey, crash_count: u32, reason: Arc<str> },
+    /// The cell of an instance has prepared its next version, or has failed to.
+    Prepared { key: ActualKey, instance: InstanceKey, version: u32, error: Option<Arc<str>> },
 }
 
 /// The manifest of an LRP with versions.
@@ -193,6 +198,8 @@ impl LrpCommand {
             | Self::CellHeard { .. }
             | Self::Place(_)
             | Self::Attach { .. }
+            | Self::Healed { .. }
+            | Self::Prepared { .. }
             | Self::Running { .. }
             | Self::Crashed { .. }
             | Self::Stopped { .. }
@@ -215,6 +222,7 @@ impl LrpCommand {
     /// See [`crate::machine::command::Command::since`].
     pub(crate) fn since(&self) -> u32 {
         match self {
+            Self::Healed { .. } | Self::Prepared { .. } => versions::V6,
             Self::Attach { .. } | Self::Crashed { cause: Some(_), .. } => versions::V5,
             Self::Place(place) if place.failures.iter().any(|failure| failure.cause.is_some()) => {
                 versions::V5

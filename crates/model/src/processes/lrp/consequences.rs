@@ -96,7 +96,7 @@ impl Affected {
 }
 
 /// Moves the instances that a node no longer matches, as a drain would. Pinned ones stay, and those with data.
-fn evacuate_unmatched(state: &State, draft: &mut Draft, node: NodeId) {
+pub(super) fn evacuate_unmatched(state: &State, draft: &mut Draft, node: NodeId) {
     let lrps = draft.lrps.clone();
     let Some(cell) = lrps.cell_on(node) else { return };
     for record in convergence::to_move(&lrps, cell.incarnation) {

@@ -18,6 +18,7 @@ use super::{
     live::Record,
     restart,
     rollout::{self, Rollout, Stage},
+    stranded,
     tag::{ModificationTag, Purpose},
 };
 use crate::{
@@ -154,11 +155,7 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
             ConvergenceStep::Replace { key, presence } => {
                 sometimes!("a lost cell's instance is replaced", presence == Presence::Ordinary);
                 sometimes!("an evacuating instance is lost with its cell", presence == Presence::Evacuating);
-                let copy = draft.actual(&key, presence).filter(|_| presence == Presence::Evacuating);
-                without_second_run(&mut draft, &key, |draft| draft.replace(&key, presence, draw));
-                if let Some(copy) = copy.filter(|copy| !copy.is_idle()) {
-                    rollout::restore_lost_copy(&mut draft, &key, &copy);
-                }
+                replace_lost(state, &mut draft, &key, presence, draw);
             }
             ConvergenceStep::Evacuate { key } => {
                 without_second_run(&mut draft, &key, |draft| evacuate(draft, &key, draw));
@@ -172,6 +169,21 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
         }
     }
     draft.into_events()
+}
+
+pub(super) fn replace_lost(
+    state: &State,
+    draft: &mut Draft,
+    key: &ActualKey,
+    presence: Presence,
+    draw: u128,
+) {
+    let copy = draft.actual(key, presence).filter(|_| presence == Presence::Evacuating);
+    stranded::keep(state, draft, key, presence);
+    without_second_run(draft, key, |draft| draft.replace(key, presence, draw));
+    if let Some(copy) = copy.filter(|copy| !copy.is_idle()) {
+        rollout::restore_lost_copy(draft, key, &copy);
+    }
 }
 
 /// Takes an index from its cell. If it runs only once and has done so, its next record says that.
@@ -227,6 +239,7 @@ pub(crate) fn begin_anew(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEve
         let after = Arc::new(Desired { tag, ..(**before).clone() });
         draft.record(LrpEvent::DesiredChanged { before: before.clone(), after });
     }
+    state.lrps.stranded.keys().for_each(|key| stranded::forget(&mut draft, key));
     for (key, group) in state.lrps.groups() {
         group.records().for_each(|(presence, _)| draft.replace(key, presence, draw));
     }

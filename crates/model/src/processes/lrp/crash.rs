@@ -49,7 +49,8 @@ impl Restarts {
         if self.are_used_up(count) { Phase::Crashed } else { phase_after(count) }
     }
 
-    fn wait(self, count: u32) -> Option<Duration> {
+    /// The wait after crash number `count`; `None` if there is no restart.
+    pub fn wait(self, count: u32) -> Option<Duration> {
         match count {
             _ if self.are_used_up(count) => None,
             WAITS_FROM..20 if self.are_quick => Some(Duration::from_secs(1 << (count - WAITS_FROM).min(3))),

@@ -9,7 +9,7 @@ use super::{
     definition::Definition,
     event::LrpEvent,
     guid::ProcessGuid,
-    rollout,
+    rollout, stranded,
     tag::{ModificationTag, Purpose},
 };
 use crate::{
@@ -112,6 +112,16 @@ impl Draft {
         self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Evacuating, actual });
     }
 
+    /// Makes a running instance the ordinary record of its index again. Its tag begins at 1 too.
+    pub(super) fn reinstate(&mut self, key: &ActualKey, running: &Actual, draw: u128) {
+        self.remove(key, Presence::Ordinary);
+        let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };
+        let tag = ModificationTag::drawn(draw, &key.guid, purpose).next();
+        let actual = Arc::new(Actual { tag, ..running.clone() });
+        self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Ordinary, actual });
+        stranded::forget(self, key);
+    }
+
     pub(super) fn change(&mut self, key: &ActualKey, change: impl FnOnce(&mut Actual)) {
         let before = self.actual(key, Presence::Ordinary).expect("only a record that exists changes");
         let mut after = Actual { tag: before.tag.next(), ..(*before).clone() };
@@ -120,7 +130,7 @@ impl Draft {
             after.placement_cause = None;
         }
         if after.instance().is_none() || after.is_idle() {
-            after.attachment = None;
+            (after.attachment, after.prepared) = (None, None);
         }
         let after = Arc::new(after);
         self.record(LrpEvent::ActualChanged {
@@ -149,6 +159,9 @@ impl Draft {
     }
 
     pub(super) fn claim(&mut self, key: &ActualKey, instance: InstanceKey) {
+        if self.lrps.stranded(key).is_some_and(|stranded| stranded.has_data_or_pin()) {
+            stranded::forget(self, key);
+        }
         let is_proxy =
             key.guid.as_str() == PROXY && self.lrps.is_system(&key.guid) && self.allows(versions::V5);
         self.change(key, |actual| {
@@ -162,11 +175,16 @@ impl Draft {
     /// Records that an instance is healthy. The evacuating one is no longer needed, unless an update keeps it
     /// for a while.
     pub(super) fn start(&mut self, key: &ActualKey, instance: InstanceKey, net: &Arc<NetInfo>) {
-        let at = self.at;
+        let (at, follows_address) = (self.at, self.allows(versions::V6));
         self.change(key, |actual| {
             actual.phase = Phase::Running { instance, net: net.clone(), stopping: None };
+            // The node may have restarted with another address.
+            if let Some(attachment) = actual.attachment.as_mut().filter(|_| follows_address) {
+                Arc::make_mut(attachment).cell = net.address.clone();
+            }
             actual.since = at;
         });
+        stranded::forget(self, key);
         rollout::note_health(self, &key.guid);
         if rollout::keeps_old_copy(&self.lrps, key) {
             sometimes!("an old copy stays for a while beside the new one");
@@ -244,6 +262,7 @@ fn waiting(definition: &Definition, version: u32, at: Timestamp, tag: Modificati
         crash_reason: "".into(),
         crash_cause: None,
         placement_cause: None,
+        prepared: None,
         since: at,
         tag,
         version,

@@ -18,7 +18,8 @@ use crate::{
 };
 
 /// Events about desired LRPs and records are public, except [`LrpEvent::StopAsked`],
-/// [`LrpEvent::Attached`], [`LrpEvent::CrashedAgain`] and [`LrpEvent::Adopted`].
+/// [`LrpEvent::Attached`], [`LrpEvent::CrashedAgain`], [`LrpEvent::Stranded`], [`LrpEvent::Prepared`] and
+/// [`LrpEvent::Adopted`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum LrpEvent {
     DesiredCreated(Arc<Desired>),
@@ -99,5 +100,15 @@ pub enum LrpEvent {
     Restarted {
         node: NodeId,
         now: Option<Restart>,
+    },
+    /// An instance is stranded with this record, or no longer. Since version 6.
+    Stranded {
+        key: ActualKey,
+        now: Option<Arc<Actual>>,
+    },
+    /// The cell of an ordinary record has prepared this version. Since version 6.
+    Prepared {
+        key: ActualKey,
+        version: u32,
     },
 }

@@ -14,7 +14,7 @@ use super::{
     draft::Draft,
     event::LrpEvent,
     guid::ProcessGuid,
-    network, placement, report, restart, rollout,
+    network, placement, report, restart, rollout, stranded,
     system::SYSTEM_LRPS_MAX,
     tag::{ModificationTag, Purpose},
 };
@@ -27,7 +27,8 @@ use crate::{
 pub(super) type Decision = Result<Vec<LrpEvent>, Rejection>;
 
 pub(crate) fn handle(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
-    decide(state, at, command).map(|events| consequences::after(state, at, events))
+    let events = consequences::after(state, at, decide(state, at, command)?);
+    Ok(stranded::after(state, at, command, events))
 }
 
 fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
@@ -50,6 +51,12 @@ fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
         }
         LrpCommand::Stopped { key, instance, draw } => {
             report::stopped(state, at, report::End { key, instance: *instance, draw: *draw })
+        }
+        LrpCommand::Healed { key, instance, crash_count, reason } => {
+            report::healed(state, at, (key, *instance), *crash_count, reason)
+        }
+        LrpCommand::Prepared { key, instance, version, error } => {
+            rollout::prepared(state, at, (key, *instance), *version, error.as_ref())
         }
         LrpCommand::Converge { draw } => Ok(convergence::converge(state, at, *draw)),
         LrpCommand::Apply(apply) => rollout::apply(state, at, apply),
@@ -171,6 +178,9 @@ fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<Modif
 
 /// Retires every index from `first` on. None of them is desired, so no new record needs an epoch.
 fn retire_from(draft: &mut Draft, first: ActualKey) {
+    for (key, _) in draft.lrps.clone().stranded_of(&first.guid).filter(|(key, _)| key.index >= first.index) {
+        stranded::forget(draft, key);
+    }
     let keys: Vec<ActualKey> = draft.lrps.groups_from(first).map(|(key, _)| key.clone()).collect();
     for key in keys {
         for presence in [Presence::Ordinary, Presence::Evacuating] {
@@ -185,6 +195,7 @@ fn kill(state: &State, at: Timestamp, key: &ActualKey, draw: u128) -> Decision {
         return Err(Rejection::NoSuchIndex { guid: key.guid.clone(), index: key.index });
     }
     let mut draft = Draft::new(state, at);
+    stranded::forget(&mut draft, key);
     draft.stop(key, Presence::Ordinary, StopCause::Killed, draw);
     Ok(draft.into_events())
 }

@@ -56,6 +56,7 @@ pub(super) struct Indexes {
     pub(super) unavailable: OrdSet<NodeId>,
     /// The nodes that restart, and the ends of the waits for them.
     pub(super) awaited: OrdMap<NodeId, Timestamp>,
+    pub(super) stranded: OrdSet<(NodeId, ActualKey)>,
 }
 
 impl Indexes {
@@ -141,6 +142,19 @@ impl Indexes {
         } else {
             self.closed.remove(&incarnation);
         }
+    }
+
+    pub(super) fn note_stranded(
+        &mut self,
+        key: &ActualKey,
+        before: Option<&Arc<Actual>>,
+        now: Option<&Arc<Actual>>,
+    ) {
+        let entry = |actual: &Arc<Actual>| Some((actual.instance()?.cell.node, key.clone()));
+        if let Some(before) = before.and_then(entry) {
+            self.stranded.remove(&before);
+        }
+        self.stranded.extend(now.and_then(entry));
     }
 
     pub(super) fn note_restart(&mut self, node: NodeId, restart: Option<&Restart>) {

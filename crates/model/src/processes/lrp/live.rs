@@ -20,7 +20,7 @@ use super::{
     indexes::Indexes,
     live_rows::{
         actual_key, cell_key, changeable_key, definition_key, domain_key, restart_key, rollout_key,
-        version_key,
+        stranded_key, version_key,
     },
     publish::Publish,
     restart::Restart,
@@ -45,6 +45,8 @@ pub struct Lrps {
     pub(super) rollouts: OrdMap<ProcessGuid, Arc<Rollout>>,
     /// The last restart of each node that kept instances or tasks.
     pub(super) restarts: OrdMap<NodeId, Restart>,
+    /// The last records of [stranded](super::stranded) instances.
+    pub(super) stranded: OrdMap<ActualKey, Arc<Actual>>,
     pub(super) indexes: Indexes,
     /// Definitions whose second row is still to come; empty outside a load.
     pub(super) loading: BTreeMap<ProcessGuid, Definition>,
@@ -68,7 +70,7 @@ impl Lrps {
     pub fn is_unchanged(&self, before: &Self) -> bool {
         let is_same = self.desired.ptr_eq(&before.desired) && self.actual.ptr_eq(&before.actual);
         let is_same = is_same && self.cells.ptr_eq(&before.cells) && self.rollouts.ptr_eq(&before.rollouts);
-        is_same && self.restarts.ptr_eq(&before.restarts)
+        is_same && self.restarts.ptr_eq(&before.restarts) && self.stranded.ptr_eq(&before.stranded)
     }
 
     /// Ordered by guid.
@@ -319,7 +321,8 @@ impl Lrps {
             }
             LrpEvent::ActualChanged { key, presence, before, after } => {
                 let (from, to) = (&before.phase, &after.phase);
-                assert!(from.may_become(to), "record {key} went from {from:?} to {to:?}");
+                let is_healed = from == to && after.crash_count > before.crash_count;
+                assert!(is_healed || from.may_become(to), "record {key} went from {from:?} to {to:?}");
                 self.set_actual(key, *presence, Some(after), sink);
             }
             LrpEvent::ActualRemoved { key, presence, .. } => self.set_actual(key, *presence, None, sink),
@@ -361,6 +364,13 @@ impl Lrps {
                 if let Some(sink) = sink {
                     sink.replace(&rollout_key(guid), before.as_deref(), now.as_deref());
                 }
+            }
+            LrpEvent::Stranded { key, now } => self.set_stranded(key, now.as_ref(), sink),
+            LrpEvent::Prepared { key, version } => {
+                let record =
+                    self.record(key, Presence::Ordinary).expect("only the cell of an instance prepares");
+                let prepared = Actual { prepared: Some(*version), ..Actual::clone(record.actual) };
+                self.set_actual(key, Presence::Ordinary, Some(&Arc::new(prepared)), sink);
             }
             LrpEvent::Updated(_) | LrpEvent::CrashedAgain { .. } => {}
             LrpEvent::Adopted { key, presence, cell } => {
@@ -436,6 +446,15 @@ impl Lrps {
         }
     }
 
+    fn set_stranded(&mut self, key: &ActualKey, now: Option<&Arc<Actual>>, sink: Option<&mut RowSink>) {
+        let before = set(&mut self.stranded, key.clone(), now.cloned());
+        self.indexes.note_stranded(key, before.as_ref(), now);
+        if let Some(sink) = sink {
+            let (old, new) = (before.as_deref().map(ActualRow::from), now.map(|now| ActualRow::from(&**now)));
+            sink.replace_form(&stranded_key(key), old.as_ref(), new.as_ref());
+        }
+    }
+
     fn set_cell(&mut self, node: NodeId, now: Option<&Arc<Cell>>, sink: Option<&mut RowSink>) {
         let before = match now {
             Some(cell) => self.cells.insert(node, cell.clone()),
@@ -488,6 +507,7 @@ impl Lrps {
         }
         indexes.unavailable =
             self.cells().filter(|(_, cell)| !cell.is_available()).map(|(node, _)| node).collect();
+        self.stranded.iter().for_each(|(key, actual)| indexes.note_stranded(key, None, Some(actual)));
         self.restarts.iter().for_each(|(node, restart)| indexes.note_restart(*node, Some(restart)));
         indexes
     }

@@ -36,6 +36,9 @@ impl Lrps {
         for (guid, rollout) in &self.rollouts {
             sink.replace(&rollout_key(guid), None, Some(&**rollout));
         }
+        for (key, actual) in &self.stranded {
+            sink.replace_form(&stranded_key(key), None, Some(&ActualRow::from(&**actual)));
+        }
         for (node, restart) in &self.restarts {
             sink.replace(&restart_key(*node), None, Some(restart));
         }
@@ -92,6 +95,12 @@ impl Lrps {
                 parts.end()?;
                 self.rollouts.insert(guid, Arc::new(rows::decode(key, value)?));
             }
+            Some(Table::StrandedLrp) => {
+                let (guid, index) = (guid(key, &mut parts)?, parts.u32()?);
+                parts.end()?;
+                let row: ActualRow<Actual> = rows::decode_form(key, value)?;
+                self.stranded.insert(ActualKey { guid, index }, Arc::new(row.into()));
+            }
             Some(Table::Restart) => {
                 let node = NodeId(parts.u64()?);
                 parts.end()?;
@@ -134,6 +143,10 @@ pub(super) fn actual_key(key: &ActualKey, presence: Presence) -> Key {
         Presence::Evacuating => 1,
     };
     Key::new(Table::ActualLrp).text(key.guid.as_str()).u32(key.index).u8(presence)
+}
+
+pub(super) fn stranded_key(key: &ActualKey) -> Key {
+    Key::new(Table::StrandedLrp).text(key.guid.as_str()).u32(key.index)
 }
 
 pub(super) fn domain_key(domain: &str) -> Key {

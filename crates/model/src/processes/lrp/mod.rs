@@ -15,7 +15,8 @@
 //! * [`convergence`] lists the steps that are due without a command.
 //! * A [`system`] LRP has one instance on each matching cell. `consequences` lets instances follow cells and
 //!   labels.
-//! * [`restart`] has the rules for nodes that restart while their instances run.
+//! * [`restart`] has the rules for nodes that restart while their instances run, and `stranded` those for nodes that
+//!   return after the cluster has given them up.
 //! * [`endpoints`] has the healthy instances by name, for readers of the state.
 //!
 //! A command takes full effect within its entry: after it, each desired index has a record, and the cell of
@@ -34,6 +35,7 @@ mod live;
 mod live_rows;
 mod placement;
 mod report;
+mod stranded;
 mod summary;
 
 pub mod action;

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, Door, Group, Phase, Presence},
+    actual::{Actual, ActualKey, Door, Group, Phase},
     addresses,
     definition::Definition,
     desired::Desired,
@@ -99,7 +99,10 @@ fn host_names(guid: &ProcessGuid, definition: &Definition, network: &str) -> BTr
 /// Reads only the LRPs of this network. The result stays the same while [`Lrps::is_unchanged`].
 pub fn members(lrps: &Lrps, network: &str) -> Members {
     by_name(lrps, network, |guid| {
-        lrps.groups_of(guid).flat_map(|(key, group)| peers(lrps, network, key, group)).collect()
+        lrps.groups_of(guid)
+            .flat_map(|(key, group)| peers(lrps, network, key, group))
+            .chain(last_resorts(lrps, network, guid))
+            .collect()
     })
 }
 
@@ -123,7 +126,8 @@ pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Membe
         let wrapped = lrps.groups_of(guid).take_while(|(key, _)| key.index < first);
         let groups = lrps.groups_from(ActualKey::new(guid, first)).chain(wrapped);
         let (mut window, mut others) = (Vec::new(), Vec::new());
-        for peer in groups.flat_map(|(key, group)| peers(lrps, network, key, group)).filter_map(as_known) {
+        let all = groups.flat_map(|(key, group)| peers(lrps, network, key, group));
+        for peer in all.chain(last_resorts(lrps, network, guid)).filter_map(as_known) {
             if peer.is_serving() { &mut window } else { &mut others }.push(peer);
             if window.len() == PEERS_MAX {
                 break;
@@ -163,7 +167,12 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
     };
     let guids =
         diff(&before.desired, &after.desired).map(|(guid, ..)| guid).chain(after.redefined_since(before));
-    let of_lrps = guids.flat_map(|guid| [networks_of(before, guid), networks_of(after, guid)]).flatten();
+    // Any other record may decide whether a stranded instance is a peer, or take its address.
+    let stranded = after.stranded.keys().take_while(|_| !after.actual.ptr_eq(&before.actual));
+    let stranded = stranded.chain(diff(&before.stranded, &after.stranded).map(|(key, ..)| key));
+    let guids: BTreeSet<_> = guids.chain(stranded.map(|key| &key.guid)).collect();
+    let of_lrps =
+        guids.into_iter().flat_map(|guid| [networks_of(before, guid), networks_of(after, guid)]).flatten();
     let of_instances = diff(&before.actual, &after.actual).flat_map(|(key, then, now)| {
         networks_of(after, &key.guid).into_iter().filter(move |network| {
             // An index that comes or goes may move the windows.
@@ -178,38 +187,46 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
 /// The copies of an index that need not stop. During an update, one may still be in another network.
 fn peers(lrps: &Lrps, network: &str, key: &ActualKey, group: &Group) -> Vec<Peer> {
     let chosen = group.resolved(None).map(|(presence, _)| presence);
-    let peer = |(presence, actual): (Presence, &Arc<Actual>)| {
-        let program = lrps.program(&key.guid, actual.version).filter(|_| actual.stopping().is_none())?;
-        let sandbox = &program.definition.sandbox;
-        sandbox.networks().find(|(name, _)| *name == network && lrps.is_desired(key))?;
-        let is_serving = chosen == Some(presence) && actual.is_running();
-        match (&actual.attachment, &actual.phase) {
-            (Some(attachment), _) => {
-                let alias = sandbox
-                    .container
-                    .as_ref()
-                    .map(|container| container.hostname.clone())
-                    .filter(|name| !name.is_empty());
-                let host = Host {
-                    address: attachment.address,
-                    name: instance_name(key),
-                    alias: alias.unwrap_or_else(|| hostname(key, sandbox)).to_ascii_lowercase(),
-                    is_serving,
-                    is_listed: sandbox.lists_instances(),
-                };
-                Some(Peer {
-                    address: attachment.cell.clone(),
-                    door: attachment.door,
-                    host: Some(Arc::new(host)),
-                })
-            }
-            (None, Phase::Running { net, .. }) if is_serving => {
-                Some(Peer { address: net.address.clone(), door: net.door?, host: None })
-            }
-            (None, _) => None,
+    let records = group.records().filter(|_| lrps.is_desired(key));
+    records
+        .filter_map(|(presence, actual)| peer(lrps, network, key, actual, chosen == Some(presence)))
+        .collect()
+}
+
+/// The stranded instances of an LRP that has no other. One whose address was given away is a peer without it.
+fn last_resorts<'a>(lrps: &'a Lrps, network: &'a str, guid: &'a ProcessGuid) -> impl Iterator<Item = Peer> {
+    lrps.last_resorts(guid).filter_map(move |(key, actual)| {
+        let peer = peer(lrps, network, key, actual, true)?;
+        Some(if lrps.is_address_taken(actual) { Peer { host: None, ..peer } } else { peer })
+    })
+}
+
+fn peer(lrps: &Lrps, network: &str, key: &ActualKey, actual: &Actual, is_chosen: bool) -> Option<Peer> {
+    let program = lrps.program(&key.guid, actual.version).filter(|_| actual.stopping().is_none())?;
+    let sandbox = &program.definition.sandbox;
+    sandbox.networks().find(|(name, _)| *name == network)?;
+    let is_serving = is_chosen && actual.is_running();
+    match (&actual.attachment, &actual.phase) {
+        (Some(attachment), _) => {
+            let alias = sandbox
+                .container
+                .as_ref()
+                .map(|container| container.hostname.clone())
+                .filter(|name| !name.is_empty());
+            let host = Host {
+                address: attachment.address,
+                name: instance_name(key),
+                alias: alias.unwrap_or_else(|| hostname(key, sandbox)).to_ascii_lowercase(),
+                is_serving,
+                is_listed: sandbox.lists_instances(),
+            };
+            Some(Peer { address: attachment.cell.clone(), door: attachment.door, host: Some(Arc::new(host)) })
         }
-    };
-    group.records().filter_map(peer).collect()
+        (None, Phase::Running { net, .. }) if is_serving => {
+            Some(Peer { address: net.address.clone(), door: net.door?, host: None })
+        }
+        (None, _) => None,
+    }
 }
 
 fn desired_in<'a>(lrps: &'a Lrps, network: &'a str) -> impl Iterator<Item = &'a Arc<Desired>> {

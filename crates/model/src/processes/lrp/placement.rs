@@ -60,8 +60,12 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Dec
 /// waits for the end of that copy, which therefore cannot wait for the new one.
 fn make_way(draft: &mut Draft, placement: &Placement, new: &Actual) {
     let Some(copy) = draft.actual(&placement.key, Presence::Evacuating) else { return };
-    let shares_data = new.bindings.iter().chain(&copy.bindings).any(|bindings| bindings.has_local_data());
-    if shares_data && copy.instance().is_some_and(|old| old.cell.node == placement.instance.cell.node) {
+    let shares_data = new.bindings.iter().chain(&copy.bindings).any(|bindings| bindings.has_local_data())
+        || !copy.volumes().is_empty();
+    if shares_data
+        && !new.overlaps()
+        && copy.instance().is_some_and(|old| old.cell.node == placement.instance.cell.node)
+    {
         draft.remove(&placement.key, Presence::Evacuating);
     }
 }

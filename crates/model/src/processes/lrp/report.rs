@@ -6,11 +6,12 @@ use std::sync::Arc;
 use capstan_types::cluster::CrashCause;
 
 use super::{
-    actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence},
+    actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence, StopCause},
     crash,
     draft::Draft,
     event::LrpEvent,
     handle::Decision,
+    rollout, stranded,
 };
 use crate::{
     machine::{
@@ -61,6 +62,9 @@ pub(super) fn crashed(
     reason: &Arc<str>,
     cause: Option<CrashCause>,
 ) -> Decision {
+    if find_stranded(state, end.key, end.instance).is_some() {
+        return stopped(state, at, end);
+    }
     let (presence, actual) = find(state, end.key, end.instance)?;
     sometimes!("an instance ends by itself just before its stop", actual.stopping().is_some());
     sometimes!("an evacuating copy crashes", presence == Presence::Evacuating);
@@ -85,10 +89,51 @@ pub(super) fn crashed(
 }
 
 pub(super) fn stopped(state: &State, at: Timestamp, end: End<'_>) -> Decision {
-    let (presence, _) = find(state, end.key, end.instance)?;
     let mut draft = Draft::new(state, at);
+    if find_stranded(state, end.key, end.instance).is_some() {
+        stranded::forget(&mut draft, end.key);
+        return Ok(draft.into_events());
+    }
+    let (presence, actual) = find(state, end.key, end.instance)?;
     draft.replace(end.key, presence, end.draw);
+    if actual.stopping() == Some(StopCause::Renewed) {
+        rollout::note_stop(&mut draft, &end.key.guid);
+    }
     Ok(draft.into_events())
+}
+
+/// Counts the crashes after which a cell has restarted an instance in place. A late repeat lowers no count.
+pub(super) fn healed(
+    state: &State,
+    at: Timestamp,
+    (key, instance): (&ActualKey, InstanceKey),
+    count: u32,
+    reason: &Arc<str>,
+) -> Decision {
+    check_size("the reason of a crash", reason, REASON_BYTES_MAX)?;
+    let is_news = |actual: &Actual| count >= crash::count_after(actual, at) && actual.stopping().is_none();
+    let counted = |actual: &Actual| Actual {
+        crash_count: count,
+        crash_reason: reason.clone(),
+        since: at,
+        ..actual.clone()
+    };
+    let mut draft = Draft::new(state, at);
+    if let Some(actual) = find_stranded(state, key, instance).filter(|actual| is_news(actual)) {
+        draft.record(LrpEvent::Stranded { key: key.clone(), now: Some(Arc::new(counted(actual))) });
+    } else if let (Presence::Ordinary, actual) = find(state, key, instance)?
+        && is_news(actual)
+    {
+        if count == actual.crash_count {
+            draft.record(LrpEvent::CrashedAgain { key: key.clone(), reason: reason.clone(), at });
+        }
+        draft.change(key, |actual| *actual = counted(actual));
+    }
+    Ok(draft.into_events())
+}
+
+fn find_stranded<'a>(state: &'a State, key: &ActualKey, instance: InstanceKey) -> Option<&'a Arc<Actual>> {
+    state.lrps.stranded(key).filter(|actual| actual.instance() == Some(instance))
 }
 
 pub(super) fn find<'a>(

@@ -19,6 +19,7 @@ use super::{
     event::LrpEvent,
     handle::Decision,
     live::Record,
+    stranded,
 };
 use crate::{
     cluster::members::Member,
@@ -129,8 +130,13 @@ fn wait_for(cell: &Arc<Cell>, until: Timestamp) -> Vec<LrpEvent> {
 
 /// Follows a change of a member: a removed node never returns.
 pub(super) fn member_changed(lrps: &Lrps, node: NodeId, member: &Member) -> Vec<LrpEvent> {
-    let is_over = matches!(member, Member::Removed(_)) && lrps.restarts.contains_key(&node);
-    if is_over { vec![LrpEvent::Restarted { node, now: None }] } else { vec![] }
+    if matches!(member, Member::Removed(_)) { give_up(lrps, node).collect() } else { vec![] }
+}
+
+/// Ends all waits for a node that never returns.
+pub(crate) fn give_up(lrps: &Lrps, node: NodeId) -> impl Iterator<Item = LrpEvent> {
+    let ended = lrps.restart_of(node).map(|_| LrpEvent::Restarted { node, now: None });
+    ended.into_iter().chain(stranded::forget_on(lrps, node))
 }
 
 /// Ends all waits, because no instance or task belongs to the new cluster.

@@ -82,7 +82,7 @@ impl Sandbox {
     /// The version that the cluster and a worker need for its further fields.
     pub(crate) fn since(&self) -> u32 {
         match &self.extras {
-            Some(extras) if extras.one_off.is_some() => versions::V6,
+            Some(extras) if extras.one_off.is_some() || extras.overlap => versions::V6,
             Some(_) => versions::V5,
             None => versions::FIRST,
         }

@@ -7,15 +7,15 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    actual::{ActualKey, Presence, StopCause},
+    actual::{Actual, ActualKey, Presence, StopCause},
     definition::Update,
     desired::Desired,
     draft::Draft,
     event::LrpEvent,
     guid::ProcessGuid,
-    rollout,
+    rollout, stranded,
 };
-use crate::{ids::NodeId, machine::state::State};
+use crate::{ids::NodeId, ingress, machine::state::State};
 
 /// The most system LRPs. Each change of a cell visits all of them.
 pub const SYSTEM_LRPS_MAX: usize = 100;
@@ -44,7 +44,7 @@ pub(super) fn follow(
     sometimes!("a system LRP leaves a cell", !surplus.is_empty());
     // Each pass raises the tag, so this number is new.
     let draw = before.tag.epoch.wrapping_add(before.tag.index.into());
-    surplus.iter().for_each(|key| retire(draft, key));
+    surplus.iter().for_each(|key| retire(state, draft, key));
     recount(draft, before.clone(), before.instances() as usize + missing.len() - surplus.len());
     rollout::scaled(draft, guid);
     missing.iter().for_each(|key| draft.create(key, None, draw));
@@ -79,7 +79,24 @@ fn belongs(state: &State, draft: &Draft, desired: &Desired, key: &ActualKey) -> 
     state.matches(node, desired.definition.selector()) && (!cell.evacuating || has_instance())
 }
 
-fn retire(draft: &mut Draft, key: &ActualKey) {
+/// Gives a drained cell the index of its stranded proxy back. The caller reinstates the instance.
+pub(super) fn readmit_proxy(state: &State, draft: &mut Draft, key: &ActualKey, stranded: &Actual) {
+    let (node, Some(desired)) = (NodeId(key.index.into()), draft.lrps.desired(key.guid.as_str()).cloned())
+    else {
+        return;
+    };
+    let is_current = rollout::next_version(&draft.lrps, &desired, None) == stranded.version;
+    if ingress::is_proxy(state, &key.guid)
+        && draft.lrps.group(key).is_none()
+        && is_current
+        && state.matches(node, desired.definition.selector())
+    {
+        recount(draft, desired.clone(), desired.instances() as usize + 1);
+        draft.create(key, None, stranded.tag.epoch);
+    }
+}
+
+fn retire(state: &State, draft: &mut Draft, key: &ActualKey) {
     let (presence, cause) = (Presence::Ordinary, StopCause::Retired);
     match draft.actual(key, presence).filter(|actual| draft.lrps.is_hosted(actual)) {
         // With its earlier cause, the index would get a new record.
@@ -87,7 +104,10 @@ fn retire(draft: &mut Draft, key: &ActualKey) {
             draft.record(LrpEvent::StopAsked { key: key.clone(), presence, cause });
         }
         Some(_) => draft.stop(key, presence, cause, 0),
-        None => draft.remove(key, presence),
+        None => {
+            stranded::keep(state, draft, key, presence);
+            draft.remove(key, presence);
+        }
     }
     draft.stop(key, Presence::Evacuating, cause, 0);
 }

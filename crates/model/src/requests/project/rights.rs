@@ -75,7 +75,7 @@ impl Rights<'_> {
         for trigger in &sequence.options.triggers {
             let When::After { subject, .. } = &trigger.when else { continue };
             match subject.trim_end_matches(&subject_suffix(self.project)).split_once('/') {
-                Some(("request" | "lrp" | "trigger", "*")) => {}
+                Some(("request" | "lrp" | "trigger" | "problem", "*")) => {}
                 Some(("request", name)) if let Some((_, source)) = name.split_once('@') => {
                     if !self.state.auth.policy().projects.has_source(self.project, source) {
                         return Err(StepError::NotASource {
@@ -86,6 +86,9 @@ impl Rights<'_> {
                 }
                 Some(("request", name)) => self.object(ObjectKind::RequestType, name)?,
                 Some(("lrp", name)) => self.object(ObjectKind::Lrp, name)?,
+                Some(("problem", name)) if let Some(guid) = name.strip_prefix("lrp/") => {
+                    self.object(ObjectKind::Lrp, guid)?;
+                }
                 Some(("trigger", name)) => self.object(ObjectKind::Trigger, name)?,
                 _ => return Err(StepError::EventOfCluster),
             }

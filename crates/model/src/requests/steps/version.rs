@@ -6,7 +6,7 @@ use capstan_types::Image;
 use super::{Action, COMPOSE_FILES, Data, Expression, Frame, Scope, Step, Template};
 use crate::{
     machine::{state::State, versions},
-    requests::{build::graph::BuildError, job::CONTAINER_JOB, spec::Sequence},
+    requests::{build::graph::BuildError, job::CONTAINER_JOB, spec::Sequence, triggers::When},
 };
 
 impl Sequence {
@@ -28,8 +28,14 @@ impl Sequence {
 
     fn v6_key(&self) -> Option<&'static str> {
         let steps = || self.frame.iter().flat_map(|frame| frame.all_steps());
+        let follows_problems = self
+            .options
+            .triggers
+            .iter()
+            .any(|it| matches!(&it.when, When::After { subject, .. } if subject.starts_with("problem/")));
         let mut keys = ["run", "atomic", "message", "hide_data", "replace_data"].into_iter();
         keys.find(|key| steps().any(|step| step.compose_arg(key).is_some()))
+            .or(follows_problems.then_some("after: problem"))
     }
 }
 

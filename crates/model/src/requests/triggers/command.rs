@@ -38,6 +38,12 @@ pub enum TriggerCommand {
         status: u16,
         reason: Arc<str>,
     },
+    /// Opens an incident, or ends it if there is no reason. The leader of this term proposes it; repeats change nothing.
+    NoteIncident {
+        name: Arc<str>,
+        reason: Option<Arc<str>>,
+        term: u64,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +97,11 @@ pub enum TriggerEvent {
     /// It gets the next number.
     Queued(Arc<Pending>),
     Served(u64),
+    /// `None` ends the incident.
+    Incident {
+        name: Arc<str>,
+        reason: Option<Arc<str>>,
+    },
     /// The new counts of all cascades.
     Counted(Arc<BTreeMap<u64, u32>>),
     Fired {
@@ -109,13 +120,17 @@ pub enum TriggerEvent {
 impl TriggerCommand {
     pub(crate) fn has_natural_key(&self) -> bool {
         match self {
-            Self::Declare { .. } => true,
+            Self::Declare { .. } | Self::NoteIncident { .. } => true,
             Self::Fire(fire) => matches!(fire.cause, Cause::Due { .. } | Cause::End(_)),
             Self::Pause { .. } | Self::Resume { .. } | Self::NoteDelivery { .. } => false,
         }
     }
 
     pub(crate) fn since(&self) -> u32 {
-        if matches!(self, Self::NoteDelivery { .. }) { versions::V5 } else { versions::V4 }
+        match self {
+            Self::NoteIncident { .. } => versions::V6,
+            Self::NoteDelivery { .. } => versions::V5,
+            _ => versions::V4,
+        }
     }
 }

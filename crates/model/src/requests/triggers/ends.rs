@@ -9,12 +9,15 @@ use crate::{
     auth::projects::ObjectKind,
     ids::NodeId,
     machine::{event::Event, state::State, versions},
-    processes::lrp::{
-        actual::{Actual, ActualKey},
-        cell::{cell_id, parse_cell_id},
-        crash::FORGOTTEN_AFTER,
-        event::LrpEvent,
-        rollout::UpdateStep,
+    processes::{
+        lrp::{
+            actual::{Actual, ActualKey},
+            cell::{cell_id, parse_cell_id},
+            crash::FORGOTTEN_AFTER,
+            event::LrpEvent,
+            rollout::UpdateStep,
+        },
+        volumes,
     },
     requests::{
         event::WorkflowEvent,
@@ -45,13 +48,8 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
     }
     let mut events = Vec::from_iter(overlap::follow(state, event));
     let Some(end) = End::of(state, event).filter(|_| !mutant!("pending-trigger-lost")) else { return events };
-    let subjects = end.subjects(state);
-    let waiting = subjects.iter().flat_map(|subject| {
-        let from = (subject.clone(), Arc::default());
-        state.triggers.by_subject.range(from..).take_while(move |(of, _)| of == subject).map(|(_, name)| name)
-    });
-    let mut queued: Vec<Pending> =
-        waiting.filter_map(|name| end.pending_for(state, name, state.triggers.get(name)?)).collect();
+    let mut queued = end.starts(state);
+    queued.extend(End::of_stopped_node(state, event).iter().flat_map(|end| end.starts(state)));
     if !queued.is_empty() && state.allows(versions::V5) {
         if is_repeated_crash(state, event) {
             return events;
@@ -88,8 +86,8 @@ fn is_repeated_crash(state: &State, event: &Event) -> bool {
 }
 
 impl<'a> End<'a> {
-    fn of(state: &'a State, event: &'a Event) -> Option<Self> {
-        let end = |kind, name: &dyn ToString, state, reason| Self {
+    fn new(kind: &'static str, name: &dyn ToString, state: &'static str, reason: &'a str) -> Self {
+        Self {
             kind,
             name: name.to_string(),
             state,
@@ -98,7 +96,11 @@ impl<'a> End<'a> {
             machine: None,
             earlier: Vec::new(),
             cascade: None,
-        };
+        }
+    }
+
+    fn of(state: &'a State, event: &'a Event) -> Option<Self> {
+        let end = Self::new;
         Some(match event {
             Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, error, .. }) => {
                 let live = state.requests.get(request)?;
@@ -140,6 +142,12 @@ impl<'a> End<'a> {
                 let machine = state.allows(versions::V5).then(|| (node, state.name(node)));
                 Self { machine, ..end("node", &node, "LOST", "") }
             }
+            Event::Trigger(TriggerEvent::Incident { name, reason: Some(reason) }) => {
+                end("problem", name, "OPEN", reason)
+            }
+            Event::Trigger(TriggerEvent::Incident { name, reason: None }) => {
+                end("problem", name, "RESOLVED", state.triggers.incidents.get(name)?)
+            }
             Event::Trigger(TriggerEvent::Missed { name, missed, earlier, cascade }) => Self {
                 cascade: *cascade,
                 earlier: earlier.iter().chain([name]).cloned().collect(),
@@ -147,6 +155,35 @@ impl<'a> End<'a> {
             },
             _ => return None,
         })
+    }
+
+    /// A node that has shut down counts as lost only if it stays away while pinned work waits for it.
+    fn of_stopped_node(state: &State, event: &Event) -> Option<Self> {
+        let Event::Trigger(TriggerEvent::Incident { name, reason: Some(_) }) = event else { return None };
+        let name = name.strip_prefix("node/")?;
+        let mut pins = state
+            .lrps
+            .unplaced()
+            .filter_map(|it| volumes::pin(&state.volumes, it.actual.bindings.as_ref()?).ok()?);
+        let node = pins.find(|node| *state.name(*node) == *name)?;
+        state
+            .record(node)?
+            .leaving
+            .then(|| Self { machine: Some((node, name.into())), ..Self::new("node", &node, "LOST", "") })
+    }
+
+    fn starts(&self, state: &State) -> Vec<Pending> {
+        let subjects = self.subjects(state);
+        let waiting = subjects.iter().flat_map(|subject| {
+            let from = (subject.clone(), Arc::default());
+            state
+                .triggers
+                .by_subject
+                .range(from..)
+                .take_while(move |(of, _)| of == subject)
+                .map(|(_, name)| name)
+        });
+        waiting.filter_map(|name| self.pending_for(state, name, state.triggers.get(name)?)).collect()
     }
 
     /// The values of `after` that match, each once.
@@ -160,6 +197,10 @@ impl<'a> End<'a> {
         let project = match self.kind {
             "lrp" => owner(ObjectKind::Lrp),
             "trigger" => owner(ObjectKind::Trigger),
+            "problem" => self
+                .name
+                .strip_prefix("lrp/")
+                .and_then(|guid| state.auth.policy().projects.owner(&ObjectKind::Lrp.named(guid))),
             _ => self.request.and_then(|live| live.terms.project.as_deref()),
         };
         if let Some(suffix) = project.map(subject_suffix) {

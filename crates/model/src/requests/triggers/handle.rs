@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     Cause, Declared, Delivery, Fire, LastRun, Missed, Origin, Overlap, TRIGGERS_MAX, Trigger, TriggerCommand,
-    TriggerEvent, WEBHOOK_CALLS_MAX, When,
+    TriggerEvent, WEBHOOK_CALLS_MAX, When, incidents,
 };
 use crate::{
     machine::{event::Event, rejection::Rejection, reply::CommandOutput, state::State, versions},
@@ -24,6 +24,9 @@ type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 pub(crate) fn handle(state: &State, at: Timestamp, command: &TriggerCommand) -> Decision {
     let (name, trigger) = match command {
         TriggerCommand::Declare { specs, triggers } => return declare(state, *specs, triggers),
+        TriggerCommand::NoteIncident { name, reason, term } => {
+            return Ok((CommandOutput::Done, incidents::note(state, name, reason.as_ref(), *term)?));
+        }
         TriggerCommand::Fire(command) => return fire(state, at, command),
         TriggerCommand::Pause { trigger: name, by } => {
             requests::run::handle::check_caller(by)?;

@@ -7,11 +7,13 @@
 //! * `schedule`: the times of a cron expression. Apply never calls it.
 //! * `command`, `handle`: the commands and the decisions on them. `ends`: the causes of `after`.
 //! * `cascade`: bounds what one end leads to. `overlap`: the running request of a schedule. `webhook`: its calls.
+//! * `incidents`: the problems that have lasted.
 
 mod cascade;
 mod command;
 mod ends;
 mod handle;
+mod incidents;
 mod overlap;
 mod schedule;
 mod webhook;
@@ -23,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     command::{Cause, Declared, Fire, TriggerCommand, TriggerEvent},
+    incidents::{CLUSTER_PROBLEMS, INCIDENTS_MAX, IncidentWatch, Problems},
     schedule::{Schedule, ScheduleError, rfc3339},
     webhook::Delivery,
 };
@@ -160,6 +163,8 @@ pub struct Triggers {
     head: Head,
     by_name: OrdMap<Arc<str>, Arc<Trigger>>,
     pending: OrdMap<u64, Arc<Pending>>,
+    /// The descriptions of the open incidents, by name.
+    incidents: OrdMap<Arc<str>, Arc<str>>,
     /// Schedules that may start, by due time; follows from the rows.
     by_time: OrdSet<(Timestamp, Arc<str>)>,
     /// Triggers with `after` that are not paused, by subject; follows from the rows.
@@ -267,6 +272,10 @@ impl Triggers {
             TriggerEvent::Served(number) => {
                 sink.replace(&pending_key(*number), self.pending.remove(number).as_ref(), None);
             }
+            TriggerEvent::Incident { name, reason } => {
+                sink.replace(&incident_key(name), self.incidents.remove(name).as_ref(), reason.as_ref());
+                self.incidents.extend(reason.clone().map(|reason| (name.clone(), reason)));
+            }
             TriggerEvent::Counted(cascades) => self.head.cascades = cascades.clone(),
             TriggerEvent::Fired { .. } | TriggerEvent::Missed { .. } => {}
         }
@@ -293,6 +302,7 @@ impl Triggers {
         match table {
             Table::Triggers => self.head = rows::decode(key, value)?,
             Table::Trigger => drop(self.set(&parts.text()?.into(), Some(rows::decode(key, value)?))),
+            Table::Incident => drop(self.incidents.insert(parts.text()?.into(), rows::decode(key, value)?)),
             _ => drop(self.pending.insert(parts.u64()?, rows::decode(key, value)?)),
         }
         parts.end()
@@ -303,6 +313,7 @@ impl Triggers {
         sink.replace(&Key::new(Table::Triggers), None, self.head.row());
         self.iter().for_each(|(name, trigger)| sink.replace(&trigger_key(name), None, Some(trigger)));
         self.pending().for_each(|(number, pending)| sink.replace(&pending_key(number), None, Some(pending)));
+        self.incidents().for_each(|(name, reason)| sink.replace(&incident_key(name), None, Some(reason)));
     }
 }
 
@@ -314,6 +325,10 @@ impl Head {
 
 fn trigger_key(name: &str) -> Key {
     Key::new(Table::Trigger).text(name)
+}
+
+fn incident_key(name: &str) -> Key {
+    Key::new(Table::Incident).text(name)
 }
 
 fn pending_key(number: u64) -> Key {

@@ -123,7 +123,7 @@ impl<T> Counted<T> {
 pub fn page(shown: &Now) -> Page {
     let Now { approvals, updates, failed, lrps, triggers, findings, now, .. } = shown;
     let (stopping, other): (Vec<&Finding>, Vec<&Finding>) =
-        findings.iter().partition(|finding| stops_cluster(finding.code));
+        findings.iter().partition(|finding| is_outage(finding));
     let cards = Cards::of(shown);
     let merged = failed.first.len() - cards.failed.len();
     let total = approvals.count + updates.count + failed.count + lrps.count + triggers.count + findings.len()
@@ -184,8 +184,9 @@ pub fn page(shown: &Now) -> Page {
 }
 
 /// Whether the cluster does nothing, or accepts no writes, until a person solves this problem.
-pub(crate) fn stops_cluster(problem: Problem) -> bool {
-    matches!(problem, Problem::NoMajority | Problem::NoLeader | Problem::NotReleased)
+pub(crate) fn is_outage(finding: &Finding) -> bool {
+    finding.outage_of.is_some()
+        || matches!(finding.code, Problem::NoMajority | Problem::NoLeader | Problem::NotReleased)
 }
 
 fn top(total: usize) -> Markup {

@@ -10,13 +10,13 @@ use std::{
     time::Duration,
 };
 
-use capstan_guardian::scratch;
+use capstan_guardian::{TryKey, scratch};
 use capstan_model::{ids::RequestId, requests::command::TryEnd};
 use capstan_os::Space;
 use futures::future::{BoxFuture, FutureExt};
 use tokio::{sync::OnceCell, task::spawn_blocking};
 
-use super::Shared;
+use super::{HostExecutor, Shared};
 use crate::work::executor::{ProcessKey, StartSpec};
 
 /// The name of a workspace in its scratch directory.
@@ -101,6 +101,31 @@ impl Shared {
         if let Err(error) = removed {
             tracing::warn!(folder = %folder.display(), %error, "cannot remove a scratch directory");
         }
+    }
+}
+
+impl HostExecutor {
+    pub(crate) fn running_tries(&self) -> Vec<TryKey> {
+        let known = self.shared.known();
+        known
+            .started
+            .keys()
+            .filter_map(|key| if let ProcessKey::Try(key) = key { Some(*key) } else { None })
+            .collect()
+    }
+
+    /// Kills the tries that have this scratch directory or workspace. They fail for this reason. Returns whether there are any.
+    pub(crate) fn evict(&self, directory: &Path, reason: &str) -> bool {
+        let mut tries = self.running_tries();
+        tries.retain(|key| {
+            directory.ends_with(ProcessKey::Try(*key).to_string())
+                || directory.ends_with(format!("{WORKSPACE_PREFIX}{}", key.request))
+        });
+        for key in tries.iter().copied().map(ProcessKey::Try) {
+            self.shared.known().evicted.insert(key, reason.into());
+            self.shared.client.stop(key, Duration::ZERO);
+        }
+        !tries.is_empty()
     }
 }
 

@@ -43,6 +43,8 @@ pub struct HostExecutor {
     guardian: Mutex<Option<Child>>,
     /// Whether the processes of jobs get the ids of their spans.
     is_traced: bool,
+    /// See [`Guardian::is_inherited`].
+    is_inherited: bool,
 }
 
 #[derive(Debug)]
@@ -54,7 +56,7 @@ struct Shared {
     images: OnceLock<Arc<Images>>,
     client: Client,
     /// Whether the guardian is a service, which outlives this node.
-    is_service: bool,
+    is_service: AtomicBool,
     /// Whether this node has closed its connection to the guardian.
     has_hung_up: AtomicBool,
     /// Counts one-shot calls.
@@ -69,6 +71,7 @@ impl HostExecutor {
     /// # Errors
     /// The socket cannot be registered with the runtime.
     pub fn connect(guardian: Guardian) -> io::Result<Self> {
+        let is_inherited = guardian.is_inherited();
         let Guardian { socket, process, data } = guardian;
         let (client, reports) = Client::connect(socket)?;
         let shared = Arc::new(Shared {
@@ -76,14 +79,14 @@ impl HostExecutor {
             work: OnceLock::new(),
             images: OnceLock::new(),
             client,
-            is_service: process.is_none(),
+            is_service: AtomicBool::new(process.is_none() && !is_inherited),
             has_hung_up: AtomicBool::new(false),
             calls: AtomicU64::new(1),
             events: broadcast::Sender::new(EVENTS_MAX),
             known: Mutex::default(),
         });
         tokio::spawn(Arc::clone(&shared).follow(reports));
-        Ok(Self { shared, guardian: Mutex::new(process), is_traced: false })
+        Ok(Self { shared, guardian: Mutex::new(process), is_traced: false, is_inherited })
     }
 
     /// Passes the ids of their spans to the processes of jobs, so that these can add spans of their own.
@@ -130,7 +133,19 @@ impl HostExecutor {
 
     /// Whether the guardian is a service, which can keep instances when this node ends.
     pub fn is_service(&self) -> bool {
-        self.shared.is_service
+        self.shared.is_service()
+    }
+
+    /// Whether the guardian may have instances of an earlier incarnation, and has ended its other processes.
+    pub(crate) fn has_inheritance(&self) -> bool {
+        self.is_service() || self.is_inherited
+    }
+
+    /// Makes a guardian of this node alone a service, until this process has executed its binary again.
+    pub(crate) async fn await_successor(&self) {
+        if !self.is_service() && self.shared.client.await_successor().await.is_ok() {
+            self.shared.is_service.store(true, Ordering::SeqCst);
+        }
     }
 
     /// As [`super::Executor::begin`]. With `keeps`, a guardian service spares the instances of earlier incarnations.
@@ -147,7 +162,7 @@ impl HostExecutor {
     /// # Errors
     /// Its exit status cannot be read.
     pub async fn shut_down(&self) -> io::Result<Option<ExitStatus>> {
-        if self.shared.is_service && !self.shared.has_hung_up() {
+        if self.shared.is_service() && !self.shared.has_hung_up() {
             // If the guardian is gone, so are the processes.
             let _ = self.shared.client.end_all().await;
         }
@@ -182,6 +197,10 @@ impl Shared {
         // This must be set before the guardian can react.
         self.has_hung_up.store(true, Ordering::SeqCst);
         self.client.hang_up();
+    }
+
+    fn is_service(&self) -> bool {
+        self.is_service.load(Ordering::SeqCst)
     }
 
     fn has_hung_up(&self) -> bool {

@@ -39,6 +39,8 @@ pub(super) struct Known {
     /// The directory around each workspace.
     pub(super) workspaces: BTreeMap<RequestId, Arc<OnceCell<PathBuf>>>,
     pub(super) inheritance: Inheritance,
+    /// The tries that are being killed to save the disk, with their errors.
+    pub(super) evicted: BTreeMap<ProcessKey, Arc<str>>,
 }
 
 impl Shared {

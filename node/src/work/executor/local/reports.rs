@@ -8,6 +8,7 @@ use capstan_guardian::{
     protocol::{EndReport, Inheritance},
     scratch,
 };
+use capstan_model::requests::command::TryEnd;
 use capstan_raft_store::runtime::result_of;
 use tokio::task::spawn_blocking;
 
@@ -59,7 +60,11 @@ impl Shared {
             let origin = known.started.remove(&key).unwrap_or_default();
             let context =
                 Context { node: known.node, program: &origin.program, directory: &origin.directory };
-            let outcome = Arc::new(Outcome::decide(&context, report, result));
+            let mut outcome = Outcome::decide(&context, report, result);
+            if let Some(error) = known.evicted.remove(&key) {
+                (outcome.end, outcome.error) = (TryEnd::Failed, error);
+            }
+            let outcome = Arc::new(outcome);
             if matches!(key, ProcessKey::Try(_)) {
                 known.ended.insert(key, Arc::clone(&outcome));
             }
@@ -82,7 +87,7 @@ impl Shared {
 
     /// Kills the processes that the guardian left, and fails all calls.
     async fn guardian_gone(&self, reports: Reports) {
-        if self.is_service && self.has_hung_up() {
+        if self.is_service() && self.has_hung_up() {
             // The instances continue. If their processes seemed to end now, this node would report crashes.
             return self.known().calls.clear();
         }

@@ -3,7 +3,7 @@
 //! A command line has up to three parts, each of which runs the next: the launcher of secrets, the process
 //! of `capstan exec`, and the program itself or the process that runs it in a container.
 
-use std::{mem, path::PathBuf};
+use std::{mem, path::PathBuf, sync::Arc};
 
 use capstan_container::{
     PROGRAM,
@@ -174,6 +174,8 @@ impl HostDriver {
                 reason = cut_off => ProcessEnd::Failed(reason),
             }
         };
+        let eviction = Arc::clone(&self.eviction);
+        let end = end.map(move |end| eviction.get().cloned().map_or(end, ProcessEnd::Failed));
         let executed = executed.map(|executed| executed.is_ok()).boxed();
         Ok(Running { process: ProcessNo(id.number), executed, end: end.boxed() })
     }

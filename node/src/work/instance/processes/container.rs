@@ -5,7 +5,6 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeSet,
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     sync::Arc,
@@ -44,11 +43,7 @@ impl HostDriver {
         scope: &Scope,
     ) -> Result<Option<Health>, DriverError> {
         let images = self.images()?;
-        let pulled = self.pull(images, &contents.image, &scope.at(StepId::ROOT.named("pull"))).await?;
-        for files in BTreeSet::from_iter(contents.extras.images()) {
-            let image = files.parse().map_err(|fault| DriverError::Rootfs(files.into(), fault))?;
-            self.pull(images, &image, &scope.at(StepId::ROOT.named(files))).await?;
-        }
+        let pulled = self.pull_all(contents, scope).await?;
         if contents.network.is_some() {
             // Programs such as nginx resolve names only at their start.
             images.networks.refresh().await;

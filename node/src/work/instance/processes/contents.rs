@@ -10,6 +10,7 @@ use capstan_model::processes::lrp::{
 };
 use capstan_types::{Container, Extras, Image};
 use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
 
 use super::{
     HostDriver, downloads,
@@ -19,8 +20,9 @@ use crate::work::{
     helper::Subcommand,
     instance::{
         actions::Scope,
-        driver::{DriverError, StepId},
+        driver::{Driver, DriverError, Secrets, StepId},
         ports::PortLease,
+        run::scope_of,
     },
 };
 
@@ -43,6 +45,8 @@ pub struct Contents {
     pub container: Option<ContainerContents>,
     pub mounts: Vec<Mount>,
     pub files: Vec<FileContent>,
+    /// Whether it may share its volumes with another instance of its LRP.
+    pub overlaps: bool,
 }
 
 #[derive(Debug)]
@@ -66,6 +70,16 @@ pub struct DoorLease {
     pub ticket: [u8; 16],
 }
 
+impl Contents {
+    /// The image of its container, and those with its files.
+    pub(crate) fn images(&self) -> Vec<String> {
+        self.container
+            .iter()
+            .flat_map(|it| it.extras.images().map(str::to_owned).chain([it.image.to_string()]))
+            .collect()
+    }
+}
+
 impl DoorLease {
     pub fn host_port(&self) -> u16 {
         self.port.ports()[0].host
@@ -84,6 +98,25 @@ impl HostDriver {
         Ok(health)
     }
 
+    /// Does the parts of [`Self::prepare`] that leave a running instance of the same index alone, and closes the driver.
+    pub(crate) async fn rehearse(
+        self,
+        version: u32,
+        log_source: &Arc<str>,
+        stop: CancellationToken,
+    ) -> Result<(), DriverError> {
+        let Some(container) = &self.contents.container else { return Ok(()) };
+        let rehearsal = async {
+            self.tag_output(version);
+            self.open(Secrets::default()).await.map_err(|error| DriverError::Process(error.to_string()))?;
+            self.mounts().await?;
+            self.pull_all(container, &scope_of(log_source, false)).await.map(drop)
+        };
+        let result = stop.run_until_cancelled(rehearsal).await;
+        self.close().await;
+        result.unwrap_or(Err(DriverError::Ended))
+    }
+
     /// The cell already starts an instance only after the earlier ones have ended. The locks also cover an
     /// instance that this node does not know.
     async fn lock_volumes(&self, scope: &Scope) -> Result<(), DriverError> {
@@ -94,7 +127,7 @@ impl HostDriver {
             Source::Volume(_) | Source::Host(_) => None,
         };
         let files: BTreeSet<String> = self.contents.mounts.iter().filter_map(file).collect();
-        if files.is_empty() {
+        if files.is_empty() || self.contents.overlaps {
             return Ok(());
         }
         let args = ["-c", HOLD_LOCKS, "sh"].map(str::to_owned).into_iter().chain(files).collect();

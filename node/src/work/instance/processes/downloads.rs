@@ -15,7 +15,7 @@ use capstan_os::Draft;
 pub(super) const BYTES_MAX: u64 = 10 * 1024 * 1024 * 1024;
 
 /// The prefix in the names of archives with a cache key.
-const CACHED: &str = "cache-";
+pub(super) const CACHED: &str = "cache-";
 
 /// The place of an archive. Without a cache key it belongs to its instance, and is removed with it.
 pub(super) fn path(folder: &Path, cache_key: &str, instance: InstanceId) -> PathBuf {

@@ -68,10 +68,25 @@ impl Folders {
             }
         }
         downloads::remove_uncached(&self.downloads, &ids)?;
-        for kept in kept {
-            renew(&self.outputs.join(&kept.output))?;
-        }
-        output::remove_old(&self.outputs, output_age_max)
+        self.expire_output(output_age_max, kept.iter().map(|kept| &*kept.output))
+    }
+
+    /// Removes the outputs without a younger line, except those of `running` instances. Blocks.
+    pub(crate) fn expire_output<'a>(
+        &self,
+        age_max: Duration,
+        mut running: impl Iterator<Item = &'a Path>,
+    ) -> io::Result<()> {
+        running.try_for_each(|output| renew(&self.outputs.join(output)))?;
+        output::remove_old(&self.outputs, age_max)
+    }
+
+    /// The archives with a cache key, and their validators.
+    pub(crate) fn cached_downloads(&self) -> impl Iterator<Item = PathBuf> + use<> {
+        let is_cached = |path: &PathBuf| {
+            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(downloads::CACHED))
+        };
+        entries(&self.downloads).into_iter().flatten().filter(is_cached)
     }
 
     /// The directory of an instance.

@@ -76,12 +76,14 @@ use crate::work::images::Images;
 const FETCHES_MAX: usize = 5;
 /// The most files that a cell sends at once.
 const UPLOADS_MAX: usize = 5;
+/// Has the outputs of tasks, below [`Folders::outputs`].
+pub(crate) const TASKS: &str = ".tasks";
 
 /// The same for all instances of a cell.
 #[derive(Debug)]
 pub struct HostCell {
     host: InstanceClient,
-    folders: Folders,
+    pub(crate) folders: Folders,
     may_be_root: bool,
     networks: Networks,
     pub(crate) volumes: Volumes,
@@ -100,16 +102,16 @@ pub struct HostDriver {
     cell: Arc<HostCell>,
     id: InstanceId,
     /// The name of its output below [`Folders::outputs`].
-    output: PathBuf,
+    pub(crate) output: PathBuf,
     /// Set by [`Driver::tag_output`].
     version: OnceLock<u32>,
     /// Set by [`Driver::keep_stop_rules`].
     stop_rules: OnceLock<StopRules>,
     environment: Environment,
     resources: Resources,
-    contents: Contents,
+    pub(crate) contents: Arc<Contents>,
     /// Returned when this is dropped.
-    ports: PortLease,
+    ports: Arc<PortLease>,
     last_number: Option<u32>,
     /// The number for the next process; `None` once the instance ends.
     next_number: Mutex<Option<u32>>,
@@ -125,6 +127,8 @@ pub struct HostDriver {
     cut_off: OnceLock<Shared<BoxFuture<'static, String>>>,
     /// Set when the instance has ended, and released when this is dropped.
     end: OnceLock<OwnedRwLockReadGuard<()>>,
+    /// Why the cell has ended it to save the disk.
+    eviction: Arc<OnceLock<String>>,
 }
 
 type Spawning = BoxFuture<'static, Result<InstanceStarted, DriverError>>;
@@ -137,8 +141,8 @@ pub struct Instance {
     pub output: PathBuf,
     pub environment: Environment,
     pub resources: Resources,
-    pub contents: Contents,
-    pub ports: PortLease,
+    pub contents: Arc<Contents>,
+    pub ports: Arc<PortLease>,
     /// The number of its last process, if the guardian has kept the instance.
     pub last_number: Option<u32>,
 }
@@ -252,7 +256,33 @@ impl HostDriver {
             is_prepared: OnceLock::new(),
             cut_off: OnceLock::new(),
             end: OnceLock::new(),
+            eviction: Arc::default(),
         }
+    }
+
+    /// The driver for another run, after this one was closed.
+    pub(crate) fn renewed(&self) -> Self {
+        let instance = Instance {
+            id: self.id,
+            output: self.output.clone(),
+            environment: self.environment.clone(),
+            resources: self.resources,
+            contents: Arc::clone(&self.contents),
+            ports: Arc::clone(&self.ports),
+            last_number: None,
+        };
+        Self { version: self.version.clone(), ..Self::new(Arc::clone(&self.cell), instance) }
+    }
+
+    /// Kills all processes at once, and lets the instance fail for this reason. Returns `false` if it is ending already.
+    pub(crate) fn evict(&self, reason: &str) -> bool {
+        let runs = self.next_number.lock().expect("no holder panics").take().is_some();
+        if runs {
+            self.eviction.get_or_init(|| reason.to_owned());
+            let (host, id) = (self.cell.host.clone(), self.id);
+            tokio::spawn(async move { host.end(id).await });
+        }
+        runs
     }
 
     fn note(&self) -> Note {
@@ -302,7 +332,8 @@ impl HostDriver {
         // Commands of `capstan exec` start from other threads. The guardian needs rising numbers, and would
         // take a process after the end for a new instance. So the first poll, which sends, holds the lock.
         let mut next = self.next_number.lock().expect("no holder panics");
-        let number = next.ok_or(DriverError::Ended)?;
+        let number = next
+            .ok_or_else(|| self.eviction.get().cloned().map_or(DriverError::Ended, DriverError::Process))?;
         (spec.process.number, spec.step, *next) = (number, step, Some(number + 1));
         let (process, host) = (spec.process, self.cell.host.clone());
         let mut reply = Box::pin(maybe_done(async move { host.start(spec).await }));
@@ -463,7 +494,7 @@ pub fn output_name(process_guid: &str, index: u32) -> PathBuf {
 
 /// The same for a task, below a name that no LRP can have.
 pub fn task_output_name(guid: &str) -> PathBuf {
-    Path::new(".tasks").join(output_name(guid, 0).parent().expect("it was joined from two"))
+    Path::new(TASKS).join(output_name(guid, 0).parent().expect("it was joined from two"))
 }
 
 fn lost() -> ProcessEnd {

@@ -3,7 +3,7 @@
 //! The guardian reports held output only at the end of a process. So the process appends its progress to a
 //! file, which the node copies to the output of the instance and to its own status.
 
-use std::{convert::Infallible, path::Path, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, path::Path, time::Duration};
 
 use capstan_container::{
     PROGRAM,
@@ -13,12 +13,12 @@ use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
 use capstan_types::Image;
 use tokio::time::sleep;
 
-use super::HostDriver;
+use super::{ContainerContents, HostDriver};
 use crate::work::{
     images::{Images, last_line, pulls::ListedPull},
     instance::{
         actions::Scope,
-        driver::{DriverError, Stream},
+        driver::{DriverError, StepId, Stream},
     },
 };
 
@@ -35,12 +35,22 @@ struct Progress<'a> {
 }
 
 impl HostDriver {
-    pub(super) async fn pull(
+    /// Pulls the image of a container, and those with its files. Returns the first.
+    pub(super) async fn pull_all(
         &self,
-        images: &Images,
-        image: &Image,
+        contents: &ContainerContents,
         scope: &Scope,
     ) -> Result<Pulled, DriverError> {
+        let images = self.images()?;
+        let pulled = self.pull(images, &contents.image, &scope.at(StepId::ROOT.named("pull"))).await?;
+        for files in BTreeSet::from_iter(contents.extras.images()) {
+            let image = files.parse().map_err(|fault| DriverError::Rootfs(files.into(), fault))?;
+            self.pull(images, &image, &scope.at(StepId::ROOT.named(files))).await?;
+        }
+        Ok(pulled)
+    }
+
+    async fn pull(&self, images: &Images, image: &Image, scope: &Scope) -> Result<Pulled, DriverError> {
         let failed = |reason: &dyn ToString| DriverError::Pull {
             image: image.to_string(),
             reason: reason.to_string(),

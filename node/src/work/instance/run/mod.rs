@@ -27,6 +27,7 @@ const LOG_SOURCE: &str = "LOG";
 /// Ready when the cluster allows an instance or a task to start, with its secrets.
 pub type Clearance = BoxFuture<'static, Result<Secrets, OpenError>>;
 
+#[derive(Clone)]
 pub struct InstanceRun {
     pub definition: Arc<Definition>,
     /// Replaces the monitor of the definition.

@@ -7,18 +7,21 @@
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Lrps,
-    actual::{ActualKey, NetInfo, Phase, PortMapping},
+    actual::{Actual, ActualKey, NetInfo, Phase, PortMapping},
     desired::Desired,
     guid::ProcessGuid,
 };
-use crate::{ids::NodeId, machine::state::State};
+use crate::{ids::NodeId, machine::state::State, placement::assignment::diff};
 
 /// The member of `routes` that has the names of an LRP.
 pub(crate) const NAMES: &str = "names";
@@ -117,6 +120,18 @@ fn place(list: &List, key: &ActualKey) -> (Arc<str>, ActualKey) {
 /// does not have to stop.
 pub(crate) fn listed(lrps: &Lrps, key: &ActualKey) -> Option<Instance> {
     let (_, actual) = lrps.group(key).filter(|_| lrps.is_desired(key))?.resolved(None)?;
+    reachable(actual)
+}
+
+/// The stranded instances of an LRP that callers may use, because it has no other.
+pub(crate) fn last_resorts<'a>(
+    lrps: &'a Lrps,
+    guid: &'a ProcessGuid,
+) -> impl Iterator<Item = (&'a ActualKey, Instance)> {
+    lrps.last_resorts(guid).filter_map(|(key, actual)| Some((key, reachable(actual)?)))
+}
+
+fn reachable(actual: &Actual) -> Option<Instance> {
     let Phase::Running { instance, net, stopping: None } = &actual.phase else { return None };
     let mut net = net.clone();
     for fixed in actual.bindings.iter().flat_map(|bindings| &bindings.ports) {
@@ -162,13 +177,13 @@ impl Endpoints {
                 DiffItem::Remove(guid, before) => changes.lrp(guid, Some(before), None),
             }
         }
-        for item in seen.actual.diff(&state.lrps.actual) {
-            match item {
-                DiffItem::Add(key, _) => changes.instance(key),
-                DiffItem::Update { new: (key, _), .. } => changes.instance(key),
-                DiffItem::Remove(key, _) => changes.instance(key),
-            }
+        let keys = diff(&seen.actual, &state.lrps.actual).map(|(key, ..)| key);
+        let mut guids = BTreeSet::from_iter(diff(&seen.desired, &state.lrps.desired).map(|(guid, ..)| guid));
+        for key in keys.chain(diff(&seen.stranded, &state.lrps.stranded).map(|(key, ..)| key)) {
+            changes.instance(key);
+            guids.insert(&key.guid);
         }
+        guids.into_iter().for_each(|guid| changes.stranded(guid));
         self.table.index != before
     }
 }
@@ -216,10 +231,25 @@ impl Changes<'_> {
 
     /// Puts an instance on the lists of its LRP, or takes it off.
     fn instance(&mut self, key: &ActualKey) {
+        if self.lrps.stranded(key).is_none() {
+            self.list(key, listed(self.lrps, key).as_ref());
+        }
+    }
+
+    /// The same for the indexes with a stranded instance, which depend on all others of their LRP.
+    fn stranded(&mut self, guid: &ProcessGuid) {
+        let lrps = self.lrps;
+        let mut resorts: BTreeMap<_, _> = last_resorts(lrps, guid).collect();
+        for (key, _) in lrps.stranded_of(guid) {
+            self.list(key, resorts.remove(key).or_else(|| listed(lrps, key)).as_ref());
+        }
+    }
+
+    fn list(&mut self, key: &ActualKey, now: Option<&Instance>) {
         // An LRP that is gone has left its lists.
         let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
-        let now = listed(self.lrps, key);
-        names_of(desired).iter().for_each(|name| self.set(name, key, now.as_ref()));
+
+        names_of(desired).iter().for_each(|name| self.set(name, key, now));
     }
 
     fn set(&mut self, name: &str, key: &ActualKey, now: Option<&Instance>) {

@@ -101,6 +101,7 @@ fn record(kind: Kind) -> Arc<Actual> {
         crash_reason: "".into(),
         crash_cause: None,
         placement_cause: None,
+        prepared: None,
         since: Timestamp(1),
         tag: ModificationTag { epoch: 1, index: 0 },
         version: version::FIRST,

@@ -1,10 +1,13 @@
 //! Decides the next step of an active update, and its time.
 
+use std::time::Duration;
+
 use super::{
-    Rollout, Stage, obstacle,
+    Rollout, Rules, Stage, obstacle,
     progress::{Motion, Progress, Service},
     records,
     steps::{RolloutStep, Turn},
+    upcoming,
 };
 use crate::{
     machine::{state::State, versions},
@@ -44,6 +47,13 @@ impl<'a> Active<'a> {
 
     /// The steps that are due now. A change of the whole update comes alone.
     pub(super) fn steps(&self) -> Vec<RolloutStep> {
+        let mut steps = self.steps_if_prepared();
+        steps.retain(|step| !matches!(step, RolloutStep::Renew { key, .. } if self.is_preparing(key)));
+        steps
+    }
+
+    /// The same if all cells had the next image.
+    pub(super) fn steps_if_prepared(&self) -> Vec<RolloutStep> {
         if let Some(turn) = self.turn() {
             return vec![RolloutStep::Turn { guid: self.desired.guid.clone(), turn }];
         }
@@ -64,6 +74,38 @@ impl<'a> Active<'a> {
             steps.extend(abandoned.map(|key| RolloutStep::Renew { key, version: self.others() }));
         }
         steps
+    }
+
+    fn is_preparing(&self, key: &ActualKey) -> bool {
+        let actual = self.lrps().group(key).and_then(|group| group.instance.as_ref());
+        actual.is_some_and(|actual| upcoming(self.state, key, actual).is_some())
+    }
+
+    /// Why the update waits, if it waits only for a cell that prepares it.
+    fn awaited_preparation(&self) -> Option<String> {
+        let (_, key) = self
+            .outdated()
+            .next()
+            .filter(|_| self.moving().next().is_none() && self.rollout.waits_since.is_none())?;
+        self.is_preparing(&key).then(|| format!("the cell of {key} does not have the new image yet"))
+    }
+
+    /// The longest time without progress. `update.within` is for new instances, not for pulls or the stops of old ones.
+    fn patience(&self) -> Duration {
+        let rules = &self.rollout.rules;
+        match self.moving().next() {
+            Some((Motion::Renewing, _)) if self.state.allows(versions::V6) => {
+                rules.within() + Duration::from_millis(rules.stop_after_ms + rules.stop_within_ms)
+            }
+            None if self.state.allows(versions::V6)
+                && self.outdated().next().is_some()
+                && !self.awaits_good_copy()
+                && !self.is_restoring() =>
+            {
+                rules.within().max(Rules::default().within())
+            }
+            _ => rules.within(),
+        }
     }
 
     /// Whether the good version starts again after a loss. See [`records::restore_lost_copy`].
@@ -107,7 +149,7 @@ impl<'a> Active<'a> {
         let healthy = since.chain(self.recent().next()).map(|since| since.after(rules.healthy_for()));
         let limit = match (stage, waits_since) {
             (Stage::Canaries, Some(since)) => rules.promote_after().map(|wait| (*since, wait)),
-            _ => self.rollout.good.map(|_| (*progress_at, rules.within())),
+            _ => self.rollout.good.map(|_| (*progress_at, self.patience())),
         };
         // As in `State::has_waited`.
         let limit =
@@ -181,11 +223,12 @@ impl<'a> Active<'a> {
 
     /// Whether no further index became healthy within the limit.
     pub(super) fn is_late(&self) -> bool {
-        self.state.has_waited(self.rollout.progress_at, self.rollout.rules.within(), self.at)
+        self.state.has_waited(self.rollout.progress_at, self.patience(), self.at)
     }
 
     fn failed(&self) -> Turn {
         let (reason, cause) = obstacle::worst(self).map(|(_, reason, cause)| (reason, cause)).unzip();
+        let reason = reason.or_else(|| self.awaited_preparation());
         let reason = reason.as_deref().unwrap_or("no further instance became healthy").into();
         Turn::Failed { reason, cause: cause.filter(|_| self.state.allows(versions::V5)) }
     }

@@ -6,6 +6,7 @@
 //! * `handle` decides on the commands of owners. `change` begins and ends updates.
 //! * `progress` sorts the indexes of an LRP, `active` looks at them, and [`steps`] lists and executes what is
 //!   due. The leader proposes `Converge` for them, as for every other step.
+//! * `preparation` lets a cell pull the next image before it stops an instance.
 //! * `records` chooses the version of a new record, and stores versions for as long as they are needed.
 //! * [`plan()`] runs an update on a copy of State. [`status()`] and [`manifest()`] are for readers.
 //!
@@ -18,6 +19,7 @@ mod handle;
 mod manifest;
 mod obstacle;
 mod plan;
+mod preparation;
 mod progress;
 mod records;
 mod status;
@@ -31,16 +33,20 @@ use serde::{Deserialize, Serialize};
 use super::{guid::ProcessGuid, version};
 use crate::{machine::encoding::added, time::Timestamp};
 
-pub(crate) use self::handle::{answer, earlier};
 pub(super) use self::{
     check::{check, may_both_run},
     handle::{apply, promote, restart_all, revert},
     manifest::duration,
+    preparation::prepared,
     progress::Progress,
     records::{
-        forget, has_safe_old_copy, is_replaced, keeps_old_copy, next_version, note_health, restore_lost_copy,
-        scaled, wants_old_copy,
+        forget, has_safe_old_copy, is_replaced, keeps_old_copy, next_version, note_health, note_stop,
+        restore_lost_copy, scaled, wants_old_copy,
     },
+};
+pub(crate) use self::{
+    handle::{answer, earlier},
+    preparation::upcoming,
 };
 pub use self::{
     manifest::{manifest, manifest_after},

@@ -151,7 +151,7 @@ impl<'a> Trial<'a> {
             }
             let active = Active::find(&self.state, self.guid, self.at);
             let active = active.filter(|active| active.rollout.waits_since.is_none());
-            let due = active.as_ref().map(Active::steps).unwrap_or_default();
+            let due = active.as_ref().map(Active::steps_if_prepared).unwrap_or_default();
             // An instance that crashed earlier causes this failure, not the update.
             let has_failed =
                 due.iter().any(|step| matches!(step, RolloutStep::Turn { turn: Turn::Failed { .. }, .. }));

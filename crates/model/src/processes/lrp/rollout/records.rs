@@ -141,6 +141,16 @@ pub(in crate::processes::lrp) fn note_health(draft: &mut Draft, guid: &ProcessGu
     });
 }
 
+/// Notes that an old instance has made way. The new one gets the whole time to become healthy.
+pub(in crate::processes::lrp) fn note_stop(draft: &mut Draft, guid: &ProcessGuid) {
+    let at = draft.at;
+    if draft.allows(versions::V6) {
+        measure_again(draft, guid, |rollout| {
+            rollout.is_active().then(|| Rollout { progress_at: at, ..rollout.clone() })
+        });
+    }
+}
+
 /// Notes that the number of instances has changed. This resets the progress deadline of an update. An update
 /// that was complete without instances continues, so that its version becomes the good one or fails.
 pub(in crate::processes::lrp) fn scaled(draft: &mut Draft, guid: &ProcessGuid) {
@@ -161,7 +171,8 @@ pub(in crate::processes::lrp) fn restore_lost_copy(draft: &mut Draft, key: &Actu
     });
     let gives_way = draft.actual(key, Presence::Ordinary).is_some_and(|new| {
         let serves = new.is_running() && lrps.is_hosted(&new);
-        let is_exclusive = new.bindings.as_ref().is_some_and(|bindings| bindings.is_exclusive());
+        let is_exclusive = new.bindings.as_ref().is_some_and(|bindings| bindings.is_exclusive())
+            && (!new.overlaps() || lrps.is_hosted(&new));
         new.version != copy.version && new.stopping().is_none() && !serves && !is_exclusive
     });
     if draft.allows(versions::V5) && was_good && copy.stopping().is_none() && gives_way {

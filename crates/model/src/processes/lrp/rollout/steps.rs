@@ -4,15 +4,13 @@ use std::sync::Arc;
 
 use capstan_types::cluster::UpdateFailure;
 
-use super::{Order, active::Active, change::Change, records::is_replaced};
+use super::{Order, active::Active, change::Change, note_stop, records::is_replaced};
 use crate::{
     machine::{state::State, versions},
     processes::lrp::{
-        actual::{Actual, ActualKey, Presence, StopCause},
+        actual::{ActualKey, Presence, StopCause},
         draft::Draft,
-        event::LrpEvent,
         guid::ProcessGuid,
-        tag::{ModificationTag, Purpose},
     },
     time::Timestamp,
 };
@@ -86,17 +84,24 @@ pub(in crate::processes::lrp) fn execute(state: &State, draft: &mut Draft, step:
 
 /// Gives an index another version. A healthy copy stays until the new one has been healthy for long enough,
 /// or ends first if the LRP's rules say so. It also ends first if either version has volumes or fixed ports,
-/// because a revert keeps the rules of the last manifest.
+/// because a revert keeps the rules of the last manifest. With `overlap`, volumes do not count.
 fn renew(draft: &mut Draft, key: &ActualKey, version: u32, draw: u128) {
     let Some(actual) = draft.actual(key, Presence::Ordinary) else { return };
     let rules = draft.lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules);
     let next = draft.lrps.program(&key.guid, version).and_then(|program| program.definition.bindings());
-    let is_exclusive = actual.bindings.iter().chain(&next).any(|bindings| bindings.is_exclusive());
+    let overlaps = next.as_ref().is_some_and(|next| next.overlaps)
+        && actual.is_running()
+        && actual.fixed_ports().is_empty();
+    let is_exclusive =
+        !overlaps && actual.bindings.iter().chain(&next).any(|bindings| bindings.is_exclusive());
     let stops_first = is_exclusive || rules.is_some_and(|rules| rules.order == Order::StopFirst);
     sometimes!("an update ends the old copy first", stops_first && actual.is_running());
     sometimes!("an update replaces an index that does not run", !actual.is_running());
     if stops_first && actual.instance().is_some() {
         return draft.stop(key, Presence::Ordinary, StopCause::Renewed, draw);
+    }
+    if is_exclusive {
+        note_stop(draft, &key.guid);
     }
     if actual.is_running() && !mutant!("old-copy-ended-early") {
         draft.remove(key, Presence::Evacuating);
@@ -114,12 +119,7 @@ pub(super) fn take_back(draft: &mut Draft, key: &ActualKey, draw: u128) {
     if mutant!("revert-restarts-good") {
         return draft.renew(key, copy.version);
     }
-    draft.remove(key, Presence::Ordinary);
-    let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };
-    // The tag begins at 1, because the record has a history.
-    let tag = ModificationTag::drawn(draw, &key.guid, purpose).next();
-    let actual = Arc::new(Actual { tag, ..(*copy).clone() });
-    draft.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Ordinary, actual });
+    draft.reinstate(key, &copy, draw);
     // This event comes last, so that readers of events always know a copy of the index.
     draft.remove(key, Presence::Evacuating);
 }

@@ -21,7 +21,7 @@ impl Faults {
     pub(super) fn extras(&mut self, extras: &Extras, sent: &Sent<'_>) {
         if !extras.is_empty() && !is_image(sent.rootfs) {
             for (field, _) in serde_json::json!(extras).as_object().into_iter().flatten() {
-                self.must(false, field, "left out without an image", "set");
+                self.must(field == "overlap", field, "left out without an image", "set");
             }
             return;
         }

@@ -65,7 +65,20 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
     let (stop, update) = (own.stop.clone().unwrap_or_default(), own.update.clone().unwrap_or_default());
     let mut rules = faults.rules(&stop, &update);
     let bindings = desired.as_ref().and_then(|desired| desired.definition.bindings());
-    if let Some(bindings) = bindings.filter(|bindings| bindings.is_exclusive()) {
+    if extras.overlap {
+        faults.must(
+            lrp.publish.is_empty(),
+            "overlap",
+            "left out with publish, because two instances cannot share a fixed port",
+            "true",
+        );
+        faults.must(
+            rules.order == Order::StartFirst,
+            "update.order",
+            "start-first with overlap",
+            "\"stop-first\"",
+        );
+    } else if let Some(bindings) = bindings.filter(|bindings| bindings.is_exclusive()) {
         // The author of a manifest may not know that its image has a `VOLUME`.
         let starts_first = update.order.as_deref() == Some("start-first") && !bindings.has_local_data();
         faults.must(!starts_first, "update.order", "stop-first with volumes or publish", "\"start-first\"");

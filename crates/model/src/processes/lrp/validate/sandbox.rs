@@ -117,6 +117,7 @@ impl Faults {
             ("endpoint_mode", !extras.endpoint_mode.is_empty()),
             ("image_volumes", extras.image_volumes.is_some()),
             ("max_restarts", extras.max_restarts.is_some()),
+            ("overlap", extras.overlap),
         ];
         for (field, is_set) in of_lrps {
             found.must(!is_set, field, "left out in a task", "set");

@@ -1,0 +1,102 @@
+//! Outages, and the other problems of which triggers tell.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_model::{
+    cluster::nodes::NodeRecord,
+    ids::NodeId,
+    ingress::routes,
+    machine::state::State,
+    processes::lrp::desired::Desired,
+    requests::triggers::{CLUSTER_PROBLEMS, Problems},
+    time::Timestamp,
+};
+use capstan_types::{
+    cluster::{MachineState, Outage},
+    doctor::{self, Finding},
+    spin_cycle::UtcTime,
+};
+
+use super::{lrps::summary, machines, nodes};
+use crate::context::Context;
+
+/// Each is a finding of its own.
+const SITES_NAMED: usize = 20;
+/// A machine that has been lost for longer keeps no incident of the cluster open, which would hide the next one.
+const SILENCE_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// How far log time is ahead of this node's clock; `None` if that is less than a minute.
+pub(crate) fn time_ahead(api: &Context) -> Option<Duration> {
+    let view = api.parts.cluster.view();
+    // Without entries, log time continues almost at the real speed.
+    let now = view.state().log_time().after(view.age() / 100 * 98);
+    Some(now.since(api.parts.clock.wall())).filter(|ahead| ahead.as_secs() >= 60)
+}
+
+/// The first LRPs with a host name that have no healthy instance.
+pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall: Timestamp) -> Vec<Outage> {
+    let down =
+        state.lrps.down_after(None).take_while(|_| state.certificates.config().is_some() && !state.is_held());
+    let sites = down.filter(|lrp| is_visible(lrp.guid.as_str()) && !hosts(state, lrp).is_empty());
+    sites.filter_map(|desired| outage(state, desired, wall)).take(SITES_NAMED).collect()
+}
+
+fn hosts(state: &State, desired: &Desired) -> BTreeSet<String> {
+    routes::of(&state.lrps, desired).flatten().map(|route| route.site.to_string()).collect()
+}
+
+/// An LRP that has never been healthy gets its time to start.
+fn outage(state: &State, desired: &Desired, wall: Timestamp) -> Option<Outage> {
+    let counted = summary::to_wire(state, desired, &state.lrps.summary(desired, state.log_time().max(wall)));
+    let was_healthy = state.lrps.rollout(desired.guid.as_str()).is_some_and(|rollout| rollout.good.is_some());
+    if counted.running > 0 || counted.wanted == 0 || counted.problem.is_empty() && !was_healthy {
+        return None;
+    }
+    let mut outage = Outage::default();
+    (outage.process_guid, outage.reason) = (counted.process_guid, counted.problem);
+    outage.sites = hosts(state, desired).into_iter().collect();
+    let rollout = state.lrps.rollout(desired.guid.as_str());
+    outage.is_updating =
+        rollout.is_some_and(|it| it.is_active() && it.good.is_some_and(|good| good != it.wanted));
+    Some(outage)
+}
+
+/// Asks all servers. Only the leader gets a complete list.
+pub(crate) async fn all(api: &Context) -> Problems {
+    let views = nodes::views(api).await;
+    let (view, wall) = (api.parts.cluster.view(), api.parts.clock.wall());
+    let (state, mut found) = (view.state(), Problems::new());
+    for outage in state.lrps.down_after(None).filter_map(|desired| outage(state, desired, wall)) {
+        found.insert(format!("lrp/{}", outage.process_guid).into(), describe(&outage.finding()).into());
+    }
+    for node in state.records().map(|record| record.incarnation.node).filter(|node| state.is_known(*node)) {
+        if let away @ (MachineState::Unreachable | MachineState::Lost) = machines::machine_state(state, node)
+        {
+            let name = state.name(node);
+            let reason =
+                format!("node {name} is {}; next: start it, or see capstan node remove --help", away.name());
+            found.insert(format!("node/{name}").into(), reason.into());
+        }
+    }
+    let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
+    // A machine that does not respond may still have its problem.
+    let is_recent = |record: &NodeRecord| record.lost_at.is_none_or(|at| wall.since(at) < SILENCE_MAX);
+    let mut silent =
+        views.iter().filter(|view| view.status.is_none()).filter_map(|view| state.record(NodeId(view.id)));
+    if silent.any(is_recent)
+        || state.records().any(|record| record.is_impaired && record.lost && is_recent(record))
+    {
+        let open = state.triggers.incidents().filter(|(name, _)| name.starts_with("cluster/"));
+        found.extend(open.map(|(name, reason)| (name.clone(), reason.clone())));
+    }
+    let findings = doctor::findings(&statuses, UtcTime::from_unix_nanos(wall.0));
+    for (name, codes) in CLUSTER_PROBLEMS {
+        let reasons: Vec<_> = findings.iter().filter(|it| codes.contains(&it.code)).map(describe).collect();
+        found.extend((!reasons.is_empty()).then(|| (name.into(), reasons.join("\n").into())));
+    }
+    found
+}
+
+fn describe(finding: &Finding) -> String {
+    format!("{} ({}); next: {}", finding.problem, finding.evidence, finding.next)
+}

@@ -1,0 +1,74 @@
+//! Before an update stops a healthy instance, its cell pulls the next image and checks the next mounts.
+
+use std::sync::Arc;
+
+use capstan_types::Image;
+
+use super::{Order, change::Change, obstacle};
+use crate::{
+    machine::{state::State, versions},
+    processes::{
+        lrp::{
+            actual::{Actual, ActualKey, InstanceKey, Presence},
+            draft::Draft,
+            event::LrpEvent,
+            handle::Decision,
+            report,
+        },
+        volumes,
+    },
+    time::Timestamp,
+};
+
+/// The version that the cell of an ordinary record has to prepare before the update replaces its instance.
+///
+/// A return to the good version never waits. Neither does an instance that will run on another cell, or whose
+/// successor starts beside it.
+pub(crate) fn upcoming(state: &State, key: &ActualKey, actual: &Actual) -> Option<u32> {
+    let rollout = state.lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
+    let wanted = rollout.wanted;
+    let is_due = actual.is_serving() && ![rollout.good?, actual.version].contains(&wanted);
+    if !is_due || actual.prepared == Some(wanted) || mutant!("stopped-before-pull") {
+        return None;
+    }
+    let (cell, next) =
+        (state.lrps.host_of(actual.instance()?.cell)?, state.lrps.program(&key.guid, wanted)?.definition);
+    let (node, bindings) = (cell.incarnation.node, next.bindings());
+    let is_exclusive = actual.bindings.iter().chain(&bindings).any(|bindings| bindings.is_exclusive());
+    let pin = bindings.and_then(|bindings| volumes::pin(&state.volumes, &bindings).ok()?);
+    let may_stay = pin.is_none_or(|pin| pin == node) && state.matches(node, next.selector());
+    let can_pull = Image::from_rootfs(&next.rootfs).is_some() && cell.rootfs.runs_images();
+    let is_useful = (is_exclusive || rollout.rules.order == Order::StopFirst) && may_stay && can_pull;
+    (is_useful && state.allows_on(node, versions::V6)).then_some(wanted)
+}
+
+/// Decides on `Prepared`. An error fails the update, and the instance keeps running.
+pub(in crate::processes::lrp) fn prepared(
+    state: &State,
+    at: Timestamp,
+    (key, instance): (&ActualKey, InstanceKey),
+    version: u32,
+    error: Option<&Arc<str>>,
+) -> Decision {
+    let (presence, actual) = report::find(state, key, instance)?;
+    let is_awaited = presence == Presence::Ordinary && upcoming(state, key, actual) == Some(version);
+    let Some(rollout) = state.lrps.rollout(key.guid.as_str()).filter(|_| is_awaited) else {
+        return Ok(vec![]);
+    };
+    let (mut draft, draw) = (Draft::new(state, at), instance.instance_guid ^ u128::from(state.index()));
+    let mut change =
+        Change { draft: &mut draft, guid: &key.guid, rollout: (**rollout).clone(), term: state.term(), draw };
+    if let Some(error) = error {
+        let error: String = error.chars().take(2 * obstacle::REASON_CHARS_MAX).collect();
+        change.fail(
+            &format!("{key} keeps running, because its cell cannot prepare version {version}: {error}")
+                .into(),
+            None,
+        );
+    } else {
+        sometimes!("a cell prepares an update before it stops the old instance");
+        change.draft.record(LrpEvent::Prepared { key: key.clone(), version });
+        change.grant();
+    }
+    Ok(draft.into_events())
+}

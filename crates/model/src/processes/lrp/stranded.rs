@@ -1,0 +1,168 @@
+//! Instances that were healthy when their cell became unreachable, and that nothing has replaced (ADR 71).
+//!
+//! The cluster cannot tell a silent node from a dead one. So it gives the index a new record, as Diego does, and keeps
+//! the last one aside. Callers reach a *stranded* instance while no other instance of its LRP serves. If its node
+//! returns and still runs it, the record returns too.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    Lrps, Record,
+    actual::{Actual, ActualKey, InstanceKey, Phase, Presence},
+    cell::Cell,
+    command::LrpCommand,
+    consequences, convergence,
+    draft::Draft,
+    event::LrpEvent,
+    guid::ProcessGuid,
+    system,
+};
+use crate::{
+    ids::{Incarnation, NodeId},
+    machine::{state::State, versions},
+    time::Timestamp,
+};
+
+impl Lrps {
+    /// The last record of an index's stranded instance.
+    pub fn stranded(&self, key: &ActualKey) -> Option<&Arc<Actual>> {
+        self.stranded.get(key)
+    }
+
+    /// Ordered by index.
+    pub(super) fn stranded_of(&self, guid: &ProcessGuid) -> impl Iterator<Item = (&ActualKey, &Arc<Actual>)> {
+        self.stranded.range(ActualKey::new(guid, 0)..=ActualKey::new(guid, u32::MAX))
+    }
+
+    /// Those of all incarnations of a node.
+    pub(crate) fn stranded_on(&self, node: NodeId) -> impl Iterator<Item = Record<'_>> {
+        let from = self.indexes.stranded.range((node, ActualKey::new(&ProcessGuid::lowest(), 0))..);
+        let keys = from.take_while(move |(on, _)| *on == node);
+        keys.map(|(_, key)| Record { key, presence: Presence::Ordinary, actual: &self.stranded[key] })
+    }
+
+    /// The stranded instances of an LRP, unless another one serves.
+    pub fn last_resorts(&self, guid: &ProcessGuid) -> impl Iterator<Item = (&ActualKey, &Arc<Actual>)> {
+        let mut records = self.groups_of(guid).flat_map(|(_, group)| group.records());
+        let are_needed = self.stranded_of(guid).next().is_some()
+            && (!records.any(|(_, actual)| actual.is_serving()) || mutant!("stranded-always-listed"));
+        self.stranded_of(guid).take_while(move |_| are_needed)
+    }
+
+    /// Whether a record has the address in its networks that this stranded instance has too.
+    pub(super) fn is_address_taken(&self, stranded: &Actual) -> bool {
+        stranded.attachment.as_ref().is_some_and(|attachment| self.has_address(attachment.address))
+    }
+}
+
+/// Keeps a record aside that is about to be removed, because its cell is silent or gone.
+pub(super) fn keep(state: &State, draft: &mut Draft, key: &ActualKey, presence: Presence) {
+    let lrps = &draft.lrps;
+    let Some(actual) = draft.actual(key, presence).filter(|actual| actual.is_serving()) else { return };
+    let Some(InstanceKey { cell, .. }) = actual.instance() else { return };
+    let may_return =
+        !state.is_gone(cell.node) && lrps.cells.get(&cell.node).is_none_or(|now| now.incarnation == cell);
+    let is_replaced = lrps
+        .group(key)
+        .is_some_and(|group| group.records().any(|(_, copy)| copy.is_running() && lrps.is_hosted(copy)));
+    if draft.allows(versions::V6) && may_return && !is_replaced {
+        draft.record(LrpEvent::Stranded { key: key.clone(), now: Some(actual) });
+    }
+}
+
+/// Gives up the stranded instance of an index, if it has one. Its cell stops it.
+pub(super) fn forget(draft: &mut Draft, key: &ActualKey) {
+    if draft.lrps.stranded.contains_key(key) {
+        draft.record(LrpEvent::Stranded { key: key.clone(), now: None });
+    }
+}
+
+/// Gives up the stranded instances of a node that never returns.
+pub(super) fn forget_on(lrps: &Lrps, node: NodeId) -> impl Iterator<Item = LrpEvent> {
+    lrps.stranded_on(node).map(|record| LrpEvent::Stranded { key: record.key.clone(), now: None })
+}
+
+/// If a command brings a cell back, appends the return of its stranded instances to the command's events.
+pub(super) fn after(
+    state: &State,
+    at: Timestamp,
+    command: &LrpCommand,
+    events: Vec<LrpEvent>,
+) -> Vec<LrpEvent> {
+    let (me, kept) = match command {
+        _ if events.is_empty() || !state.allows(versions::V6) => return events,
+        LrpCommand::CellHeard { incarnation } => (*incarnation, BTreeSet::new()),
+        LrpCommand::AnnounceCell(announcement) => (announcement.incarnation, BTreeSet::new()),
+        LrpCommand::AnnounceKept { announcement, kept } => {
+            (announcement.incarnation, kept.iter().copied().collect())
+        }
+        _ => return events,
+    };
+    let mut draft = Draft::new(state, at);
+    events.into_iter().for_each(|event| draft.record(event));
+    let Some(cell) = draft.lrps.cell_of(me).filter(|cell| !cell.silent).cloned() else {
+        return draft.into_events();
+    };
+    let still_runs = |actual: &Actual| {
+        actual.instance().is_some_and(|it| it.cell == me || kept.contains(&it.instance_guid))
+    };
+    for (key, actual) in take_all(state, &mut draft, me, still_runs) {
+        if still_runs(&actual) && !mutant!("stranded-not-restored") {
+            restore(state, &mut draft, &cell, &key, &actual);
+        }
+    }
+    consequences::evacuate_unmatched(state, &mut draft, me.node);
+    draft.into_events()
+}
+
+/// Removes and returns the stranded instances of a node, and those that convergence would strand next.
+fn take_all(
+    state: &State,
+    draft: &mut Draft,
+    me: Incarnation,
+    still_runs: impl Fn(&Actual) -> bool,
+) -> Vec<(ActualKey, Arc<Actual>)> {
+    let lrps = draft.lrps.clone();
+    let earlier = lrps.closed_cells().filter(|cell| cell.node == me.node && *cell != me);
+    let lost = earlier.flat_map(|cell| lrps.on_cell(cell));
+    let mut all = Vec::new();
+    for Record { key, presence, actual } in lost.filter(|it| it.actual.is_serving() && still_runs(it.actual))
+    {
+        convergence::replace_lost(state, draft, key, presence, !actual.tag.epoch);
+        all.push((key.clone(), actual.clone()));
+    }
+    for Record { key, actual, .. } in lrps.stranded_on(me.node) {
+        forget(draft, key);
+        all.push((key.clone(), actual.clone()));
+    }
+    all
+}
+
+/// Gives an instance its record back. If its replacement is on its way, it serves as an evacuating copy until then.
+fn restore(state: &State, draft: &mut Draft, cell: &Cell, key: &ActualKey, actual: &Actual) {
+    let mut used = draft.lrps.used(cell.incarnation);
+    state.tasks.on_node(cell.incarnation.node).for_each(|task| used.take(task.definition.needs()));
+    used.take(actual.needs);
+    if draft.actual(key, Presence::Evacuating).is_some() || !used.is_within(cell.capacity) {
+        return;
+    }
+    system::readmit_proxy(state, draft, key, actual);
+    let is_open = |next: &Arc<Actual>| {
+        next.version == actual.version && next.stopping().is_none() && !next.is_running()
+    };
+    let Some(next) = draft.actual(key, Presence::Ordinary).filter(is_open) else { return };
+    // The record of the index is new, and each of its changes raises the tag. So this number is new too.
+    let draw = next.tag.epoch.wrapping_add(next.tag.index.into()) ^ actual.tag.epoch;
+    let (mut actual, has_address) =
+        (actual.adopted_by(cell.incarnation), !draft.lrps.is_address_taken(actual));
+    // Its replacement usually gets the same address. Callers still reach it by the name of its LRP.
+    actual.attachment.take_if(|_| !has_address);
+    if matches!(next.phase, Phase::Claimed { .. }) {
+        if !actual.has_data_or_pin() {
+            draft.keep_evacuating(key, &actual, actual.since, draw);
+        }
+    } else if has_address {
+        sometimes!("a node returns, and keeps an instance that nothing has replaced");
+        draft.reinstate(key, &actual, draw);
+    }
+}

@@ -1,0 +1,37 @@
+//! Records the starts and the ends of [incidents](capstan_model::requests::triggers::IncidentWatch).
+
+use std::time::Duration;
+
+use capstan_model::{
+    machine::{command::Command, versions},
+    requests::triggers::{IncidentWatch, TriggerCommand},
+};
+use tokio::time::sleep;
+
+use super::proposals;
+use crate::actors::Tools;
+
+const POLL_EVERY: Duration = Duration::from_secs(3);
+
+/// Runs for one term.
+pub(super) async fn run(term: u64, tools: Tools) {
+    let (cluster, mut watch) = (&tools.cluster, IncidentWatch::default());
+    loop {
+        sleep(POLL_EVERY).await;
+        let is_wanted = {
+            let view = cluster.view();
+            let state = view.state();
+            state.allows(versions::V6) && !state.is_held() && state.triggers.follow_problems()
+        };
+        let Some(api) = tools.api.get().filter(|_| is_wanted) else { continue };
+        let found = api.problems().await;
+        let changes = watch.changes(&cluster.view().state().triggers, &found, tools.clock.monotonic());
+        let note = |(name, reason)| Command::Trigger(TriggerCommand::NoteIncident { name, reason, term });
+        proposals::commit(
+            cluster,
+            changes.into_iter().map(note).collect(),
+            "the start or the end of a problem",
+        )
+        .await;
+    }
+}

@@ -1,0 +1,88 @@
+//! What only a machine itself can see: its disks, and whether it still has its address.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, UdpSocket},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use capstan_api::ports::RpcError;
+use capstan_model::ids::NodeId;
+use capstan_raft_store::peer::{PeerReply, Transport};
+use capstan_types::cluster::{DiskUsage, MachineFacts};
+use futures::future::join_all;
+
+use crate::{
+    net::calls::{DISK_USAGE, MACHINE_FACTS},
+    work::disk::DiskKeeper,
+};
+
+const FACTS_CALL_MAX: Duration = Duration::from_secs(1);
+const USAGE_CALL_MAX: Duration = Duration::from_secs(8);
+/// A worker may send anything.
+const REPLY_BYTES_MAX: usize = 16 * 1024;
+
+#[derive(Debug, Clone)]
+pub struct OwnMachine {
+    pub(crate) keeper: Arc<DiskKeeper>,
+    /// The address that the node has announced. It stays unset if that is a name, or the address of a NAT.
+    address: Arc<OnceLock<IpAddr>>,
+}
+
+impl OwnMachine {
+    pub(crate) fn new(keeper: DiskKeeper) -> Self {
+        Self { keeper: Arc::new(keeper), address: Arc::default() }
+    }
+
+    pub(crate) fn note_address(&self, host: &str) {
+        if let Some(address) = host.parse().ok().filter(|address| !is_foreign(*address)) {
+            self.address.get_or_init(|| address);
+        }
+    }
+
+    pub(crate) fn facts(&self) -> MachineFacts {
+        let mut facts = MachineFacts::default();
+        facts.disks = self.keeper.disks();
+        facts.lost_address =
+            self.address.get().filter(|address| is_foreign(**address)).map(IpAddr::to_string);
+        facts
+    }
+
+    pub(super) fn facts_reply(&self) -> PeerReply {
+        MACHINE_FACTS.reply(&serde_json::to_vec(&self.facts()).expect("wire types are plain data"))
+    }
+
+    pub(super) async fn usage_reply(self) -> PeerReply {
+        match self.keeper.usage().await {
+            Ok(usage) => DISK_USAGE.reply(&serde_json::to_vec(&usage).expect("wire types are plain data")),
+            Err(error) => PeerReply::Failed(error.to_string()),
+        }
+    }
+}
+
+fn is_foreign(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
+}
+
+pub(super) async fn disk_usage(
+    transport: Arc<dyn Transport>,
+    node: NodeId,
+) -> Result<Vec<DiskUsage>, RpcError> {
+    decode(&DISK_USAGE.call(&*transport, node, &(), USAGE_CALL_MAX).await?).ok_or(RpcError::Undecodable)
+}
+
+/// The facts of the machines that respond, by name.
+pub(crate) async fn facts_of(
+    transport: &dyn Transport,
+    machines: Vec<(String, NodeId)>,
+) -> BTreeMap<String, MachineFacts> {
+    let ask = |(name, node)| async move {
+        Some((name, decode(&MACHINE_FACTS.call(transport, node, &(), FACTS_CALL_MAX).await.ok()?)?))
+    };
+    join_all(machines.into_iter().map(ask)).await.into_iter().flatten().collect()
+}
+
+fn decode<T: serde::de::DeserializeOwned>(json: &[u8]) -> Option<T> {
+    (json.len() <= REPLY_BYTES_MAX).then(|| serde_json::from_slice(json).ok())?
+}

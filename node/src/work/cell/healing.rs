@@ -1,0 +1,134 @@
+//! Restarts a crashed instance in place while its cell cannot reach a majority of the servers (ADR 71).
+//!
+//! The report of a crash cannot be taken back: it may be committed hours later, and would then end the restarted
+//! instance. So the cell first commits a report without effect, and hands the crash to the cluster only after that.
+
+use std::{future::pending, sync::Arc, time::Duration};
+
+use capstan_model::{
+    mutant,
+    processes::lrp::crash::{FORGOTTEN_AFTER, Restarts},
+    sometimes,
+};
+use futures::FutureExt;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+
+use super::{
+    Drivers,
+    report::{Reporter, Subject},
+};
+use crate::work::instance::{
+    driver::{Driver, StepId},
+    observation::Observation,
+    run::{Clearance, InstanceRun},
+};
+
+/// The shortest wait for the cluster. It outlasts an election.
+const CONTACT_WAIT: Duration = Duration::from_secs(3);
+/// The cluster may still list a restarted instance as healthy. Once contact is back, it has this long to become so.
+const RECOVERY_WAIT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Healer {
+    pub(crate) drivers: Arc<dyn Drivers>,
+    pub(crate) reporter: Reporter,
+    pub(crate) subject: Subject,
+    pub(crate) restarts: Restarts,
+}
+
+/// A crash after which the cell has restarted the instance.
+struct Crash {
+    count: u32,
+    reason: Option<String>,
+}
+
+impl Healer {
+    /// Runs an instance until the cluster has to know its end. Returns its last driver.
+    pub(crate) async fn supervise(self, mut run: InstanceRun, clearance: Clearance) -> Arc<dyn Driver> {
+        // The secrets stay in memory, because a worker could not fetch them again.
+        let clearance = clearance.shared();
+        let mut crash = None;
+        let end = loop {
+            let (end, healthy_for) = self.run_once(&run, clearance.clone().boxed(), crash.as_ref()).await;
+            let (Observation::Crashed { reason }, Some(known), Some(Ok(_))) =
+                (&end, self.committed_count(), clearance.peek())
+            else {
+                break end;
+            };
+            let earlier = crash.map_or(known, |crash| crash.count);
+            let count = if healthy_for > FORGOTTEN_AFTER { 1 } else { earlier.saturating_add(1) };
+            let Some(wait) = self.restarts.wait(count).filter(|_| !mutant!("cell-never-heals")) else {
+                break end;
+            };
+            let wait = if mutant!("cell-heals-without-backoff") { Duration::ZERO } else { wait };
+            tokio::select! {
+                biased;
+                () = run.stop.cancelled() => break Observation::Stopped,
+                () = self.reporter.await_contact(&self.subject) => break end,
+                () = sleep(wait.max(CONTACT_WAIT)) => {}
+            }
+            sometimes!("a cell restarts an instance without the servers");
+            tracing::warn!(
+                count,
+                reason,
+                "restarting a crashed instance here, because the servers do not respond"
+            );
+            crash = Some(Crash { count, reason: reason.clone() });
+            run.driver = self.drivers.renew(self.subject.instance.instance_guid, run.driver);
+            (run.continues, run.was_healthy) = (false, false);
+        };
+        // The receiver may be gone.
+        let _ = run.observations.send(end);
+        run.driver
+    }
+
+    /// `None` if the cluster no longer wants the instance, or could not count its restarts.
+    fn committed_count(&self) -> Option<u32> {
+        self.reporter.link.assignment().instances.get(&self.subject.instance.instance_guid)?.crash_count
+    }
+
+    /// Returns the end of one run, and for how long it was healthy. `after` is the crash that it follows.
+    async fn run_once(
+        &self,
+        run: &InstanceRun,
+        clearance: Clearance,
+        after: Option<&Crash>,
+    ) -> (Observation, Duration) {
+        let ((observations, mut seen), stop) = (mpsc::unbounded_channel(), run.stop.child_token());
+        let once = InstanceRun { observations, stop: stop.clone(), ..run.clone() }.finish(clearance);
+        let follow = async {
+            // The guardian keeps this clock while the node restarts.
+            let uptime = async || (run.driver.since(StepId::ROOT.named("uptime")).await, Instant::now());
+            let mut healthy = if run.was_healthy { Some(uptime().await) } else { None };
+            let give_up = async {
+                self.reporter.await_contact(&self.subject).await;
+                sleep(RECOVERY_WAIT).await;
+                stop.cancel();
+                pending().await
+            };
+            let mut next = tokio::select! {
+                biased;
+                next = seen.recv() => next,
+                never = give_up, if after.is_some() => never,
+            };
+            if let Some(Crash { count, reason }) = after {
+                if stop.is_cancelled() && !run.stop.is_cancelled() {
+                    return (Observation::Crashed { reason: reason.clone() }, Duration::ZERO);
+                }
+                let _ =
+                    run.observations.send(Observation::Restarted { count: *count, reason: reason.clone() });
+            }
+            if next == Some(Observation::Running) {
+                let _ = run.observations.send(Observation::Running);
+                (healthy, next) = (Some(uptime().await), seen.recv().await);
+            }
+            (
+                next.expect("each run reports its end"),
+                healthy.map(|(before, since)| before + since.elapsed()).unwrap_or_default(),
+            )
+        };
+        futures::join!(once, follow).1
+    }
+}

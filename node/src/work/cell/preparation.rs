@@ -1,0 +1,71 @@
+//! Prepares the next version of an instance while the present one runs.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use capstan_model::{
+    placement::assignment::{Assignment, Report},
+    processes::lrp::{actual::ActualKey, definition::Definition},
+};
+use tokio::time::sleep;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{Drivers, report::Reporter};
+
+/// As many as the crashes after which an update fails.
+const ATTEMPTS_MAX: u32 = 3;
+const TRY_AGAIN: Duration = Duration::from_secs(1);
+
+/// The running preparations, by the guid of the instance and the next version.
+#[derive(Default)]
+pub(crate) struct Preparations(BTreeMap<(u128, u32), DropGuard>);
+
+#[derive(Debug, Clone)]
+pub(crate) struct Preparation {
+    id: (u128, u32),
+    key: ActualKey,
+    definition: Arc<Definition>,
+    stop: CancellationToken,
+}
+
+impl Preparations {
+    /// Cancels those that the cluster no longer wants, and returns those that start now. Call [`Self::finish`] after each.
+    pub(crate) fn begin(&mut self, assignment: &Assignment) -> Vec<Preparation> {
+        let instances = &assignment.instances;
+        self.0
+            .retain(|(guid, version), _| instances.get(guid).is_some_and(|it| it.upcoming == Some(*version)));
+        let due = instances.iter().filter_map(|(guid, given)| {
+            let id = Some((*guid, given.upcoming?)).filter(|id| !self.0.contains_key(id))?;
+            let definition =
+                Arc::clone(&assignment.programs.get(&(given.key.guid.clone(), id.1))?.definition);
+            let stop = CancellationToken::new();
+            self.0.insert(id, stop.clone().drop_guard());
+            Some(Preparation { id, key: given.key.clone(), definition, stop })
+        });
+        due.collect()
+    }
+
+    /// A preparation that was cancelled and begun again continues.
+    pub(crate) fn finish(&mut self, ended: &Preparation) {
+        if !ended.stop.is_cancelled() {
+            self.0.remove(&ended.id);
+        }
+    }
+}
+
+impl Preparation {
+    /// Does the work, and reports its result.
+    pub(crate) async fn run(self, drivers: Arc<dyn Drivers>, reporter: Reporter) {
+        let Self { id: (instance_guid, version), key, definition, stop } = self;
+        let attempt = || drivers.prepare(&key, version, &definition, stop.clone());
+        let mut result = attempt().await;
+        for _ in 1..ATTEMPTS_MAX {
+            if result.is_err() && stop.run_until_cancelled(sleep(TRY_AGAIN)).await.is_some() {
+                result = attempt().await;
+            }
+        }
+        let error = result.err().map(|error| error.to_string().into());
+        reporter
+            .commit(Report::Prepared { key, instance_guid, version, error }, || !stop.is_cancelled())
+            .await;
+    }
+}

@@ -1,0 +1,174 @@
+//! Ends the instance or the try whose own files take the reserve of the disk. Volumes do not count.
+
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+use capstan_guardian::scratch;
+use capstan_os::{Space, bytes_per_scarce_inode};
+use capstan_types::words;
+use tokio::time::{Instant, sleep};
+
+use super::{DiskKeeper, entries, helper::TreeSize};
+use crate::work::{cell::Drivers, executor::local::space_at};
+
+/// The next poll comes before a writer of this speed could reach the reserve.
+const WRITE_BYTES_PER_MS: u64 = 2 << 20;
+const POLL_MS: (u64, u64) = (50, 5_000);
+/// While the disk has room, its files are measured at most this often.
+const MEASURE_EVERY: Duration = Duration::from_secs(10);
+const NEAR_RESERVES: u64 = 4;
+const MEASURE_MAX: Duration = Duration::from_secs(2);
+
+/// The directories of running work at one moment. `None` stands for an unknown size.
+struct Measurement {
+    space: Space,
+    sizes: BTreeMap<PathBuf, Option<TreeSize>>,
+}
+
+impl Measurement {
+    /// The directories whose end would help, with their sizes; the one that has grown most comes first. There are none
+    /// if other files, such as those of a volume, have taken most of the room since `before`.
+    fn culprits(&self, before: &Self, inode_bytes: u64) -> Vec<(&PathBuf, TreeSize)> {
+        let weight = |size: TreeSize| size.bytes.max(size.files.saturating_mul(inode_bytes));
+        let grown = self.sizes.iter().filter_map(|(path, size)| {
+            let earlier = before
+                .sizes
+                .get(path)
+                .map_or(Some(0), |size| size.filter(|size| !size.is_partial).map(weight))?;
+            Some((weight((*size)?).saturating_sub(earlier), path, (*size)?))
+        });
+        let mut grown: Vec<_> = grown.collect();
+        grown.sort_by_key(|(growth, ..)| std::cmp::Reverse(*growth));
+        let total: u64 = grown.iter().map(|(growth, ..)| growth).sum();
+        let (taken, most) =
+            (before.space.free.saturating_sub(self.space.free), grown.first().map_or(0, |it| it.0));
+        let is_cause = total >= taken.max(self.space.reserve() / 20) / 2;
+        grown.retain(|(growth, _, size)| {
+            is_cause && *growth > most / 2 && weight(*size) >= self.space.reserve() / 10
+        });
+        grown.into_iter().map(|(_, path, size)| (path, size)).collect()
+    }
+}
+
+impl DiskKeeper {
+    /// Never returns.
+    pub(super) async fn guard_reserve(&self, drivers: Option<&dyn Drivers>) {
+        let (mut last, mut measured_at, mut free_max) = (None::<Measurement>, None::<Instant>, 0);
+        loop {
+            let Some(space) = space_at(self.work.clone()).await else {
+                sleep(MEASURE_EVERY).await;
+                continue;
+            };
+            let unknown = || self.running().into_iter().map(|path| (path, None)).collect();
+            let before = last.get_or_insert_with(|| Measurement { space, sizes: unknown() });
+            free_max = space.free.max(free_max);
+            let is_due = if space.is_low() {
+                free_max - space.free > space.reserve() / 20 || measured_at.is_none()
+            } else {
+                // Near the reserve, old files of new work must not look like growth.
+                let is_near = space.free < NEAR_RESERVES * space.reserve();
+                let is_unknown = before.sizes.values().any(Option::is_none);
+                let has_moved =
+                    before.space.free.abs_diff(space.free) > space.reserve() / if is_near { 10 } else { 1 };
+                (has_moved || is_unknown) && measured_at.is_none_or(|at| at.elapsed() > MEASURE_EVERY)
+            };
+            if is_due {
+                let mut now = self.measure_work(space).await;
+                if space.is_low()
+                    && let Some(ended) = self.evict(&now, before, drivers)
+                {
+                    // A restart in place has the same directory.
+                    now.sizes.remove(&ended);
+                    self.await_room().await;
+                }
+                (*before, measured_at, free_max) = (now, Some(Instant::now()), space.free);
+            }
+            let wait_ms = space.free.saturating_sub(space.reserve()) / WRITE_BYTES_PER_MS;
+            sleep(Duration::from_millis(wait_ms.clamp(POLL_MS.0, POLL_MS.1))).await;
+        }
+    }
+
+    fn running(&self) -> Vec<PathBuf> {
+        entries(&self.folders.instances).chain(entries(&scratch::root(&self.work))).collect()
+    }
+
+    async fn measure_work(&self, space: Space) -> Measurement {
+        let running = self.running();
+        let sizes = self.measure(&running, MEASURE_MAX).await;
+        let mut sizes = sizes
+            .inspect_err(|error| tracing::warn!(%error, "cannot measure the files of running work"))
+            .into_iter()
+            .flatten();
+        Measurement { space, sizes: running.into_iter().map(|path| (path, sizes.next())).collect() }
+    }
+
+    /// Returns the directory of the work that it has ended.
+    fn evict(
+        &self,
+        now: &Measurement,
+        before: &Measurement,
+        drivers: Option<&dyn Drivers>,
+    ) -> Option<PathBuf> {
+        for (path, TreeSize { bytes, files, .. }) in now.culprits(before, bytes_per_scarce_inode(&self.work))
+        {
+            let reason = format!(
+                "ended to save the disk of its machine: it kept writing outside its volumes (size: {}, files: {files})",
+                words::size(bytes)
+            );
+            if drivers.is_some_and(|drivers| drivers.evict(path, &reason))
+                || self.executor.evict(path, &reason)
+            {
+                tracing::warn!(directory = %path.display(), bytes, files, "ending work that fills the disk");
+                return Some(path.clone());
+            }
+        }
+        None
+    }
+
+    /// Gives the room a moment to return, so that no second piece of work ends for the same shortage.
+    async fn await_room(&self) {
+        let began = Instant::now();
+        while began.elapsed() < MEASURE_MAX && space_at(self.work.clone()).await.is_some_and(Space::is_low) {
+            sleep(Duration::from_millis(POLL_MS.0)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// On a disk with a reserve of 1,000 bytes.
+    fn measured(free: u64, sizes: &[(&str, u64)]) -> Measurement {
+        let sizes = sizes
+            .iter()
+            .map(|&(name, bytes)| (name.into(), Some(TreeSize { bytes, files: 1, is_partial: false })));
+        Measurement { space: Space { free, total: 20_000 }, sizes: sizes.collect() }
+    }
+
+    fn first(now: &Measurement, before: &Measurement) -> Option<String> {
+        now.culprits(before, 0).first().map(|(path, _)| path.display().to_string())
+    }
+
+    #[test]
+    fn the_fastest_writer_ends_and_not_the_largest() {
+        let before = measured(2_000, &[("large", 9_000), ("log", 0)]);
+        assert_eq!(first(&measured(900, &[("large", 9_100), ("log", 1_000)]), &before).unwrap(), "log");
+        assert_eq!(first(&measured(900, &[("large", 9_000), ("new", 1_100)]), &before).unwrap(), "new");
+    }
+
+    #[test]
+    fn nothing_ends_if_that_would_not_help() {
+        let mut before = measured(2_000, &[("app", 5_000)]);
+        assert_eq!(first(&measured(900, &[("app", 5_200)]), &before), None, "a volume has taken most");
+        assert_eq!(first(&measured(990, &[("small", 60)]), &measured(1_050, &[])), None);
+        before.sizes.insert("app".into(), None);
+        assert_eq!(first(&measured(900, &[("app", 5_000)]), &before), None, "its growth is unknown");
+    }
+
+    #[test]
+    fn empty_files_count_when_inodes_are_scarce() {
+        let (mut now, before) = (measured(900, &[]), measured(2_000, &[]));
+        now.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 110, is_partial: false }));
+        assert_eq!((now.culprits(&before, 0).len(), now.culprits(&before, 10).len()), (0, 1));
+    }
+}

@@ -1,0 +1,65 @@
+//! Keeps room on the disks of a machine (ADR 72).
+//!
+//! * `sweep` deletes unused files of all stores.
+//! * `eviction` ends running work that takes the reserve.
+//! * `usage` tells people what fills a disk.
+//! * `helper` reads and deletes the files that the node has no right to.
+
+mod eviction;
+pub(super) mod helper;
+mod sweep;
+mod usage;
+
+use std::{
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use capstan_container::request::Store;
+use tokio::sync::{Mutex, watch};
+
+use crate::{
+    os::work_user::WorkUser,
+    work::{
+        cache_store::CacheStore, cell::Drivers, executor::local::HostExecutor, instance::processes::Folders,
+    },
+};
+
+#[derive(Debug)]
+pub struct DiskKeeper {
+    /// The data directory. All paths are absolute.
+    pub(crate) data: PathBuf,
+    /// The work directory, or the data directory if work is not isolated.
+    pub(crate) work: PathBuf,
+    pub(crate) volumes: PathBuf,
+    pub(crate) folders: Folders,
+    pub(crate) caches: CacheStore,
+    /// `None` without `cell.images`.
+    pub(crate) images: Option<Store>,
+    pub(crate) user: WorkUser,
+    pub(crate) executor: Arc<HostExecutor>,
+    /// Callers measure the whole disk one at a time.
+    pub(crate) measuring: Mutex<()>,
+}
+
+impl DiskKeeper {
+    /// Never returns. `refused` has the bytes that the data directory lacked for the last refused blob.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        drivers: Option<Arc<dyn Drivers>>,
+        refused: Option<watch::Receiver<u64>>,
+    ) {
+        tokio::join!(self.keep_sweeping(drivers.as_ref(), refused), self.guard_reserve(drivers.as_deref()));
+    }
+}
+
+/// Identifies the file system of a path; `None` if the path is missing.
+fn device(path: &Path) -> Option<u64> {
+    path.metadata().ok().map(|metadata| metadata.dev())
+}
+
+/// The paths in a directory; none if it cannot be read.
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
+}

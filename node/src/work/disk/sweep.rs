@@ -1,0 +1,234 @@
+//! Deletes unused files when a disk fills: first what can be fetched or built again, and only then old output.
+//!
+//! Levels are in tenths of [the reserve](Space::reserve). Uploads and the logs of tries stop at 20.
+
+use std::{
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use capstan_guardian::{LOCK_FILE, logs::LogDirectory, output::Bounds, scratch};
+use capstan_os::Space;
+use tokio::{
+    sync::watch,
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+use super::{
+    DiskKeeper, device, entries,
+    helper::{DiskTask, size_of},
+};
+use crate::work::{cell::Drivers, executor::local::space_at};
+
+const BEGINS_AT: u64 = 30;
+const URGENT_AT: u64 = 25;
+const ENDS_AT: u64 = 40;
+const POLL_EVERY: Duration = Duration::from_secs(2);
+/// The wait between two sweeps that do not help doubles up to this time.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A file that was in use a moment ago may be needed again, by an update or after a crash.
+const UNUSED_MIN: Duration = Duration::from_secs(20 * 60);
+const URGENT_UNUSED_MIN: Duration = Duration::from_secs(3);
+/// Newer output may explain why the disk is full.
+const OUTPUT_AGE_MIN: Duration = Duration::from_secs(60 * 60);
+
+/// The need of one file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Shortage {
+    /// The free space at which the sweep ends.
+    free_bytes: u64,
+    /// The same for files that are worth more; `None` if they can stay.
+    urgent_bytes: Option<u64>,
+}
+
+impl Shortage {
+    /// `lacking`: the bytes for whose lack a store has refused a write.
+    fn of(space: Space, lacking: u64) -> Option<Self> {
+        let level = |tenths| space.reserve() / 10 * tenths;
+        let demand =
+            Some(space.free.saturating_add(lacking)).filter(|bytes| lacking > 0 && *bytes < space.total);
+        let needed = demand.map_or(0, |bytes| bytes + level(5)).max(level(URGENT_AT));
+        let urgent_bytes = (space.free < needed).then_some(needed);
+        (space.free < needed.max(level(BEGINS_AT)))
+            .then(|| Self { free_bytes: needed.max(level(ENDS_AT)), urgent_bytes })
+    }
+}
+
+impl DiskKeeper {
+    pub(super) async fn keep_sweeping(
+        &self,
+        drivers: Option<&Arc<dyn Drivers>>,
+        mut refused: Option<watch::Receiver<u64>>,
+    ) {
+        let (mut expired_at, mut swept_at, mut pause, mut levels) =
+            (SystemTime::now(), Instant::now(), Duration::ZERO, [None; 2]);
+        loop {
+            let lacking = tokio::select! {
+                Some(bytes) = next_refusal(refused.as_mut()) => bytes,
+                () = sleep(POLL_EVERY) => 0,
+            };
+            if !expired_at.elapsed().is_ok_and(|passed| passed < OUTPUT_AGE_MIN) {
+                expired_at = SystemTime::now();
+                report(expire_output(drivers, Bounds::default().age_max).await);
+            }
+            let spaces = [space_at(self.data.clone()).await, space_at(self.work.clone()).await];
+            let now =
+                spaces.map(|space| space.and_then(|space| space.free.checked_div(space.reserve() / 10)));
+            if std::mem::replace(&mut levels, now) != now || lacking > 0 {
+                pause = Duration::ZERO;
+            }
+            if swept_at.elapsed() >= pause {
+                self.sweep(drivers, lacking).await;
+                (swept_at, pause) = (Instant::now(), (pause * 2).clamp(POLL_EVERY, PAUSE_MAX));
+            }
+        }
+    }
+
+    /// For a node that has not begun its incarnation, and may be unable to. It also deletes the files of instances
+    /// that a crash or a power cut has ended.
+    pub(crate) async fn sweep_at_start(&self) {
+        // Another process may run this node, and its guardian then holds the lock.
+        let is_alone = self.executor.has_inheritance()
+            || File::open(self.data.join(LOCK_FILE)).is_ok_and(|it| it.try_lock().is_ok());
+        if !is_alone || !self.is_low() {
+            return;
+        }
+        let guardian = self.executor.instances();
+        let Ok(kept) = guardian.kept().await else { return };
+        let ended = entries(&self.folders.instances)
+            .filter(|path| !kept.iter().any(|it| self.folders.instance(it.id) == *path));
+        for folder in Vec::from_iter(ended) {
+            report(self.remove_at_start(folder).await);
+        }
+        self.sweep(None, 0).await;
+    }
+
+    async fn remove_at_start(&self, folder: PathBuf) -> io::Result<()> {
+        let guardian = self.executor.instances();
+        spawn_blocking(move || guardian.remove(&folder)).await?
+    }
+
+    /// Whether the disk of the data directory or of the work directory has less than its reserve.
+    pub(crate) fn is_low(&self) -> bool {
+        [&self.data, &self.work].iter().any(|path| Space::at(path).is_ok_and(Space::is_low))
+    }
+
+    async fn sweep(&self, drivers: Option<&Arc<dyn Drivers>>, lacking: u64) {
+        let shortage = async |path: &Path, lacking| Shortage::of(space_at(path.to_owned()).await?, lacking);
+        let of_data = shortage(&self.data, lacking).await;
+        let of_work =
+            if device(&self.data) == device(&self.work) { of_data } else { shortage(&self.work, 0).await };
+        if let Some(Shortage { free_bytes, urgent_bytes }) = of_work {
+            let unused_for = if urgent_bytes.is_some() { URGENT_UNUSED_MIN } else { UNUSED_MIN };
+            report(delete_oldest(self.folders.cached_downloads(), UNUSED_MIN, free_bytes).await);
+            let (images, caches) = (self.images.clone(), self.caches.clone());
+            report(
+                self.delegate(DiskTask::Free {
+                    images,
+                    needed: drivers.map(|it| it.needed_images()).unwrap_or_default(),
+                    unused_for,
+                    caches,
+                    free_bytes,
+                })
+                .await
+                .map(drop),
+            );
+        }
+        if let Some(free_bytes) = of_data.and_then(|shortage| shortage.urgent_bytes) {
+            report(self.delete_output(drivers, free_bytes).await);
+        }
+    }
+
+    /// Deletes the output of ended work, unless there is too little of it to matter, or to make room for a refused blob.
+    async fn delete_output(&self, drivers: Option<&Arc<dyn Drivers>>, free_bytes: u64) -> io::Result<()> {
+        let helps = async |directory: &Path| {
+            let directory = directory.to_owned();
+            let matters = move |space: Space| {
+                space.free < free_bytes
+                    && size_of(&directory, POLL_EVERY).bytes
+                        > (space.reserve() / 10)
+                            .max(free_bytes.saturating_sub(space.free + space.reserve() / 10 * URGENT_AT))
+            };
+            let space = space_at(self.data.clone()).await;
+            spawn_blocking(move || space.is_some_and(matters)).await
+        };
+        let logs = LogDirectory::of(&self.data);
+        if helps(logs.path()).await? {
+            let running: Vec<_> = self
+                .executor
+                .running_tries()
+                .iter()
+                .map(|key| logs.path_of((key.request, key.job, key.try_no)))
+                .collect();
+            delete_oldest(
+                entries(logs.path()).filter(move |log| !running.contains(log)),
+                OUTPUT_AGE_MIN,
+                free_bytes,
+            )
+            .await?;
+        }
+        if helps(&self.folders.outputs).await? {
+            expire_output(drivers, OUTPUT_AGE_MIN).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn next_refusal(refused: Option<&mut watch::Receiver<u64>>) -> Option<u64> {
+    let refused = refused?;
+    refused.changed().await.ok()?;
+    Some(*refused.borrow_and_update())
+}
+
+async fn expire_output(drivers: Option<&Arc<dyn Drivers>>, age_max: Duration) -> io::Result<()> {
+    let Some(drivers) = drivers.cloned() else { return Ok(()) };
+    spawn_blocking(move || drivers.expire_output(age_max)).await?
+}
+
+/// Deletes files or directories of at least this age, until their disk has `free_bytes`.
+async fn delete_oldest(
+    paths: impl Iterator<Item = PathBuf> + Send + 'static,
+    age_min: Duration,
+    free_bytes: u64,
+) -> io::Result<()> {
+    spawn_blocking(move || {
+        let aged = paths
+            .filter_map(|path| Some((path.symlink_metadata().ok()?.modified().ok()?.elapsed().ok()?, path)));
+        let mut old: Vec<_> = aged.filter(|(age, _)| *age >= age_min).collect();
+        old.sort();
+        let mut due = old
+            .iter()
+            .rev()
+            .take_while(|(_, path)| Space::at(path).is_ok_and(|space| space.free < free_bytes));
+        due.try_for_each(|(_, path)| scratch::remove_tree(path))
+    })
+    .await?
+}
+
+/// The failure of one store must not keep the others from making room.
+fn report(result: io::Result<()>) {
+    if let Err(error) = result {
+        tracing::warn!(%error, "cannot delete unused files");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sweep_begins_before_any_store_refuses_and_makes_room_for_a_refused_blob() {
+        let of = |free, lacking| {
+            Shortage::of(Space { free, total: 2_000 }, lacking).map(|it| (it.free_bytes, it.urgent_bytes))
+        };
+        assert_eq!(of(300, 0), None);
+        assert_eq!(of(299, 0), Some((400, None)));
+        assert_eq!(of(249, 0), Some((400, Some(250))));
+        assert_eq!(of(600, 100), Some((750, Some(750))));
+        assert_eq!(of(600, 1_500), None, "no sweep makes room for more than the disk");
+    }
+}
