@@ -27,6 +27,9 @@ const START_MAX: Duration = Duration::from_secs(10);
 /// A task has only one try, so it waits this long for the health check of a service that need only have started.
 const WARM_UP_MAX: Duration = Duration::from_secs(20);
 
+const DOWN_ADVICE: &str =
+    "; the service is down meanwhile, and x-capstan.healthy_within sets when the old version returns";
+
 /// The progress of one service.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
@@ -44,6 +47,8 @@ pub(crate) struct Watch {
     pub(crate) has_exited: bool,
     pub(crate) crashes_since: Option<Instant>,
     starts_since: Option<Instant>,
+    /// Whether the update has stopped all instances of a version that was healthy.
+    is_down: bool,
     /// An instance that runs after a crash.
     pub(crate) recovered: Option<ExplainedRecord>,
 }
@@ -70,6 +75,7 @@ impl Watch {
         let version = self.version;
         let deployment = client.deployment(guid, version).await?;
         let Deployment { update, records, failure, .. } = &deployment;
+        self.is_down = deployment.is_down && update.good.is_some_and(|good| good != version);
         self.has_exited = activity(records) == Activity::Exited;
         if deployment.has_succeeded || update.course_of(version) == Course::Waits {
             self.recovered = records.iter().find(|record| record.crash_count > 0).cloned();
@@ -131,7 +137,8 @@ impl Watch {
                 self.reached = Some(Condition::Started);
                 let output =
                     failed.map_or_else(|| "has not passed yet".to_owned(), |text| format!("fails: {text}"));
-                return format!("its health check {output}");
+                let advice = if self.is_down && is_slow { DOWN_ADVICE } else { "" };
+                return format!("its health check {output}{advice}");
             }
         }
         match late.crash_reason.as_str() {

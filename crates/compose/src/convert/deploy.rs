@@ -109,6 +109,32 @@ impl Converter<'_> {
         Ok(())
     }
 
+    /// `overlap` and `healthy_within` of `x-capstan`. Call it when the service has all its mounts and rules.
+    pub(super) fn update_keys(&self, node: &Node, service: &mut Service) -> Checked {
+        let own = |key| node.get("x-capstan")?.get(key);
+        let order = node.get("deploy").and_then(|deploy| deploy.get("update_config")?.get("order"));
+        let starts_first = order.filter(|order| order.text() == Ok("start-first"));
+        if let Some(field) = own("overlap").or(own("healthy_within")).filter(|_| service.is_task) {
+            return Err(field.at.note("has no effect, because the service runs as a task"));
+        }
+        let has_volumes = service.volumes().next().is_some();
+        let manifest = &mut service.manifest;
+        if let Some(field) = own("healthy_within") {
+            manifest.own.update.get_or_insert_default().within = Some(duration(field)?);
+        }
+        match (own("overlap"), starts_first) {
+(Some(field), _) if field.flag()? => {
+if self.is_classic { return Err(needs_version_5(field)); }
+else if !manifest.lrp.publish.is_empty() { return Err(field.at.error("two instances cannot share a fixed host port", "replace ports by x-capstan.hosts")); }
+else if order.is_some() && starts_first.is_none() { return Err(field.at.error("contradicts deploy.update_config.order", "remove one of them")); }
+manifest.extras.overlap = true;
+manifest.own.update.iter_mut().for_each(|rules| rules.order = None);
+Ok(()) }
+(_, Some(order)) if !manifest.lrp.publish.is_empty() => Err(order.at.note("has no effect; the old instance stops first, because it has a fixed host port")),
+(_, Some(order)) if has_volumes || manifest.lrp.volumes.iter().any(|mount| !mount.read_only) || manifest.extras.image_volumes.iter().any(|all| !all.is_empty()) => Err(order.at.note("has no effect with volumes; if two instances may share them, add x-capstan: {overlap: true}")),
+_ => Ok(()), }
+    }
+
     fn update_config(&self, node: &Node, rules: &mut UpdateRules) -> Checked {
         rules.order = Some("stop-first".to_owned());
         self.fields(node, |key, field| {

@@ -215,6 +215,7 @@ impl<'a> Converter<'a> {
                 // After an error about its networks, the checks would only repeat it.
                 service.join(self.name, &[]);
             }
+            self.loader.findings.keep(self.update_keys(node, &mut service));
             service.has_errors = self.loader.findings.errors.get() > errors;
             self.loader.findings.keep(service.check(&services));
             services.push(service);

@@ -90,7 +90,7 @@ impl Converter<'_> {
                     service.pin = match key {
                         "cell" if field.text()? == "any" => Pin::Any,
                         "cell" => Pin::Cell(field.string()?),
-                        "hosts" | "port" => return Ok(()),
+                        "hosts" | "port" | "overlap" | "healthy_within" => return Ok(()),
                         _ => return Err(unsupported(field)),
                     };
                     Ok(())

@@ -1,4 +1,4 @@
-//! `x-capstan.hosts`.
+//! The keys of `x-capstan` for sites.
 
 use serde_json::json;
 
@@ -36,6 +36,24 @@ fn wrong_hosts_and_ambiguous_ports_are_errors() {
         ("expose: [80-81], x-capstan: {hosts: [a.test]}", "several ports"),
         ("x-capstan: {hosts: [a.test], port: 0}", "from 1 to 65535"),
         ("x-capstan: {port: 80}", "needs hosts"),
+    ] {
+        let errors = web(keys).errors().join("\n");
+        assert!(errors.contains(reason), "{keys}: {errors}");
+    }
+}
+
+#[test]
+fn overlap_and_healthy_within_shape_the_update_or_are_refused() {
+    let manifest =
+        web("x-capstan: {overlap: true, healthy_within: 30s}, deploy: {update_config: {monitor: 1s}}")
+            .manifest("web");
+    assert_eq!(manifest["overlap"], true);
+    assert_eq!((&manifest["update"]["within"], &manifest["update"]["order"]), (&json!("30s"), &json!(null)));
+    for (keys, reason) in [
+        ("x-capstan: {overlap: true}, ports: ['80:80']", "fixed host port"),
+        ("x-capstan: {overlap: true}, deploy: {update_config: {order: stop-first}}", "contradicts"),
+        ("x-capstan: {overlap: maybe}", "overlap"),
+        ("x-capstan: {healthy_within: soon}", "healthy_within"),
     ] {
         let errors = web(keys).errors().join("\n");
         assert!(errors.contains(reason), "{keys}: {errors}");
