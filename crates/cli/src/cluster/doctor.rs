@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use capstan_client::{
     CallError,
+    cluster::Outage,
     doctor::{self, Finding},
     spin_cycle::UtcTime,
     words,
@@ -60,7 +61,9 @@ impl Examination {
 pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<Examination, Failure> {
     let mut responses = answers::statuses(options).await?;
     if Examination::is_redacted(&responses) {
-        return Ok(Examination { responses, findings: Vec::new() });
+        let facts = doctor::best(&statuses_of(&responses)).and_then(|best| best.diagnosis.as_ref());
+        let findings = facts.iter().flat_map(|facts| &facts.outages).map(Outage::finding).collect();
+        return Ok(Examination { responses, findings });
     }
     let first = doctor::findings(&statuses_of(&responses), now);
     if first.iter().any(|finding| finding.code.may_pass()) {

@@ -6,6 +6,7 @@ mod label;
 mod lead;
 mod ls;
 mod remove;
+mod show;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,8 @@ use crate::{console::Console, failure::Failure, machines::MachineFilter, options
 pub enum NodeCommand {
     /// List servers and workers with their labels, and why some servers do not vote
     Ls(MachineFilter),
+    /// Show a machine, and what fills its disks
+    Show(show::Show),
     /// Print the command with which a new machine joins the cluster
     Invite(invite::Invite),
     /// Withdraw an invitation
@@ -40,6 +43,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         NodeCommand::Ls(filter) => ls::run(&filter, options, console).await,
+        NodeCommand::Show(show) => show::run(&show, options, console).await,
         NodeCommand::Invite(invite) => invite::invite(&invite, options, console).await,
         NodeCommand::Withdraw(withdraw) => invite::withdraw(&withdraw, options, console).await,
         NodeCommand::Drain(drain) => drain::drain(&drain, options, console).await,
