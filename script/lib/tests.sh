@@ -94,6 +94,11 @@ check_installed() {
   cargo_here test "${OPTIMISED[@]}" --test installed -- "${ROWS-}"
 }
 
+check_outages() {
+  require_namespaces
+  "$ROOT/script/cluster" --disk 1G "$ROOT/node/tests/installed/staying-up"
+}
+
 check_deploy() {
   check_container_context
   check_firewall
