@@ -220,7 +220,7 @@ fn specs() -> Specs {
         .unwrap_or_else(|errors| panic!("{errors:?}"))
 }
 
-struct HostClock(Instant);
+pub(crate) struct HostClock(pub(crate) Instant);
 
 impl Clock for HostClock {
     fn wall(&self) -> Timestamp {

@@ -17,7 +17,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -40,7 +40,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cells,
-    node::{TestNode, parts},
+    node::{HostClock, TestNode, parts},
 };
 
 /// In the names of all objects of `shop`.
@@ -50,7 +50,8 @@ const MARK: &str = "till";
 async fn no_route_crosses_projects() {
     let node = TestNode::start().await;
     node.raise_to(NEWEST).await;
-    let api = Api::new(Parts { exec: Arc::new(AnySession), ..parts(&node.cluster) });
+    let clock = Arc::new(HostClock(Instant::now()));
+    let api = Api::new(Parts { exec: Arc::new(AnySession), clock, ..parts(&node.cluster) });
     let root = token(&api, "", &["admin".to_owned()]).await;
     assert_eq!(call(&api, &root, r#"PATCH /cluster/v1/auth {"required":true}"#).await.status, 200);
     let (owner, stranger) = (member(&api, &root, "shop").await, member(&api, &root, "shop-staging").await);
@@ -134,6 +135,17 @@ async fn a_stream_ends_when_a_new_project_takes_over_names() {
     assert_eq!(stream.status(), 200);
     member(&node.api, &root, "shop-staging").await;
     assert!(stream.into_body().next().await.unwrap().is_err());
+}
+
+/// The clock of this API stands still in the past.
+#[tokio::test]
+async fn a_start_that_would_come_early_is_refused() {
+    let node = TestNode::start().await;
+    node.raise_to(NEWEST).await;
+    let root = token(&node.api, "", &["admin".to_owned()]).await;
+    let start = r#"POST /cluster/v1/requests/scheduled {"type":"any","at":"2030-01-01T00:00:00Z"}"#;
+    let body = node.api.open(request(&root, start)).await.into_body().next().await.unwrap().unwrap();
+    assert!(String::from_utf8_lossy(&body).contains("would start early"), "{body:?}");
 }
 
 /// Creates a project, and returns a token with all roles in it.
