@@ -13,6 +13,11 @@ use super::{
 };
 use crate::{finding::Checked, load::Node};
 
+const FIXED_PORT_STOPS_FIRST: &str =
+    "has no effect; the old instance stops first, because it has a fixed host port";
+const VOLUMES_STOP_FIRST: &str =
+    "has no effect with volumes; if two instances may share them, add x-capstan: {overlap: true}";
+
 impl Converter<'_> {
     pub(super) fn deploy(&self, node: &Node, service: &mut Service) -> Checked {
         let manifest = &mut service.manifest;
@@ -122,17 +127,32 @@ impl Converter<'_> {
         if let Some(field) = own("healthy_within") {
             manifest.own.update.get_or_insert_default().within = Some(duration(field)?);
         }
+        let has_fixed_port = !manifest.lrp.publish.is_empty();
+        let has_data = has_volumes
+            || manifest.lrp.volumes.iter().any(|mount| !mount.read_only)
+            || manifest.extras.image_volumes.iter().any(|all| !all.is_empty());
         match (own("overlap"), starts_first) {
-(Some(field), _) if field.flag()? => {
-if self.is_classic { return Err(needs_version_5(field)); }
-else if !manifest.lrp.publish.is_empty() { return Err(field.at.error("two instances cannot share a fixed host port", "replace ports by x-capstan.hosts")); }
-else if order.is_some() && starts_first.is_none() { return Err(field.at.error("contradicts deploy.update_config.order", "remove one of them")); }
-manifest.extras.overlap = true;
-manifest.own.update.iter_mut().for_each(|rules| rules.order = None);
-Ok(()) }
-(_, Some(order)) if !manifest.lrp.publish.is_empty() => Err(order.at.note("has no effect; the old instance stops first, because it has a fixed host port")),
-(_, Some(order)) if has_volumes || manifest.lrp.volumes.iter().any(|mount| !mount.read_only) || manifest.extras.image_volumes.iter().any(|all| !all.is_empty()) => Err(order.at.note("has no effect with volumes; if two instances may share them, add x-capstan: {overlap: true}")),
-_ => Ok(()), }
+            (Some(field), _) if field.flag()? => {
+                if self.is_classic {
+                    return Err(needs_version_5(field));
+                } else if has_fixed_port {
+                    return Err(field.at.error(
+                        "two instances cannot share a fixed host port",
+                        "replace ports by x-capstan.hosts",
+                    ));
+                } else if order.is_some() && starts_first.is_none() {
+                    return Err(field
+                        .at
+                        .error("contradicts deploy.update_config.order", "remove one of them"));
+                }
+                manifest.extras.overlap = true;
+                manifest.own.update.iter_mut().for_each(|rules| rules.order = None);
+                Ok(())
+            }
+            (_, Some(order)) if has_fixed_port => Err(order.at.note(FIXED_PORT_STOPS_FIRST)),
+            (_, Some(order)) if has_data => Err(order.at.note(VOLUMES_STOP_FIRST)),
+            _ => Ok(()),
+        }
     }
 
     fn update_config(&self, node: &Node, rules: &mut UpdateRules) -> Checked {
