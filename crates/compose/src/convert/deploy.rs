@@ -1,10 +1,15 @@
 //! `deploy` (compose-spec, `deploy.md`), and the keys of a service that mean the same.
 
+use std::sync::Arc;
+
 use capstan_client::{
     Extended, Selector,
     cluster::{LrpManifest, UpdateRules},
 };
-use capstan_model::processes::lrp::desired::INSTANCES_MAX;
+use capstan_model::{
+    processes::lrp::{desired::INSTANCES_MAX, rollout::Rules},
+    requests::spec::Wait,
+};
 
 use super::{
     Converter, Service, needs_version_5, no_effect, unsupported,
@@ -125,7 +130,17 @@ impl Converter<'_> {
         let has_volumes = service.volumes().next().is_some();
         let manifest = &mut service.manifest;
         if let Some(field) = own("healthy_within") {
-            manifest.own.update.get_or_insert_default().within = Some(duration(field)?);
+            let (within, rules) = (duration(field)?, manifest.own.update.get_or_insert_default());
+            let millis =
+                |text: &str| Wait::try_from(Arc::from(text)).ok().map(|wait| wait.duration().as_millis());
+            let monitor = rules
+                .healthy_for
+                .clone()
+                .unwrap_or_else(|| format!("{}s", Rules::default().healthy_for_ms / 1_000));
+            if millis(&within) <= millis(&monitor) {
+                return Err(field.must_be(&format!("longer than deploy.update_config.monitor ({monitor})")));
+            }
+            rules.within = Some(within);
         }
         let has_fixed_port = !manifest.lrp.publish.is_empty();
         let has_data = has_volumes
