@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use capstan_guardian::scratch;
 use capstan_os::{Space, bytes_per_scarce_inode};
 use capstan_types::words;
+use nix::sys::statvfs::statvfs;
 use tokio::time::{Instant, sleep};
 
 use super::{DiskKeeper, entries, helper::TreeSize};
@@ -17,10 +18,13 @@ const POLL_MS: (u64, u64) = (50, 5_000);
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
 const NEAR_RESERVES: u64 = 4;
 const MEASURE_MAX: Duration = Duration::from_secs(2);
+/// A disk without inodes has more files than a quick measurement can count.
+const COUNT_MAX: Duration = Duration::from_secs(30);
 
 /// The directories of running work at one moment. `None` stands for an unknown size.
 struct Measurement {
     space: Space,
+    free_inodes: u64,
     sizes: BTreeMap<PathBuf, Option<TreeSize>>,
 }
 
@@ -29,18 +33,22 @@ impl Measurement {
     /// if other files, such as those of a volume, have taken most of the room since `before`.
     fn culprits(&self, before: &Self, inode_bytes: u64) -> Vec<(&PathBuf, TreeSize)> {
         let weight = |size: TreeSize| size.bytes.max(size.files.saturating_mul(inode_bytes));
+        // A tree that was too large to count is the first suspect when inodes run out.
+        let is_known = |size: &TreeSize| !size.is_partial || inode_bytes > 0;
         let grown = self.sizes.iter().filter_map(|(path, size)| {
-            let earlier = before
-                .sizes
-                .get(path)
-                .map_or(Some(0), |size| size.filter(|size| !size.is_partial).map(weight))?;
+            let earlier = before.sizes.get(path).map_or(Some(0), |size| size.filter(is_known).map(weight))?;
             Some((weight((*size)?).saturating_sub(earlier), path, (*size)?))
         });
         let mut grown: Vec<_> = grown.collect();
         grown.sort_by_key(|(growth, ..)| std::cmp::Reverse(*growth));
         let total: u64 = grown.iter().map(|(growth, ..)| growth).sum();
-        let (taken, most) =
-            (before.space.free.saturating_sub(self.space.free), grown.first().map_or(0, |it| it.0));
+        // The earlier free space ignores inodes if they were not scarce yet.
+        let of_inodes =
+            if inode_bytes > 0 { before.free_inodes.saturating_mul(inode_bytes) } else { u64::MAX };
+        let (taken, most) = (
+            before.space.free.min(of_inodes).saturating_sub(self.space.free),
+            grown.first().map_or(0, |it| it.0),
+        );
         let is_cause = total >= taken.max(self.space.reserve() / 20) / 2;
         grown.retain(|(growth, _, size)| {
             is_cause && *growth > most / 2 && weight(*size) >= self.space.reserve() / 10
@@ -59,7 +67,11 @@ impl DiskKeeper {
                 continue;
             };
             let unknown = || self.running().into_iter().map(|path| (path, None)).collect();
-            let before = last.get_or_insert_with(|| Measurement { space, sizes: unknown() });
+            let before = last.get_or_insert_with(|| Measurement {
+                space,
+                free_inodes: self.free_inodes(),
+                sizes: unknown(),
+            });
             free_max = space.free.max(free_max);
             let is_due = if space.is_low() {
                 free_max - space.free > space.reserve() / 20 || measured_at.is_none()
@@ -91,14 +103,23 @@ impl DiskKeeper {
         entries(&self.folders.instances).chain(entries(&scratch::root(&self.work))).collect()
     }
 
+    fn free_inodes(&self) -> u64 {
+        statvfs(&self.work).map_or(u64::MAX, |disk| disk.files_available())
+    }
+
     async fn measure_work(&self, space: Space) -> Measurement {
-        let running = self.running();
-        let sizes = self.measure(&running, MEASURE_MAX).await;
+        let (running, free_inodes) = (self.running(), self.free_inodes());
+        let lacks_inodes = space.is_low() && bytes_per_scarce_inode(&self.work) > 0;
+        let sizes = self.measure(&running, if lacks_inodes { COUNT_MAX } else { MEASURE_MAX }).await;
         let mut sizes = sizes
             .inspect_err(|error| tracing::warn!(%error, "cannot measure the files of running work"))
             .into_iter()
             .flatten();
-        Measurement { space, sizes: running.into_iter().map(|path| (path, sizes.next())).collect() }
+        Measurement {
+            space,
+            free_inodes,
+            sizes: running.into_iter().map(|path| (path, sizes.next())).collect(),
+        }
     }
 
     /// Returns the directory of the work that it has ended.
@@ -142,7 +163,7 @@ mod tests {
         let sizes = sizes
             .iter()
             .map(|&(name, bytes)| (name.into(), Some(TreeSize { bytes, files: 1, is_partial: false })));
-        Measurement { space: Space { free, total: 20_000 }, sizes: sizes.collect() }
+        Measurement { space: Space { free, total: 20_000 }, free_inodes: 500, sizes: sizes.collect() }
     }
 
     fn first(now: &Measurement, before: &Measurement) -> Option<String> {
@@ -170,5 +191,13 @@ mod tests {
         let (mut now, before) = (measured(900, &[]), measured(2_000, &[]));
         now.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 110, is_partial: false }));
         assert_eq!((now.culprits(&before, 0).len(), now.culprits(&before, 10).len()), (0, 1));
+    }
+
+    #[test]
+    fn a_writer_of_files_is_found_although_bytes_were_plentiful_and_its_count_was_partial() {
+        let (mut now, mut before) = (measured(0, &[]), measured(18_000, &[]));
+        before.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 1_400, is_partial: true }));
+        now.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 1_950, is_partial: false }));
+        assert_eq!(now.culprits(&before, 10).len(), 1);
     }
 }
