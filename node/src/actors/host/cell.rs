@@ -281,6 +281,7 @@ impl Cell {
                 Err("the cluster has too many volumes: remove unused ones with capstan volume rm".to_owned())
             }
         };
+        let kept_crash = self.cell.drivers.kept_crash(instance.instance_guid);
         let driven = match definition.and_then(|definition| {
             self.cell.drivers.instance(&key, instance, &definition).map_err(|error| error.to_string())
         }) {
@@ -317,7 +318,8 @@ impl Cell {
             observations,
         };
         let drivers = Arc::clone(&self.cell.drivers);
-        let healer = Healer { drivers, reporter: reporter.clone(), subject: subject.clone(), restarts };
+        let healer =
+            Healer { drivers, reporter: reporter.clone(), subject: subject.clone(), restarts, kept_crash };
         let run = self.cell.shutdown.waits_for(healer.supervise(run, clearance));
         self.run_to_its_end(
             unit,

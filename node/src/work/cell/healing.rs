@@ -21,7 +21,7 @@ use super::{
     report::{Reporter, Subject},
 };
 use crate::work::instance::{
-    driver::{Driver, StepId},
+    driver::{Crash, Driver, StepId},
     observation::Observation,
     run::{Clearance, InstanceRun},
 };
@@ -36,12 +36,8 @@ pub(crate) struct Healer {
     pub(crate) reporter: Reporter,
     pub(crate) subject: Subject,
     pub(crate) restarts: Restarts,
-}
-
-/// A crash after which the cell has restarted the instance.
-struct Crash {
-    count: u32,
-    reason: Option<String>,
+    /// See [`Drivers::kept_crash`].
+    pub(crate) kept_crash: Option<Crash>,
 }
 
 impl Healer {
@@ -49,7 +45,11 @@ impl Healer {
     pub(crate) async fn supervise(self, mut run: InstanceRun, clearance: Clearance) -> Arc<dyn Driver> {
         // The secrets stay in memory, because a worker could not fetch them again.
         let clearance = clearance.shared();
-        let mut crash = None;
+        let is_unreported = |crash: &Crash| self.committed_count().is_some_and(|known| known != crash.count);
+        if let Some(Crash { count, reason }) = self.kept_crash.clone().filter(is_unreported) {
+            let _ = run.observations.send(Observation::Restarted { count, reason });
+        }
+        let mut crash: Option<Crash> = None;
         let end = loop {
             let (end, healthy_for) = self.run_once(&run, clearance.clone().boxed(), crash.as_ref()).await;
             let (Observation::Crashed { reason }, Some(known), Some(Ok(_))) =
@@ -57,7 +57,7 @@ impl Healer {
             else {
                 break end;
             };
-            let earlier = crash.map_or(known, |crash| crash.count);
+            let earlier = crash.as_ref().map_or(known, |crash| crash.count);
             let count = if healthy_for > FORGOTTEN_AFTER { 1 } else { earlier.saturating_add(1) };
             let Some(wait) = self.restarts.wait(count).filter(|_| !mutant!("cell-never-heals")) else {
                 break end;
@@ -75,8 +75,8 @@ impl Healer {
                 reason,
                 "restarting a crashed instance here, because the servers do not respond"
             );
-            crash = Some(Crash { count, reason: reason.clone() });
             run.driver = self.drivers.renew(self.subject.instance.instance_guid, run.driver);
+            run.driver.keep_crash(crash.insert(Crash { count, reason: reason.clone() }).clone());
             (run.continues, run.was_healthy) = (false, false);
         };
         // The receiver may be gone.

@@ -43,7 +43,7 @@ use crate::{
     work::{
         images::{ImageQuery, Images},
         instance::{
-            driver::{Driver, DriverError, ExecProcess, Running},
+            driver::{Crash, Driver, DriverError, ExecProcess, Running},
             environment::{Environment, Identity},
             monitor::check_permits,
             network::{self, Networks},
@@ -90,6 +90,7 @@ struct Allocation {
     last_number: Option<u32>,
     /// The rules with which a kept instance has started.
     stop_rules: Option<StopRules>,
+    crash: Option<Crash>,
 }
 
 /// The machine of a cell.
@@ -142,7 +143,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         tracing::warn!(%error, "cannot open the file next-port: instances may get recently used ports");
     }
     let place = |kept: Kept| {
-        let Kept { id, ports: mappings, own_network, door, last_number, stop_rules, .. } = kept;
+        let Kept { id, ports: mappings, own_network, door, last_number, stop_rules, crash, .. } = kept;
         let door = door.map(|(host, ticket)| DoorLease {
             port: ports.retake(vec![PortMapping { container: 0, host }]),
             ticket,
@@ -155,6 +156,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
                 own_network,
                 last_number: Some(last_number),
                 stop_rules,
+                crash,
             },
         )
     };
@@ -206,6 +208,10 @@ fn continuable(host: &InstanceClient, folders: &Folders, kept: Vec<KeptInstance>
 impl Drivers for HostDrivers {
     fn kept(&self) -> Vec<u128> {
         self.kept.lock().expect("no holder panics").keys().copied().collect()
+    }
+
+    fn kept_crash(&self, guid: u128) -> Option<Crash> {
+        self.kept.lock().expect("no holder panics").get(&guid)?.crash.clone()
     }
 
     fn end_kept(&self, guid: u128, after: Duration, within: Duration) -> BoxFuture<'static, ()> {
@@ -420,6 +426,7 @@ impl HostDrivers {
             own_network: self.networks != Networks::Machine,
             last_number: None,
             stop_rules: None,
+            crash: None,
         })
     }
 

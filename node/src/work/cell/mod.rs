@@ -44,7 +44,7 @@ use crate::{
     net::link::Link,
     work::{
         images::ImageQuery,
-        instance::driver::{Driver, DriverError, ExecProcess, Running},
+        instance::driver::{Crash, Driver, DriverError, ExecProcess, Running},
     },
 };
 
@@ -69,6 +69,11 @@ pub struct CellTools {
 pub trait Drivers: Send + Sync {
     /// The guids of the instances and tasks that the guardian has kept, and that no driver continues yet.
     fn kept(&self) -> Vec<u128>;
+
+    /// The last crash of a kept instance, which the earlier incarnation may have been unable to report.
+    fn kept_crash(&self, _guid: u128) -> Option<Crash> {
+        None
+    }
 
     /// Ends a kept instance or task that the cluster has stopped or replaced. [`Drivers::kept`] leaves it
     /// out at once, and the future is ready when nothing of it is left. Its processes have the time `within`

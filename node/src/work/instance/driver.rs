@@ -9,6 +9,7 @@ use capstan_model::processes::lrp::{
 };
 pub use capstan_types::receptor::OutputEvent;
 use futures::future::{BoxFuture, FutureExt, ready};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{actions::Scope, stop::StopRules};
@@ -77,6 +78,16 @@ pub trait Driver: Send + Sync {
 
     /// Keeps these rules for the next incarnation of the node. Call it before [`Driver::open`].
     fn keep_stop_rules(&self, _rules: StopRules) {}
+
+    /// The same for the crash that this run follows.
+    fn keep_crash(&self, _crash: Crash) {}
+}
+
+/// A crash after which the cell has restarted the instance without the servers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Crash {
+    pub count: u32,
+    pub reason: Option<String>,
 }
 
 /// Why an instance cannot start.

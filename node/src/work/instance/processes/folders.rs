@@ -148,6 +148,7 @@ mod tests {
             door: None,
             last_number: 1,
             stop_rules: None,
+            crash: None,
         };
         folders.clean_up(AGE_MAX, &[note], |folder| fs::remove_dir_all(folder)).unwrap();
         let left = [folders.instance(kept), folders.instance(gone)].map(|folder| folder.exists());

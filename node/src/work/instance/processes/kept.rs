@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use capstan_guardian::protocol::instance::{InstanceId, KeptInstance};
 use serde::{Deserialize, Serialize};
 
-use crate::work::instance::{ports::PortMapping, stop::StopRules};
+use crate::work::instance::{driver::Crash, ports::PortMapping, stop::StopRules};
 
 /// The first process in the network of its instance has at least this number; a download before it has a
 /// lower one. With that process the guardian opens the network. So the number of the last process shows the
@@ -27,6 +27,7 @@ pub struct Kept {
     pub last_number: u32,
     /// `None` for a task, and if release 0.3 or an earlier one has started it.
     pub stop_rules: Option<StopRules>,
+    pub crash: Option<Crash>,
 }
 
 /// The note that the guardian keeps for the next incarnation of the node, which may be of a later program. A
@@ -38,11 +39,12 @@ pub(super) enum Note {
 }
 
 impl Note {
-    /// The rules follow the note, where earlier releases ignore them. So a rollback keeps the instance.
-    pub(super) fn to_bytes(&self, stop_rules: Option<StopRules>) -> Vec<u8> {
-        let bytes = match stop_rules {
-            Some(StopRules { after, within }) => postcard::to_stdvec(&(self, after, within)),
-            None => postcard::to_stdvec(self),
+    /// The rules and the crash follow the note, where earlier releases ignore them. So a rollback keeps the instance.
+    pub(super) fn to_bytes(&self, stop_rules: Option<StopRules>, crash: Option<&Crash>) -> Vec<u8> {
+        let bytes = match (stop_rules.map(|StopRules { after, within }| (after, within)), crash) {
+            (Some(rules), Some(crash)) => postcard::to_stdvec(&(self, rules, crash)),
+            (Some(rules), None) => postcard::to_stdvec(&(self, rules)),
+            (None, _) => postcard::to_stdvec(self),
         };
         bytes.expect("the name of an output is UTF-8")
     }
@@ -54,13 +56,23 @@ impl Kept {
     /// it.
     pub fn read(kept: &KeptInstance) -> Option<Self> {
         let (note, rest) = postcard::take_from_bytes::<Note>(&kept.note).ok()?;
-        let stop_rules = postcard::from_bytes(rest).ok().map(|(after, within)| StopRules { after, within });
+        let (rules, rest) = postcard::take_from_bytes(rest).ok().unzip();
+        let stop_rules = rules.map(|(after, within)| StopRules { after, within });
+        let crash = rest.and_then(|rest| postcard::from_bytes(rest).ok());
         let (output, ports, own_network, door) = match note {
             Note::V1 { output, ports, own_network } => (output, ports, own_network, None),
             Note::WithDoor { output, ports, door, ticket } => (output, ports, false, Some((door, ticket))),
         };
-        let kept =
-            Self { id: kept.id, output, ports, own_network, door, last_number: kept.last_number, stop_rules };
+        let kept = Self {
+            id: kept.id,
+            output,
+            ports,
+            own_network,
+            door,
+            last_number: kept.last_number,
+            stop_rules,
+            crash,
+        };
         let has_relay = kept.own_network && !kept.ports.is_empty();
         (!has_relay || kept.last_number >= FIRST_INSIDE).then_some(kept)
     }
@@ -79,7 +91,7 @@ mod tests {
     }
 
     fn read(note: &Note, last_number: u32) -> Option<Kept> {
-        Kept::read(&KeptInstance { id: ID, note: note.to_bytes(None), last_number })
+        Kept::read(&KeptInstance { id: ID, note: note.to_bytes(None, None), last_number })
     }
 
     /// Later programs read exactly these bytes.
@@ -87,7 +99,7 @@ mod tests {
     fn a_note_keeps_its_bytes() {
         let ports = vec![PortMapping { container: 8080, host: 61_001 }];
         let bytes = [&[0, 5][..], b"web/3", &[1, 0x90, 0x3f, 0xc9, 0xdc, 3, 1]].concat();
-        assert_eq!(note(true, ports.clone()).to_bytes(None), bytes);
+        assert_eq!(note(true, ports.clone()).to_bytes(None, None), bytes);
         let kept = Kept {
             id: ID,
             output: "web/3".into(),
@@ -96,23 +108,30 @@ mod tests {
             door: None,
             last_number: 70_000,
             stop_rules: None,
+            crash: None,
         };
         assert_eq!(Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 70_000 }), Some(kept));
 
         let with_door = Note::WithDoor { output: "a".into(), ports: vec![], door: 5, ticket: [7; 16] };
-        assert_eq!(with_door.to_bytes(None), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
+        assert_eq!(with_door.to_bytes(None, None), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
         assert_eq!(read(&with_door, 1).unwrap().door, Some((5, [7; 16])));
     }
 
     #[test]
-    fn stop_rules_follow_the_note_that_earlier_releases_read() {
+    fn stop_rules_and_a_crash_follow_the_note_that_earlier_releases_read() {
         let rules = StopRules { after: Duration::from_secs(20), within: Duration::from_secs(90) };
         let note = note(false, vec![]);
-        let bytes = note.to_bytes(Some(rules));
-        assert_eq!(bytes, [note.to_bytes(None), vec![20, 0, 90, 0]].concat());
+        let bytes = note.to_bytes(Some(rules), None);
+        assert_eq!(bytes, [note.to_bytes(None, None), vec![20, 0, 90, 0]].concat());
         assert_eq!(postcard::from_bytes::<Note>(&bytes).unwrap(), note);
         let kept = Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 1 }).unwrap();
-        assert_eq!(kept.stop_rules, Some(rules));
+        assert_eq!((kept.stop_rules, kept.crash), (Some(rules), None));
+
+        let crash = Crash { count: 2, reason: Some("x".to_owned()) };
+        let bytes = note.to_bytes(Some(rules), Some(&crash));
+        assert_eq!(bytes, [note.to_bytes(Some(rules), None), vec![2, 1, 1, b'x']].concat());
+        let kept = Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 1 }).unwrap();
+        assert_eq!((kept.stop_rules, kept.crash), (Some(rules), Some(crash)));
     }
 
     #[test]

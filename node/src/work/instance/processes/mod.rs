@@ -62,8 +62,8 @@ use self::{folders::CONTAINER, kept::Note};
 use super::{
     actions::Scope,
     driver::{
-        Driver, DriverError, Fetched, FileReader, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo,
-        Running, Secrets, Signal, StepId, Stream, UploadError,
+        Crash, Driver, DriverError, Fetched, FileReader, OpenError, OutputEvent, Process, ProcessEnd,
+        ProcessNo, Running, Secrets, Signal, StepId, Stream, UploadError,
     },
     environment::Environment,
     network::{Networks, namespace::Namespace},
@@ -107,6 +107,8 @@ pub struct HostDriver {
     version: OnceLock<u32>,
     /// Set by [`Driver::keep_stop_rules`].
     stop_rules: OnceLock<StopRules>,
+    /// Set by [`Driver::keep_crash`].
+    crash: OnceLock<Crash>,
     environment: Environment,
     resources: Resources,
     pub(crate) contents: Arc<Contents>,
@@ -250,6 +252,7 @@ impl HostDriver {
             next_number: Mutex::new(Some(last_number.unwrap_or(0) + 1)),
             version: OnceLock::new(),
             stop_rules: OnceLock::new(),
+            crash: OnceLock::new(),
             secrets: OnceLock::new(),
             namespace: OnceLock::new(),
             launch: OnceLock::new(),
@@ -388,7 +391,9 @@ impl Driver for HostDriver {
                 return Err(OpenError::Refused("the guardian is gone".to_owned()));
             }
             if self.last_number.is_none() {
-                self.cell.host.open(self.id, self.note().to_bytes(self.stop_rules.get().copied()));
+                self.cell
+                    .host
+                    .open(self.id, self.note().to_bytes(self.stop_rules.get().copied(), self.crash.get()));
             }
             let made = spawn_blocking(move || folders.make()).await.map_err(io::Error::other).flatten();
             made.map_err(|error| OpenError::Failed(format!("making its folders: {error}")))?;
@@ -474,6 +479,10 @@ impl Driver for HostDriver {
 
     fn tag_output(&self, version: u32) {
         self.version.get_or_init(|| version);
+    }
+
+    fn keep_crash(&self, crash: Crash) {
+        self.crash.get_or_init(|| crash);
     }
 
     fn keep_stop_rules(&self, rules: StopRules) {
