@@ -238,13 +238,16 @@ const TABLE: &[Group] = &[
         ("away-for-ever", "The cluster waits without a limit for a node that restarts."),
         ("leaf-started-again", "A restarted node starts the steps of a kept instance again."),
     ]),
-    // New versions of LRPs
+    // Services during outages
     (&[Area::Scenarios], &[
         ("cell-never-heals", "A crashed instance stays down while its cell cannot reach a majority."),
         ("cell-heals-without-backoff", "A cell that cannot reach a majority restarts an instance without its backoff."),
         ("flapping-not-folded", "A problem that comes and goes fires a trigger each time."),
+        ("stranded-not-restored", "A returning node stops the instances that nothing has replaced."),
+        ("stopped-before-pull", "An update stops an instance before its cell has the next image."),
         ("stranded-always-listed", "Callers are sent to an unreachable cell although another instance serves."),
     ]),
+    // New versions of LRPs
     (&[Area::Updates], &[
         ("old-copy-ended-early", "An update ends the old copy of an index before a new one is healthy."),
         ("revert-restarts-good", "A revert starts new copies although old ones of the good version still run."),
@@ -421,8 +424,6 @@ const TABLE: &[Group] = &[
     ]),
     // Images, volumes, pins and fixed ports
     (&[Area::Volumes], &[
-        ("stranded-not-restored", "A returning node stops the instances that nothing has replaced."),
-        ("stopped-before-pull", "An update stops an instance before its cell has the next image."),
         ("pinned-replaced", "A pinned instance is replaced when its cell is silent."),
         ("started-before-old-ended", "A cell starts an instance while an old one has its volume or port."),
         ("address-given-twice", "Two instances get the same address in their network."),
