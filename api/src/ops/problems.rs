@@ -8,7 +8,7 @@ use capstan_model::{
     ingress::routes,
     machine::state::State,
     processes::lrp::desired::Desired,
-    requests::triggers::{CLUSTER_PROBLEMS, Problems},
+    requests::triggers::{CLUSTER_PROBLEMS, IncidentReason, Problems},
     time::Timestamp,
 };
 use capstan_types::{
@@ -67,15 +67,15 @@ pub(crate) async fn all(api: &Context) -> Problems {
     let (view, wall) = (api.parts.cluster.view(), api.parts.clock.wall());
     let (state, mut found) = (view.state(), Problems::new());
     for outage in state.lrps.down_after(None).filter_map(|desired| outage(state, desired, wall)) {
-        found.insert(format!("lrp/{}", outage.process_guid).into(), describe(&outage.finding()).into());
+        found.insert(format!("lrp/{}", outage.process_guid).into(), describe(&[&outage.finding()]));
     }
     for node in state.records().map(|record| record.incarnation.node).filter(|node| state.is_known(*node)) {
         if let away @ (MachineState::Unreachable | MachineState::Lost) = machines::machine_state(state, node)
         {
             let name = state.name(node);
-            let reason =
-                format!("node {name} is {}; next: start it, or see capstan node remove --help", away.name());
-            found.insert(format!("node/{name}").into(), reason.into());
+            let summary = format!("node {name} is {}", away.name());
+            let description = format!("{summary}; next: start it, or see capstan node remove --help");
+            found.insert(format!("node/{name}").into(), IncidentReason::new(&summary, &description));
         }
     }
     let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
@@ -91,12 +91,16 @@ pub(crate) async fn all(api: &Context) -> Problems {
     }
     let findings = doctor::findings(&statuses, UtcTime::from_unix_nanos(wall.0));
     for (name, codes) in CLUSTER_PROBLEMS {
-        let reasons: Vec<_> = findings.iter().filter(|it| codes.contains(&it.code)).map(describe).collect();
-        found.extend((!reasons.is_empty()).then(|| (name.into(), reasons.join("\n").into())));
+        let own: Vec<_> = findings.iter().filter(|it| codes.contains(&it.code)).collect();
+        found.extend((!own.is_empty()).then(|| (name.into(), describe(&own))));
     }
     found
 }
 
-fn describe(finding: &Finding) -> String {
-    format!("{} ({}); next: {}", finding.problem, finding.evidence, finding.next)
+fn describe(findings: &[&Finding]) -> IncidentReason {
+    let (problems, lines): (Vec<_>, Vec<_>) = findings
+        .iter()
+        .map(|it| (&*it.problem, format!("{} ({}); next: {}", it.problem, it.evidence, it.next)))
+        .unzip();
+    IncidentReason::new(&problems.join("\n"), &lines.join("\n"))
 }

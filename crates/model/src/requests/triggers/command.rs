@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Missed, Pending, Trigger, When};
+use super::{IncidentReason, Missed, Pending, Trigger, When};
 use crate::{
     ids::RequestId,
     machine::versions,
@@ -41,7 +41,7 @@ pub enum TriggerCommand {
     /// Opens an incident, or ends it if there is no reason. The leader of this term proposes it; repeats change nothing.
     NoteIncident {
         name: Arc<str>,
-        reason: Option<Arc<str>>,
+        reason: Option<IncidentReason>,
         term: u64,
     },
 }
@@ -100,7 +100,7 @@ pub enum TriggerEvent {
     /// `None` ends the incident.
     Incident {
         name: Arc<str>,
-        reason: Option<Arc<str>>,
+        reason: Option<IncidentReason>,
     },
     /// The new counts of all cascades.
     Counted(Arc<BTreeMap<u64, u32>>),

@@ -143,10 +143,10 @@ impl<'a> End<'a> {
                 Self { machine, ..end("node", &node, "LOST", "") }
             }
             Event::Trigger(TriggerEvent::Incident { name, reason: Some(reason) }) => {
-                end("problem", name, "OPEN", reason)
+                end("problem", name, "OPEN", &reason.description)
             }
             Event::Trigger(TriggerEvent::Incident { name, reason: None }) => {
-                end("problem", name, "RESOLVED", state.triggers.incidents.get(name)?)
+                end("problem", name, "RESOLVED", &state.triggers.incidents.get(name)?.summary)
             }
             Event::Trigger(TriggerEvent::Missed { name, missed, earlier, cascade }) => Self {
                 cascade: *cascade,

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_types::doctor::Problem;
+use serde::{Deserialize, Serialize};
 
 use super::{TriggerEvent, Triggers};
 use crate::machine::{event::Event, rejection::Rejection, state::State};
@@ -27,8 +28,25 @@ pub const CLUSTER_PROBLEMS: [(&str, &[Problem]); 6] = [
     ("cluster/worker", &[Problem::WorkerAlarm, Problem::WorkerBrake]),
 ];
 
-/// Descriptions for people, by name: `lrp/GUID`, `node/NAME` or `cluster/CODE`.
-pub type Problems = BTreeMap<Arc<str>, Arc<str>>;
+/// By name: `lrp/GUID`, `node/NAME` or `cluster/CODE`.
+pub type Problems = BTreeMap<Arc<str>, IncidentReason>;
+
+/// What people hear of a problem.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IncidentReason {
+    /// The problem alone, for the message about its end.
+    pub summary: Arc<str>,
+    /// The problem with its evidence and its remedy.
+    pub description: Arc<str>,
+}
+
+impl IncidentReason {
+    /// Truncates long strings.
+    pub fn new(summary: &str, description: &str) -> Self {
+        let truncate = |text: &str| text[..text.floor_char_boundary(REASON_BYTES_MAX)].into();
+        Self { summary: truncate(summary), description: truncate(description) }
+    }
+}
 
 /// The memory of one leader. Its times are on a monotonic clock.
 #[derive(Debug, Default)]
@@ -47,7 +65,7 @@ struct Sighting {
 
 impl Triggers {
     /// The open incidents, with their descriptions.
-    pub fn incidents(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
+    pub fn incidents(&self) -> impl Iterator<Item = (&Arc<str>, &IncidentReason)> {
         self.incidents.iter()
     }
 
@@ -68,7 +86,7 @@ impl IncidentWatch {
         triggers: &Triggers,
         found: &Problems,
         now: Duration,
-    ) -> Vec<(Arc<str>, Option<Arc<str>>)> {
+    ) -> Vec<(Arc<str>, Option<IncidentReason>)> {
         let open = &triggers.incidents;
         self.ended_at.retain(|_, at| now - *at < FLAPPING);
         self.sightings.retain(|name, seen| open.contains_key(name) || now - seen.last < DEBOUNCE);
@@ -85,10 +103,7 @@ impl IncidentWatch {
         for (name, seen) in &self.sightings {
             match (open.contains_key(name), found.get(name)) {
                 (false, Some(reason)) if now - seen.first >= DEBOUNCE && room.next().is_some() => {
-                    changes.push((
-                        name.clone(),
-                        Some(reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into()),
-                    ));
+                    changes.push((name.clone(), Some(reason.clone())));
                 }
                 (true, None) if now - seen.last >= seen.patience => {
                     self.ended_at.insert(name.clone(), now);
@@ -105,7 +120,7 @@ impl IncidentWatch {
 pub(super) fn note(
     state: &State,
     name: &Arc<str>,
-    reason: Option<&Arc<str>>,
+    reason: Option<&IncidentReason>,
     term: u64,
 ) -> Result<Vec<Event>, Rejection> {
     if term != state.term() {

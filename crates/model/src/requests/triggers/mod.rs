@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     command::{Cause, Declared, Fire, TriggerCommand, TriggerEvent},
-    incidents::{CLUSTER_PROBLEMS, INCIDENTS_MAX, IncidentWatch, Problems},
+    incidents::{CLUSTER_PROBLEMS, INCIDENTS_MAX, IncidentReason, IncidentWatch, Problems},
     schedule::{Schedule, ScheduleError, rfc3339},
     webhook::Delivery,
 };
@@ -164,7 +164,7 @@ pub struct Triggers {
     by_name: OrdMap<Arc<str>, Arc<Trigger>>,
     pending: OrdMap<u64, Arc<Pending>>,
     /// The descriptions of the open incidents, by name.
-    incidents: OrdMap<Arc<str>, Arc<str>>,
+    incidents: OrdMap<Arc<str>, IncidentReason>,
     /// Schedules that may start, by due time; follows from the rows.
     by_time: OrdSet<(Timestamp, Arc<str>)>,
     /// Triggers with `after` that are not paused, by subject; follows from the rows.
