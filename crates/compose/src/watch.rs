@@ -93,7 +93,10 @@ impl Watch {
         if let Some(text) = client.describe_failure(&deployment, guid, version).await {
             let error = Error::refused(text, deployment.next_step(guid, version));
             // Unlike a single LRP, a service may crash because another one is not ready yet.
-            let may_recover = matches!(failure, Some(DeploymentFailure::Crashed(it)) if !is_alone || it.crash_count < CRASHES_ALONE_MAX)
+            let is_tolerated = |crashes| !is_alone || crashes < CRASHES_ALONE_MAX;
+            let has_crashed =
+                matches!(failure, Some(DeploymentFailure::Crashed(it)) if is_tolerated(it.crash_count));
+            let may_recover = has_crashed
                 && self.crashes_since.get_or_insert_with(Instant::now).elapsed() <= CRASHES_FOR_MAX;
             self.has_ended = records.iter().any(has_given_up);
             if !self.has_ended && !may_recover {

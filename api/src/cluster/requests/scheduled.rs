@@ -33,7 +33,8 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     }
     if let Some(ahead) = problems::time_ahead(api).filter(|_| start > api.parts.clock.wall()) {
         let reason = format!(
-            "at is {at}, but the request would start early: the time of the cluster is {} ahead; see capstan cluster doctor",
+            "at is {at}, but the request would start early: the time of the cluster is {} ahead; \
+             see capstan cluster doctor",
             words::duration(ahead)
         );
         return Err(InputError::Body { reason }.into());

@@ -19,8 +19,10 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         Finding::new(Problem::Alarm, "the ingress does not follow its routes", evidence, next)
     });
     let dead = dead_proxies(facts).map(|evidence| {
-        let next = NextStep::run("capstan lrp explain capstan-ingress")
-            .after("take these addresses out of the DNS records of your sites until their proxies run; for the cause");
+        let next = NextStep::run("capstan lrp explain capstan-ingress").after(
+            "take these addresses out of the DNS records of your sites until their proxies run; \
+             for the cause",
+        );
         Finding::new(Problem::Alarm, "visitors may reach an address without a proxy", evidence, next)
     });
     proxy.into_iter().chain(dead).chain(routes).collect()

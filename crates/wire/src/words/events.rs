@@ -277,10 +277,9 @@ fn node(news: &str, id: u64) -> Option<Told> {
 fn trigger(event: TriggerEvent) -> Option<Told> {
     let name = format!("trigger {}", event.trigger);
     Some(match event.request_id {
-        Some(id) => (
-            Effect::Other,
-            vec![text(format!("{name} started request ")), Part::Request { id, request_type: None }],
-        ),
+        Some(id) => {
+            (Effect::Other, vec![text(format!("{name} started ")), Part::Request { id, request_type: None }])
+        }
         None => (
             Effect::Bad,
             vec![text(format!(

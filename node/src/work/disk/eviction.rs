@@ -132,7 +132,8 @@ impl DiskKeeper {
         for (path, TreeSize { bytes, files, .. }) in now.culprits(before, bytes_per_scarce_inode(&self.work))
         {
             let reason = format!(
-                "ended to save the disk of its machine: it kept writing outside its volumes (size: {}, files: {files})",
+                "ended to save the disk of its machine: it kept writing outside its volumes \
+                 (size: {}, files: {files})",
                 words::size(bytes)
             );
             if drivers.is_some_and(|drivers| drivers.evict(path, &reason))
