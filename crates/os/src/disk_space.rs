@@ -18,6 +18,12 @@ pub fn bytes_per_scarce_inode(path: &Path) -> u64 {
     statvfs(path).ok().and_then(|disk| inode_bytes(&disk)).unwrap_or(0)
 }
 
+/// The free inodes, if they run out before the bytes do.
+pub fn scarce_inodes(path: &Path) -> Option<u64> {
+    let disk = statvfs(path).ok()?;
+    (Space::from_blocks(&disk).free < disk.f_bavail.saturating_mul(disk.f_frsize)).then_some(disk.f_favail)
+}
+
 /// `None` while a fifth of the inodes is free, and on file systems without a fixed number.
 fn inode_bytes(disk: &StatVfs) -> Option<u64> {
     (disk.f_favail < disk.f_files / 5).then(|| disk.f_blocks.saturating_mul(disk.f_frsize) / disk.f_files)

@@ -9,7 +9,7 @@ pub mod socket_files;
 pub mod volume_archive;
 
 pub use self::{
-    disk_space::{Space, bytes_per_scarce_inode},
+    disk_space::{Space, bytes_per_scarce_inode, scarce_inodes},
     draft::{Draft, is_at},
     proc::{boot_id, path_of},
 };

@@ -9,6 +9,7 @@ use std::{
 
 use capstan_api::ports::RpcError;
 use capstan_model::ids::NodeId;
+use capstan_os::scarce_inodes;
 use capstan_raft_store::peer::{PeerReply, Transport};
 use capstan_types::cluster::{DiskUsage, MachineFacts};
 use futures::future::join_all;
@@ -44,6 +45,9 @@ impl OwnMachine {
     pub(crate) fn facts(&self) -> MachineFacts {
         let mut facts = MachineFacts::default();
         facts.disks = self.keeper.disks();
+        let paths = facts.disks.iter().map(|disk| &disk.path);
+        facts.scarce_inodes =
+            paths.filter_map(|path| Some((path.clone(), scarce_inodes(path.as_ref())?))).collect();
         facts.lost_address =
             self.address.get().filter(|address| is_foreign(**address)).map(IpAddr::to_string);
         facts

@@ -22,12 +22,13 @@ pub struct Show {
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let machine = client.machine(&show.node).await.map_err(about_node)?;
-    let disks = client.machine_disks(&show.node).await.map_err(about_node)?;
+    let disks = async || client.machine_disks(&show.node).await.map_err(about_node);
     if options.output == Output::Json {
-        return Ok(console.json(&json!({ "machine": machine, "disks": disks }))?);
+        return Ok(console.json(&json!({ "machine": machine, "disks": disks().await? }))?);
     }
     let labels: Vec<_> = machine.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let mut parts = vec![facts([
+    // The servers know these facts even if the machine does not respond.
+    console.line(facts([
         ("name", machine.name),
         ("kind", machine.kind.name().to_owned()),
         ("state", machine.state.name().to_owned()),
@@ -35,24 +36,32 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         ("instances", machine.instances.to_string()),
         ("tasks", machine.tasks.to_string()),
         ("jobs", machine.jobs.to_string()),
-    ])];
-    parts.extend(disks.iter().map(describe));
-    Ok(console.line(parts.join("\n\n"))?)
+    ]))?;
+    for disk in disks().await? {
+        console.line(format!("\n{}", describe(&disk)))?;
+    }
+    Ok(())
 }
 
-fn describe(DiskUsage { space, contents, is_partial, .. }: &DiskUsage) -> String {
+fn describe(disk: &DiskUsage) -> String {
+    let (space, path) = (&disk.space, escape::line(&disk.space.path));
+    if let Some(inodes) = disk.scarce_inodes {
+        let bound = if disk.is_partial { "at least " } else { "" };
+        let rows = largest_first(disk.files.clone(), |files| files.to_string());
+        return format!("the disk of {path}: {inodes} inodes are free; Capstan has {bound}these files{rows}");
+    }
     let used = space.total_bytes.saturating_sub(space.free_bytes);
-    let rest = contents.values().fold(used, |rest, bytes| rest.saturating_sub(*bytes));
-    let mut rows: Vec<_> = contents.iter().map(|(name, bytes)| (escape::line(name), *bytes)).collect();
-    rows.push((
-        if *is_partial { "not counted in time, or not Capstan's" } else { "not Capstan's" }.to_owned(),
-        rest,
-    ));
-    rows.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    let rest = disk.contents.values().fold(used, |rest, bytes| rest.saturating_sub(*bytes));
+    let others = if disk.is_partial { "not counted in time, or not Capstan's" } else { "not Capstan's" };
+    let rows = largest_first(disk.contents.clone().into_iter().chain([(others.to_owned(), rest)]), size);
     let [free, total, reserve] = [space.free_bytes, space.total_bytes, space.reserve_bytes].map(size);
-    let head = format!(
-        "the disk of {}: {free} of {total} are free, and {reserve} must stay free",
-        escape::line(&space.path)
-    );
-    rows.iter().fold(head, |text, (name, bytes)| format!("{text}\n{:>10}  {name}", size(*bytes)))
+    format!("the disk of {path}: {free} of {total} are free, and {reserve} must stay free{rows}")
+}
+
+fn largest_first(rows: impl IntoIterator<Item = (String, u64)>, unit: fn(u64) -> String) -> String {
+    let mut rows = Vec::from_iter(rows);
+    rows.sort_by_key(|(_, amount)| Reverse(*amount));
+    rows.iter().fold(String::new(), |text, (name, amount)| {
+        format!("{text}\n{:>10}  {}", unit(*amount), escape::line(name))
+    })
 }

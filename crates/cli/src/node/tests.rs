@@ -314,6 +314,26 @@ async fn workers_are_invited_with_their_labels() {
 }
 
 #[tokio::test]
+async fn a_node_shows_what_takes_its_bytes_or_its_inodes() {
+    const DISKS: &str = "GET /cluster/v1/machines/db-7/disks ";
+    let disk = |inodes: Option<u64>| {
+        json!({
+            "space": { "path": "/var", "free_bytes": 100, "total_bytes": 900, "reserve_bytes": 45 },
+            "contents": { "images": 500, "volume mail": 100 }, "files": { "images": 9, "volume mail": 70 },
+            "scarce_inodes": inodes, "is_partial": false,
+        })
+    };
+    let show =
+        async |disks| run(&node(vec![worker(BY_NAME, 0), disks]).await, &["node", "show", "db-7"]).await;
+    let ran = show(ok(DISKS, json!([disk(None), disk(Some(3))]).to_string())).await;
+    let shown = Vec::from_iter(ran.out.split_whitespace()).join(" ");
+    assert!(shown.contains("500 B images 200 B not Capstan's 100 B volume mail"), "{shown}");
+    assert!(shown.ends_with("3 inodes are free; Capstan has these files 70 volume mail 9 images"), "{shown}");
+    let ran = show(refused(DISKS, "502 Bad Gateway", "node_unreachable")).await;
+    assert!(ran.exit != Exit::Done && ran.out.contains("role=db"), "{ran:?}");
+}
+
+#[tokio::test]
 async fn a_node_is_labelled_by_its_name() {
     let change = r#"{"labels":{"old":null,"role":"db"},"reserved":true}"#;
     let unknown = refused("GET /cluster/v1/machines/db-8 ", "404 Not Found", "no_such_node");

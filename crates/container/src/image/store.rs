@@ -198,14 +198,30 @@ impl Store {
         })
     }
 
-    /// `is_due` gets the size of all layers, and the last use of the next one.
-    fn delete_layers(&self, is_due: impl Fn(u64, Option<SystemTime>) -> bool) -> io::Result<()> {
-        let unused = |dir: &Path| lock(dir, |file| Ok(file.try_lock()?));
+    /// Whether a pull has ever created its directories.
+    pub fn exists(&self) -> bool {
+        self.dir.join("scratch").exists()
+    }
+
+    /// Deletes the files of pulls and deletions that were killed.
+    ///
+    /// # Errors
+    /// A file cannot be deleted.
+    pub fn delete_garbage(&self) -> io::Result<()> {
+        if !self.exists() {
+            return Ok(());
+        }
         for dir in list(&self.dir.join("scratch"))? {
-            if let Some(_lock) = unused(&dir)? {
+            if let Some(_lock) = lock_unused(&dir)? {
                 remove_all(&dir)?;
             }
         }
+        Ok(())
+    }
+
+    /// `is_due` gets the size of all layers, and the last use of the next one.
+    fn delete_layers(&self, is_due: impl Fn(u64, Option<SystemTime>) -> bool) -> io::Result<()> {
+        self.delete_garbage()?;
         let mut layers = Vec::new();
         for dir in self.layer_dirs()? {
             layers.push((dir.metadata().and_then(|dir| dir.modified()).ok(), layer_bytes(&dir)?, dir));
@@ -214,7 +230,7 @@ impl Store {
         let mut total: u64 = layers.iter().map(|(_, bytes, _)| bytes).sum();
         for (used_at, bytes, dir) in layers {
             if is_due(total, used_at)
-                && let Some(_lock) = unused(&dir)?
+                && let Some(_lock) = lock_unused(&dir)?
             {
                 let garbage = self.dir.join("scratch").join(format!("layer-{}", dir.metadata()?.ino()));
                 fs::rename(&dir, &garbage).map_err(at(&dir))?;
@@ -250,6 +266,10 @@ pub(super) fn layer_bytes(dir: &Path) -> io::Result<u64> {
 pub(super) fn remove_all(path: &Path) -> io::Result<()> {
     let is_dir = path.symlink_metadata().is_ok_and(|file| file.is_dir());
     found(if is_dir { fs::remove_dir_all(path) } else { fs::remove_file(path) }).map(drop).map_err(at(path))
+}
+
+fn lock_unused(dir: &Path) -> io::Result<Option<File>> {
+    lock(dir, |file| Ok(file.try_lock()?))
 }
 
 /// Locks a directory. `None` if it is missing, was removed meanwhile, or `take` would block.

@@ -138,6 +138,8 @@ pub struct Outage {
 pub struct MachineFacts {
     /// The file systems of its data, its work and its volumes.
     pub disks: Vec<DiskSpace>,
+    /// The free inodes of the file systems that run out of them, by path.
+    pub scarce_inodes: BTreeMap<String, u64>,
     /// The address that its node has announced, if the machine no longer has it.
     pub lost_address: Option<String>,
 }

@@ -13,14 +13,24 @@ use super::DiskSpace;
 pub struct DiskUsage {
     /// Its room. The path is the first directory of the node on it.
     pub space: DiskSpace,
-    /// The bytes of each kind of files, such as `images` or `volumes`.
+    /// The bytes of each kind of files, such as `images` or `volume shop-data`.
     pub contents: BTreeMap<String, u64>,
-    /// Whether there were too many files to count in time, so that `contents` has lower bounds.
+    /// The number of files of each kind.
+    pub files: BTreeMap<String, u64>,
+    /// The free inodes, if they run out before the bytes do. `space` then counts their share of the size as free.
+    pub scarce_inodes: Option<u64>,
+    /// Whether there were too many files to count in time, so that `contents` and `files` have lower bounds.
     pub is_partial: bool,
 }
 
 impl From<DiskSpace> for DiskUsage {
     fn from(space: DiskSpace) -> Self {
-        Self { space, contents: BTreeMap::new(), is_partial: false }
+        Self {
+            space,
+            contents: BTreeMap::new(),
+            files: BTreeMap::new(),
+            scarce_inodes: None,
+            is_partial: false,
+        }
     }
 }

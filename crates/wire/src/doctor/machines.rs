@@ -59,9 +59,12 @@ pub(super) fn find_others(seen: &Observations<'_>) -> Vec<Finding> {
         .filter(|_| !seen.is_local())
         .filter_map(|facts| facts.unenforced_memory.as_ref());
     let unenforced = unenforced.map(|cells| {
-let problem = format!("{} enforce the memory limits of instances", number(cells, "machine cannot", "machines cannot"));
-let next = "enable the memory controller of cgroup v2 there, and run the node with the systemd units of the package";
-Finding::new(Problem::Alarm, problem, reason(cells), next) });
+        let problem =
+            format!("{} cannot enforce the memory limits of instances", number(cells, "machine", "machines"));
+        let next = "enable the memory controller of cgroup v2 there, and run the node with the systemd \
+                    units of the package";
+        Finding::new(Problem::Alarm, problem, reason(cells), next)
+    });
     moved.chain(unenforced).collect()
 }
 
@@ -70,9 +73,10 @@ fn machines<'a>(seen: &Observations<'a>) -> impl Iterator<Item = (&'a String, &'
 }
 
 impl MachineFacts {
-    /// Whether they lead to a finding.
+    /// Whether they may lead to a finding.
     pub fn show_problem(&self) -> bool {
         self.lost_address.is_some()
+            || !self.scarce_inodes.is_empty()
             || self.disks.iter().any(|disk| disk.free_bytes / RESERVES_MIN < disk.reserve_bytes)
     }
 }
@@ -135,15 +139,17 @@ fn disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding
         let left = Duration::from_secs(hours * 3_600);
         format!("the disk of {named} will be full in {}", words::duration(left))
     };
-    let evidence = format!(
-        "at {path}, {} of {} are free, and {} must stay free; see capstan node show {node}",
-        words::size(*free_bytes),
-        words::size(*total_bytes),
-        words::size(*reserve_bytes)
-    );
+    let inodes =
+        machines(seen).filter(|(name, _)| *name == node).find_map(|(_, facts)| facts.scarce_inodes.get(path));
+    let [free, total, reserve] = [*free_bytes, *total_bytes, *reserve_bytes].map(words::size);
+    let (room, count) = match inodes {
+        Some(inodes) => (format!("there are too many files, and {inodes} inodes are free"), " --inodes"),
+        None => (format!("{free} of {total} are free, and {reserve} must stay free"), ""),
+    };
+    let evidence = format!("at {path}, {room}; see capstan node show {node}");
     let next = format!(
         "on {named}, find what fills the disk: \
-         du -xh --max-depth=3 \"$(df --output=target {} | tail -1)\" | sort -h | tail",
+         du -xh{count} --max-depth=3 \"$(df --output=target {} | tail -1)\" | sort -h | tail",
         quoted(path)
     );
     Some(Finding::new(Problem::DiskFills, problem, evidence, next))

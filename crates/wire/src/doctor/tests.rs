@@ -598,6 +598,20 @@ fn an_outage_comes_first_and_other_findings_name_their_machine() {
     );
 }
 
+#[test]
+fn a_lack_of_inodes_is_not_told_in_bytes() {
+    let mut all = [status(1, 3), status(2, 3), status(3, 3)];
+    let disk = facts(&mut all[1]).disk.as_mut().unwrap();
+    disk.free_bytes = 0;
+    let machines = json!({ "2": { "scarce_inodes": { &disk.path: 7 } } });
+    facts(&mut all[1]).machines = serde_json::from_value(machines).unwrap();
+    let [finding] = &found(&all)[..] else { panic!("{:#?}", found(&all)) };
+    assert!(
+        finding.evidence.contains("7 inodes are free") && finding.next.contains("--inodes"),
+        "{finding:?}"
+    );
+}
+
 /// Each alert has the label `problem` with the code of the finding that explains it.
 #[test]
 fn the_alerts_follow_the_findings() {

@@ -50,7 +50,11 @@ impl DiskKeeper {
         drivers: Option<Arc<dyn Drivers>>,
         refused: Option<watch::Receiver<u64>>,
     ) {
-        tokio::join!(self.keep_sweeping(drivers.as_ref(), refused), self.guard_reserve(drivers.as_deref()));
+        tokio::join!(
+            self.keep_sweeping(drivers.as_ref(), refused),
+            self.keep_deleting_leftovers(),
+            self.guard_reserve(drivers.as_deref())
+        );
     }
 }
 

@@ -15,7 +15,7 @@ use capstan_os::Space;
 use tokio::{
     sync::watch,
     task::spawn_blocking,
-    time::{Instant, sleep},
+    time::{Instant, interval_at, sleep},
 };
 
 use super::{
@@ -35,6 +35,9 @@ const UNUSED_MIN: Duration = Duration::from_secs(20 * 60);
 const URGENT_UNUSED_MIN: Duration = Duration::from_secs(3);
 /// Newer output may explain why the disk is full.
 const OUTPUT_AGE_MIN: Duration = Duration::from_secs(60 * 60);
+/// When the files of killed pulls are deleted: after the start of the node, and from then on.
+const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
+const LEFTOVERS_EVERY: Duration = Duration::from_secs(60 * 60);
 
 /// The need of one file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +88,16 @@ impl DiskKeeper {
                 self.sweep(drivers, lacking).await;
                 (swept_at, pause) = (Instant::now(), (pause * 2).clamp(POLL_EVERY, PAUSE_MAX));
             }
+        }
+    }
+
+    /// Each pull deletes the files of killed ones, but a machine may never pull again.
+    pub(super) async fn keep_deleting_leftovers(&self) {
+        let Some(images) = &self.images else { return };
+        let mut due = interval_at(Instant::now() + LEFTOVERS_AFTER, LEFTOVERS_EVERY);
+        loop {
+            due.tick().await;
+            report(self.delegate(DiskTask::DeleteLeftovers(images.clone())).await.map(drop));
         }
     }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use capstan_guardian::{logs::LogDirectory, scratch};
-use capstan_os::Space;
+use capstan_os::{Space, scarce_inodes};
 use capstan_types::cluster::{DiskSpace, DiskUsage};
 use tokio::task::spawn_blocking;
 
@@ -39,7 +39,7 @@ impl DiskKeeper {
 
     pub(crate) async fn usage(&self) -> io::Result<Vec<DiskUsage>> {
         let _turn = self.measuring.lock().await;
-        let mut of_work = vec![("caches", self.caches.directory.clone()), ("volumes", self.volumes.clone())];
+        let mut of_work = vec![("caches", self.caches.directory.clone())];
         of_work.extend(self.images.as_ref().map(|store| ("images", store.dir.clone())));
         of_work.extend(entries(&self.folders.instances).map(|path| ("files of instances and tasks", path)));
         of_work.extend(entries(&scratch::root(&self.work)).map(|path| ("files of jobs", path)));
@@ -49,8 +49,10 @@ impl DiskKeeper {
             ("output", LogDirectory::of(&self.data).path().to_owned()),
             ("artifacts and pushed images", self.data.join("blobs")),
         ];
-        let is_counted =
-            |path: &PathBuf| of_node.iter().chain(&of_work).any(|(_, known)| known.starts_with(path));
+        let is_counted = |path: &PathBuf| {
+            self.volumes.starts_with(path)
+                || of_node.iter().chain(&of_work).any(|(_, known)| known.starts_with(path))
+        };
         let rest: Vec<_> = entries(&self.data).filter(|path| !is_counted(path)).collect();
         of_node.extend(rest.into_iter().map(|path| ("cluster state and history", path)));
 
@@ -58,16 +60,27 @@ impl DiskKeeper {
         let own = paths(&of_node);
         let own =
             spawn_blocking(move || Vec::from_iter(own.iter().map(|path| size_of(path, MEASURE_MAX / 3))));
-        let sizes = [self.measure(&paths(&of_work), MEASURE_MAX).await?, own.await?].concat();
+        let work_paths = paths(&of_work);
+        let (sizes, volumes) =
+            tokio::try_join!(self.measure(&work_paths, MEASURE_MAX), self.measure_volumes(MEASURE_MAX))?;
+        let sizes = [sizes, own.await?].concat();
+        let kinds = of_work.iter().chain(&of_node).map(|(name, path)| ((*name).to_owned(), path));
+        let volumes = volumes.into_iter().map(|(name, size)| {
+            let name = name.map_or("other files of volumes".to_owned(), |name| format!("volume {name}"));
+            ((name, &self.volumes), size)
+        });
+
         let mut disks: Vec<DiskUsage> = self.disks().into_iter().map(Into::into).collect();
-        for ((name, path), size) in
-            of_work.iter().chain(&of_node).zip(sizes).filter(|(_, size)| size.bytes > 0)
-        {
+        for ((name, path), size) in kinds.zip(sizes).chain(volumes).filter(|(_, size)| size.files > 0) {
             if let Some(disk) = disks.iter_mut().find(|disk| device(disk.space.path.as_ref()) == device(path))
             {
-                *disk.contents.entry((*name).to_owned()).or_default() += size.bytes;
+                *disk.contents.entry(name.clone()).or_default() += size.bytes;
+                *disk.files.entry(name).or_default() += size.files;
                 disk.is_partial |= size.is_partial;
             }
+        }
+        for disk in &mut disks {
+            disk.scarce_inodes = scarce_inodes(disk.space.path.as_ref());
         }
         Ok(disks)
     }
