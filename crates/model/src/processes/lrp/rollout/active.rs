@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    Rollout, Rules, Stage, obstacle,
+    Rollout, Rules, Stage, duration,
+    obstacle::{self, Severity},
     progress::{Motion, Progress, Service},
     records,
     steps::{RolloutStep, Turn},
@@ -227,7 +228,14 @@ impl<'a> Active<'a> {
     }
 
     fn failed(&self) -> Turn {
-        let (reason, cause) = obstacle::worst(self).map(|(_, reason, cause)| (reason, cause)).unzip();
+        let with_deadline = |(severity, mut reason, cause): (Severity, String, _)| {
+            if severity == Severity::Slow && self.state.allows(versions::V6) {
+                let within = duration(self.rollout.rules.within_ms);
+                reason += &format!(" within {within} (update.within, or healthy_within in compose)");
+            }
+            (reason, cause)
+        };
+        let (reason, cause) = obstacle::worst(self).map(with_deadline).unzip();
         let reason = reason.or_else(|| self.awaited_preparation());
         let reason = reason.as_deref().unwrap_or("no further instance became healthy").into();
         Turn::Failed { reason, cause: cause.filter(|_| self.state.allows(versions::V5)) }
