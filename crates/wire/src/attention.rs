@@ -39,7 +39,9 @@ impl Attention {
         processes.retain(|lrp| !lrp.problem.is_empty());
         triggers.retain(|entry| entry.paused.is_some() || entry.open_miss().is_some());
         findings.retain(|finding| match finding.code {
-            Problem::UnplacedInstances => processes.iter().all(|lrp| lrp.unplaced == 0),
+            Problem::UnplacedInstances | Problem::StrandedLrp => {
+                processes.iter().all(|lrp| lrp.unplaced == 0)
+            }
             Problem::MissedSchedule => triggers.iter().all(|entry| entry.open_miss().is_none()),
             _ => true,
         });
@@ -70,11 +72,11 @@ mod tests {
     fn a_finding_gives_way_only_to_an_item_about_the_same_problem() {
         let at = "2026-11-20T13:57:00Z";
         let cases = [
-            (0, "paused", json!({ "by": "", "since": at }), 2),
+            (0, "paused", json!({ "by": "", "since": at }), 3),
             (1, "missed", json!({ "at": at, "count": 1, "reason": "" }), 0),
         ];
         for (unplaced, key, value, expected) in cases {
-            let findings = [Problem::UnplacedInstances, Problem::MissedSchedule]
+            let findings = [Problem::UnplacedInstances, Problem::StrandedLrp, Problem::MissedSchedule]
                 .map(|code| Finding::new(code, "", "", ""));
             let lrp = json!({
                 "process_guid": "web", "domain": "d", "wanted": 2, "running": 0, "crashed": 1,

@@ -10,7 +10,9 @@ use super::report::{Item, Part};
 use crate::text::{quoted, time::ago};
 
 pub(super) fn finding(finding: &Finding) -> Item {
-    Item { part: Part::Cluster, problem: finding.problem.clone(), next: finding.next.clone() }
+    // An outage replaces the item of its process, which would have named the cause.
+    let cause = finding.outage_of.as_ref().map(|_| format!(": {}", finding.evidence)).unwrap_or_default();
+    Item { part: Part::Cluster, problem: format!("{}{cause}", finding.problem), next: finding.next.clone() }
 }
 
 pub(super) fn approval(approval: &PendingApproval, now: UtcTime) -> Item {
