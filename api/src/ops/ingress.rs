@@ -39,7 +39,8 @@ pub(crate) fn to_wire(state: &State, desired: &Desired, route: Result<Route, Rou
                 if config.https_port == 443 { String::new() } else { format!(":{}", config.https_port) };
             (shown.host, shown.url) = (Some(host.to_string()), Some(format!("https://{host}{port}{path}")));
             // The proxies also try stranded instances, but nothing shows that these are healthy.
-            if state.lrps.last_resorts(&desired.guid).next().is_none() {
+            shown.uses_unreachable_nodes = state.lrps.last_resorts(&desired.guid).next().is_some();
+            if !shown.uses_unreachable_nodes {
                 shown.instances = routes::backends(&state.lrps, &desired.guid, &route).len() as u64;
             }
         }

@@ -54,7 +54,12 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             it.expires_at.map_or_else(|| "not issued yet".to_owned(), |at| ago(at, (console.now)()))
         });
         let problem = route.problem.or_else(|| certificate?.error.clone());
-        let problem = problem.or_else(|| (route.instances == 0).then(|| "no healthy instance".to_owned()));
+        let lack = if route.uses_unreachable_nodes {
+            "requests go to instances on unreachable nodes, which may be down"
+        } else {
+            "no healthy instance"
+        };
+        let problem = problem.or_else(|| (route.instances == 0).then(|| lack.to_owned()));
         let shade = if problem.is_some() { Shade::Bad } else { Shade::Plain };
         table.row([
             Cell::maybe(route.url),

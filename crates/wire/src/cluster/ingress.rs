@@ -13,8 +13,11 @@ pub struct IngressRoute {
     pub host: Option<String>,
     /// The URL, with the path prefix; null in the same case.
     pub url: Option<String>,
-    /// The number of instances that take its requests.
+    /// The number of healthy instances that take its requests.
     pub instances: u64,
+    /// Whether its requests still go to instances on unreachable nodes, because it has no others; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_unreachable_nodes: bool,
     /// Why the ingress leaves it out; null if it does not.
     pub problem: Option<String>,
 }
