@@ -2,11 +2,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use super::{
-    Finding, NextStep, Problem,
-    seen::Observations,
-    work::{number, reason},
-};
+use super::{Finding, NextStep, Problem, seen::Observations, work::reason};
 use crate::{
     cluster::{DiskSpace, MachineFacts, NextVersion, StateBudget},
     input::search::quoted,
@@ -59,8 +55,8 @@ pub(super) fn find_others(seen: &Observations<'_>) -> Vec<Finding> {
         .filter(|_| !seen.is_local())
         .filter_map(|facts| facts.unenforced_memory.as_ref());
     let unenforced = unenforced.map(|cells| {
-        let problem =
-            format!("{} cannot enforce the memory limits of instances", number(cells, "machine", "machines"));
+        let others = if cells.count > 1 { format!(" and {} more", cells.count - 1) } else { String::new() };
+        let problem = format!("node {}{others} cannot enforce the memory limits of instances", cells.example);
         let next = "enable the memory controller of cgroup v2 there, and run the node with the systemd \
                     units of the package";
         Finding::new(Problem::Alarm, problem, reason(cells), next)
@@ -77,7 +73,14 @@ impl MachineFacts {
     pub fn show_problem(&self) -> bool {
         self.lost_address.is_some()
             || !self.scarce_inodes.is_empty()
-            || self.disks.iter().any(|disk| disk.free_bytes / RESERVES_MIN < disk.reserve_bytes)
+            || self.disks.iter().any(DiskSpace::is_nearly_full)
+    }
+}
+
+impl DiskSpace {
+    /// Whether it needs attention, although the reserve may still be free.
+    pub fn is_nearly_full(&self) -> bool {
+        self.free_bytes / RESERVES_MIN < self.reserve_bytes
     }
 }
 
@@ -132,7 +135,7 @@ fn disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding
     let named = format!("node {node}");
     let problem = if free_bytes < reserve_bytes {
         format!("the disk of {named} is full: its work may fail, and the node may stop")
-    } else if free_bytes / RESERVES_MIN < *reserve_bytes {
+    } else if disk.is_nearly_full() {
         format!("the disk of {named} is nearly full")
     } else {
         let hours = full_in_hours.filter(|hours| *hours < FULL_IN_HOURS && !seen.is_local())?;

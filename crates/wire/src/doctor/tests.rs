@@ -588,7 +588,7 @@ fn an_outage_comes_first_and_other_findings_name_their_machine() {
         "the disk of node w1 is full",
         "the time of the cluster is 2 h",
         "node w1 no longer has the address 10.0.0.14",
-        "1 machine cannot enforce",
+        "node w1 cannot enforce",
     ];
     let found = found(&all);
     assert!(
