@@ -60,6 +60,8 @@ pub enum Lane {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProposeOptions {
     pub lane: Lane,
+    /// Whether the command deletes something. It may then use the reserve of a nearly full disk.
+    pub frees_space: bool,
     /// The caller; `None` is the cluster itself, which needs no permission.
     pub author: Option<Author>,
     /// Its `Idempotency-Key`, if the caller sent one.
@@ -71,12 +73,18 @@ pub struct ProposeOptions {
 impl ProposeOptions {
     /// For a client's call. Add its author.
     pub fn client() -> Self {
-        Self { lane: Lane::Client, author: None, idempotency: None, deadline: CLIENT_DEADLINE }
+        Self {
+            lane: Lane::Client,
+            frees_space: false,
+            author: None,
+            idempotency: None,
+            deadline: CLIENT_DEADLINE,
+        }
     }
 
     /// For reports and timers of actors.
     pub fn progress() -> Self {
-        Self { lane: Lane::Progress, author: None, idempotency: None, deadline: PROGRESS_DEADLINE }
+        Self { lane: Lane::Progress, deadline: PROGRESS_DEADLINE, ..Self::client() }
     }
 }
 
@@ -161,8 +169,18 @@ impl ClusterHandle {
         if !command.has_natural_key() {
             self.wait_until_joined(options.deadline).await?;
         }
-        let deadline = options.deadline.saturating_sub(started.elapsed());
-        self.shared.outbox.propose(command, ProposeOptions { deadline, ..options }).await
+        let propose = |command, options: ProposeOptions| {
+            let deadline = options.deadline.saturating_sub(started.elapsed());
+            self.shared.outbox.propose(command, ProposeOptions { deadline, ..options })
+        };
+        // A removal takes the lane without a limit only after a refusal, so that clients cannot crowd out reports.
+        let repeat = options.frees_space.then(|| (command.clone(), options.clone()));
+        match (propose(command, options).await, repeat) {
+            (Err(ProposeError::DiskNearlyFull), Some((command, options))) => {
+                propose(command, ProposeOptions { lane: Lane::Progress, ..options }).await
+            }
+            (outcome, _) => outcome,
+        }
     }
 
     /// Reads the state as the caller needs it. After an error it is always safe to read again.

@@ -7,7 +7,7 @@ use capstan_model::{
     machine::{command::Command, rejection::Rejection},
     processes::compose::{PutCompose, releases},
 };
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions};
 use capstan_types::cluster::ComposeList;
 use http::StatusCode;
 
@@ -63,7 +63,9 @@ pub(crate) async fn put(
         record,
     });
     auth::commands::check(api, head, &command, None).await?;
-    let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, body)?).await?;
+    // `compose down` writes the record too.
+    let options = ProposeOptions { frees_space: true, ..auth::options(head, body)? };
+    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     reply?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }

@@ -64,14 +64,15 @@ async fn a_node_with_a_full_disk_loses_the_lead_and_returns_once_it_has_space() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_are_refused_while_every_disk_is_nearly_full() {
+async fn only_deletions_are_accepted_while_every_disk_is_nearly_full() {
     if !may_mount() {
         return capstan_testing::skip("filling a disk takes the right to mount a file system");
     }
     let mut cluster = Cluster::start_as(Plan { disk_mib: Some(DISK_MIB), ..Plan::default() }).await;
     let mut wire = Wire::to(cluster.node(1).http);
-    let answer = wire.call("PUT", "/cluster/v1/variables/a", &[], b"before").await.unwrap();
-    assert_eq!(answer.status, 201);
+    for path in ["/cluster/v1/variables/a", "/cluster/v1/variables/b"] {
+        assert_eq!(wire.call("PUT", path, &[], b"before").await.unwrap().status, 201);
+    }
     let ballasts: Vec<_> =
         cluster.nodes.iter().map(|node| Ballast::leaving(&node.data, RESERVE_BYTES / 2)).collect();
     let refused = until("a write to be refused", async || {
@@ -85,6 +86,13 @@ async fn writes_are_refused_while_every_disk_is_nearly_full() {
         wire.call("GET", "/cluster/v1/variables/a", &[], b"").await.ok().filter(|answer| answer.status == 200)
     })
     .await;
+
+    let deleted = until("a leader to decide on a deletion", async || {
+        let response = wire.call("DELETE", "/cluster/v1/variables/b", &[], b"").await.ok()?;
+        (response.status != 503).then_some(response)
+    })
+    .await;
+    assert_eq!(deleted.status, 204, "{deleted:?}");
 
     drop(ballasts);
     cluster.all_ready().await;

@@ -122,7 +122,7 @@ impl Outbox {
         command: Command,
         options: ProposeOptions,
     ) -> Result<Committed, ProposeError> {
-        let ProposeOptions { lane, author, idempotency, deadline } = options;
+        let ProposeOptions { lane, author, idempotency, deadline, frees_space: _ } = options;
         let started = Instant::now();
         let (id, answer) = self.enqueue(Opened { author, idempotency, command }, lane)?;
         self.ready.notify_one();

@@ -93,5 +93,6 @@ pub(crate) fn options_for(
         acl = None;
     }
     let author = head.by.map_or_else(Author::anonymous, |by| by.author(acl));
-    ProposeOptions { author: Some(author), idempotency, ..ProposeOptions::client() }
+    let frees_space = head.method == http::Method::DELETE;
+    ProposeOptions { author: Some(author), idempotency, frees_space, ..ProposeOptions::client() }
 }
