@@ -1,11 +1,11 @@
 //! Outages, and the other problems of which triggers tell.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use capstan_model::{
     cluster::nodes::NodeRecord,
     ids::NodeId,
-    ingress::routes,
+    ingress::{PROXY, is_proxy, routes},
     machine::state::State,
     processes::lrp::desired::Desired,
     requests::triggers::{CLUSTER_PROBLEMS, IncidentReason, Problems},
@@ -22,6 +22,8 @@ use crate::context::Context;
 
 /// Each is a finding of its own.
 const SITES_NAMED: usize = 20;
+/// The most host names of one outage.
+const HOSTS_MAX: usize = 1_000;
 /// A machine that has been lost for longer keeps no incident of the cluster open, which would hide the next one.
 const SILENCE_MAX: Duration = Duration::from_secs(60 * 60);
 
@@ -33,32 +35,63 @@ pub(crate) fn time_ahead(api: &Context) -> Option<Duration> {
     Some(now.since(api.parts.clock.wall())).filter(|ahead| ahead.as_secs() >= 60)
 }
 
-/// The first LRPs with a host name that have no healthy instance.
+/// The first LRPs that visitors cannot reach: those with a host name or a fixed port, and the ingress itself.
 pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall: Timestamp) -> Vec<Outage> {
-    let down =
-        state.lrps.down_after(None).take_while(|_| state.certificates.config().is_some() && !state.is_held());
-    let sites = down.filter(|lrp| is_visible(lrp.guid.as_str()) && !hosts(state, lrp).is_empty());
-    sites.filter_map(|desired| outage(state, desired, wall)).take(SITES_NAMED).collect()
+    let down = suspects(state).take_while(|_| !state.is_held());
+    let down = down.filter(|lrp| is_visible(lrp.guid.as_str()) || is_proxy(state, &lrp.guid));
+    let sites = down.filter_map(|lrp| {
+        let outage = outage(state, lrp, &is_visible, wall)?;
+        let has_port = !lrp.definition.publish.is_empty() && !is_proxy(state, &lrp.guid);
+        (has_port || !outage.sites.is_empty()).then_some(outage)
+    });
+    sites.take(SITES_NAMED).collect()
 }
 
-fn hosts(state: &State, desired: &Desired) -> BTreeSet<String> {
-    routes::of(&state.lrps, desired).flatten().map(|route| route.site.to_string()).collect()
+/// The proxy, which lacks no instance once its machines are gone, and the other LRPs that lack one.
+fn suspects(state: &State) -> impl Iterator<Item = &Arc<Desired>> {
+    let proxy = state.lrps.desired(PROXY).filter(|lrp| is_proxy(state, &lrp.guid));
+    proxy.into_iter().chain(state.lrps.down_after(None).filter(|lrp| !is_proxy(state, &lrp.guid)))
 }
 
-/// An LRP that has never been healthy gets its time to start.
-fn outage(state: &State, desired: &Desired, wall: Timestamp) -> Option<Outage> {
+/// The sites that need an LRP. All of them need the proxy.
+fn hosts(state: &State, desired: &Desired, is_visible: impl Fn(&str) -> bool) -> BTreeSet<String> {
+    let of = |desired| routes::of(&state.lrps, desired).flatten().map(|route| route.site.to_string());
+    if state.certificates.config().is_none() {
+        BTreeSet::new()
+    } else if is_proxy(state, &desired.guid) {
+        let visible = state.lrps.desired_after(None).filter(|lrp| is_visible(lrp.guid.as_str()));
+        visible.flat_map(|lrp| of(lrp)).collect()
+    } else {
+        of(desired).collect()
+    }
+}
+
+/// An LRP that has never been healthy gets its time to start, but only once.
+fn outage(
+    state: &State,
+    desired: &Desired,
+    is_visible: impl Fn(&str) -> bool,
+    wall: Timestamp,
+) -> Option<Outage> {
     let counted = summary::to_wire(state, desired, &state.lrps.summary(desired, state.log_time().max(wall)));
-    let was_healthy = state.lrps.rollout(desired.guid.as_str()).is_some_and(|rollout| rollout.good.is_some());
-    if counted.running > 0 || counted.wanted == 0 || counted.problem.is_empty() && !was_healthy {
+    if counted.running > 0 || counted.wanted == 0 && !is_proxy(state, &desired.guid) {
+        return None;
+    }
+    let (rollout, name) = (state.lrps.rollout(desired.guid.as_str()), incident_name(desired));
+    let is_starting = counted.problem.is_empty() && rollout.is_none_or(|rollout| rollout.good.is_none());
+    if is_starting && state.triggers.incidents().all(|(open, _)| **open != *name) {
         return None;
     }
     let mut outage = Outage::default();
     (outage.process_guid, outage.reason) = (counted.process_guid, counted.problem);
-    outage.sites = hosts(state, desired).into_iter().collect();
-    let rollout = state.lrps.rollout(desired.guid.as_str());
+    outage.sites = hosts(state, desired, is_visible).into_iter().take(HOSTS_MAX).collect();
     outage.is_updating =
         rollout.is_some_and(|it| it.is_active() && it.good.is_some_and(|good| good != it.wanted));
     Some(outage)
+}
+
+fn incident_name(desired: &Desired) -> String {
+    format!("lrp/{}", desired.guid)
 }
 
 /// Asks all servers. Only the leader gets a complete list.
@@ -66,8 +99,10 @@ pub(crate) async fn all(api: &Context) -> Problems {
     let views = nodes::views(api).await;
     let (view, wall) = (api.parts.cluster.view(), api.parts.clock.wall());
     let (state, mut found) = (view.state(), Problems::new());
-    for outage in state.lrps.down_after(None).filter_map(|desired| outage(state, desired, wall)) {
-        found.insert(format!("lrp/{}", outage.process_guid).into(), describe(&[&outage.finding()]));
+    for desired in suspects(state) {
+        if let Some(outage) = outage(state, desired, |_| true, wall) {
+            found.insert(incident_name(desired).into(), describe(&[&outage.finding()]));
+        }
     }
     for node in state.records().map(|record| record.incarnation.node).filter(|node| state.is_known(*node)) {
         if let away @ (MachineState::Unreachable | MachineState::Lost) = machines::machine_state(state, node)

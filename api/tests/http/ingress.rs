@@ -8,7 +8,10 @@ use capstan_api::{
     ports::{ImageTags, ResolveError},
 };
 use capstan_model::{
-    machine::{command::Command, versions::V5},
+    machine::{
+        command::Command,
+        versions::{V5, V6},
+    },
     processes::lrp::command::LrpCommand,
 };
 use capstan_raft_store::handle::ProposeOptions;
@@ -99,6 +102,66 @@ async fn a_host_stays_with_its_first_domain_and_then_passes_to_the_next() {
             routes.as_array().unwrap().iter().filter_map(|route| route["url"].as_str()).collect();
         assert_eq!(urls, [format!("https://a.test:8443{path}")]);
     }
+}
+
+#[tokio::test]
+async fn a_route_to_an_unreachable_node_says_so_and_counts_no_healthy_instance() {
+    let (node, api) = start().await;
+    node.raise_to(V6).await;
+    enable(&api).await;
+    let lrp = json!({
+        "process_guid": "web", "domain": "x", "rootfs": "preloaded:cflinuxfs2", "instances": 1, "ports": [8080],
+        "routes": { "cf-router": [{ "hostnames": ["a.test"], "port": 8080 }] },
+        "action": { "run": { "path": "/bin/true", "user": "u" } },
+    });
+    call(&api, "POST", "/v1/desired_lrps", lrp, 201).await;
+    let route = async || {
+        let routes = call(&api, "GET", "/cluster/v1/ingress/routes", Value::Null, 200).await;
+        json!([routes[0]["instances"], routes[0]["uses_unreachable_nodes"]])
+    };
+    for (action, key) in [("announce", None), ("place", Some("web/0")), ("run", Some("web/0"))] {
+        step(&node.cluster, action, key, "").await.unwrap();
+    }
+    assert_eq!(route().await, json!([1, null]));
+
+    let (incarnation, term) = (node.cluster.incarnation(), node.cluster.view().state().term());
+    let silent = Command::Lrp(LrpCommand::CellSilent { incarnation, term });
+    node.cluster.propose(silent, ProposeOptions::progress()).await.unwrap().reply.unwrap();
+    step(&node.cluster, "converge", None, "").await.unwrap();
+    assert_eq!(route().await, json!([0, true]));
+}
+
+#[tokio::test]
+async fn a_service_with_a_fixed_port_and_an_ingress_without_a_proxy_are_outages() {
+    let (node, api) = start().await;
+    let outages = async || {
+        let status = call(&api, "GET", "/cluster/v1/status", Value::Null, 200).await;
+        let all = status["diagnosis"]["outages"].as_array().cloned().unwrap_or_default();
+        Value::from_iter(all.iter().map(|it| json!([it["process_guid"], it["sites"]])))
+    };
+    let apply = async |name: &str, mut lrp: Value| {
+        (lrp["run"], lrp["rootfs"]) = ("x".into(), "preloaded:cflinuxfs2".into());
+        lrp["update"] = json!({ "healthy_for": "0s" });
+        call(&api, "PUT", &format!("/cluster/v1/lrps/{name}"), lrp, 202).await;
+    };
+    step(&node.cluster, "announce", None, "").await.unwrap();
+    enable(&api).await;
+    apply("capstan-ingress", json!({ "everywhere": {} })).await;
+    apply("db", json!({ "publish": ["5432:5432"] })).await;
+    apply("queue", json!({})).await;
+    apply("web", json!({ "ports": [80], "routes": { "hosts": ["a.test"] } })).await;
+    assert_eq!(outages().await, json!([]), "they are starting");
+    for key in ["capstan-ingress/1", "db/0", "queue/0", "web/0"] {
+        for (action, key) in [("place", Some(key)), ("run", Some(key)), ("converge", None)] {
+            step(&node.cluster, action, key, "").await.unwrap();
+        }
+    }
+    assert_eq!(outages().await, json!([]));
+
+    for key in ["capstan-ingress/1", "db/0", "queue/0"] {
+        step(&node.cluster, "crash", Some(key), "exit 1").await.unwrap();
+    }
+    assert_eq!(outages().await, json!([["capstan-ingress", ["a.test"]], ["db", []]]));
 }
 
 #[tokio::test]
