@@ -234,6 +234,11 @@ impl Client {
         self.register().await.map(drop)
     }
 
+    /// See [`ToGuardian::ExtendWait`].
+    pub fn extend_wait(&self) {
+        self.order(&ToGuardian::ExtendWait);
+    }
+
     /// Sets the budget for the logs of all tries.
     pub fn limit_logs(&self, bytes_max: u64) {
         self.order(&ToGuardian::LimitLogs { bytes_max });

@@ -114,6 +114,11 @@ impl EventLoop {
                 self.send(&ToNode::Isolated { id, answer });
             }
             ToGuardian::AwaitSuccessor => self.await_successor(),
+            ToGuardian::ExtendWait => {
+                if let Some(service) = &mut self.service {
+                    service.extend_wait(BootTime::now());
+                }
+            }
             ToGuardian::LimitLogs { bytes_max } => self.spool.set_budget(bytes_max),
             ToGuardian::WriteLog { key, pieces } => self.spool.write_whole(key, pieces),
             ToGuardian::FlushLogs { id } => self.spool.begin_flush(id),

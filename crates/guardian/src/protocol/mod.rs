@@ -96,6 +96,8 @@ pub enum ToGuardian {
     WriteLog { key: ProcessKey, pieces: Vec<OutputPiece> },
     /// The node is about to execute its binary again. Its own guardian keeps the instances once, as a service would.
     AwaitSuccessor,
+    /// The node cannot begin before its disk has room. A service starts its wait for a node again.
+    ExtendWait,
 }
 
 /// From the guardian. New variants go at the end. An `id` is that of the question.

@@ -130,6 +130,11 @@ impl Service {
         self.wait_until.get_or_insert_with(|| now.after(self.rest.take().unwrap_or(self.node_wait)));
     }
 
+    /// Gives the next node its whole time again, if the instances wait for one.
+    pub(crate) fn extend_wait(&mut self, now: BootTime) {
+        self.wait_until = self.wait_until.map(|_| now.after(self.node_wait));
+    }
+
     pub(crate) fn note_node_begun(&mut self, now: BootTime) {
         if let Some(until) = self.wait_until.take() {
             self.rest = Some(until.since(now));
@@ -235,5 +240,17 @@ mod tests {
         service.note_node_gone(at(600));
         assert_eq!(service.due_at(), Some(at(660)));
         assert!(!service.tick(at(659)) && service.tick(at(660)) && !service.tick(at(661)));
+    }
+
+    #[test]
+    fn a_node_that_lacks_disk_space_extends_only_a_running_wait() {
+        let at = |secs| BootTime(0).after(Duration::from_secs(secs));
+        let data = tempfile::tempdir().unwrap();
+        let mut service = Service::listen(data.path(), Duration::from_secs(60)).unwrap();
+        service.extend_wait(at(0));
+        assert_eq!(service.due_at(), None);
+        service.note_node_gone(at(100));
+        service.extend_wait(at(150));
+        assert!(!service.tick(at(209)) && service.tick(at(210)));
     }
 }
