@@ -34,6 +34,8 @@ const REMOVED: &str = "removed";
 const HOST: &str = "host";
 /// The user of the node's work. It exists once that work is isolated.
 const WORK_USER: &str = "work-user";
+/// The announced IP address, if the machine itself has had it. So it is not that of a NAT.
+const OWN_ADDRESS: &str = "own-address";
 
 /// The findings in a data directory.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -150,6 +152,14 @@ pub(crate) fn note_work_user(data: &Path, user: &str) -> io::Result<()> {
 }
 
 /// Writes a file of one line, unless it has that line already. So a full disk does not prevent a restart.
+pub(crate) fn was_own_address(data: &Path, address: &str) -> bool {
+    text(&data.join(OWN_ADDRESS)).is_ok_and(|kept| kept.is_some_and(|kept| kept.trim() == address))
+}
+
+pub(crate) fn note_own_address(data: &Path, address: &str) -> io::Result<()> {
+    keep(data, OWN_ADDRESS, address)
+}
+
 fn keep(data: &Path, name: &str, line: &str) -> io::Result<()> {
     match fs::read_to_string(data.join(name)) {
         Ok(kept) if kept.trim() == line => Ok(()),

@@ -15,6 +15,7 @@ use capstan_types::cluster::{DiskUsage, MachineFacts};
 use futures::future::join_all;
 
 use crate::{
+    config::directory,
     net::calls::{DISK_USAGE, MACHINE_FACTS},
     work::disk::DiskKeeper,
 };
@@ -37,7 +38,13 @@ impl OwnMachine {
     }
 
     pub(crate) fn note_address(&self, host: &str) {
-        if let Some(address) = host.parse().ok().filter(|address| !is_foreign(*address)) {
+        let Some(address) = host.parse().ok().filter(|it: &IpAddr| !it.is_loopback()) else { return };
+        let (data, is_own) = (&self.keeper.data, !is_foreign(address));
+        if is_own && let Err(error) = directory::note_own_address(data, host) {
+            tracing::warn!(%error, "cannot store the address of this machine");
+        }
+        // A setting may still name the address that the machine had before a reboot.
+        if is_own || directory::was_own_address(data, host) {
             self.address.get_or_init(|| address);
         }
     }
