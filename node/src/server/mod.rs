@@ -191,7 +191,7 @@ async fn run_begun(
         Begun::Worker(worker) => return worker.run(&systemd, &vital, &mut stop).await,
     };
     let shares = descriptors.shares();
-    let Some(prepared) = preparation.open(supervision, shares, &mut stop).await? else {
+    let Some(prepared) = preparation.open(shares, &mut stop).await? else {
         return Ok(End::Stopped);
     };
     startup::joining::check_unused_token(&prepared.node, &prepared.store_service).await?;

@@ -14,7 +14,7 @@ use super::{
         signals::Stop,
         stopping::{GuardianEnd, STOP_PATIENCE, guardian_end},
     },
-    startup::{data, work},
+    startup::{data, space, work},
 };
 use crate::{
     config::{
@@ -93,13 +93,15 @@ fn note_start(config: &Config) -> io::Result<()> {
 }
 
 impl Host {
-    /// Connects to the guardian, isolates the work, and adds the plugins and images to `job_types`.
+    /// Connects to the guardian, isolates the work, and adds the plugins and images to `job_types`. `None` if the
+    /// node is stopped while it waits for disk space.
     pub(super) async fn open(
         config: &Config,
         guardian: Guardian,
         mut job_types: JobTypes,
         dns: Option<&DnsServer>,
-    ) -> Result<(Self, GuardianEnd), ServerError> {
+        stop: &mut Stop,
+    ) -> Result<Option<(Self, GuardianEnd)>, ServerError> {
         let executor = HostExecutor::connect(guardian).map_err(ServerError::system("reach the guardian"))?;
         let executor = Arc::new(executor.traced(config.settings.telemetry.otlp.is_some()));
         // This must receive every event, because the guardian may die while the node starts.
@@ -115,7 +117,13 @@ impl Host {
         let keeper = cell::disk_keeper(config, &executor, job_types.caches.clone());
         let machine =
             OwnMachine::new(keeper.map_err(ServerError::system("find the directories of this node"))?);
-        machine.keeper.sweep_at_start().await;
+        machine.keeper.sweep_at_start(|space| space.reserve() / 10).await;
+        if stop.is_supervised()
+            && stop.unless_requested(space::wait_while_full(&machine.keeper)).await.is_none()
+        {
+            end_kept(&executor, stop).await;
+            return Ok(None);
+        }
         let images = cell::images(config, &executor, dns)?;
         if let Some(directory) = &config.settings.jobs.directory {
             plugin::discover(directory, &(Arc::clone(&executor) as Arc<dyn Executor>), &mut job_types)?;
@@ -124,7 +132,8 @@ impl Host {
             executor.clean_up_with(images);
             job_types.run_images(Arc::clone(images) as _);
         }
-        Ok((Self { job_types, machine, executor, images, sessions: SessionTable::default() }, guardian_end))
+        let sessions = SessionTable::default();
+        Ok(Some((Self { job_types, machine, executor, images, sessions }, guardian_end)))
     }
 
     /// Ends the processes of earlier incarnations, and makes the machine ready for those of this one. Returns
@@ -175,14 +184,14 @@ impl Host {
             machine: self.machine.clone(),
         }
     }
+}
 
-    /// Ends the instances that a guardian service has kept, for a node that is stopped before it could take
-    /// them over. They stay if it starts again at once.
-    pub(super) async fn end_kept(&self, stop: &Stop) {
-        if self.executor.is_service() && !stop.is_restart() {
-            // After the time limit, the guardian waits for the next node, and then ends them itself.
-            let _ = timeout(STOP_PATIENCE, self.executor.shut_down()).await;
-        }
+/// Ends the instances that a guardian service has kept, for a node that is stopped before it could take
+/// them over. They stay if it starts again at once.
+pub(super) async fn end_kept(executor: &HostExecutor, stop: &Stop) {
+    if executor.is_service() && !stop.is_restart() {
+        // After the time limit, the guardian waits for the next node, and then ends them itself.
+        let _ = timeout(STOP_PATIENCE, executor.shut_down()).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The signals that stop a node, and the end of its supervisor.
 
 use std::{
-    fmt,
+    env, fmt,
     io::{self, Read},
     thread,
 };
@@ -55,6 +55,11 @@ impl Stop {
             },
             last: None,
         })
+    }
+
+    /// Whether systemd or `capstan dev` would start the node again after a failure.
+    pub(crate) fn is_supervised(&self) -> bool {
+        self.supervisor.is_some() || env::var_os("NOTIFY_SOCKET").is_some()
     }
 
     /// Whether the last request was for a restart.

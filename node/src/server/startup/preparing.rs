@@ -1,6 +1,6 @@
 //! Prepares a server, up to its open store. Until then, the node starts no work and responds to no calls.
 
-use std::{env, io, sync::Arc};
+use std::{io, sync::Arc};
 
 use capstan_guardian::Guardian;
 use capstan_model::machine::versions;
@@ -28,7 +28,6 @@ use crate::{
         tls::NodeKey,
     },
     server::{
-        Supervision,
         error::ServerError,
         http::Doors,
         open_node::OpenNode,
@@ -88,12 +87,7 @@ impl Preparation {
 
     /// Opens the store. Before that, a node without a cluster joins or restores one, if it should. `None` if
     /// the node is stopped meanwhile.
-    pub(crate) async fn open(
-        self,
-        supervision: Supervision,
-        shares: Shares,
-        stop: &mut Stop,
-    ) -> Result<Option<Prepared>, ServerError> {
+    pub(crate) async fn open(self, shares: Shares, stop: &mut Stop) -> Result<Option<Prepared>, ServerError> {
         let Self { config, listeners, key, guardian, shown } = self;
         let hangup = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
         let (doors, peer_listener) = listeners.on_runtime().map_err(ServerError::system("listen"))?;
@@ -101,10 +95,11 @@ impl Preparation {
         let surface = watch::Sender::new(lrp::Surface::of(&config, on_loopback));
         let mut job_types = JobTypes::built_in();
         job_types.reach_lrps(surface.subscribe());
-        let (host, guardian_end) = Host::open(&config, guardian, job_types, doors.dns.as_ref()).await?;
+        let opened = Host::open(&config, guardian, job_types, doors.dns.as_ref(), stop).await?;
+        let Some((host, guardian_end)) = opened else { return Ok(None) };
 
         let Some(member) = member(&config, shares, &key, stop).await? else {
-            host.end_kept(stop).await;
+            work_parts::end_kept(&host.executor, stop).await;
             return Ok(None);
         };
         let net = PeerNet::new(PeerNetOptions {
@@ -122,13 +117,13 @@ impl Preparation {
             job_types: &host.job_types,
             net: &net,
         };
-        let opened = if supervision == Supervision::Stdin || env::var_os("NOTIFY_SOCKET").is_some() {
+        let opened = if stop.is_supervised() {
             open_once_there_is_room(store, shares, &host.machine.keeper, stop).await?
         } else {
             open_unless_stopped(store, data_directory(&config, shares)?, stop).await?
         };
         let Some(Started { handle: cluster, peers: store_service }) = opened else {
-            host.end_kept(stop).await;
+            work_parts::end_kept(&host.executor, stop).await;
             return Ok(None);
         };
 

@@ -94,9 +94,12 @@ impl Prepared {
         let mut dispatcher = node.host.dispatcher(config, cell.as_ref(), TryList::State(cluster.clone()));
         dispatcher.server = Some(handlers.clone());
         sample_usage(&dispatcher, cluster.clone());
-        tokio::spawn(
-            Arc::clone(&node.host.machine.keeper).run(dispatcher.drivers.clone(), Some(blobs.refusals())),
-        );
+        let is_cell = {
+            let cluster = cluster.clone();
+            move || cluster.view().state().lrps.cell_of(cluster.incarnation()).is_some()
+        };
+        let keeper = Arc::clone(&node.host.machine.keeper);
+        tokio::spawn(keeper.run(is_cell, dispatcher.drivers.clone(), Some(blobs.refusals())));
         let workers = WorkerPort::new(cluster.clone(), gateway.clone(), shares.workers);
         let service = ServerService { store: store_service, dispatcher: dispatcher.clone() };
         node.net.serve_with(peer_listener, Arc::new(service), Some(workers));

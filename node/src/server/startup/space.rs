@@ -1,15 +1,17 @@
-//! Waits for disk space before the node opens its store.
+//! Waits for disk space while the node starts. Its instances keep running meanwhile.
 
-use std::time::Duration;
+use std::{convert::Infallible, io, time::Duration};
 
-use capstan_raft_store::engine::{Disk, Space};
+use capstan_os::Space;
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::work::disk::DiskKeeper;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Looks between two warnings in the log.
-const LOOKS_PER_WARNING: u32 = 30;
+const POLL_EVERY: Duration = Duration::from_secs(1);
+/// Polls between two attempts to make room, each with a warning in the log.
+const POLLS_PER_SWEEP: u32 = 30;
+const FEW_FILES_BYTES: u64 = 1 << 20;
 
 /// The free space that the node waits for. Opening the store writes to it, sometimes more than the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +20,16 @@ pub(super) struct Room {
     reserves: u64,
 }
 
+/// Waits until the node can write the few files that each start needs, such as those of the trial container. A worker needs
+/// no more, and can then be told to delete a volume.
+pub(crate) async fn wait_while_full(keeper: &DiskKeeper) {
+    for directory in [&keeper.data, &keeper.work] {
+        Room::FEW_FILES.wait_for(|| Space::at(directory), keeper).await;
+    }
+}
+
 impl Room {
+    const FEW_FILES: Self = Self { reserves: 0 };
     pub(super) const RESERVE: Self = Self { reserves: 1 };
 
     /// The space for the next attempt.
@@ -28,38 +39,61 @@ impl Room {
 
     /// At most half of the disk, since more may never become free.
     fn bytes(self, space: Space) -> u64 {
-        space.reserve().saturating_mul(self.reserves).min(space.total / 2)
+        let wanted = match self.reserves {
+            0 => FEW_FILES_BYTES,
+            reserves => space.reserve().saturating_mul(reserves),
+        };
+        wanted.min(space.total / 2)
     }
 
     /// Waits until the disk has this much free. Without the wait, a supervisor would restart the node again
-    /// and again.
-    pub(crate) async fn wait_for(self, disk: &dyn Disk, keeper: &DiskKeeper) {
-        for look in 0_u32.. {
-            match disk.space() {
+    /// and again, and the guardian would end the instances.
+    pub(super) async fn wait_for(self, space: impl Fn() -> io::Result<Space>, keeper: &DiskKeeper) {
+        // With enough room, the first branch returns at once. So a node that fails for another reason extends no wait.
+        tokio::select! {
+            biased;
+            () = self.make_room(space, keeper) => {}
+            never = keep_instances(keeper) => match never {},
+        }
+    }
+
+    async fn make_room(self, space: impl Fn() -> io::Result<Space>, keeper: &DiskKeeper) {
+        for poll in 0_u32.. {
+            match space() {
                 Ok(space) if space.free >= self.bytes(space) => {
-                    if look > 0 {
+                    if poll > 0 {
                         info!(free_bytes = space.free, "the disk has space again");
                     }
                     return;
                 }
-                Ok(space) if look % LOOKS_PER_WARNING == 0 => {
+                Ok(space) if poll % POLLS_PER_SWEEP == 0 => {
                     warn!(
                         free_bytes = space.free,
                         wanted_bytes = self.bytes(space),
-                        "the disk is nearly full: waiting for space before opening the store"
+                        "the disk is nearly full: waiting for space before the node starts"
                     );
-                    keeper.sweep_at_start().await;
+                    if let Err(error) = keeper.evict_at_start().await {
+                        warn!(%error, "cannot measure the files of running work");
+                    }
+                    keeper.sweep_at_start(|space| self.bytes(space)).await;
                 }
                 Ok(_) => {}
                 Err(error) => {
                     warn!(%error, "cannot read the free disk space");
-                    if self == Self::RESERVE {
+                    if self.reserves <= Self::RESERVE.reserves {
                         return;
                     }
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
+    }
+}
+
+async fn keep_instances(keeper: &DiskKeeper) -> Infallible {
+    loop {
+        keeper.executor.guardian_client().extend_wait();
+        sleep(POLL_EVERY).await;
     }
 }
 

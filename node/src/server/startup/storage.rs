@@ -5,7 +5,7 @@ use std::{process, sync::Arc};
 use capstan_model::machine::versions;
 use capstan_raft_store::{
     cluster::{self, Options, Parts, StartError, Started},
-    engine::RocksDisk,
+    engine::{Disk, RocksDisk},
     peer::{KnownPeer, NodeFacts},
     ports::FatalSink,
 };
@@ -43,7 +43,7 @@ pub(super) async fn open_once_there_is_room(
     let mut wanted = Room::RESERVE;
     loop {
         let disk = data_directory(opening.config, shares)?;
-        if stop.unless_requested(wanted.wait_for(&disk, keeper)).await.is_none() {
+        if stop.unless_requested(wanted.wait_for(|| disk.space(), keeper)).await.is_none() {
             return Ok(None);
         }
         match open_unless_stopped(opening, disk, stop).await {

@@ -89,10 +89,11 @@ impl WorkerStart {
         let Self { config, dns, key, guardian, lock: _lock } = self;
         // SIGHUP ends no server, so it must not end a worker.
         let _hangups = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
-        let (host, guardian_end) = Host::open(&config, guardian, JobTypes::built_in(), dns.as_ref()).await?;
+        let opened = Host::open(&config, guardian, JobTypes::built_in(), dns.as_ref(), stop).await?;
+        let Some((host, guardian_end)) = opened else { return Ok(End::Stopped) };
         let dialer = TlsDialer::new(&key);
         let Some(identified) = stop.unless_requested(join::identify(&config, &dialer)).await else {
-            host.end_kept(stop).await;
+            work_parts::end_kept(&host.executor, stop).await;
             return Ok(End::Stopped);
         };
         let (identity, address) = identified?;
@@ -109,7 +110,11 @@ impl WorkerStart {
         };
         tokio::spawn(calls.sampler.clone().run(host.executor.instances(), assigned));
         let Host { executor, job_types, machine, .. } = host;
-        tokio::spawn(Arc::clone(&machine.keeper).run(calls.drivers.clone(), None));
+        let is_cell = {
+            let link = link.clone();
+            move || link.assignment().standing.is_cell
+        };
+        tokio::spawn(Arc::clone(&machine.keeper).run(is_cell, calls.drivers.clone(), None));
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
         tokio::spawn(join::keep_servers(config.data.clone(), identity, link.servers()));
         tokio::spawn(watch_machine(machine, link.clone()));
@@ -178,7 +183,7 @@ async fn watch_machine(machine: OwnMachine, link: WorkerLink) {
     loop {
         let machine = machine.clone();
         let facts = spawn_blocking(move || machine.facts()).await.unwrap_or_default();
-        let low = facts.disks.iter().find(|disk| disk.free_bytes < disk.reserve_bytes);
+        let low = facts.disks.iter().find(|disk| disk.is_nearly_full());
         let has_alarm = low.is_some() || facts.disks.is_empty() || facts.lost_address.is_some();
         match &facts.lost_address {
             _ if had_alarm || !has_alarm => {}

@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    Drivers,
+    Drivers, ImageUse,
     report::{Reporter, Subject},
 };
 use crate::work::instance::{
@@ -79,6 +79,10 @@ impl Healer {
             run.driver.keep_crash(crash.insert(Crash { count, reason: reason.clone() }).clone());
             (run.continues, run.was_healthy) = (false, false);
         };
+        if matches!(end, Observation::Crashed { .. }) {
+            let Subject { key, instance, .. } = &self.subject;
+            self.drivers.hold_images(key, instance.instance_guid, ImageUse::NextStart);
+        }
         // The receiver may be gone.
         let _ = run.observations.send(end);
         run.driver

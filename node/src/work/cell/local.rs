@@ -35,7 +35,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{CellTools, Driven, Drivers, capacity, contents::Work};
+use super::{CellTools, Driven, Drivers, ImageUse, capacity, contents::Work};
 use crate::{
     config::CellSettings,
     net::link::Link,
@@ -49,7 +49,7 @@ use crate::{
             network::{self, Networks},
             ports::{HostPorts, PortLease, PortMapping},
             processes::{
-                DoorLease, Folders, HostCell, HostDriver, Instance, Kept, TASKS, Volumes, output_name,
+                DoorLease, Folders, HostCell, HostDriver, Instance, Kept, Volumes, output_name,
                 task_output_name,
             },
             stop::StopRules,
@@ -57,11 +57,11 @@ use crate::{
     },
 };
 
-/// An update that has not started its instance by then has probably been given up.
-const PREPARED_FOR_MAX: Duration = Duration::from_secs(60 * 60);
+/// An index that has not started an instance by then has probably been given up.
+const HELD_FOR_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// The images for the next instance of each index, with the time of their pull.
-type PreparedImages = BTreeMap<ActualKey, (Vec<String>, Instant)>;
+/// The images that each index may need soon, with the time since which they are held.
+type HeldImages = BTreeMap<(ActualKey, ImageUse), (Vec<String>, Instant)>;
 
 struct HostDrivers {
     cell: Arc<HostCell>,
@@ -73,7 +73,7 @@ struct HostDrivers {
     limits_cpu: bool,
     /// The kept instances that 0.3.0 has started. Their data may be in their own files.
     irreplaceable: BTreeSet<u128>,
-    prepared: Mutex<PreparedImages>,
+    held: Mutex<HeldImages>,
     /// The instances and tasks that the guardian has kept and that no driver continues yet, by guid.
     kept: Mutex<BTreeMap<u128, Allocation>>,
     /// The drivers by guid, for `capstan exec`.
@@ -160,8 +160,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
             },
         )
     };
-    let is_old = |kept: &&Kept| kept.stop_rules.is_none() && !kept.output.starts_with(TASKS);
-    let irreplaceable = kept.iter().filter(is_old).map(|kept| kept.id.0).collect();
+    let irreplaceable = kept.iter().filter(|kept| kept.is_irreplaceable()).map(|kept| kept.id.0).collect();
     let kept = Mutex::new(kept.into_iter().map(place).collect());
     let (devices, limits_cpu) = (config.devices.clone(), unlimited.iter().all(|it| it.limit != Limit::Cpu));
     let drivers = HostDrivers {
@@ -173,7 +172,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         limits_cpu,
         kept,
         irreplaceable,
-        prepared: Mutex::default(),
+        held: Mutex::default(),
         drivers: Mutex::default(),
     };
     let preloaded = config.rootfs.iter().map(|name| name.as_str().into()).collect();
@@ -249,7 +248,7 @@ impl Drivers for HostDrivers {
             place,
         };
         let instance = self.describe(id, parts)?;
-        self.prepared().remove(key);
+        self.held().remove(&(key.clone(), ImageUse::NextStart));
         let shown =
             |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
         let ports = instance.environment.ports.iter().map(shown).collect();
@@ -291,8 +290,9 @@ impl Drivers for HostDrivers {
                 Parts { work, output, identity: None, env: Vec::new(), resources: resources(0, 0), place },
             )
         });
-        self.prepared()
-            .extend(instance.iter().map(|it| (key.clone(), (it.contents.images(), Instant::now()))));
+        if let Ok(instance) = &instance {
+            self.hold(key, ImageUse::NextStart, instance.contents.images());
+        }
         let (cell, source) = (Arc::clone(&self.cell), Arc::clone(&definition.log_source));
         async move { HostDriver::new(cell, instance?).rehearse(version, &source, stop).await }.boxed()
     }
@@ -334,8 +334,14 @@ impl Drivers for HostDrivers {
         guid.and_then(|guid| self.find(guid)).is_some_and(|driver| driver.evict(reason))
     }
 
+    fn hold_images(&self, key: &ActualKey, guid: u128, purpose: ImageUse) {
+        if let Some(driver) = self.find(guid) {
+            self.hold(key, purpose, driver.contents.images());
+        }
+    }
+
     fn needed_images(&self) -> Vec<String> {
-        let mut needed: Vec<_> = self.prepared().values().flat_map(|(images, _)| images.clone()).collect();
+        let mut needed: Vec<_> = self.held().values().flat_map(|(images, _)| images.clone()).collect();
         let drivers = self.drivers.lock().expect("no holder panics");
         needed.extend(drivers.values().filter_map(Weak::upgrade).flat_map(|driver| driver.contents.images()));
         needed
@@ -402,10 +408,14 @@ impl HostDrivers {
         self.cell.images.as_ref().map(|images| images.range).unwrap_or_default()
     }
 
-    fn prepared(&self) -> MutexGuard<'_, PreparedImages> {
-        let mut prepared = self.prepared.lock().expect("no holder panics");
-        prepared.retain(|_, (_, since)| since.elapsed() < PREPARED_FOR_MAX);
-        prepared
+    fn held(&self) -> MutexGuard<'_, HeldImages> {
+        let mut held = self.held.lock().expect("no holder panics");
+        held.retain(|_, (images, since)| !images.is_empty() && since.elapsed() < HELD_FOR_MAX);
+        held
+    }
+
+    fn hold(&self, key: &ActualKey, purpose: ImageUse, images: Vec<String>) {
+        self.held().insert((key.clone(), purpose), (images, Instant::now()));
     }
 
     fn take_kept(&self, guid: u128) -> Option<Allocation> {

@@ -64,6 +64,14 @@ pub struct CellTools {
     pub shutdown: Shutdown,
 }
 
+/// Why an index needs an image that does not run. A disk that is nearly full may have no room to pull it again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ImageUse {
+    /// After a crash, or in an update.
+    NextStart,
+    Rollback,
+}
+
 /// Makes the drivers of instances and tasks. The guardian knows each instance and task by a guid, and may
 /// have kept it since an earlier incarnation of the node.
 pub trait Drivers: Send + Sync {
@@ -148,7 +156,10 @@ pub trait Drivers: Send + Sync {
         false
     }
 
-    /// The images of instances, also between two runs, and those that were pulled for updates.
+    /// Counts the images of the instance with this guid as needed for a while, also after its end.
+    fn hold_images(&self, _key: &ActualKey, _guid: u128, _purpose: ImageUse) {}
+
+    /// The images of running instances, those that were pulled for updates, and the held ones.
     fn needed_images(&self) -> Vec<String> {
         Vec::new()
     }

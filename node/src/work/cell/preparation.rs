@@ -9,7 +9,7 @@ use capstan_model::{
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Drivers, report::Reporter};
+use super::{Drivers, ImageUse, report::Reporter};
 
 /// As many as the crashes after which an update fails.
 const ATTEMPTS_MAX: u32 = 3;
@@ -56,6 +56,7 @@ impl Preparation {
     /// Does the work, and reports its result.
     pub(crate) async fn run(self, drivers: Arc<dyn Drivers>, reporter: Reporter) {
         let Self { id: (instance_guid, version), key, definition, stop } = self;
+        drivers.hold_images(&key, instance_guid, ImageUse::Rollback);
         let attempt = || drivers.prepare(&key, version, &definition, stop.clone());
         let mut result = attempt().await;
         for _ in 1..ATTEMPTS_MAX {

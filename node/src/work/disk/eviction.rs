@@ -1,6 +1,6 @@
 //! Ends the instance or the try whose own files take the reserve of the disk. Volumes do not count.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, io, path::PathBuf, time::Duration};
 
 use capstan_guardian::scratch;
 use capstan_os::{Space, bytes_per_scarce_inode};
@@ -8,8 +8,8 @@ use capstan_types::words;
 use nix::sys::statvfs::statvfs;
 use tokio::time::{Instant, sleep};
 
-use super::{DiskKeeper, entries, helper::TreeSize};
-use crate::work::{cell::Drivers, executor::local::space_at};
+use super::{DiskKeeper, entries, sizes::TreeSize};
+use crate::work::{cell::Drivers, executor::local::space_at, instance::processes::Kept};
 
 /// The next poll comes before a writer of this speed could reach the reserve.
 const WRITE_BYTES_PER_MS: u64 = 2 << 20;
@@ -18,7 +18,7 @@ const POLL_MS: (u64, u64) = (50, 5_000);
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
 const NEAR_RESERVES: u64 = 4;
 const MEASURE_MAX: Duration = Duration::from_secs(2);
-/// A disk without inodes has more files than a quick measurement can count.
+/// For more files than a quick measurement can count, as on a disk without inodes.
 const COUNT_MAX: Duration = Duration::from_secs(30);
 
 /// The directories of running work at one moment. `None` stands for an unknown size.
@@ -32,7 +32,7 @@ impl Measurement {
     /// The directories whose end would help, with their sizes; the one that has grown most comes first. There are none
     /// if other files, such as those of a volume, have taken most of the room since `before`.
     fn culprits(&self, before: &Self, inode_bytes: u64) -> Vec<(&PathBuf, TreeSize)> {
-        let weight = |size: TreeSize| size.bytes.max(size.files.saturating_mul(inode_bytes));
+        let weight = |size: TreeSize| size.weight(inode_bytes);
         // A tree that was too large to count is the first suspect when inodes run out.
         let is_known = |size: &TreeSize| !size.is_partial || inode_bytes > 0;
         let grown = self.sizes.iter().filter_map(|(path, size)| {
@@ -55,6 +55,11 @@ impl Measurement {
         });
         grown.into_iter().map(|(_, path, size)| (path, size)).collect()
     }
+}
+
+fn poll_wait(space: Space) -> Duration {
+    let wait_ms = space.free.saturating_sub(space.reserve()) / WRITE_BYTES_PER_MS;
+    Duration::from_millis(wait_ms.clamp(POLL_MS.0, POLL_MS.1))
 }
 
 impl DiskKeeper {
@@ -83,20 +88,71 @@ impl DiskKeeper {
                     before.space.free.abs_diff(space.free) > space.reserve() / if is_near { 10 } else { 1 };
                 (has_moved || is_unknown) && measured_at.is_none_or(|at| at.elapsed() > MEASURE_EVERY)
             };
-            if is_due {
-                let mut now = self.measure_work(space).await;
-                if space.is_low()
-                    && let Some(ended) = self.evict(&now, before, drivers)
-                {
-                    // A restart in place has the same directory.
-                    now.sizes.remove(&ended);
-                    self.await_room().await;
-                }
+            if is_due && let Some(now) = self.measure_and_evict(space, before, drivers).await {
                 (*before, measured_at, free_max) = (now, Some(Instant::now()), space.free);
             }
-            let wait_ms = space.free.saturating_sub(space.reserve()) / WRITE_BYTES_PER_MS;
-            sleep(Duration::from_millis(wait_ms.clamp(POLL_MS.0, POLL_MS.1))).await;
+            sleep(poll_wait(space)).await;
         }
+    }
+
+    /// Returns the new measurement; `None` if the disk has reached its reserve meanwhile.
+    async fn measure_and_evict(
+        &self,
+        space: Space,
+        before: &Measurement,
+        drivers: Option<&dyn Drivers>,
+    ) -> Option<Measurement> {
+        if !space.is_low() {
+            // Only a complete size shows later growth.
+            return tokio::select! {
+                now = self.measure_work(space, COUNT_MAX) => Some(now),
+                () = self.await_shortage() => None,
+            };
+        }
+        let (inode_bytes, evict) =
+            (bytes_per_scarce_inode(&self.work), |now: &_| self.evict(now, before, drivers));
+        let mut now = self.measure_work(space, if inode_bytes > 0 { COUNT_MAX } else { MEASURE_MAX }).await;
+        let mut ended = evict(&now);
+        if ended.is_none() && inode_bytes == 0 && now.sizes.values().flatten().any(|size| size.is_partial) {
+            now = self.measure_work(space, COUNT_MAX).await;
+            ended = evict(&now);
+        }
+        if let Some(ended) = ended {
+            // A restart in place has the same directory.
+            now.sizes.remove(&ended);
+            self.await_room().await;
+        }
+        Some(now)
+    }
+
+    async fn await_shortage(&self) {
+        loop {
+            match space_at(self.work.clone()).await {
+                Some(space) if space.is_low() => return,
+                space => sleep(space.map_or(MEASURE_EVERY, poll_wait)).await,
+            }
+        }
+    }
+
+    /// For a node that waits for room to start, and so has seen nothing grow. It ends the largest instance or task only if
+    /// the files of that one exceed the whole reserve.
+    pub(crate) async fn evict_at_start(&self) -> io::Result<()> {
+        let (space, guardian) = (Space::at(&self.work)?, self.executor.instances());
+        if !space.is_low() {
+            return Ok(());
+        }
+        let kept = guardian.kept().await.map_err(io::Error::other)?;
+        let kept = Vec::from_iter(kept.iter().filter_map(Kept::read).filter(|it| !it.is_irreplaceable()));
+        let directories = Vec::from_iter(kept.iter().map(|it| self.folders.instance(it.id)));
+        let (sizes, inode_bytes) =
+            (self.measure(&directories, COUNT_MAX).await?, bytes_per_scarce_inode(&self.work));
+        let largest = kept.iter().zip(sizes).max_by_key(|(_, size)| size.weight(inode_bytes));
+        if let Some((kept, size)) = largest.filter(|(_, size)| size.weight(inode_bytes) >= space.reserve()) {
+            let TreeSize { bytes, files, .. } = size;
+            tracing::warn!(instance = %kept.output.display(), bytes, files, "ending work that fills the disk");
+            guardian.end(kept.id).await.map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 
     fn running(&self) -> Vec<PathBuf> {
@@ -107,10 +163,9 @@ impl DiskKeeper {
         statvfs(&self.work).map_or(u64::MAX, |disk| disk.files_available())
     }
 
-    async fn measure_work(&self, space: Space) -> Measurement {
+    async fn measure_work(&self, space: Space, within: Duration) -> Measurement {
         let (running, free_inodes) = (self.running(), self.free_inodes());
-        let lacks_inodes = space.is_low() && bytes_per_scarce_inode(&self.work) > 0;
-        let sizes = self.measure(&running, if lacks_inodes { COUNT_MAX } else { MEASURE_MAX }).await;
+        let sizes = self.measure(&running, within).await;
         let mut sizes = sizes
             .inspect_err(|error| tracing::warn!(%error, "cannot measure the files of running work"))
             .into_iter()

@@ -3,10 +3,12 @@
 //! * `sweep` deletes unused files of all stores.
 //! * `eviction` ends running work that takes the reserve.
 //! * `usage` tells people what fills a disk.
+//! * `sizes` measures directories.
 //! * `helper` reads and deletes the files that the node has no right to.
 
 mod eviction;
 pub(super) mod helper;
+mod sizes;
 mod sweep;
 mod usage;
 
@@ -44,15 +46,17 @@ pub struct DiskKeeper {
 }
 
 impl DiskKeeper {
-    /// Never returns. `refused` has the bytes that the data directory lacked for the last refused blob.
+    /// Never returns. `is_cell` tells whether the cluster knows the cell of this incarnation.
+    /// `refused` has the bytes that the data directory lacked for the last refused blob.
     pub(crate) async fn run(
         self: Arc<Self>,
+        is_cell: impl Fn() -> bool,
         drivers: Option<Arc<dyn Drivers>>,
         refused: Option<watch::Receiver<u64>>,
     ) {
         tokio::join!(
-            self.keep_sweeping(drivers.as_ref(), refused),
-            self.keep_deleting_leftovers(),
+            self.keep_sweeping(is_cell, drivers.as_ref(), refused),
+            self.keep_deleting_garbage(),
             self.guard_reserve(drivers.as_deref())
         );
     }

@@ -18,10 +18,7 @@ use tokio::{
     time::{Instant, interval_at, sleep},
 };
 
-use super::{
-    DiskKeeper, device, entries,
-    helper::{DiskTask, size_of},
-};
+use super::{DiskKeeper, device, entries, helper::DiskTask, sizes::size_of};
 use crate::work::{cell::Drivers, executor::local::space_at};
 
 const BEGINS_AT: u64 = 30;
@@ -33,11 +30,13 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A file that was in use a moment ago may be needed again, by an update or after a crash.
 const UNUSED_MIN: Duration = Duration::from_secs(20 * 60);
 const URGENT_UNUSED_MIN: Duration = Duration::from_secs(3);
+/// After a reboot no image is in use, until the cluster has placed the instances of this cell again.
+const PLACEMENT_WAIT: Duration = Duration::from_secs(10);
 /// Newer output may explain why the disk is full.
 const OUTPUT_AGE_MIN: Duration = Duration::from_secs(60 * 60);
 /// When the files of killed pulls are deleted: after the start of the node, and from then on.
-const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
-const LEFTOVERS_EVERY: Duration = Duration::from_secs(60 * 60);
+const GARBAGE_AFTER: Duration = Duration::from_secs(60);
+const GARBAGE_EVERY: Duration = Duration::from_secs(60 * 60);
 
 /// The need of one file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,9 +63,11 @@ impl Shortage {
 impl DiskKeeper {
     pub(super) async fn keep_sweeping(
         &self,
+        is_cell: impl Fn() -> bool,
         drivers: Option<&Arc<dyn Drivers>>,
         mut refused: Option<watch::Receiver<u64>>,
     ) {
+        let mut cell_since = None::<Instant>;
         let (mut expired_at, mut swept_at, mut pause, mut levels) =
             (SystemTime::now(), Instant::now(), Duration::ZERO, [None; 2]);
         loop {
@@ -84,26 +85,31 @@ impl DiskKeeper {
             if std::mem::replace(&mut levels, now) != now || lacking > 0 {
                 pause = Duration::ZERO;
             }
-            if swept_at.elapsed() >= pause {
-                self.sweep(drivers, lacking).await;
+            if cell_since.is_none() && is_cell() {
+                cell_since = Some(Instant::now());
+            }
+            let knows_its_work =
+                drivers.is_none() || cell_since.is_some_and(|at| at.elapsed() > PLACEMENT_WAIT);
+            if swept_at.elapsed() >= pause && (knows_its_work || lacking > 0) {
+                self.sweep(drivers, lacking, Shortage::of).await;
                 (swept_at, pause) = (Instant::now(), (pause * 2).clamp(POLL_EVERY, PAUSE_MAX));
             }
         }
     }
 
     /// Each pull deletes the files of killed ones, but a machine may never pull again.
-    pub(super) async fn keep_deleting_leftovers(&self) {
+    pub(super) async fn keep_deleting_garbage(&self) {
         let Some(images) = &self.images else { return };
-        let mut due = interval_at(Instant::now() + LEFTOVERS_AFTER, LEFTOVERS_EVERY);
+        let mut due = interval_at(Instant::now() + GARBAGE_AFTER, GARBAGE_EVERY);
         loop {
             due.tick().await;
-            report(self.delegate(DiskTask::DeleteLeftovers(images.clone())).await.map(drop));
+            report(self.delegate(DiskTask::DeleteGarbage(images.clone())).await.map(drop));
         }
     }
 
-    /// For a node that has not begun its incarnation, and may be unable to. It also deletes the files of instances
-    /// that a crash or a power cut has ended.
-    pub(crate) async fn sweep_at_start(&self) {
+    /// For a node that has not begun its incarnation, and may be unable to. It deletes the files of instances that a crash
+    /// or a power cut has ended. It does not know yet which images it needs, so it frees no more than the `wanted` bytes.
+    pub(crate) async fn sweep_at_start(&self, wanted: impl Fn(Space) -> u64) {
         // Another process may run this node, and its guardian then holds the lock.
         let is_alone = self.executor.has_inheritance()
             || File::open(self.data.join(LOCK_FILE)).is_ok_and(|it| it.try_lock().is_ok());
@@ -117,7 +123,11 @@ impl DiskKeeper {
         for folder in Vec::from_iter(ended) {
             report(self.remove_at_start(folder).await);
         }
-        self.sweep(None, 0).await;
+        let shortage = |space: Space, _| {
+            let bytes = wanted(space);
+            (space.free < bytes).then_some(Shortage { free_bytes: bytes, urgent_bytes: Some(bytes) })
+        };
+        self.sweep(None, 0, shortage).await;
     }
 
     async fn remove_at_start(&self, folder: PathBuf) -> io::Result<()> {
@@ -130,11 +140,18 @@ impl DiskKeeper {
         [&self.data, &self.work].iter().any(|path| Space::at(path).is_ok_and(Space::is_low))
     }
 
-    async fn sweep(&self, drivers: Option<&Arc<dyn Drivers>>, lacking: u64) {
-        let shortage = async |path: &Path, lacking| Shortage::of(space_at(path.to_owned()).await?, lacking);
-        let of_data = shortage(&self.data, lacking).await;
-        let of_work =
-            if device(&self.data) == device(&self.work) { of_data } else { shortage(&self.work, 0).await };
+    async fn sweep(
+        &self,
+        drivers: Option<&Arc<dyn Drivers>>,
+        lacking: u64,
+        shortage: impl Fn(Space, u64) -> Option<Shortage>,
+    ) {
+        let of_data = space_at(self.data.clone()).await.and_then(|space| shortage(space, lacking));
+        let of_work = if device(&self.data) == device(&self.work) {
+            of_data
+        } else {
+            space_at(self.work.clone()).await.and_then(|space| shortage(space, 0))
+        };
         if let Some(Shortage { free_bytes, urgent_bytes }) = of_work {
             let unused_for = if urgent_bytes.is_some() { URGENT_UNUSED_MIN } else { UNUSED_MIN };
             report(delete_oldest(self.folders.cached_downloads(), UNUSED_MIN, free_bytes).await);

@@ -1,17 +1,16 @@
 //! The file systems of a machine, and what Capstan keeps on them.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{io, path::PathBuf, time::Duration};
 
 use capstan_guardian::{logs::LogDirectory, scratch};
-use capstan_os::{Space, scarce_inodes};
+use capstan_os::scarce_inodes;
 use capstan_types::cluster::{DiskSpace, DiskUsage};
 use tokio::task::spawn_blocking;
 
-use super::{DiskKeeper, device, entries, helper::size_of};
+use super::{
+    DiskKeeper, device, entries,
+    sizes::{TreeSize, VolumeSize, disk_at, sizes_of},
+};
 
 const MEASURE_MAX: Duration = Duration::from_secs(3);
 
@@ -23,18 +22,7 @@ impl DiskKeeper {
             .iter()
             .enumerate()
             .filter(|(at, path)| all[..*at].iter().all(|other| device(other) != device(path)));
-        let describe = |path: &Path| {
-            let space = Space::at(path).ok()?;
-            let (path, reserve_bytes) = (path.display().to_string(), space.reserve());
-            Some(DiskSpace {
-                path,
-                free_bytes: space.free,
-                total_bytes: space.total,
-                reserve_bytes,
-                full_in_hours: None,
-            })
-        };
-        distinct.filter_map(|(_, path)| describe(path)).collect()
+        distinct.filter_map(|(_, path)| disk_at(path)).collect()
     }
 
     pub(crate) async fn usage(&self) -> io::Result<Vec<DiskUsage>> {
@@ -58,30 +46,37 @@ impl DiskKeeper {
 
         let paths = |all: &[(&str, PathBuf)]| Vec::from_iter(all.iter().map(|(_, path)| path.clone()));
         let own = paths(&of_node);
-        let own =
-            spawn_blocking(move || Vec::from_iter(own.iter().map(|path| size_of(path, MEASURE_MAX / 3))));
+        let own = spawn_blocking(move || sizes_of(&own, MEASURE_MAX));
         let work_paths = paths(&of_work);
         let (sizes, volumes) =
             tokio::try_join!(self.measure(&work_paths, MEASURE_MAX), self.measure_volumes(MEASURE_MAX))?;
-        let sizes = [sizes, own.await?].concat();
-        let kinds = of_work.iter().chain(&of_node).map(|(name, path)| ((*name).to_owned(), path));
-        let volumes = volumes.into_iter().map(|(name, size)| {
-            let name = name.map_or("other files of volumes".to_owned(), |name| format!("volume {name}"));
-            ((name, &self.volumes), size)
-        });
 
-        let mut disks: Vec<DiskUsage> = self.disks().into_iter().map(Into::into).collect();
-        for ((name, path), size) in kinds.zip(sizes).chain(volumes).filter(|(_, size)| size.files > 0) {
-            if let Some(disk) = disks.iter_mut().find(|disk| device(disk.space.path.as_ref()) == device(path))
-            {
-                *disk.contents.entry(name.clone()).or_default() += size.bytes;
-                *disk.files.entry(name).or_default() += size.files;
-                disk.is_partial |= size.is_partial;
-            }
+        let mut disks = Vec::new();
+        for disk in self.disks() {
+            disks.push((device(disk.path.as_ref()), DiskUsage::from(disk)));
         }
-        for disk in &mut disks {
+        for ((name, path), size) in of_work.iter().chain(&of_node).zip([sizes, own.await?].concat()) {
+            add(&mut disks, device(path), name, size);
+        }
+        for VolumeSize { name, size, device, other_disk } in volumes {
+            let is_new = disks.iter().all(|(known, _)| *known != device);
+            disks.extend(other_disk.filter(|_| is_new).map(|disk| (device, disk.into())));
+            let name = name.map_or("other files of volumes".to_owned(), |name| format!("volume {name}"));
+            add(&mut disks, device, &name, size);
+        }
+        for (_, disk) in &mut disks {
             disk.scarce_inodes = scarce_inodes(disk.space.path.as_ref());
         }
-        Ok(disks)
+        Ok(disks.into_iter().map(|(_, disk)| disk).collect())
+    }
+}
+
+/// Counts files of one kind for the disk with this device number.
+fn add(disks: &mut [(Option<u64>, DiskUsage)], device: Option<u64>, kind: &str, size: TreeSize) {
+    let Some((_, disk)) = disks.iter_mut().find(|(known, _)| *known == device) else { return };
+    disk.is_partial |= size.is_partial;
+    if size.files > 0 {
+        *disk.contents.entry(kind.to_owned()).or_default() += size.bytes;
+        *disk.files.entry(kind.to_owned()).or_default() += size.files;
     }
 }

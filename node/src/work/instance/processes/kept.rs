@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use capstan_guardian::protocol::instance::{InstanceId, KeptInstance};
 use serde::{Deserialize, Serialize};
 
+use super::TASKS;
 use crate::work::instance::{driver::Crash, ports::PortMapping, stop::StopRules};
 
 /// The first process in the network of its instance has at least this number; a download before it has a
@@ -75,6 +76,11 @@ impl Kept {
         };
         let has_relay = kept.own_network && !kept.ports.is_empty();
         (!has_relay || kept.last_number >= FIRST_INSIDE).then_some(kept)
+    }
+
+    /// Whether it is an instance that 0.3.0 has started, which may have its data in its own files.
+    pub(crate) fn is_irreplaceable(&self) -> bool {
+        self.stop_rules.is_none() && !self.output.starts_with(TASKS)
     }
 }
 

@@ -77,7 +77,7 @@ const FETCHES_MAX: usize = 5;
 /// The most files that a cell sends at once.
 const UPLOADS_MAX: usize = 5;
 /// Has the outputs of tasks, below [`Folders::outputs`].
-pub(crate) const TASKS: &str = ".tasks";
+const TASKS: &str = ".tasks";
 
 /// The same for all instances of a cell.
 #[derive(Debug)]
