@@ -19,20 +19,23 @@ use capstan_model::{
         encoding,
         rejection::Rejection,
         reply::Reply,
+        rows::Table,
         state::State,
         versions,
     },
     placement::{
         assignment::{
-            Address, Assignment, DesiredState, Difference, ForeignReport, Report, changed, changed_networks,
+            Address, AssignedInstance, Assignment, DesiredState, Difference, ForeignReport, Report, changed,
+            changed_networks,
         },
         auction::{self, Auction, parts, work::work},
     },
     processes::{
         lrp::{
             action::EnvVar,
-            actual::{ActualKey, Door, NetInfo},
+            actual::{Actual, ActualKey, Door, NetInfo},
             addresses::Attach,
+            bindings::Bindings,
             cell::{Capacity, RootfsProviders},
             command::{Apply, LrpCommand},
             definition::{Definition, Update},
@@ -53,6 +56,7 @@ use capstan_model::{
         json::JsonText,
         output::{Output, STREAM_BYTES_MAX},
         steps,
+        triggers::{IncidentReason, TriggerCommand},
     },
     time::Timestamp,
 };
@@ -588,4 +592,41 @@ fn stored_bytes_of_addresses_are_as_shipped() {
         encoding::encode(&world.assignment(0).networks),
     ];
     compare("addresses_v5.txt", &encoded.map(|bytes| hex(&bytes) + "\n").concat());
+}
+
+#[test]
+fn stored_bytes_of_outages_need_version_6_and_stay() {
+    let mut world = World::new();
+    world.steps.raise(versions::V6);
+    world.apply_lrp(1, 1, 1_000, true).unwrap();
+    world.place();
+    world.report(0, world.reports(0).remove(0)).unwrap();
+    let (instance_guid, given) =
+        world.assignment(0).instances.iter().next().map(|(a, b)| (*a, b.clone())).unwrap();
+    let (key, incarnation, term) = (given.key.clone(), world.workers[0], world.state().term());
+    let reports = [
+        Report::Healed { key: key.clone(), instance_guid, crash_count: 300, reason: "exit 1".into() },
+        Report::Prepared { key: key.clone(), instance_guid, version: 300, error: Some("no image".into()) },
+    ];
+    let mut encoded = Vec::from_iter(reports.iter().map(encoding::encode));
+    let (name, reason) = ("lrp/g1".into(), Some(IncidentReason::new("down", "down, because")));
+    let incident = Command::Trigger(TriggerCommand::NoteIncident { name, reason, term });
+    let commands = reports.map(|report| world.command(0, report).unwrap());
+    for command in commands.into_iter().chain([incident]) {
+        assert_eq!(command.since(), versions::V6);
+        encoded.push(encoding::encode(&command));
+        world.steps.apply(command).unwrap();
+    }
+    world.steps.apply(Command::Lrp(LrpCommand::CellSilent { incarnation, term })).unwrap();
+    world.place();
+    let tables = [Table::StrandedLrp, Table::Incident].map(|table| table as u8);
+    let rows = world.steps.replica.rows.iter().filter(|(key, _)| tables.contains(&key[0]));
+    encoded.extend(rows.map(|(key, value)| [&key[..], &value[..]].concat()));
+
+    let bindings = Some(Arc::new(Bindings { overlaps: true, ..Bindings::default() }));
+    let stranded = Actual::clone(world.state().lrps.stranded(&key).unwrap());
+    encoded.push(encoding::encode(&Actual { prepared: Some(300), bindings, ..stranded }));
+    let given = AssignedInstance { crash_count: Some(300), upcoming: Some(301), ..(*given).clone() };
+    encoded.push(encoding::encode(&given));
+    compare("outages_v6.txt", &encoded.iter().map(|bytes| hex(bytes) + "\n").collect::<String>());
 }
