@@ -11,7 +11,7 @@ use capstan_model::{
     ids::{DiskId, Incarnation, NodeId},
     machine::{
         command::{Command, NodeJoined},
-        versions::V4,
+        versions::{V4, V6},
     },
     processes::lrp::{
         actual::{Door, InstanceKey, NetInfo},
@@ -317,4 +317,20 @@ async fn an_image_without_a_cell_for_it_is_a_problem_of_its_own() {
     assert_eq!(facts["unplaced_instances"], one("web", "no room"));
     step(&cluster.node.cluster, "announce", None, "").await.unwrap();
     assert_eq!(cluster.diagnosis().await["imageless_instances"], Value::Null);
+}
+
+#[tokio::test]
+async fn a_revived_instance_is_explained_with_the_time_of_the_server() {
+    let cluster = Cluster::start().await;
+    cluster.node.raise_to(V6).await;
+    let (handle, db) = (&cluster.node.cluster, json!({ "image": "postgres:16" }));
+    step(handle, "announce", None, "").await.unwrap();
+    cluster.call("PUT", DB, db.clone(), 202).await;
+    for action in ["place", "crash"].repeat(3) {
+        step(handle, action, Some("db/0"), "exit 1").await.unwrap();
+    }
+    cluster.call("PUT", DB, db, 202).await;
+    let explained = cluster.get(&format!("{DB}/explain")).await;
+    assert_eq!(explained["records"][0]["crash_count"], 0);
+    assert!(explained["now"].is_string(), "a client would judge its recovery by its own clock: {explained}");
 }

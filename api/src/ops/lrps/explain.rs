@@ -44,7 +44,8 @@ const VERDICTS_MAX: usize = 100;
 /// Adds what only the cells know: the resources that the instances use now, and the pulls that they wait for.
 /// Asks only the first cells that run these indices.
 pub(crate) async fn add_reports(api: &Context, explanation: &mut LrpExplanation, indices: Range<u32>) {
-    let has_crashed = explanation.records.iter().any(|record| record.crash_count > 0);
+    // Applying the same manifest resets the count of a crashed instance, and keeps the reason.
+    let has_crashed = explanation.records.iter().any(|it| it.crash_count > 0 || !it.crash_reason.is_empty());
     explanation.now = has_crashed.then(|| utc(api.parts.clock.wall()));
     let guid = &explanation.process_guid;
     let records = explanation.records.iter().filter(|record| indices.contains(&record.index));
