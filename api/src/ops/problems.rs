@@ -17,7 +17,7 @@ use capstan_types::{
     spin_cycle::UtcTime,
 };
 
-use super::{lrps::summary, machines, nodes};
+use super::{ingress, lrps::summary, machines, nodes};
 use crate::context::Context;
 
 /// Each is a finding of its own.
@@ -84,10 +84,20 @@ fn outage(
     }
     let mut outage = Outage::default();
     (outage.process_guid, outage.reason) = (counted.process_guid, counted.problem);
+    if counted.wanted == 0 {
+        outage.reason = why_no_proxy(state);
+    }
     outage.sites = hosts(state, desired, is_visible).into_iter().take(HOSTS_MAX).collect();
     outage.is_updating =
         rollout.is_some_and(|it| it.is_active() && it.good.is_some_and(|good| good != it.wanted));
     Some(outage)
+}
+
+fn why_no_proxy(state: &State) -> String {
+    match ingress::dead_proxies(state).keys().next() {
+        Some(machine) => format!("its machine {machine} is down or unreachable"),
+        None => "no machine that takes work has its labels".to_owned(),
+    }
 }
 
 fn incident_name(desired: &Desired) -> String {

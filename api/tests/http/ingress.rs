@@ -162,6 +162,14 @@ async fn a_service_with_a_fixed_port_and_an_ingress_without_a_proxy_are_outages(
         step(&node.cluster, "crash", Some(key), "exit 1").await.unwrap();
     }
     assert_eq!(outages().await, json!([["capstan-ingress", ["a.test"]], ["db", []]]));
+
+    let (incarnation, term) = (node.cluster.incarnation(), node.cluster.view().state().term());
+    let silent = Command::Lrp(LrpCommand::CellSilent { incarnation, term });
+    node.cluster.propose(silent, ProposeOptions::progress()).await.unwrap().reply.unwrap();
+    step(&node.cluster, "converge", None, "").await.unwrap();
+    let status = call(&api, "GET", "/cluster/v1/status", Value::Null, 200).await;
+    let reason = status["diagnosis"]["outages"][0]["reason"].as_str().unwrap();
+    assert!(reason.starts_with("its machine ") && reason.ends_with(" is down or unreachable"), "{reason}");
 }
 
 #[tokio::test]
