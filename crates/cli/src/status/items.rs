@@ -2,7 +2,7 @@
 
 use capstan_client::{
     cluster::{LrpSummary, OpenUpdate, PendingApproval, RequestDetail, TriggerEntry, UpdateStage},
-    doctor::Finding,
+    doctor::{Finding, Problem},
     spin_cycle::UtcTime,
 };
 
@@ -10,9 +10,13 @@ use super::report::{Item, Part};
 use crate::text::{quoted, time::ago};
 
 pub(super) fn finding(finding: &Finding) -> Item {
-    // An outage replaces the item of its process, which would have named the cause.
-    let cause = finding.outage_of.as_ref().map(|_| format!(": {}", finding.evidence)).unwrap_or_default();
-    Item { part: Part::Cluster, problem: format!("{}{cause}", finding.problem), next: finding.next.clone() }
+    let Finding { code, problem, evidence, next, outage_of, .. } = finding;
+    // Only the evidence has the cause of an outage, and the names of workers.
+    let is_of_workers =
+        matches!(code, Problem::UnreachableWorkers | Problem::WorkerAlarm | Problem::WorkerBinary);
+    let problem =
+        if outage_of.is_some() || is_of_workers { format!("{problem}: {evidence}") } else { problem.clone() };
+    Item { part: Part::Cluster, problem, next: next.clone() }
 }
 
 pub(super) fn approval(approval: &PendingApproval, now: UtcTime) -> Item {
@@ -85,4 +89,16 @@ fn trigger(entry: &TriggerEntry, what: &str, command: &str) -> Item {
     let name = format!("{}/{}", entry.request, entry.name);
     let next = format!("capstan trigger {command} {}", quoted(&name));
     Item { part: Part::Triggers, problem: format!("trigger {name} {what}"), next }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_about_workers_names_them() {
+        let problem = |code| finding(&Finding::new(code, "1 of 2 workers is unreachable", "w1", "")).problem;
+        assert_eq!(problem(Problem::UnreachableWorkers), "1 of 2 workers is unreachable: w1");
+        assert_eq!(problem(Problem::SlowDisk), "1 of 2 workers is unreachable");
+    }
 }
