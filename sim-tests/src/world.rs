@@ -70,7 +70,7 @@ pub struct Machines {
     pub oracle: Arc<Oracle>,
     trace: Arc<Trace>,
     /// The start of the run.
-    start: Instant,
+    pub(crate) start: Instant,
     /// The machine of each node, also of those that are gone.
     by_place: Mutex<BTreeMap<Place, Arc<Machine>>>,
     /// Nodes that the cluster has removed, or whose machine is lost. They are no part of the world any more.

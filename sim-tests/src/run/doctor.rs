@@ -8,15 +8,20 @@ use capstan_client::{
     doctor::{self, Finding, Problem},
     spin_cycle::UtcTime,
 };
-use capstan_model::sometimes;
+use capstan_model::{sometimes, time::Timestamp};
 use http::{Request, StatusCode};
 
 use super::rest;
-use crate::{probes, world::World};
+use crate::{
+    probes,
+    world::{EPOCH_NS, World},
+};
 
 const NAME: &str = "the doctor finds no problem in a healthy cluster";
 /// A node responds from memory, so only the network takes time.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The offset from which the doctor reports log time, less the age of the last entry.
+const AHEAD_MIN: Duration = Duration::from_secs(50);
 
 /// Examines a healed cluster as `capstan cluster doctor` does.
 pub(super) async fn examine(world: &World) {
@@ -40,7 +45,7 @@ async fn findings(world: &World) -> Vec<Finding> {
     let statuses = statuses(world).await;
     let now = UtcTime::from_unix_nanos(world.machines.oracle.committed_state().log_time().0);
     let mut found = doctor::findings(&statuses.iter().collect::<Vec<_>>(), now);
-    found.retain(|finding| !is_on_purpose(world, finding.code));
+    found.retain(|finding| !is_on_purpose(world, finding.code) && !is_true_after_faults(world, finding));
     found
 }
 
@@ -58,6 +63,19 @@ async fn statuses(world: &World) -> Vec<ClusterStatus> {
     }
     sometimes!("the doctor examines a healthy cluster", statuses.len() == net.nodes().len());
     statuses
+}
+
+/// Healing does not undo these. So the doctor may report them, but only if the committed state shows them.
+fn is_true_after_faults(world: &World, finding: &Finding) -> bool {
+    let state = world.machines.oracle.committed_state();
+    // Some LRPs crash, or need more than a cell has.
+    if let Some(guid) = &finding.outage_of {
+        let groups = state.lrps.desired(guid).into_iter().flat_map(|lrp| state.lrps.groups_of(&lrp.guid));
+        return groups.flat_map(|(_, group)| group.records()).all(|(_, actual)| !actual.is_serving());
+    }
+    // Most clocks may have been ahead at once. `log_time_is_true.rs` guards that one wrong clock is not enough.
+    let true_time = Timestamp(EPOCH_NS).after(world.machines.start.elapsed());
+    finding.code == Problem::WrongClock && state.log_time().since(true_time) >= AHEAD_MIN
 }
 
 fn is_on_purpose(world: &World, problem: Problem) -> bool {
