@@ -1,4 +1,5 @@
-//! The doctor must find nothing wrong in a healed cluster at rest, except for choices of the simulator.
+//! The doctor must find nothing wrong in a healed cluster at rest, except for choices of the simulator and
+//! what faults have left. It must find the latter.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use capstan_client::{
     doctor::{self, Finding, Problem},
     spin_cycle::UtcTime,
 };
-use capstan_model::{sometimes, time::Timestamp};
+use capstan_model::{processes::volumes::instance, sometimes, time::Timestamp};
 use http::{Request, StatusCode};
 
 use super::rest;
@@ -45,6 +46,11 @@ async fn findings(world: &World) -> Vec<Finding> {
     let statuses = statuses(world).await;
     let now = UtcTime::from_unix_nanos(world.machines.oracle.committed_state().log_time().0);
     let mut found = doctor::findings(&statuses.iter().collect::<Vec<_>>(), now);
+    for problem in left_by_faults(world, 2 * AHEAD_MIN).filter(|_| !statuses.is_empty()) {
+        if found.iter().all(|finding| finding.code != problem) {
+            world.machines.oracle.violated(NAME, format!("it misses {problem:?}, and finds {found:?}"));
+        }
+    }
     found.retain(|finding| !is_on_purpose(world, finding.code) && !is_true_after_faults(world, finding));
     found
 }
@@ -73,9 +79,21 @@ fn is_true_after_faults(world: &World, finding: &Finding) -> bool {
         let groups = state.lrps.desired(guid).into_iter().flat_map(|lrp| state.lrps.groups_of(&lrp.guid));
         return groups.flat_map(|(_, group)| group.records()).all(|(_, actual)| !actual.is_serving());
     }
+    left_by_faults(world, AHEAD_MIN).any(|problem| problem == finding.code)
+}
+
+/// The problems of the cluster that faults have left, and that the doctor must report.
+fn left_by_faults(world: &World, ahead_min: Duration) -> impl Iterator<Item = Problem> {
+    let state = world.machines.oracle.committed_state();
     // Most clocks may have been ahead at once. `log_time_is_true.rs` guards that one wrong clock is not enough.
     let true_time = Timestamp(EPOCH_NS).after(world.machines.start.elapsed());
-    finding.code == Problem::WrongClock && state.log_time().since(true_time) >= AHEAD_MIN
+    let is_ahead = state.log_time().since(true_time) >= ahead_min;
+    // An instance with a volume of its own has moved away from a lost node.
+    let has_left_data = state.volumes.iter().any(|(name, volume)| {
+        let is_wanted = instance::owner(name.as_str()).is_some_and(|key| state.lrps.is_desired(&key));
+        volume.was_left && !volume.is_removing && is_wanted
+    });
+    is_ahead.then_some(Problem::WrongClock).into_iter().chain(has_left_data.then_some(Problem::LostVolume))
 }
 
 fn is_on_purpose(world: &World, problem: Problem) -> bool {

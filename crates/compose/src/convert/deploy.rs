@@ -139,6 +139,8 @@ impl Converter<'_> {
                 .unwrap_or_else(|| format!("{}s", Rules::default().healthy_for_ms / 1_000));
             if millis(&within) <= millis(&monitor) {
                 return Err(field.must_be(&format!("longer than deploy.update_config.monitor ({monitor})")));
+            } else if millis(&within).is_none_or(|ms| !Rules::WITHIN_MS.contains(&(ms as u64))) {
+                return Err(field.must_be("from 1s to 24h"));
             }
             rules.within = Some(within);
         }

@@ -53,6 +53,7 @@ fn overlap_and_healthy_within_shape_the_update_or_are_refused() {
         ("x-capstan: {overlap: true}, ports: ['80:80']", "fixed host port"),
         ("x-capstan: {overlap: true}, deploy: {update_config: {order: stop-first}}", "contradicts"),
         ("x-capstan: {overlap: maybe}", "overlap"),
+        ("x-capstan: {healthy_within: 25h}", "from 1s to 24h"),
         ("x-capstan: {healthy_within: 1s}", "longer than deploy.update_config.monitor (10s)"),
         ("x-capstan: {healthy_within: soon}", "healthy_within"),
     ] {

@@ -98,6 +98,8 @@ pub(super) fn readmit_proxy(state: &State, draft: &mut Draft, key: &ActualKey, s
 
 fn retire(state: &State, draft: &mut Draft, key: &ActualKey) {
     let (presence, cause) = (Presence::Ordinary, StopCause::Retired);
+    // During an update, the old copy may be the only one that serves.
+    stranded::keep(state, draft, key, Presence::Evacuating);
     match draft.actual(key, presence).filter(|actual| draft.lrps.is_hosted(actual)) {
         // With its earlier cause, the index would get a new record.
         Some(actual) if actual.stopping().is_some() => {

@@ -25,7 +25,7 @@ mod records;
 mod status;
 pub mod steps;
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use capstan_types::cluster::UpdateFailure;
 use serde::{Deserialize, Serialize};
@@ -131,6 +131,9 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// The values of `within_ms`.
+    pub const WITHIN_MS: RangeInclusive<u64> = 1_000..=24 * 3_600_000;
+
     /// `stop.after` and `stop.within`, in milliseconds. A cell needs no other rules.
     pub fn stop_ms(&self) -> (u64, u64) {
         (self.stop_after_ms, self.stop_within_ms)

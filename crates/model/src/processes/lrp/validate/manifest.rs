@@ -207,7 +207,7 @@ impl Faults {
                 .promote_after
                 .as_ref()
                 .map(|_| time("update.promote_after", &update.promote_after, 0, 0..=30 * 24 * HOUR)),
-            within_ms: time("update.within", &update.within, usual.within_ms, SECOND..=24 * HOUR),
+            within_ms: time("update.within", &update.within, usual.within_ms, Rules::WITHIN_MS),
             on_failure,
         };
         // Otherwise no index could ever be done in time.
