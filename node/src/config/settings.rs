@@ -74,7 +74,7 @@ pub struct NodeSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpSettings {
-    /// Address of the HTTP API [default: the http address of this voter, or 0.0.0.0:8641]
+    /// Address of the HTTP API [default: the http address of this voter, or port 8641 on all addresses]
     #[arg(id = "http.listen", long, value_name = "IP:PORT")]
     pub listen: Option<SocketAddr>,
     /// More names of this node: for its certificate, and for browsers while authentication is off
@@ -106,7 +106,7 @@ pub struct ReceptorSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct PeerSettings {
-    /// Address for the other nodes [default: the peer address of this voter, or 0.0.0.0:8741]
+    /// Address for the other nodes [default: the peer address of this voter, or port 8741 on all addresses]
     #[arg(id = "peer.listen", long, value_name = "IP:PORT")]
     pub listen: Option<SocketAddr>,
     /// Host at which other machines reach this node [default: the only address of this machine]

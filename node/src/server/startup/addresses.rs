@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, TcpStream, ToSocketAddrs},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream, ToSocketAddrs},
 };
 
 use nix::net::if_::if_nametoindex;
@@ -16,7 +16,7 @@ use crate::{
 /// The address that `/etc/hosts` has for the machine's own name on Debian and Ubuntu.
 const OWN_NAME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
-/// Replaces the name in `cell_address` by an IP address, and adds doubts about addresses that other machines
+/// Replaces the name in `cell_address` by an IP address, lets a node with an IPv6 address listen on it, and adds doubts about addresses that other machines
 /// cannot use.
 ///
 /// # Errors
@@ -42,6 +42,16 @@ fn resolve_with(
             (origin, Err(_)) => ServerError::Unresolved { origin, source },
         })
     };
+    let is_ipv6 = match (&config.host, &config.start) {
+        (Some(host), _) => {
+            look_up(host).is_ok_and(|all: Vec<IpAddr>| are_ipv6(all.iter().map(IpAddr::is_ipv6)))
+        }
+        (None, Start::Join(token)) => are_ipv6(token.addresses.iter().map(|it| it.starts_with('['))),
+        (None, _) => false,
+    };
+    if is_ipv6 {
+        listen_on_ipv6(config);
+    }
     let listen = config.peer_listen.ip();
     let cell = config.cell_address.clone().filter(|_| config.settings.cell.enabled);
     if let Some(host) = config.host.clone() {
@@ -82,6 +92,21 @@ fn resolve_with(
     }
     config.cell_address = Some(ip.to_string());
     Ok(())
+}
+
+/// Whether there are addresses, and all are IPv6.
+fn are_ipv6(each: impl Iterator<Item = bool>) -> bool {
+    each.min().unwrap_or(false)
+}
+
+/// The default `0.0.0.0` would miss the announced address. `[::]` has both families.
+fn listen_on_ipv6(config: &mut Config) {
+    let given = [config.settings.http.listen, config.settings.peer.listen];
+    for (given, listen) in given.into_iter().zip([&mut config.http_listen, &mut config.peer_listen]) {
+        if given.is_none() && listen.ip().is_unspecified() {
+            listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
+        }
+    }
 }
 
 /// Whether a joining machine reaches its cluster. Then a late network does not explain an unknown name.
