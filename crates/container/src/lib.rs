@@ -27,6 +27,7 @@ mod failure;
 mod invocation;
 mod launcher;
 mod network;
+mod sockets;
 mod streams;
 mod tools;
 mod userns;
@@ -40,5 +41,6 @@ pub use self::{
         is_lent,
     },
     network::{AddressRange, PrivateNetwork},
+    sockets::Sockets,
     userns::{enter_launcher_namespace, has_id_range},
 };

@@ -11,7 +11,7 @@ pub use capstan_types::ImageHealth;
 use capstan_types::{Container, Extras};
 use serde::{Deserialize, Serialize};
 
-use crate::AddressRange;
+use crate::{AddressRange, Sockets};
 
 /// The prefix of the variables of [`Launch::inherit`] in the launcher's environment. Under its own name, a
 /// variable such as `LD_PRELOAD` or `PATH` would act on the launcher, outside of the container.
@@ -128,6 +128,9 @@ pub struct Launch {
     pub mounts: Vec<Bind>,
     pub files: Vec<FileContent>,
     pub ports: Vec<Port>,
+    /// With these, the container shares the network of the machine, and has no `ports` and no `network`.
+    #[serde(default)]
+    pub sockets: Option<Sockets>,
     pub network: Option<Membership>,
     /// The node's DNS server and its domain.
     pub cluster_dns: Option<(SocketAddr, String)>,

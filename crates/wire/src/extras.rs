@@ -83,6 +83,13 @@ pub struct Extras {
     /// a database. It needs cluster version 6, but no image.
     #[serde(skip_serializing_if = "is_default")]
     pub overlap: bool,
+    /// Passes the ports of `publish` to the program as listening sockets with these names, as systemd does. A container
+    /// then shares the network of its machine. It needs cluster version 6, but no image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sockets: BTreeMap<String, u16>,
+    /// The header `Host` of the check `health.http`. It needs cluster version 6, but no image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub health_host: String,
 }
 
 /// A container that copies its `files` only into volumes that no program has written to.

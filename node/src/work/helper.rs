@@ -31,10 +31,11 @@ pub enum Subcommand {
     LrpJob,
     Compose,
     Disk,
+    Sockets,
 }
 
 impl Subcommand {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Guardian,
         Self::Keeper,
         Self::Launch,
@@ -45,6 +46,7 @@ impl Subcommand {
         Self::LrpJob,
         Self::Compose,
         Self::Disk,
+        Self::Sockets,
     ];
 
     pub fn parse(argument: &str) -> Option<Self> {
@@ -63,6 +65,7 @@ impl Subcommand {
             Self::LrpJob => "__lrp-job",
             Self::Compose => "__compose",
             Self::Disk => "__disk",
+            Self::Sockets => "__sockets",
         }
     }
 

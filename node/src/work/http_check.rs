@@ -13,12 +13,14 @@ const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 /// The time for the rest of a response after its status.
 const REST_MAX: Duration = Duration::from_millis(100);
 
+pub(super) fn request(host: &str, path: &str) -> String {
+    let agent = concat!("capstan/", env!("CARGO_PKG_VERSION"));
+    format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {agent}\r\nConnection: close\r\n\r\n")
+}
+
 /// Sends a GET over an open connection.
 pub(super) async fn status_of(mut stream: TcpStream, host: &str, path: &str) -> io::Result<u16> {
-    let agent = concat!("capstan/", env!("CARGO_PKG_VERSION"));
-    let request =
-        format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {agent}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
+    stream.write_all(request(host, path).as_bytes()).await?;
     let mut response = BufReader::new(stream.take(RESPONSE_BYTES_MAX));
     let status = final_status(&mut response).await?;
     // Some servers log an error if a caller leaves before the end.

@@ -19,6 +19,7 @@ impl Subcommand {
             Self::LrpJob => jobs::lrp::process::main(),
             Self::Compose => jobs::compose::main(),
             Self::Disk => disk::helper::main(),
+            Self::Sockets => instance::processes::main_sockets(),
         }
     }
 }

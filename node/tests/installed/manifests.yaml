@@ -78,6 +78,21 @@ stop: {after: 0s, within: 1s}
 #$ apply
 #$ prints fixed get "$ADDRESS:$FIXED_PORT"
 
+--- # sockets
+everywhere: {name: $MACHINE}
+run: >-
+  cd "$(mktemp -d)"; test "$LISTEN_FDS $LISTEN_FDNAMES $LISTEN_PID" = "1 web $$" && readlink /proc/$$/fd/3 >index.html;
+  exec $HTTPD $PORT
+ports: [8080]
+publish: ["1$FIXED_PORT:1$FIXED_PORT"]
+sockets: {web: 1$FIXED_PORT}
+health: {http: /}
+health_host: rows.test
+stop: {after: 0s, within: 1s}
+#$ apply
+#$ prints '^socket:' get "$(api "/v1/actual_lrps/$ID" | jq -r '.[0] | "\(.address):\(.ports[0].host_port)"')"
+#$ await timeout 1 bash -c ": </dev/tcp/$ADDRESS/1$FIXED_PORT"
+
 --- # resources
 run: exec sleep 600
 per_cell: 1

@@ -43,6 +43,7 @@ impl Containers for SimContainers {
             mounts: vec![],
             files: vec![],
             ports: vec![],
+            sockets: None,
             network: None,
             cluster_dns: None,
             link_local: false,

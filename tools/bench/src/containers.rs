@@ -123,6 +123,7 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
         mounts: Vec::new(),
         files: Vec::new(),
         ports: Vec::new(),
+        sockets: None,
         network: None,
         cluster_dns: None,
         link_local: false,

@@ -17,7 +17,7 @@ use super::mounts::BUNDLE;
 use crate::{
     channel::receive_fd,
     failure::{Context, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, with_remedy},
-    tools,
+    sockets, tools,
 };
 
 const ID: &str = "container";
@@ -38,9 +38,13 @@ fn crun(verb: &str) -> io::Result<Command> {
 }
 
 /// Creates the container of `config.json`. Its process becomes a child of this one, and waits for [`start`].
-pub(super) fn create(pipes: [OwnedFd; 3]) -> io::Result<Spawned> {
+pub(super) fn create(pipes: [OwnedFd; 3], listeners: &[OwnedFd]) -> io::Result<Spawned> {
+    let mut create = crun("create")?;
+    if !listeners.is_empty() {
+        sockets::pass(create.arg(format!("--preserve-fds={}", listeners.len())), listeners)?;
+    }
     // A user may have only 200 keyrings. The seccomp profile hides ours.
-    spawn(crun("create")?.arg("--no-new-keyring"), pipes, Command::status)
+    spawn(create.arg("--no-new-keyring"), pipes, Command::status)
 }
 
 /// The seccomp filter that [`create`] has compiled.

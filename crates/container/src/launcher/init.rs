@@ -4,7 +4,7 @@ use std::{
     fs,
     io::{self, Write},
     os::{fd::AsFd, unix::net::UnixStream},
-    process,
+    process, thread,
 };
 
 use nix::{
@@ -42,7 +42,7 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     dup2_stdin(receive_fd(&channel)?)?;
     let entrance = receive_fd(&channel)?.into();
     let descriptors = (0..network::descriptors(&plan.launch)).map(|_| receive_fd(&channel));
-    let descriptors = descriptors.collect::<io::Result<_>>()?;
+    let descriptors: Vec<_> = descriptors.collect::<io::Result<_>>()?;
 
     if plan.launch.only_compares() {
         return offers::compare(&plan).map(|()| 0);
@@ -50,7 +50,9 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     let template = Template::new(&plan.launch)?;
     let identity = template.identify(&mounts::mount_root(&plan)?, "", "")?;
     let binds = bundle::prepare(&plan, &identity)?;
-    let process = template.process(&identity, &plan.command, &[], None)?;
+    let sockets = plan.launch.sockets.clone();
+    let variables = sockets.as_ref().map(|sockets| sockets.variables(1)).unwrap_or_default();
+    let process = template.process(&identity, &plan.command, &variables, None)?;
     let mut config = oci::config(&plan, process, binds, template.capabilities())?;
     let missing_filter = filter_cache::complete(&mut config, &plan.launch.store.dir.join("seccomp"))?;
     fs::write("config.json", config.to_string())?;
@@ -59,7 +61,7 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     let (silence, _kept_open) = io::pipe()?;
     let pipes =
         if plan.launch.container.stdin { streams.pipes(silence) } else { streams.pipes(io::stdin()) }?;
-    let container = match crun::create(pipes)? {
+    let container = match crun::create(pipes, if sockets.is_some() { &descriptors } else { &[] })? {
         Ok(container) => container,
         Err(code) => return Ok(code),
     };
@@ -71,7 +73,12 @@ pub(crate) fn second_stage() -> io::Result<u8> {
         // After an error the next container compiles it again.
         let _ = filter.store(&crun::filter());
     }
-    let network = Network::start(&plan.launch, container, descriptors, connections)?;
+    let network = match sockets {
+        Some(sockets) => {
+            thread::Builder::new().spawn(move || sockets.open_when_healthy(descriptors)).map(|_| None)
+        }
+        None => Network::start(&plan.launch, container, descriptors, connections).map(Some),
+    }?;
 
     let signals = SignalFd::with_flags(&signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
     let stop_signal = match plan.launch.container.stop_signal.to_ascii_uppercase() {

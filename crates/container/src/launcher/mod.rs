@@ -147,6 +147,7 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
         mounts: Vec::new(),
         files: Vec::new(),
         ports: Vec::new(),
+        sockets: None,
         network: None,
         cluster_dns: None,
         link_local: false,

@@ -37,9 +37,11 @@ pub(super) fn config(
     capabilities: &[String],
 ) -> io::Result<Value> {
     let ids = [json!({"containerID": 0, "hostID": CONTAINER_ROOT, "size": IDS})];
-    let namespaces =
-        ["user", "mount", "pid", "network", "ipc", "uts", "cgroup"].map(|kind| json!({"type": kind}));
-    let mut sysctls = BTreeMap::from(network::SYSCTLS);
+    let has_network = launch.sockets.is_none();
+    let kinds =
+        ["user", "mount", "pid", "ipc", "uts", "cgroup"].into_iter().chain(has_network.then_some("network"));
+    let namespaces = Vec::from_iter(kinds.map(|kind| json!({"type": kind})));
+    let mut sysctls = BTreeMap::from_iter(network::SYSCTLS.into_iter().filter(|_| has_network));
     sysctls.extend(launch.extras.sysctls.iter().map(|(name, value)| (&**name, &**value)));
     Ok(json!({
         "ociVersion": "1.0.2",
@@ -76,7 +78,9 @@ fn mounts(launch: &Launch, binds: &[Staged]) -> Vec<Value> {
         (path, "tmpfs", options)
     });
     let mut mounts = BTreeMap::new();
-    for (path, kind, options) in usual.into_iter().chain(tmpfs) {
+    // Only the owner of a network namespace may mount sysfs.
+    let usual = usual.into_iter().filter(|(path, ..)| launch.sockets.is_none() || !path.starts_with("/sys"));
+    for (path, kind, options) in usual.chain(tmpfs) {
         let options = options.split_terminator(',');
         // In crun 1.8, `exec` does not undo an earlier `noexec`.
         let is_lifted =

@@ -44,7 +44,8 @@ const OF_THIS_THREAD: WaitOptions = WaitOptions::from_bits_retain(nix::libc::__W
 
 pub(super) struct Supervisor {
     pub(super) container: Pid,
-    pub(super) network: Network,
+    /// `None` if the container shares that of the machine.
+    pub(super) network: Option<Network>,
     pub(super) template: Template,
     pub(super) stop_signal: String,
     pub(super) signals: SignalFd,
@@ -65,9 +66,9 @@ impl Supervisor {
                 let pid = Pid::from_raw(pid.as_raw_pid());
                 let code = exit_code(status.exit_status(), status.terminating_signal());
                 if pid == self.container {
-                    self.network.linger();
+                    self.network.iter().for_each(Network::linger);
                     return Ok(code);
-                } else if pid == self.network.slirp {
+                } else if self.network.as_ref().is_some_and(|network| network.slirp == pid) {
                     return Err(io::Error::other(format!("slirp4netns exited with {code}")));
                 } else if let Some(caller) = callers.remove(&pid) {
                     // The caller may be gone.

@@ -8,7 +8,8 @@
 //! | from other hosts | [`ports`], which keep the caller's address |
 //! | DNS | [`dns`] |
 //!
-//! All [`rules`] and routes are in the container's namespace. The machine gets none.
+//! All [`rules`] and routes are in the container's namespace. The machine gets none. A container with
+//! [`crate::Sockets`] needs nothing of this.
 
 mod bridge;
 mod dns;
@@ -41,7 +42,11 @@ use nix::unistd::Pid;
 use ring::rand::{SystemRandom, generate};
 use tokio::{net::UdpSocket, runtime, sync::Semaphore};
 
-pub(crate) use self::{bridge::Bridges, ports::listen, rules::SYSCTLS};
+pub(crate) use self::{
+    bridge::Bridges,
+    ports::{Transport, bind, listen},
+    rules::SYSCTLS,
+};
 use self::{
     bridge::Neighbours, dns::Resolver, inside::Inside, ports::asynchronous, router::Router, routes::PeerId,
     slirp::Slirp,
@@ -56,7 +61,7 @@ use crate::{
 /// The DNS server, as in Docker. Configuration files of proxies name it.
 const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-const BACKLOG: i32 = 4096;
+pub(crate) const BACKLOG: i32 = 4096;
 /// The same for all devices, because a connection may move between them.
 const MTU: usize = 65_520;
 /// The longest wait for the last packets of a container that has ended.
@@ -72,6 +77,10 @@ impl Launch {
 /// The paths and the contents of the container's files for name resolution.
 pub(crate) fn files(launch: &Launch) -> [(&'static str, String); 3] {
     let (name, extras) = (launch.hostname(), &launch.extras);
+    if launch.sockets.is_some() {
+        let of_machine = |path| (path, fs::read_to_string(path).unwrap_or_default());
+        return [("/etc/hostname", format!("{name}\n")), of_machine("/etc/hosts"), of_machine(RESOLV_CONF)];
+    }
     let mut hosts = vec!["127.0.0.1 localhost\n::1 ip6-localhost ip6-loopback".to_owned()];
     for (host, addresses) in &extras.extra_hosts {
         hosts.extend(addresses.iter().map(|address| format!("{address} {host}")));
@@ -96,7 +105,8 @@ pub(crate) fn files(launch: &Launch) -> [(&'static str, String); 3] {
 
 /// The number of descriptors that the first stage passes on: those of [`listen`], and then those of [`Bridges`].
 pub(crate) fn descriptors(launch: &Launch) -> usize {
-    ports::all(launch).count() + Neighbours::of(launch).networks.len()
+    let sockets = launch.sockets.as_ref().map_or(0, |sockets| sockets.addresses.len());
+    sockets + ports::all(launch).count() + Neighbours::of(launch).networks.len()
 }
 
 /// A network that is served in the background.

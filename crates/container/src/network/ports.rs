@@ -2,12 +2,12 @@
 
 use std::{
     io,
-    net::{self, IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{self, IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4},
     os::fd::OwnedFd,
     sync::Arc,
 };
 
-use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
@@ -15,8 +15,9 @@ use tokio::{
 
 use super::{BACKLOG, door, inside::Inside, router::Router, tunnel, udp};
 use crate::{
+    Sockets,
     failure::{Context, with_remedy},
-    relay::{self, accept_all},
+    relay::{self, RelayedPort, accept_all},
     request::Launch,
 };
 
@@ -42,36 +43,52 @@ pub(super) fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, Target)>
     launch.ports.iter().map(move |port| (port.listen, target(port.udp)(port.inside))).chain(door)
 }
 
-/// Opens all ports, in their order. `[::]` stands for IPv4 too, and only for that if IPv6 is not available.
-pub(crate) fn listen(launch: &Launch) -> io::Result<Vec<OwnedFd>> {
-    let listen = |(mut address, target): (SocketAddr, _)| {
-        let is_udp = matches!(target, Target::Udp(_));
-        let mut opened = open(address, is_udp);
-        if opened.is_err() && address.ip() == Ipv6Addr::UNSPECIFIED {
-            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
-            opened = open(address, is_udp);
-        }
-        let is_denied = opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
-        let remedy =
-            "give the guardian CAP_NET_BIND_SERVICE, or lower the sysctl net.ipv4.ip_unprivileged_port_start";
-        let opened = opened.cannot(format_args!("listen on {address}{}", if is_udp { "/udp" } else { "" }));
-        opened.map_err(|error| if is_denied { with_remedy(error, remedy) } else { error })
-    };
-    all(launch).map(listen).collect()
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Tcp,
+    /// With `SO_REUSEPORT`, because the nodes of `capstan dev` share a machine.
+    SharedTcp,
+    Udp,
 }
 
-fn open(address: SocketAddr, is_udp: bool) -> io::Result<OwnedFd> {
+/// Opens all ports, in their order.
+pub(crate) fn listen(launch: &Launch) -> io::Result<Vec<OwnedFd>> {
+    let listen = |(address, target)| {
+        if let Target::Udp(_) = target {
+            return bind(address, Transport::Udp);
+        }
+        let socket = bind(address, Transport::Tcp)?;
+        rustix::net::listen(&socket, BACKLOG).cannot(format_args!("listen on {address}"))?;
+        Ok(socket)
+    };
+    launch.sockets.as_ref().map_or_else(|| all(launch).map(listen).collect(), Sockets::listen)
+}
+
+/// `[::]` stands for IPv4 too, and only for that if IPv6 is not available.
+pub(crate) fn bind(mut address: SocketAddr, transport: Transport) -> io::Result<OwnedFd> {
+    let mut opened = open(address, transport);
+    if opened.is_err() && address.ip() == Ipv6Addr::UNSPECIFIED {
+        address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        opened = open(address, transport);
+    }
+    let is_denied = opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
+    let remedy =
+        "give the guardian CAP_NET_BIND_SERVICE, or lower the sysctl net.ipv4.ip_unprivileged_port_start";
+    let suffix = if transport == Transport::Udp { "/udp" } else { "" };
+    let opened = opened.cannot(format_args!("listen on {address}{suffix}"));
+    opened.map_err(|error| if is_denied { with_remedy(error, remedy) } else { error })
+}
+
+fn open(address: SocketAddr, transport: Transport) -> io::Result<OwnedFd> {
     let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    let kind = if is_udp { SocketType::DGRAM } else { SocketType::STREAM };
+    let kind = if transport == Transport::Udp { SocketType::DGRAM } else { SocketType::STREAM };
     let socket = socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
     if address.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, false)?;
     }
-    sockopt::set_socket_reuseaddr(&socket, !is_udp)?;
-    bind(&socket, &address)?;
-    if !is_udp {
-        rustix::net::listen(&socket, BACKLOG)?;
-    }
+    sockopt::set_socket_reuseaddr(&socket, transport != Transport::Udp)?;
+    sockopt::set_socket_reuseport(&socket, transport == Transport::SharedTcp)?;
+    rustix::net::bind(&socket, &address)?;
     Ok(socket)
 }
 
@@ -91,14 +108,12 @@ pub(super) fn serve(
         match target {
             Target::Udp(port) => udp::serve(socket.into(), inside, port)?,
             Target::Tcp(port) => {
-                tokio::spawn(accept_all(
-                    asynchronous(socket.into())?,
-                    Arc::clone(&published),
-                    move |stream, caller| {
-                        let inside = inside.clone();
-                        async move { relay::pass(stream, inside.connect(caller, port).await.ok()).await }
-                    },
-                ));
+                let server = vec![SocketAddrV4::new(inside.address, port)];
+                let relayed = inside.run(move || RelayedPort::new(socket.into(), server))?;
+                tokio::spawn(relayed.serve(Arc::clone(&published), move |caller, server| {
+                    let inside = inside.clone();
+                    async move { inside.connect(caller, server.port()).await }
+                }));
             }
             Target::Door(ticket) => {
                 tokio::spawn(accept_all(asynchronous(socket.into())?, permits(), move |stream, caller| {

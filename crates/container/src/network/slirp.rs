@@ -1,21 +1,29 @@
 //! slirp4netns: a TCP/IP stack that turns the packets of a container into calls on ordinary sockets.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{self, PipeReader, Read},
     os::fd::AsRawFd,
     process::Child,
+    thread,
+    time::Duration,
 };
 
 use nix::unistd::Pid;
-use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::{
+    io::{FdFlags, fcntl_setfd},
+    process::{PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open},
+};
+use socket2::SockRef;
 
 use super::{AddressRange, MTU};
 use crate::{
     failure::{Context, with_remedy},
     launcher::pid_of,
-    tools,
+    relay, tools,
 };
+
+const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A slirp4netns that is starting.
 pub(super) struct Slirp {
@@ -50,6 +58,28 @@ impl Slirp {
             tools::finish(Ok(self.child), "start slirp4netns")?;
             return Err(io::Error::other("slirp4netns exited at its start"));
         }
-        Ok(pid_of(&self.child))
+        let slirp = pid_of(&self.child);
+        thread::Builder::new().spawn(move || {
+            while keep_connections_alive(&self.child).is_ok() {
+                thread::sleep(SCAN_INTERVAL);
+            }
+        })?;
+        Ok(slirp)
     }
+}
+
+/// slirp4netns responds to the keep-alive probes of a container itself, and sends none. So a connection to a dead peer
+/// would never end. This turns the probes on for its new sockets.
+fn keep_connections_alive(slirp: &Child) -> io::Result<()> {
+    let process = pidfd_open(rustix::process::Pid::from_child(slirp), PidfdFlags::empty())?;
+    let names = fs::read_dir(format!("/proc/{}/fd", slirp.id()))?.flatten().map(|entry| entry.file_name());
+    for number in names.filter_map(|name| name.to_str()?.parse().ok()) {
+        // It may be closed by now, or no TCP socket.
+        if let Ok(socket) = pidfd_getfd(&process, number, PidfdGetfdFlags::empty())
+            && matches!(SockRef::from(&socket).keepalive(), Ok(false))
+        {
+            let _ = relay::keep_alive(&SockRef::from(&socket));
+        }
+    }
+    Ok(())
 }

@@ -96,6 +96,7 @@ impl Cell {
             mounts: vec![],
             files: vec![],
             ports: vec![],
+            sockets: None,
             network: None,
             cluster_dns: None,
             link_local: false,

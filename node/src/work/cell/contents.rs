@@ -32,16 +32,22 @@ impl Work<'_> {
         let Self { guid, rootfs, action, sandbox, publish } = *self;
         let image = Image::from_rootfs(rootfs).transpose();
         let image = image.map_err(|fault| DriverError::Rootfs(rootfs.into(), fault))?;
-        let anywhere = if address.is_loopback() { address } else { Ipv6Addr::UNSPECIFIED.into() };
+        let extras = sandbox.to_extras();
+        // A host process that binds its ports itself listens on all addresses too.
+        let anywhere =
+            if address.is_loopback() && image.is_some() { address } else { Ipv6Addr::UNSPECIFIED.into() };
         let port = |publish: &Publish| Port {
             listen: SocketAddr::new(publish.address.unwrap_or(anywhere), publish.host_port),
             inside: publish.port,
             udp: publish.is_udp,
         };
+        let socket = |(name, number): (&String, &u16)| {
+            Some((name.clone(), port(publish.iter().find(|it| it.host_port == *number)?).listen))
+        };
         let container = image.map(|image| ContainerContents {
             image,
             options: sandbox.container.as_deref().cloned().unwrap_or_default(),
-            extras: sandbox.to_extras(),
+            extras: extras.clone(),
             is_idle: !action.is_image_command(),
             network: sandbox.network.clone(),
             door: None,
@@ -58,7 +64,9 @@ impl Work<'_> {
             user: user_of(action),
             container,
             mounts: sandbox.volumes.clone(),
-            overlaps: sandbox.extras.as_ref().is_some_and(|extras| extras.overlap),
+            overlaps: extras.overlap,
+            sockets: extras.sockets.iter().filter_map(socket).collect(),
+            health_host: Some(extras.health_host).filter(|host| !host.is_empty()),
             files: sandbox.files.iter().map(file).collect(),
         })
     }

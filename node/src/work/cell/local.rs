@@ -457,7 +457,8 @@ impl HostDrivers {
                 if self.limits_cpu {
                     resources.cpu_millis = std::mem::take(&mut container.extras.cpu_millis);
                 }
-                (container.door, environment.inside) = (door, Some(self.range().common()));
+                container.door = door;
+                environment.inside = contents.sockets.is_empty().then(|| self.range().common());
             }
             None if !own_network => bind_fixed_ports(&mut environment, work.publish),
             None if work.publish.is_empty() => environment.inside = Some(network::ADDRESS),

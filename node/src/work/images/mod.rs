@@ -126,6 +126,7 @@ impl Images {
             mounts: Vec::new(),
             files: Vec::new(),
             ports: Vec::new(),
+            sockets: None,
             network: None,
             cluster_dns: self.cluster_dns.clone(),
             link_local: self.link_local,

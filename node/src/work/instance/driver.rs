@@ -81,6 +81,9 @@ pub trait Driver: Send + Sync {
 
     /// The same for the crash that this run follows.
     fn keep_crash(&self, _crash: Crash) {}
+
+    /// Names the check that the instance has to pass before its sockets accept callers. Call it before [`Driver::open`].
+    fn expect_health(&self, _health: &Health) {}
 }
 
 /// A crash after which the cell has restarted the instance without the servers.

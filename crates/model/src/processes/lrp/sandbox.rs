@@ -36,7 +36,7 @@ pub struct Sandbox {
     /// The field `where`.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub selector: Selector,
-    /// Only with an image, and never empty. Needs [`crate::machine::versions::V5`], also of the worker that runs it.
+    /// Never empty. Needs [`crate::machine::versions::V5`], also of the worker that runs it.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub extras: Option<Arc<Extras>>,
 }
@@ -83,6 +83,7 @@ impl Sandbox {
     pub(crate) fn since(&self) -> u32 {
         match &self.extras {
             Some(extras) if extras.one_off.is_some() || extras.overlap => versions::V6,
+            Some(extras) if !extras.sockets.is_empty() || !extras.health_host.is_empty() => versions::V6,
             Some(_) => versions::V5,
             None => versions::FIRST,
         }

@@ -19,7 +19,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 64, 1);
 
 /// The address under which an instance sees callers on the loopback of the cell, which may be a proxy for
-/// others, and callers over IPv6.
+/// others, and callers with a private IPv6 address.
 pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 64, 2);
 
 /// The networks of the instances and tasks of a cell.

@@ -10,13 +10,13 @@ use std::{
     convert::Infallible,
     fs::OpenOptions,
     io::{self, Write},
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
+    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener},
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
 };
 
-use capstan_container::relay::{accept_all, allow_connections, impersonate, pass};
+use capstan_container::relay::{RelayedPort, allow_connections, impersonate};
 use capstan_guardian::network;
 use futures::future::select_all;
 use nix::sys::{
@@ -68,18 +68,11 @@ fn relay(order: &Order) -> Result<Infallible, Failed> {
     runtime.block_on(serve(listeners, connections)).map_err(failed("listening"))
 }
 
-/// A host port, and the possible addresses of the port inside, the likeliest first.
-type Relayed = (TcpListener, Arc<[SocketAddr]>);
-
-/// Listens on all host ports.
-fn listen(order: &Order) -> Result<Vec<Relayed>, Failed> {
+/// Listens on all host ports. Each comes with its port inside.
+fn listen(order: &Order) -> Result<Vec<(TcpListener, u16)>, Failed> {
     let one = |port: &PortMapping| {
         let address = SocketAddr::new(order.listen, port.host);
-        let listening = TcpListener::bind(address).and_then(|listener| {
-            listener.set_nonblocking(true)?;
-            let inside = [Ipv4Addr::LOCALHOST, ADDRESS].map(|host| SocketAddr::from((host, port.container)));
-            Ok((listener, Arc::from(inside)))
-        });
+        let listening = TcpListener::bind(address).map(|listener| (listener, port.container));
         listening.map_err(|error| (format!("listening on {address}"), error))
     };
     order.ports.iter().map(one).collect()
@@ -90,28 +83,18 @@ fn report_ready(pipe: &Path) -> io::Result<()> {
 }
 
 /// Serves all listeners. There is at least one.
-async fn serve(listeners: Vec<Relayed>, connections: usize) -> io::Result<Infallible> {
+async fn serve(listeners: Vec<(TcpListener, u16)>, connections: usize) -> io::Result<Infallible> {
     let permits = Arc::new(Semaphore::new(connections));
-    let accepting = listeners.into_iter().map(|(listener, inside)| {
-        let listener = net::TcpListener::from_std(listener)?;
-        let relay = move |outside, caller| {
-            let inside = Arc::clone(&inside);
-            async move { pass(outside, connect(&inside, caller).await).await }
-        };
-        Ok(Box::pin(accept_all(listener, Arc::clone(&permits), relay)))
+    let accepting = listeners.into_iter().map(|(listener, port)| {
+        let server = [Ipv4Addr::LOCALHOST, ADDRESS].map(|host| SocketAddrV4::new(host, port));
+        Ok(Box::pin(RelayedPort::new(listener, server.into())?.serve(Arc::clone(&permits), connect)))
     });
     let (never, ..) = select_all(accepting.collect::<io::Result<Vec<_>>>()?).await;
     Ok(never)
 }
 
-/// Connects to the first address at which a process listens.
-async fn connect(inside: &[SocketAddr], caller: IpAddr) -> Option<net::TcpStream> {
-    for address in inside {
-        let socket = net::TcpSocket::new_v4().ok()?;
-        impersonate(&socket, (caller, 0).into(), ADDRESS, GATEWAY).ok()?;
-        if let Ok(stream) = socket.connect(*address).await {
-            return Some(stream);
-        }
-    }
-    None
+async fn connect(caller: IpAddr, server: SocketAddrV4) -> io::Result<net::TcpStream> {
+    let socket = net::TcpSocket::new_v4()?;
+    impersonate(&socket, (caller, 0).into(), ADDRESS, GATEWAY)?;
+    socket.connect(server.into()).await
 }

@@ -1,7 +1,7 @@
 //! Turns a process of an instance into a command line for the guardian, and starts it.
 //!
-//! A command line has up to three parts, each of which runs the next: the launcher of secrets, the process
-//! of `capstan exec`, and the program itself or the process that runs it in a container.
+//! A command line has up to three parts, each of which runs the next: the launcher of secrets, the helper
+//! for `capstan exec` or for sockets, and the program itself or the process that runs it in a container.
 
 use std::{mem, path::PathBuf, sync::Arc};
 
@@ -72,7 +72,13 @@ impl HostDriver {
         if process.path.is_empty() {
             return self.launch(process.keep, process.step).await;
         }
-        self.start_command(self.command(&process, false)?, process).await
+        let mut command = self.command(&process, false)?;
+        // With sockets, the only step is the program.
+        if let Some(sockets) = self.sockets().filter(|_| process.step.is_some()) {
+            let request = (sockets, command.program.clone(), command.invocation.args.clone());
+            command.delegate(Subcommand::Sockets, &request);
+        }
+        self.start_command(command, process).await
     }
 
     pub(super) async fn start_reader(&self, reader: FileReader) -> Result<Running, DriverError> {
@@ -121,7 +127,7 @@ impl HostDriver {
             workdir: process.dir.to_string(),
             env: self
                 .environment
-                .with_inside(self.launch.get().map(Launch::address))
+                .with_inside(self.launch.get().filter(|it| it.sockets.is_none()).map(Launch::address))
                 .in_container(&process.env),
             open_files: process.open_files,
             terminal,

@@ -171,6 +171,8 @@ impl HostDriver {
         let mut extras = contents.extras.clone();
         let gateways = extras.extra_hosts.values_mut().flatten().filter(|address| *address == "host-gateway");
         gateways.for_each(|address| *address = self.environment.address.to_string());
+        let sockets = self.sockets();
+        let ports = self.ports.ports().iter().map(leased).chain(contents.publish.iter().copied());
         Launch {
             guid: self.contents.name.clone(),
             container: contents.options.clone(),
@@ -179,7 +181,8 @@ impl HostDriver {
             inherit: self.secrets().variables(),
             mounts,
             files: self.contents.files.clone(),
-            ports: self.ports.ports().iter().map(leased).chain(contents.publish.iter().copied()).collect(),
+            ports: ports.filter(|_| sockets.is_none()).collect(),
+            sockets,
             network,
             extras,
             ..images.launch(

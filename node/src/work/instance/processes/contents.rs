@@ -1,6 +1,12 @@
 //! Provides everything that the processes of an instance need: its image, its volumes and its files.
 
-use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::Arc,
+};
 
 use capstan_container::request::{Bind, FileContent, Invocation, Port};
 use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
@@ -47,6 +53,10 @@ pub struct Contents {
     pub files: Vec<FileContent>,
     /// Whether it may share its volumes with another instance of its LRP.
     pub overlaps: bool,
+    /// The listening sockets that its program gets, by name. It then shares the network of the machine.
+    pub sockets: BTreeMap<String, SocketAddr>,
+    /// The header `Host` of its HTTP check.
+    pub health_host: Option<String>,
 }
 
 #[derive(Debug)]

@@ -14,8 +14,13 @@ use crate::work::{http_check::status_of, instance::driver::DriverError};
 const RESET_MAX: Duration = Duration::from_millis(250);
 
 /// Succeeds if a GET of this path responds with a status from 200 to 399. Tries the addresses in their order.
-pub(super) async fn http(addresses: &[SocketAddr], path: &str) -> Result<(), DriverError> {
-    match get(addresses, path).await {
+/// The default `host` is the address.
+pub(super) async fn http(
+    addresses: &[SocketAddr],
+    host: Option<&str>,
+    path: &str,
+) -> Result<(), DriverError> {
+    match get(addresses, host, path).await {
         Ok(200..=399) => Ok(()),
         Ok(status) => Err(DriverError::HttpStatus(path.into(), status)),
         Err(error) => Err(DriverError::HttpCheck(path.into(), error)),
@@ -54,10 +59,10 @@ async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 }
 
 /// Returns the status.
-async fn get(addresses: &[SocketAddr], path: &str) -> io::Result<u16> {
+async fn get(addresses: &[SocketAddr], host: Option<&str>, path: &str) -> io::Result<u16> {
     let stream = connect(addresses).await?;
-    let host = stream.peer_addr()?.to_string();
-    status_of(stream, &host, path).await
+    let address = stream.peer_addr()?.to_string();
+    status_of(stream, host.unwrap_or(&address), path).await
 }
 
 #[cfg(test)]
@@ -106,7 +111,7 @@ mod tests {
         ];
         for (answer, expected) in cases {
             let (address, served) = answering(answer).await;
-            let checked = http(&[address], "/ready").await.map_err(|error| error.to_string());
+            let checked = http(&[address], None, "/ready").await.map_err(|error| error.to_string());
             assert_eq!(checked, expected.map_err(str::to_owned), "{answer:?}");
             let request = served.await.unwrap();
             assert!(request.starts_with("GET /ready HTTP/1.1\r\n"), "{request}");
@@ -117,9 +122,9 @@ mod tests {
     #[tokio::test]
     async fn the_first_address_with_a_listener_counts() {
         let (address, served) = answering("HTTP/1.1 200 OK\r\n\r\n").await;
-        http(&[deserted().await, address], "/").await.unwrap();
-        served.await.unwrap();
-        let refused = http(&[deserted().await], "/").await.unwrap_err().to_string();
+        http(&[deserted().await, address], Some("shop.test"), "/").await.unwrap();
+        assert!(served.await.unwrap().contains("\r\nHost: shop.test\r\n"));
+        let refused = http(&[deserted().await], None, "/").await.unwrap_err().to_string();
         assert!(refused.starts_with("GET /: Connection refused"), "{refused}");
     }
 
@@ -134,7 +139,7 @@ mod tests {
             let addresses = [Ipv4Addr::LOCALHOST, listed].map(|ip| SocketAddr::from((ip, port)));
             assert_eq!(tcp(&addresses, false).await.is_ok(), is_healthy, "{bound}");
             if !is_healthy {
-                let reason = http(&addresses, "/").await.unwrap_err().to_string();
+                let reason = http(&addresses, None, "/").await.unwrap_err().to_string();
                 assert!(reason.contains(&format!("but callers use 127.0.0.2:{port}")), "{reason}");
             }
         }

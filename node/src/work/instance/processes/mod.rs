@@ -18,6 +18,7 @@ mod health;
 mod kept;
 mod network;
 mod pull;
+mod sockets;
 mod transfer;
 mod volumes;
 
@@ -55,6 +56,7 @@ pub use self::{
     contents::{ContainerContents, Contents, DoorLease},
     folders::Folders,
     kept::Kept,
+    sockets::main as main_sockets,
     transfer::main as main_transfer,
     volumes::Volumes,
 };
@@ -107,6 +109,8 @@ pub struct HostDriver {
     version: OnceLock<u32>,
     /// Set by [`Driver::keep_stop_rules`].
     stop_rules: OnceLock<StopRules>,
+    /// Set by [`Driver::expect_health`].
+    health: OnceLock<Health>,
     /// Set by [`Driver::keep_crash`].
     crash: OnceLock<Crash>,
     environment: Environment,
@@ -252,6 +256,7 @@ impl HostDriver {
             next_number: Mutex::new(Some(last_number.unwrap_or(0) + 1)),
             version: OnceLock::new(),
             stop_rules: OnceLock::new(),
+            health: OnceLock::new(),
             crash: OnceLock::new(),
             secrets: OnceLock::new(),
             namespace: OnceLock::new(),
@@ -357,6 +362,10 @@ impl HostDriver {
     /// if the definition has no such port.
     fn addresses(&self, port: u16) -> Option<Vec<SocketAddr>> {
         let port = self.environment.ports.iter().find(|mapping| mapping.container == port)?.host;
+        if !self.contents.sockets.is_empty() {
+            // Callers use its sockets, so it may keep its other ports to its machine.
+            return Some(vec![(Ipv4Addr::LOCALHOST, port).into()]);
+        }
         let address = self.environment.address;
         let local: IpAddr = match address {
             _ if address.is_loopback() => address,
@@ -372,7 +381,9 @@ impl HostDriver {
     async fn check(&self, health: &Health) -> Result<(), DriverError> {
         let addresses = |port| self.addresses(port).ok_or(DriverError::NoSuchPort(port));
         match health {
-            Health::Http { port, path } => health::http(&addresses(*port)?, path).await,
+            Health::Http { port, path } => {
+                health::http(&addresses(*port)?, self.contents.health_host.as_deref(), path).await
+            }
             Health::Tcp { port } => {
                 let checked = health::tcp(&addresses(*port)?, self.environment.inside.is_some()).await;
                 checked.map_err(|error| DriverError::TcpCheck(*port, error))
@@ -479,6 +490,10 @@ impl Driver for HostDriver {
 
     fn tag_output(&self, version: u32) {
         self.version.get_or_init(|| version);
+    }
+
+    fn expect_health(&self, health: &Health) {
+        self.health.get_or_init(|| health.clone());
     }
 
     fn keep_crash(&self, crash: Crash) {

@@ -8,6 +8,7 @@ use super::{
     faults::{Faults, quote},
     sandbox::{MOUNTS_MAX, Sent, is_host_name, is_image},
 };
+use crate::processes::lrp::{action::Kind, definition::Definition, endpoints::is_label};
 
 /// The most entries of `networks`.
 pub const FURTHER_NETWORKS_MAX: usize = 15;
@@ -21,7 +22,8 @@ impl Faults {
     pub(super) fn extras(&mut self, extras: &Extras, sent: &Sent<'_>) {
         if !extras.is_empty() && !is_image(sent.rootfs) {
             for (field, _) in serde_json::json!(extras).as_object().into_iter().flatten() {
-                self.must(field == "overlap", field, "left out without an image", "set");
+                let suits_host = matches!(&**field, "overlap" | "sockets" | "health_host");
+                self.must(suits_host, field, "left out without an image", "set");
             }
             return;
         }
@@ -73,6 +75,40 @@ impl Faults {
                 let is_word = !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_graphic());
                 self.must(is_word, &place, "one word", quote(word));
             }
+        }
+    }
+
+    /// The program gets all its fixed ports as sockets, and has no network of its own.
+    pub(super) fn sockets(&mut self, extras: &Extras, definition: &Definition) {
+        if extras.sockets.is_empty() {
+            return;
+        }
+        for name in extras.sockets.keys() {
+            self.must(is_label(name), "a key of sockets", "a name such as web", quote(name));
+        }
+        let mut named = Vec::from_iter(extras.sockets.values().map(|port| (*port, *port, false)));
+        let mut fixed =
+            Vec::from_iter(definition.publish.iter().map(|it| (it.host_port, it.port, it.is_udp)));
+        named.sort_unstable();
+        fixed.sort_unstable();
+        let form = "one name for each entry of publish, which has the same TCP port twice";
+        self.must(named == fixed, "sockets", form, "different");
+        let is_one_program = matches!(definition.action.kind(), Some(Kind::Run(run))
+            if run.is_image_command() || !is_image(&definition.rootfs));
+        let others = [
+            ("action", !is_one_program),
+            ("setup", definition.setup.is_some()),
+            ("monitor", definition.monitor.is_some()),
+            ("network", definition.sandbox.network.is_some()),
+            ("extra_hosts", !extras.extra_hosts.is_empty()),
+            ("dns", !extras.dns.is_empty()),
+            ("dns_search", !extras.dns_search.is_empty()),
+            ("dns_options", !extras.dns_options.is_empty()),
+            ("internal", extras.internal),
+            ("sysctls", !extras.sysctls.is_empty()),
+        ];
+        for (field, is_set) in others {
+            self.must(!is_set, field, "left out with sockets", "set");
         }
     }
 

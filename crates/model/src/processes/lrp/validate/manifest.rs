@@ -8,6 +8,7 @@ use super::{
     Faults, ValidDesired, checked,
     faults::{SHOWN_CHARS_MAX, Wording, quote},
     routes::compact,
+    sandbox::is_host_name,
 };
 use crate::{
     processes::lrp::{
@@ -62,6 +63,7 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
     let desired = checked(&lrp, extras, &mut faults);
     faults.names(&lrp.routes);
     let health = own.health.as_ref().and_then(|health| faults.health(health, &lrp));
+    faults.health_host(extras, own.health.as_ref().is_some_and(|health| health.http.is_some()));
     let (stop, update) = (own.stop.clone().unwrap_or_default(), own.update.clone().unwrap_or_default());
     let mut rules = faults.rules(&stop, &update);
     let bindings = desired.as_ref().and_then(|desired| desired.definition.bindings());
@@ -100,6 +102,13 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
 }
 
 impl Faults {
+    pub(super) fn health_host(&mut self, Extras { health_host: host, .. }: &Extras, has_http_check: bool) {
+        if !host.is_empty() {
+            self.must(is_host_name(host), "health_host", "a host name such as shop.example.com", quote(host));
+            self.must(has_http_check, "health_host", "left out without health.http", "set");
+        }
+    }
+
     /// Diego's clients may have any value under this name of a route.
     fn names(&mut self, routes: &Routes) {
         let Some(value) =

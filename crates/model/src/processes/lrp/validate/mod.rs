@@ -69,6 +69,7 @@ pub fn desired(lrp: &DesiredLrpCreate) -> Result<ValidDesired, Faults> {
 pub fn extended_desired(lrp: &DesiredLrpCreate, extras: &Extras) -> Result<ValidDesired, Faults> {
     let mut faults = Faults::new(Wording::Diego);
     let desired = checked(lrp, extras, &mut faults);
+    faults.health_host(extras, false);
     faults.none()?;
     Ok(desired.expect("an LRP without faults has a guid"))
 }

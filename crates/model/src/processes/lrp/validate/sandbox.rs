@@ -80,6 +80,7 @@ impl Faults {
     ) {
         let mut found = self.sandbox(&sent!(lrp), extras, definition);
         found.publish(&lrp.publish, is_image(&lrp.rootfs));
+        found.sockets(extras, definition);
         found.needs_action("setup", lrp.setup.is_some(), &sent!(lrp));
         let policy: RestartPolicy = lrp.restart.convert();
         let is_known = policy != RestartPolicy::Always || matches!(&*lrp.restart, "" | "always");
@@ -118,6 +119,8 @@ impl Faults {
             ("image_volumes", extras.image_volumes.is_some()),
             ("max_restarts", extras.max_restarts.is_some()),
             ("overlap", extras.overlap),
+            ("sockets", !extras.sockets.is_empty()),
+            ("health_host", !extras.health_host.is_empty()),
         ];
         for (field, is_set) in of_lrps {
             found.must(!is_set, field, "left out in a task", "set");

@@ -1,5 +1,7 @@
 //! Relays TCP connections into another network namespace.
 
+mod port;
+
 use std::{
     convert::Infallible,
     io,
@@ -13,6 +15,8 @@ use nix::sys::{
     resource::{Resource, getrlimit, setrlimit},
     socket::{setsockopt, sockopt},
 };
+use ring::digest::{SHA256, digest};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::AsyncWriteExt,
     net::{
@@ -23,6 +27,7 @@ use tokio::{
     time::sleep,
 };
 
+pub use self::port::RelayedPort;
 use crate::failure::report;
 
 /// The most connections at the same time. Others wait until one ends.
@@ -33,8 +38,10 @@ const OTHER_DESCRIPTORS: u64 = 64;
 const BUFFER_BYTES: usize = 16 * 1024;
 /// The pause after a failed accept. Usually the process has no free descriptor or memory then.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// The idle time until a peer is probed.
-const KEEP_ALIVE_SECS: u32 = 60;
+/// The idle time until a peer is probed, and the time between two probes. Go has the same defaults.
+const PROBE_INTERVAL: Duration = Duration::from_secs(15);
+/// The unanswered probes that end a connection.
+const PROBES: u32 = 9;
 
 /// Raises the limit of descriptors as far as possible. Returns the number of connections that it allows.
 ///
@@ -49,7 +56,7 @@ pub fn allow_connections() -> io::Result<usize> {
 
 /// Serves each caller in a task. A caller without a permit waits until another one has left. Later callers
 /// wait in the queue of the kernel.
-pub async fn accept_all<F: Future<Output = ()> + Send + 'static>(
+pub(crate) async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     listener: TcpListener,
     permits: Arc<Semaphore>,
     serve: impl Fn(TcpStream, IpAddr) -> F,
@@ -75,7 +82,7 @@ pub async fn accept_all<F: Future<Output = ()> + Send + 'static>(
 }
 
 /// Binds a socket to the address of a caller (`IP_TRANSPARENT`), because many servers trust 127.0.0.1. Callers
-/// on loopback, over IPv6 or with the server's `own` address appear as `gateway`.
+/// on loopback, with a private IPv6 address or with the server's `own` address appear as `gateway`.
 ///
 /// # Errors
 /// This process does not administer the socket's network namespace, or no port is free.
@@ -93,12 +100,19 @@ pub fn impersonate(
 fn seen_as(caller: IpAddr, own: Ipv4Addr) -> Option<Ipv4Addr> {
     match caller.to_canonical() {
         IpAddr::V4(caller) if !caller.is_loopback() && caller != own => Some(caller),
+        // A public address (2000::/3) must not pass a rule for private ones. Each /64 gets one of 240.0.0.0/5, which no
+        // real caller has. CDNs do the same for servers without IPv6.
+        IpAddr::V6(caller) if caller.segments()[0] >> 13 == 1 => {
+            let hash = digest(&SHA256, &caller.octets()[..8]);
+            let [first, b, c, d] = *hash.as_ref().first_chunk()?;
+            Some(Ipv4Addr::new(240 | (first & 7), b, c, d))
+        }
         _ => None,
     }
 }
 
 /// Copies bytes both ways until both sides have ended their streams. One side may end earlier than the other.
-pub async fn pass(mut outside: TcpStream, inside: Option<TcpStream>) {
+pub(crate) async fn pass(mut outside: TcpStream, inside: Option<TcpStream>) {
     let Some(mut inside) = inside else {
         // Without a relay the caller would get the same: a reset, because no process listens.
         return reset(&outside);
@@ -131,8 +145,12 @@ async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
 /// without these options.
 pub(crate) fn watch(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
-    let _ = setsockopt(stream, sockopt::TcpKeepIdle, &KEEP_ALIVE_SECS);
-    let _ = setsockopt(stream, sockopt::KeepAlive, &true);
+    let _ = keep_alive(&SockRef::from(stream));
+}
+
+pub(crate) fn keep_alive(socket: &SockRef<'_>) -> io::Result<()> {
+    let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
+    socket.set_tcp_keepalive(&probes.with_retries(PROBES))
 }
 
 /// Makes a connection end with a reset when it is dropped.
@@ -151,8 +169,10 @@ mod tests {
     fn no_caller_is_seen_as_the_server_itself() {
         let seen = |caller: &str| seen_as(caller.parse().unwrap(), Ipv4Addr::new(10, 0, 0, 1));
         assert_eq!(["10.0.0.7", "::ffff:10.0.0.7"].map(seen), [Some(Ipv4Addr::new(10, 0, 0, 7)); 2]);
-        let others = ["127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1", "2001:db8::7", "10.0.0.1"];
+        let others = ["127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1", "fd00::7", "10.0.0.1"];
         assert_eq!(others.map(seen), [None; 6]);
+        let [one, same, other] = ["2001:db8::7", "2001:db8::8", "2001:db8:1::7"].map(|it| seen(it).unwrap());
+        assert!(one == same && one != other && one.octets()[0] >= 240, "{one} {other}");
     }
 
     /// Starts a relay in the network of the test. Returns its address, and the listener that it connects to.

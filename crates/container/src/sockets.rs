@@ -1,0 +1,140 @@
+//! Socket activation: a program gets its ports as listening sockets, as sd_listen_fds(3) describes.
+//!
+//! A starting program may accept connections before it can serve them. So the sockets demand the highest TTL
+//! (RFC 5082) until its health check passes. The kernel drops other packets, and callers repeat their SYN.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Read, Write},
+    net::{SocketAddr, TcpStream},
+    os::{
+        fd::{AsRawFd, OwnedFd, RawFd},
+        unix::process::CommandExt,
+    },
+    process::{self, Command},
+    thread,
+    time::Duration,
+};
+
+use nix::{
+    errno::Errno,
+    libc,
+    sys::wait::waitpid,
+    unistd::{ForkResult, fork},
+};
+use rustix::{
+    io::fcntl_dupfd_cloexec,
+    net::{AddressFamily, getsockname},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::network::{self, Transport};
+
+/// The descriptor of the first socket.
+const FIRST: RawFd = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sockets {
+    /// By name. `[::]` stands for IPv4 too.
+    pub addresses: BTreeMap<String, SocketAddr>,
+    /// The address and the text of an HTTP request. Callers wait until it gets a status from 200 to 399.
+    pub check: Option<(SocketAddr, String)>,
+}
+
+impl Sockets {
+    /// Replaces this process with a program that has the sockets. It must have only one thread.
+    ///
+    /// # Errors
+    /// It returns only with an error.
+    #[expect(unsafe_code, reason = "a thread would not outlive the exec")]
+    pub fn exec(&self, command: &mut Command) -> io::Result<std::convert::Infallible> {
+        let sockets = self.listen()?;
+        // SAFETY: this process has one thread, and so has its child.
+        let ForkResult::Parent { child } = unsafe { fork() }? else {
+            // The program would never reap a child of this process.
+            if let Ok(ForkResult::Child) = unsafe { fork() } {
+                self.open_when_healthy(sockets);
+            }
+            process::exit(0);
+        };
+        waitpid(child, None)?;
+        pass(command, &sockets)?;
+        Err(command.envs(self.variables(process::id())).exec())
+    }
+
+    /// In the order of their names.
+    pub(crate) fn listen(&self) -> io::Result<Vec<OwnedFd>> {
+        let listen = |address: &SocketAddr| {
+            let socket = network::bind(*address, Transport::SharedTcp)?;
+            if self.check.is_some() {
+                demand_ttl(&socket, u8::MAX)?;
+            }
+            rustix::net::listen(&socket, network::BACKLOG)?;
+            Ok(socket)
+        };
+        self.addresses.values().map(listen).collect()
+    }
+
+    /// For the program with this process id.
+    pub(crate) fn variables(&self, pid: u32) -> Vec<(String, String)> {
+        let names = Vec::from_iter(self.addresses.keys().map(String::as_str));
+        let values =
+            [("FDS", names.len().to_string()), ("FDNAMES", names.join(":")), ("PID", pid.to_string())];
+        values.map(|(name, value)| (format!("LISTEN_{name}"), value)).into()
+    }
+
+    /// Blocks until then. Afterwards only the program has the sockets, so the ports close when it closes them.
+    pub(crate) fn open_when_healthy(&self, sockets: Vec<OwnedFd>) {
+        let Some((address, request)) = &self.check else { return };
+        while !is_healthy(address, request).unwrap_or(false) {
+            thread::sleep(POLL_INTERVAL);
+        }
+        for socket in sockets {
+            // The same call has worked before.
+            let _ = demand_ttl(&socket, 0);
+        }
+    }
+}
+
+/// Gives the sockets their descriptors in the process of a command. It has copies of them until it is dropped.
+#[expect(unsafe_code, reason = "std passes only the standard streams")]
+pub(crate) fn pass(command: &mut Command, sockets: &[OwnedFd]) -> io::Result<()> {
+    // Otherwise one socket could replace another.
+    let beyond = FIRST + RawFd::try_from(sockets.len()).map_err(io::Error::other)?;
+    let copies: Vec<_> =
+        sockets.iter().map(|it| fcntl_dupfd_cloexec(it, beyond)).collect::<Result<_, _>>()?;
+    // SAFETY: dup2 is async-signal-safe, and only the exec follows.
+    unsafe {
+        command.pre_exec(move || {
+            let is_moved = |(copy, number): (&OwnedFd, _)| libc::dup2(copy.as_raw_fd(), number) == number;
+            if copies.iter().zip(FIRST..).all(is_moved) { Ok(()) } else { Err(io::Error::last_os_error()) }
+        });
+    }
+    Ok(())
+}
+
+/// A socket filter would need `CAP_NET_ADMIN` on new kernels.
+#[expect(unsafe_code, reason = "rustix and nix lack these options")]
+fn demand_ttl(socket: &OwnedFd, least: u8) -> io::Result<()> {
+    let is_ipv6 = getsockname(socket)?.address_family() == AddressFamily::INET6;
+    let (value, ipv6) =
+        (libc::c_int::from(least), is_ipv6.then_some((libc::IPPROTO_IPV6, libc::IPV6_MINHOPCOUNT)));
+    for (level, name) in [(libc::IPPROTO_IP, libc::IP_MINTTL)].into_iter().chain(ipv6) {
+        let length = size_of_val(&value) as libc::socklen_t;
+        // SAFETY: the kernel reads one integer, and `value` is one.
+        Errno::result(unsafe {
+            libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), length)
+        })?;
+    }
+    Ok(())
+}
+
+fn is_healthy(address: &SocketAddr, request: &str) -> io::Result<bool> {
+    let (mut stream, mut start) = (TcpStream::connect(address)?, [0; "HTTP/1.1 2".len()]);
+    stream.set_read_timeout(Some(CHECK_TIMEOUT))?;
+    stream.write_all(request.as_bytes())?;
+    stream.read_exact(&mut start)?;
+    Ok(matches!(start, [.., b' ', b'2' | b'3']))
+}
