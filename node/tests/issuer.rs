@@ -2,28 +2,32 @@
 
 use std::{
     fs,
-    io::{BufRead, BufReader, Write},
+    io::{BufRead, BufReader, Read, Write},
     net::{TcpListener, TcpStream},
     process::Stdio,
-    sync::Arc,
+    sync::{Arc, Mutex},
     thread,
 };
 
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use capstan_model::certificates::{Config, Source};
 use capstan_node::{
-    net::tls::issuer::{CertificateOrder, Issuer, RealIssuer, check},
+    net::tls::issuer::{CertificateOrder, Issuer, RealIssuer, check, check_own},
     os::clock::SystemClock,
 };
 use capstan_raft_store::ports::Clock;
 use capstan_types::cluster::IngressConfig;
-use rcgen::{CertificateParams, KeyPair, date_time_ymd, generate_simple_self_signed};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod,
+    KeyPair, date_time_ymd, generate_simple_self_signed,
+};
 use rustls::{
-    RootCertStore,
+    RootCertStore, ServerConfig, ServerConnection, StreamOwned,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier},
     crypto::ring::default_provider,
-    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::{harness::until, ports::free_address};
@@ -41,7 +45,14 @@ fn order(host: &str, directory: &str, ca: &str, keys: &[u8]) -> CertificateOrder
     } else {
         Source::Acme { directory: directory.into() }
     };
-    CertificateOrder { host: host.into(), source, config, secret: keys.to_vec(), now: SystemClock.wall() }
+    CertificateOrder {
+        host: host.into(),
+        source,
+        config,
+        secret: keys.to_vec(),
+        replaces: Vec::new(),
+        now: SystemClock.wall(),
+    }
 }
 
 /// Responds as servers do, except for hosts that begin with `wrong`. Returns its port.
@@ -98,7 +109,7 @@ async fn pebble_issues_for_the_hosts_that_respond() {
         ("a.example.com", "nothing", &ca, "status 404"),
         ("a.example.com", "dir", &public.ca, "invalid peer certificate"),
     ] {
-        let error = issue(host, path, ca).await.err().unwrap();
+        let error = issue(host, path, ca).await.err().unwrap().reason;
         assert!(error.contains(reason), "{error}");
     }
 }
@@ -142,4 +153,138 @@ fn an_own_certificate_must_fit_its_host_its_key_and_the_time() {
         let error = checked(host, format!("{chain}{key}")).unwrap_err();
         assert!(error.contains(problem), "{error}");
     }
+}
+
+fn authority(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params
+}
+
+#[test]
+fn an_own_certificate_that_visitors_would_refuse_replaces_none() {
+    let new_key = || KeyPair::generate().unwrap();
+    let root = CertifiedIssuer::self_signed(authority("root"), new_key()).unwrap();
+    let [ca, other] =
+        ["ca", "other"].map(|it| CertifiedIssuer::signed_by(authority(it), new_key(), &root).unwrap());
+    let key = new_key();
+    let leaf = |change: fn(&mut CertificateParams)| {
+        let mut params = CertificateParams::new(["a.test".to_owned()]).unwrap();
+        change(&mut params);
+        params.signed_by(&key, &ca).unwrap().pem()
+    };
+    let (good, ca, other) = (leaf(|_| {}), ca.pem(), other.pem());
+    let checked = |chain: &str, replaced: &str| {
+        let (name, pem) = ("ingress/own/a.test".parse().unwrap(), format!("{chain}{}", key.serialize_pem()));
+        check_own(&name, "a.test", pem.as_bytes(), replaced.as_bytes(), SystemClock.wall()).map(drop)
+    };
+    let full = format!("{good}{ca}");
+    for (chain, replaced) in [(&full, &full), (&format!("{good}{other}{ca}"), &full), (&good, &good)] {
+        assert_eq!(checked(chain, replaced), Ok(()));
+    }
+    for (chain, problem) in [
+        (leaf(|it| it.not_before = date_time_ymd(2100, 1, 1)) + &ca, "valid only from 2100"),
+        (leaf(|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]) + &ca, "serverAuth"),
+        (format!("{good}{other}"), "is not signed by"),
+        (good.clone(), "without its issuer"),
+    ] {
+        let error = checked(&chain, &full).unwrap_err();
+        assert!(error.contains(problem), "{error}");
+    }
+}
+
+/// Serves ACME without checking anything. It refuses the first order and the first download, and records all calls.
+fn serve_busy_ca() -> (String, String, Arc<Mutex<Vec<(String, Value)>>>) {
+    let tls = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let key = PrivateKeyDer::try_from(tls.signing_key.serialize_der()).unwrap();
+    let config = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = Arc::new(config.with_single_cert(vec![tls.cert.der().clone()], key).unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (base, calls) =
+        (format!("https://{}", listener.local_addr().unwrap()), Arc::<Mutex<Vec<_>>>::default());
+    let served = (format!("{base}/dir"), tls.cert.pem(), Arc::clone(&calls));
+    thread::spawn(move || {
+        let mut replaces = Value::Null;
+        for stream in listener.incoming().flatten() {
+            let stream = StreamOwned::new(ServerConnection::new(Arc::clone(&config)).unwrap(), stream);
+            let mut stream = BufReader::new(stream);
+            let head: Vec<_> =
+                (&mut stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
+            let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            let mut body = vec![0; length.unwrap_or(0)];
+            stream.read_exact(&mut body).unwrap();
+            let jws: Value = serde_json::from_slice(&body).unwrap_or_default();
+            let payload = BASE64_URL_SAFE_NO_PAD.decode(jws["payload"].as_str().unwrap_or_default()).unwrap();
+            let payload: Value = serde_json::from_slice(&payload).unwrap_or_default();
+            let path = head[0].split(' ').nth(1).unwrap().to_owned();
+            let is_first = calls.lock().unwrap().iter().all(|(called, _)| *called != path);
+            if path == "/new" {
+                replaces = payload["replaces"].clone();
+            }
+            let order = |status: &str| {
+                json!({ "status": status, "authorizations": [], "replaces": replaces,
+                    "finalize": format!("{base}/finalize"), "certificate": format!("{base}/download") })
+            };
+            let (status, wait, body) = match &*path {
+                "/dir" => (
+                    200,
+                    1,
+                    json!({ "newNonce": format!("{base}/nonce"), "newAccount": format!("{base}/account"),
+                    "newOrder": format!("{base}/new"), "renewalInfo": format!("{base}/info") }),
+                ),
+                "/new" if is_first => (429, 3_600, json!({ "detail": "too many" })),
+                "/download" if is_first => (503, 7, json!({})),
+                "/new" => (201, 1, order("ready")),
+                "/finalize" | "/order" => (200, 1, order("valid")),
+                "/info/AQID.AIc" => (
+                    200,
+                    600,
+                    json!({ "suggestedWindow":
+                    { "start": "1970-01-01T00:00:01Z", "end": "1970-01-01T00:00:02Z" } }),
+                ),
+                _ => (200, 1, json!({ "status": "valid" })),
+            };
+            let body = if path == "/nonce" { String::new() } else { body.to_string() };
+            calls.lock().unwrap().push((path, payload));
+            let headers = format!(
+                "Replay-Nonce: a\r\nLocation: {base}/order\r\nRetry-After: {wait}\r\nConnection: close"
+            );
+            let response =
+                format!("HTTP/1.1 {status} X\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            stream.get_mut().write_all(response.as_bytes()).unwrap();
+        }
+    });
+    served
+}
+
+#[tokio::test]
+async fn a_busy_ca_gets_its_wait_the_contact_and_one_order() {
+    let (issuer, (directory, ca, calls)) = (RealIssuer::default(), serve_busy_ca());
+    let (_, keys) = issuer.generate_keys(SystemClock.wall());
+    let mut params = authority("ca");
+    params.key_identifier_method = KeyIdMethod::PreSpecified(vec![1, 2, 3]);
+    let signer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let mut old = CertificateParams::new(["a.example.com".to_owned()]).unwrap();
+    (old.serial_number, old.use_authority_key_identifier_extension) = (Some(0x87.into()), true);
+    let old = old.signed_by(&KeyPair::generate().unwrap(), &signer).unwrap().pem().into_bytes();
+    let renewal =
+        || CertificateOrder { replaces: old.clone(), ..order("a.example.com", &directory, &ca, &keys) };
+
+    let window = issuer.renewal_window(renewal().config, old.clone()).await.unwrap();
+    assert_eq!(
+        [window.start.as_secs(), window.end.as_secs(), window.retry_after.unwrap().as_secs()],
+        [1, 2, 600]
+    );
+    // The last download works, but is no certificate.
+    for (wait, reason) in [(3_600, "too many"), (7, "503"), (0, "the response of the CA")] {
+        let error = issuer.issue(renewal()).await.err().unwrap();
+        assert!(error.retry_after.as_secs() == wait && error.reason.contains(reason), "{error:?}");
+    }
+    let calls = calls.lock().unwrap();
+    let sent = |path: &str| Vec::from_iter(calls.iter().filter(|it| it.0 == path).map(|it| &it.1));
+    assert_eq!(sent("/account")[0]["contact"], json!(["mailto:ops@example.com"]));
+    assert_eq!(sent("/new")[1]["replaces"], "AQID.AIc");
+    assert_eq!(["/new", "/finalize", "/download"].map(|path| sent(path).len()), [2, 1, 2]);
 }

@@ -1,19 +1,19 @@
 //! An operator who routes hosts and changes their issuers, a simulated CA, and leaders that die during orders.
 //!
-//! It runs beside `secret_load`, which rotates and loses the keys. The invariants are `orders_are_sparing.rs` and
-//! `secrets_stay_secret.rs`. Some runs also drain the nodes of proxies, and change hosts in updates that fail:
-//! see `sites_stay_online.rs`.
+//! It runs beside `secret_load`, which rotates and loses the keys. The invariants are `orders_are_sparing.rs`,
+//! `orders_are_timely.rs` and `secrets_stay_secret.rs`. Some runs also drain the nodes of proxies, and change hosts in
+//! updates that fail: see `sites_stay_online.rs`.
 
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    certificates::{PublicKeys, plan},
+    certificates::{Config, PublicKeys, plan},
     ingress::PROXY,
     machine::{state::State, versions},
     sometimes,
     time::Timestamp,
 };
-use capstan_node::net::tls::issuer::{CertificateOrder, CertifiedPem, Issuer};
+use capstan_node::net::tls::issuer::{CertificateOrder, CertifiedPem, Issuer, OrderError, RenewalWindow};
 use futures::future::LocalBoxFuture;
 use http::Method;
 use rand::{RngExt, seq::IndexedRandom};
@@ -44,7 +44,7 @@ impl Issuer for SimIssuer {
         (PublicKeys { ca: String::new(), thumbprint: now.to_string() }, format!("{PLANTED} {now}").into())
     }
 
-    fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, String>> {
+    fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, OrderError>> {
         Box::pin(async move {
             if order.source.is_acme() {
                 sleep(Duration::from_secs(2)).await;
@@ -60,16 +60,32 @@ impl Issuer for SimIssuer {
                     && order.now.as_secs().is_multiple_of(2)
                 {
                     sometimes!("the CA refuses a renewal");
-                    return Err("try again later".to_owned());
+                    // Sometimes beyond the expiry.
+                    let retry_after = Duration::from_secs(order.now.as_secs() % 4 * 20);
+                    return Err(OrderError { reason: "try again later".to_owned(), retry_after });
                 } else if order.host == HOSTS[0] {
                     sometimes!("the CA refuses an order");
-                    return Err("wrong DNS".to_owned());
+                    let retry_after = Duration::from_secs(order.now.as_secs() % 2 * 200);
+                    return Err(OrderError { reason: "wrong DNS".to_owned(), retry_after });
                 } else if order.host == HOSTS[1] {
                     std::future::pending::<()>().await;
                 }
             }
             let pem = format!("{}\n-----END CERTIFICATE-----\n{PLANTED} of a host", order.host);
             Ok(CertifiedPem { pem, expires_at: order.now.after(LIFETIME) })
+        })
+    }
+
+    /// Suggests an early renewal, the usual one, or one after the expiry.
+    fn renewal_window(&self, _: Config, _: Vec<u8>) -> LocalBoxFuture<'_, Option<RenewalWindow>> {
+        Box::pin(async move {
+            let now = self.0.committed_state().log_time();
+            let start = now.after(Duration::from_secs([0, 15, 60][now.as_secs() as usize % 3]));
+            Some(RenewalWindow {
+                start,
+                end: start.after(Duration::from_secs(5)),
+                retry_after: Some(LIFETIME),
+            })
         })
     }
 }
@@ -81,10 +97,16 @@ pub(crate) fn has_proxies(plan: &Plan) -> bool {
 
 /// Runs for as long as the faults last.
 pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_proxies: bool) {
-    let lrp = |hosts: &[&str]| apply(&manifest(hosts, has_proxies));
     loop {
         sleep(Duration::from_millis(client.rng.random_range(200..2_000))).await;
         let state = client.state();
+        let lrp = |hosts: &[&str]| {
+            let mut manifest = manifest(hosts, has_proxies);
+            if state.allows(versions::V6) && hosts.len() > 3 {
+                manifest["routes"]["hosts"][3] = json!({ "host": hosts[3], "allow": ["10.0.0.0/8"] });
+            }
+            apply(&manifest)
+        };
         let own = format!("/cluster/v1/secrets/ingress%2Fown%2F{}", HOSTS[2]);
         let call = match client.rng.random_range(0..40) {
             _ if !state.allows(versions::V5) => continue,

@@ -50,6 +50,7 @@ mod nothing_before_its_version;
 mod old_programs_stop;
 mod on_sound_disks;
 mod orders_are_sparing;
+mod orders_are_timely;
 mod positions_in_order;
 pub(crate) mod ready_nodes_replicate;
 mod requests_end;
@@ -238,6 +239,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<locks_are_fair::LocksAreFair>::default(),
         Box::<locks_exclude::LocksExclude>::default(),
         Box::<orders_are_sparing::OrdersAreSparing>::default(),
+        Box::<orders_are_timely::OrdersAreTimely>::default(),
         Box::<sites_stay_online::SitesStayOnline>::default(),
         Box::<steps_get_their_resources::StepsGetTheirResources>::default(),
         Box::<volumes_have_one_writer::VolumesHaveOneWriter>::default(),

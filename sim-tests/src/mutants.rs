@@ -413,6 +413,8 @@ const TABLE: &[Group] = &[
     (&[Area::Secrets], &[
         ("sealed-with-dropped-key", "A value is accepted with a key that a rotation has replaced."),
         ("orders-do-not-back-off", "The wait after a failed order of a certificate does not grow."),
+        ("retry-after-ignored", "An order is repeated before the time that the CA has asked for."),
+        ("waits-beyond-expiry", "The wait after a failed renewal ends after the expiry of the certificate."),
         ("drain-stops-proxy", "A drain stops the proxy of the ingress, as it does other system instances."),
         ("revert-keeps-new-hosts", "The hosts of a failed update stay after its revert."),
     ]),

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use capstan_model::{
     auth::projects::ObjectKind,
     certificates::{CertificateCommand, Config, OWN_PREFIX, plan},
+    ingress::routes,
     machine::{command::Command, state::State, versions::V5},
     secrets::{KeyId, SecretName},
 };
@@ -28,7 +29,7 @@ use crate::{
         request::{Head, decode_segment},
         response::{self, Response, at_index},
     },
-    ops::certificates::host_certificates,
+    ops::certificates::{ServedCertificates, host_certificates},
 };
 
 /// The leader generates the internal CA within a second of the first configuration.
@@ -41,8 +42,10 @@ pub(crate) async fn config(api: &Context, head: &Head<'_>) -> Result<Response, A
 }
 
 pub(crate) async fn enable(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
-    let config = Some(read_config(body)?);
+    let config = read_config(body)?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    check_ui_host(view.state(), &config.ui_host)?;
+    let config = Some(config);
     // The leader needs a key to store certificates.
     if view.state().allows(V5) {
         secrets::usable_key(api, head, view.state()).await?;
@@ -61,6 +64,13 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     let view = read::view(&api.parts.cluster, head).await?;
     let (visible, mut list) = (Visible::objects(&view, head), host_certificates(view.state()));
     list.retain(|certificate| visible.has(ObjectKind::HostName, &certificate.host));
+    // Without its key, this server still knows the stored facts.
+    if let Ok(served) = ServedCertificates::read(api, view.state()).await {
+        list.iter_mut().for_each(|certificate| served.describe(certificate));
+    }
+    for certificate in &mut list {
+        certificate.shared_with.take_if(|other| !visible.has(ObjectKind::HostName, other));
+    }
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
@@ -93,7 +103,7 @@ pub(crate) fn challenge(api: &Context, token: &str) -> Result<Response, ApiError
 }
 
 /// Refuses an own certificate that the leader would refuse. Without the ingress it is a secret like any other.
-pub(super) fn check_own(
+pub(super) async fn check_own(
     api: &Context,
     state: &State,
     name: &SecretName,
@@ -102,8 +112,22 @@ pub(super) fn check_own(
     let Some(host) = state.certificates.config().and(name.as_str().strip_prefix(OWN_PREFIX)) else {
         return Ok(());
     };
-    let checked = api.parts.authorities.check_own(name, host, pem, api.parts.clock.wall());
+    let replaced = api.parts.secret_keys.decrypt(state, name).await.unwrap_or_default();
+    let checked = api.parts.authorities.check_own(name, host, [pem, &replaced], api.parts.clock.wall());
     checked.map_err(|reason| InputError::Body { reason })
+}
+
+fn check_ui_host(state: &State, host: &str) -> Result<(), InputError> {
+    let reason = match routes::all(&state.lrps)
+        .find(|(_, route)| route.as_ref().is_ok_and(|it| *it.site.host == *host))
+    {
+        Some((lrp, _)) => format!("ui_host: {host} leads to the LRP {}: choose another host", lrp.guid),
+        None if !host.is_empty() && !state.auth.policy().required => {
+            "ui_host needs a cluster that requires tokens: run capstan auth require first".to_owned()
+        }
+        None => return Ok(()),
+    };
+    Err(InputError::Body { reason })
 }
 
 fn read_config(body: &[u8]) -> Result<Config, InputError> {

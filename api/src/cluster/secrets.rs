@@ -68,7 +68,7 @@ pub(crate) async fn put(
     let idempotency = headers::idempotency(head, b"")?;
     for _ in 0..ATTEMPTS_MAX {
         let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-        super::certificates::check_own(api, view.state(), &name, value)?;
+        super::certificates::check_own(api, view.state(), &name, value).await?;
         let Some(key) = usable_key(api, head, view.state()).await? else { continue };
         let revision = view.state().secrets.get(name.as_str()).map_or(0, |old| old.revision) + 1;
         let sealed = seal(api, &key, (&name, revision), value);

@@ -216,8 +216,15 @@ pub trait Authorities: Send + Sync + 'static {
     /// Draws a new key. Clients that trust only the `former` authority trust the new one too.
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority;
 
-    /// Checks the chain and the key in an operator's secret for a host. The error is for that operator.
-    fn check_own(&self, _name: &SecretName, _host: &str, _pem: &[u8], _now: Timestamp) -> Result<(), String> {
+    /// Checks the chain and the key in an operator's secret for a host. `_values` has the new value, and the one that
+    /// it replaces. The error is for that operator.
+    fn check_own(
+        &self,
+        _name: &SecretName,
+        _host: &str,
+        _values: [&[u8]; 2],
+        _now: Timestamp,
+    ) -> Result<(), String> {
         Ok(())
     }
 }

@@ -21,6 +21,8 @@ pub(crate) const CODE: HeaderName = HeaderName::from_static("x-capstan-code");
 pub(crate) const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
 /// Confirms the parameter `grep`; see [`capstan_types::FILTERED_HEADER`].
 pub(crate) const FILTERED: HeaderName = HeaderName::from_static("x-capstan-filtered");
+/// The proxies of the ingress add it to the calls of their visitors.
+pub(crate) const VIA_INGRESS: HeaderName = HeaderName::from_static("x-capstan-via-ingress");
 /// The version of the specs that a request was built from. A header, because Spin Cycle defines the body.
 const SPECS: HeaderName = HeaderName::from_static("x-capstan-specs");
 /// The version of Spin Cycle that a response is compatible with.

@@ -1,13 +1,22 @@
 //! The certificates of the ingress, for proxies and for people.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use capstan_model::{
-    certificates::{CERTIFICATES_MAX, Source, host_secret, plan},
-    machine::state::State,
+    certificates::{
+        CERTIFICATES_MAX, Issued, Source,
+        choice::{self, Candidate},
+        host_secret, plan,
+    },
+    machine::{sha256, state::State},
     time::Timestamp,
 };
 use capstan_types::cluster::{CertificateIssuer, HostCertificate};
+use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
+use webpki::EndEntityCert;
 
 use crate::{
     context::Context,
@@ -18,24 +27,69 @@ use crate::{
 const OWN_NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
 const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----\n";
 
-/// In PEM.
+/// A certificate for the proxies.
 pub(crate) struct Served {
+    /// The host that it is stored for.
+    host: String,
+    expires_at: Timestamp,
+    /// In PEM.
     pub(crate) chain: String,
     pub(crate) key: String,
 }
 
-/// The certificates of the routed hosts. Needs no quorum.
-pub(crate) async fn served(api: &Context, state: &State) -> Result<Vec<Served>, SecretError> {
-    let mut served = Vec::new();
-    for host in plan::hosts(state) {
-        if state.certificates.issued(&host).is_some() {
-            let pem = api.parts.secret_keys.decrypt(state, &host_secret(&host)).await?;
-            if let Some((chain, key)) = String::from_utf8_lossy(&pem).rsplit_once(END_OF_CERTIFICATE) {
-                served.push(Served { chain: format!("{chain}{END_OF_CERTIFICATE}"), key: key.to_owned() });
-            }
+/// The certificates of the routed hosts.
+pub(crate) struct ServedCertificates {
+    all: Vec<Served>,
+    /// See [`choice::choose`].
+    by_host: BTreeMap<String, Vec<usize>>,
+}
+
+impl ServedCertificates {
+    /// Needs no quorum.
+    pub(crate) async fn read(api: &Context, state: &State) -> Result<Self, SecretError> {
+        let (hosts, mut all, mut candidates) = (plan::hosts(state), Vec::new(), Vec::new());
+        for host in &hosts {
+            let Some(&Issued { ref source, expires_at, .. }) = state.certificates.issued(host) else {
+                continue;
+            };
+            let pem = api.parts.secret_keys.decrypt(state, &host_secret(host)).await?;
+            let pem = String::from_utf8_lossy(&pem);
+            let Some((chain, key)) = pem.rsplit_once(END_OF_CERTIFICATE) else { continue };
+            let (chain, is_own) = (format!("{chain}{END_OF_CERTIFICATE}"), source.is_own());
+            let names = is_own.then(|| names_in(&chain)).flatten().unwrap_or_else(|| [host.clone()].into());
+            candidates.push(Candidate { host: host.clone(), names, expires_at, is_own });
+            all.push(Served { host: host.clone(), expires_at, chain, key: key.to_owned() });
         }
+        let chosen = choice::choose(&hosts, &candidates, api.parts.clock.wall());
+        Ok(Self { all, by_host: chosen.into_iter().map(|(host, it)| (host.to_owned(), it)).collect() })
     }
-    Ok(served)
+
+    /// Those that the proxies get.
+    pub(crate) fn chosen(&self) -> impl Iterator<Item = &Served> {
+        BTreeSet::from_iter(self.by_host.values().flatten()).into_iter().map(|index| &self.all[*index])
+    }
+
+    /// Adds what visitors get, which may be the certificate of another host.
+    pub(crate) fn describe(&self, status: &mut HostCertificate) {
+        let served = self.by_host.get(&status.host).into_iter().flatten().map(|index| &self.all[*index]);
+        let served = Vec::from_iter(served);
+        let Some(first) = served.first() else { return };
+        let own = self.all.binary_search_by_key(&&status.host, |it| &it.host).ok();
+        let is_other = own.is_none_or(|own| self.all[own].chain != first.chain);
+        (status.expires_at, status.shared_with) =
+            (Some(utc(first.expires_at)), is_other.then(|| first.host.clone()));
+        status.fingerprints = served.iter().filter_map(|it| fingerprint(&it.chain)).collect();
+    }
+}
+
+fn names_in(chain: &str) -> Option<BTreeSet<String>> {
+    let leaf = CertificateDer::from_pem_slice(chain.as_bytes()).ok()?;
+    Some(EndEntityCert::try_from(&leaf).ok()?.valid_dns_names().map(str::to_ascii_lowercase).collect())
+}
+
+fn fingerprint(chain: &str) -> Option<String> {
+    let hash = sha256::of(CertificateDer::from_pem_slice(chain.as_bytes()).ok()?);
+    Some(hash.iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}")))
 }
 
 /// `None` while the ingress is disabled.

@@ -9,13 +9,13 @@ use capstan_model::{
         declared::{HOSTS, Route, RouteError, Site},
         is_proxy, routes, token_secret,
     },
-    machine::state::State,
+    machine::{state::State, versions::V6},
     processes::lrp::{
         actual::{ActualKey, Phase},
         desired::Desired,
     },
 };
-use capstan_types::cluster::IngressRoute;
+use capstan_types::{Image, cluster::IngressRoute};
 
 use crate::context::Context;
 
@@ -33,11 +33,14 @@ pub(crate) fn to_wire(state: &State, desired: &Desired, route: Result<Route, Rou
     match (route, state.certificates.config()) {
         (Err(error), _) => shown.problem = Some(error.to_string()),
         (Ok(route), None) => shown.problem = Some(format!("{} needs capstan ingress enable", route.site)),
+        (Ok(route), Some(config)) if config.ui_host == *route.site.host => {
+            shown.problem = Some(RouteError::OfUi(route.site.host).to_string());
+        }
         (Ok(route), Some(config)) => {
             let Site { host, path } = &route.site;
-            let port =
-                if config.https_port == 443 { String::new() } else { format!(":{}", config.https_port) };
-            (shown.host, shown.url) = (Some(host.to_string()), Some(format!("https://{host}{port}{path}")));
+            (shown.host, shown.url) = (Some(host.to_string()), Some(config.origin(host) + path));
+            shown.redirect = route.redirect.as_deref().map(str::to_owned);
+            shown.allow = route.allow.iter().map(ToString::to_string).collect();
             // The proxies also try stranded instances, but nothing shows that these are healthy.
             shown.uses_unreachable_nodes = state.lrps.last_resorts(&desired.guid).next().is_some();
             if !shown.uses_unreachable_nodes {
@@ -58,6 +61,15 @@ pub(crate) fn proxy_problem(state: &State) -> Option<String> {
     }
     let mut records = state.lrps.groups_of(&proxy.guid).flat_map(|(_, group)| group.records());
     (!records.any(|(_, actual)| actual.is_running())).then(|| format!("no instance of {PROXY} is healthy"))
+}
+
+/// Whether the proxies are containers that `ingress enable` would give the network of their machines.
+pub(crate) fn are_proxies_relayed(state: &State) -> bool {
+    let proxy = state.lrps.desired(PROXY).filter(|proxy| is_proxy(state, &proxy.guid) && state.allows(V6));
+    proxy.is_some_and(|proxy| {
+        Image::from_rootfs(&proxy.definition.rootfs).is_some()
+            && proxy.definition.sandbox.to_extras().sockets.is_empty()
+    })
 }
 
 /// The addresses of the machines that should run a proxy, but are down or cannot start it.

@@ -264,3 +264,73 @@ async fn the_proxy_of_an_unreachable_cell_stays_and_is_reported() {
         assert_eq!(get("/cluster/v1/status").await["diagnosis"]["dead_proxies"].is_object(), is_dead);
     }
 }
+
+#[tokio::test]
+async fn options_wait_for_version_6_and_a_list_covers_the_paths_below_it() {
+    let (node, api) = start().await;
+    enable(&api).await;
+    let lrp = |guid: &str, hosts: Value| {
+        json!({
+            "process_guid": guid, "domain": "x", "rootfs": "preloaded:cflinuxfs2", "instances": 1, "ports": [80],
+            "routes": { "hosts": hosts }, "action": { "run": { "path": "p", "user": "u" } },
+        })
+    };
+    let early = lrp("early", json!([{ "host": "early.test", "allow": ["10.0.0.0/8"] }]));
+    call(&api, "POST", "/v1/desired_lrps", early, 201).await;
+    node.raise_to(V6).await;
+    call(&api, "PUT", "/v1/desired_lrps/early", json!({ "instances": 2 }), 204).await;
+    let hosts = json!([
+        { "host": "a.test", "allow": ["10.0.0.0/8", "::1"] }, "a.test/api", { "host": "a.test/open", "allow": ["0.0.0.0/0"] },
+        "a.test/open/x", "a.test/opener", { "host": "www.a.test", "redirect": "A.test" },
+    ]);
+    call(&api, "PUT", "/cluster/v1/lrps/web", lrp("web", hosts), 202).await;
+    for (domain, path) in [("x", "typo"), ("foreign", "blocked")] {
+        let mut wrong =
+            lrp(path, json!([{ "host": format!("a.test/open/{path}"), "allow": ["10.0.0.1/8"] }]));
+        wrong["domain"] = domain.into();
+        call(&api, "POST", "/v1/desired_lrps", wrong, 201).await;
+    }
+
+    let http = call(&api, "GET", "/cluster/v1/ingress", Value::Null, 200).await["http"].take();
+    assert!(http["routers"]["site-early.test"].is_null());
+    let allowed = |site: &str| {
+        let first = http["routers"][format!("site-{site}")]["middlewares"][0].as_str().unwrap();
+        http["middlewares"][first]["ipAllowList"]["sourceRange"].clone()
+    };
+    let (closed, open) = (json!(["10.0.0.0/8", "::1/128"]), json!(["0.0.0.0/0"]));
+    assert_eq!(["a.test", "a.test/api", "a.test/opener"].map(allowed), [(); 3].map(|()| closed.clone()));
+    assert_eq!(
+        ["a.test/open", "a.test/open/x", "www.a.test"].map(allowed),
+        [open.clone(), open, Value::Null]
+    );
+    assert_eq!(allowed("a.test/open/typo"), json!(["255.255.255.255/32"]));
+    assert!(http["routers"]["site-a.test/open/blocked"].is_null());
+    let redirect = &http["middlewares"]["site-www.a.test"]["redirectRegex"]["replacement"];
+    assert_eq!(redirect, "https://a.test:8443${1}");
+}
+
+#[tokio::test]
+async fn a_wrong_option_of_the_ingress_is_refused_with_its_cause() {
+    let (node, api) = start().await;
+    node.raise_to(V6).await;
+    for (config, cause) in [
+        (json!({ "trusted_proxies": ["cdn"] }), "is no address"),
+        (json!({ "trusted_proxies": ["::/0"] }), "each visitor"),
+        (json!({ "tls_offload": true }), "needs the address"),
+        (json!({ "hooks_host": "a`)" }), "is not a host name"),
+        (json!({ "ui_host": "a.test" }), "requires tokens"),
+    ] {
+        let error = call(&api, "PUT", "/cluster/v1/ingress/config", config, 400).await;
+        assert!(error["message"].as_str().unwrap().contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_visitor_of_the_ingress_needs_a_token_although_the_cluster_requires_none() {
+    let (_node, api) = start().await;
+    for path in ["/cluster/v1/status", "/v1/desired_lrps", "/api/v1/requests"] {
+        call(&api, "GET", path, Value::Null, 200).await;
+        let request = Request::get(path).header("x-capstan-via-ingress", "true");
+        assert_eq!(api.call(request.body(Bytes::new()).unwrap()).await.status(), 401, "{path}");
+    }
+}

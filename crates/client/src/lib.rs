@@ -21,5 +21,5 @@ pub use http::{
     Consistency, EndpointQuery, EventQuery, EventStream, ExportStream, InvalidToken, JobOutputQuery,
     JobOutputStream, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, MachineQuery, Notice, Poller,
     Precondition, PushError, ReadOptions, Ready, RequestPage, Stream, Tried, Variable, VariableQuery,
-    Written, is_on_this_machine,
+    Written, is_on_this_machine, presented_certificate,
 };

@@ -22,6 +22,7 @@ use capstan_model::{
         validate,
     },
     secrets::{Key, SecretName, SecretsCommand},
+    time::Timestamp,
 };
 use capstan_types::cluster::IngressConfig;
 use serde_json::{Value, json};
@@ -70,8 +71,13 @@ fn begin(world: &mut World, host: &str) -> Reply {
 }
 
 fn fail(world: &mut World, host: &str) {
+    refuse(world, host, Duration::ZERO);
+}
+
+fn refuse(world: &mut World, host: &str, retry_after: Duration) {
     let source = source(world, host);
-    apply(world, CertificateCommand::Fail { host: host.into(), source, error: "no".into() }).unwrap();
+    apply(world, CertificateCommand::Fail { host: host.into(), source, error: "no".into(), retry_after })
+        .unwrap();
 }
 
 fn issue(world: &mut World, host: &str) {
@@ -110,6 +116,54 @@ fn failures_back_off_and_an_interrupted_attempt_is_repeated_soon() {
     assert!(begin(&mut world, SHOP).is_err(), "the same configuration keeps the back-off");
     apply(&mut world, CertificateCommand::Retry { host: SHOP.into() }).unwrap();
     begin(&mut world, SHOP).unwrap();
+}
+
+#[test]
+fn an_attempt_waits_for_the_ca_but_not_beyond_the_expiry() {
+    let mut world = world();
+    world.raise(versions::V6);
+    let attempt = |world: &mut World, hours: u64| {
+        world.advance(wait(world, SHOP).unwrap());
+        begin(world, SHOP).unwrap();
+        refuse(world, SHOP, Duration::from_secs(hours * 3_600));
+        (wait(world, SHOP).unwrap().as_secs() + 30) / 60
+    };
+    assert_eq!([1, 1_000].map(|hours| attempt(&mut world, hours)), [60, 7 * 24 * 60]);
+
+    world.advance(wait(&world, SHOP).unwrap());
+    issue(&mut world, SHOP);
+    let expires_at = world.state().certificates.issued(SHOP).unwrap().expires_at;
+    let reschedule = |expires_at| CertificateCommand::Reschedule {
+        host: SHOP.into(),
+        expires_at,
+        wait: 90 * DAY - Duration::from_secs(4 * 3_600),
+    };
+    apply(&mut world, reschedule(expires_at.after(DAY))).unwrap();
+    assert!(wait(&world, SHOP).unwrap() <= 60 * DAY, "the CA meant another certificate");
+    apply(&mut world, reschedule(expires_at)).unwrap();
+    // Four hours are left. The last attempt comes at the expiry.
+    assert_eq!([9; 4].map(|hours| attempt(&mut world, hours)), [120, 60, 30, 15]);
+    assert_eq!([0; 3].map(|hours| attempt(&mut world, hours)), [15, 50, 50]);
+}
+
+#[test]
+fn the_additions_of_version_6_need_it_and_their_bytes_stay() {
+    let (host, source, error) = (SHOP.to_owned(), Source::Internal, "no".to_owned());
+    let fields = json!({
+        "trusted_proxies": ["10.0.0.1", "fd00::/8"], "tls_offload": true, "hooks_host": "H.test", "ui_host": "u.test",
+    });
+    let commands = [
+        CertificateCommand::Configure { config: Some(config(fields)), lost_keys: vec![] },
+        CertificateCommand::Fail { host: host.clone(), source, error, retry_after: DAY },
+        CertificateCommand::Reschedule { host, expires_at: Timestamp(7), wait: DAY },
+    ];
+    let lines = commands.map(|command| {
+        let command = Command::Certificates(Box::new(command));
+        let bytes = encoding::encode(&command);
+        assert_eq!((command.since(), encoding::decode(&bytes)), (versions::V6, Ok(command)));
+        hex(&bytes) + "\n"
+    });
+    compare("certificates-6.txt", &lines.concat());
 }
 
 #[test]
@@ -217,7 +271,9 @@ fn stored_bytes_of_certificates_are_as_shipped() {
         world.commands.iter().filter(|command| matches!(command, Command::Certificates(_))).map(|command| {
             assert_eq!(command.since(), versions::V5);
             let stored = Stored::V1 { idempotency: None, command: command.clone() };
-            format!("{command:?} = {}\n", hex(&encoding::encode(&stored)))
+            let unset = r#", trusted_proxies: [], tls_offload: false, hooks_host: "", ui_host: """#;
+            let shown = format!("{command:?}").replace(unset, "").replace(", retry_after: 0ns", "");
+            format!("{shown} = {}\n", hex(&encoding::encode(&stored)))
         });
     let rows = world.replica.rows.iter().filter_map(|(key, value)| {
         let table = Table::of(key).filter(|table| matches!(table, Table::Ingress | Table::Certificate))?;

@@ -6,7 +6,7 @@ use capstan_model::{
     ids::NodeId,
     machine::{command::Command, encoding, state::State, versions},
     processes::{
-        lrp::{command::LrpCommand, rollout},
+        lrp::{command::LrpCommand, definition::Changeable, rollout},
         task::{
             command::{DesireTask, TaskCommand},
             validate::extended_task,
@@ -146,5 +146,35 @@ fn the_files_of_a_path_come_only_from_a_stored_image_with_a_digest() {
     for (image, mount, is_valid) in cases {
         let sent = json!({"paths": {"/f": {"image": image, "mount": mount}}});
         assert_eq!(apply(&sent).is_ok(), is_valid, "{sent}");
+    }
+}
+
+#[test]
+fn sockets_name_all_fixed_ports_of_one_program_and_need_version_6() {
+    let valid = json!({
+        "publish": ["80:80", "127.0.0.1:9:9"], "sockets": {"web": 80, "metrics": 9},
+        "ports": [8082], "health": {"http": "/"}, "health_host": "a.test",
+        "routes": {"hosts": [{"host": "a.test", "allow": ["::1"]}]},
+    });
+    let command = Command::Lrp(LrpCommand::Apply(Arc::new(apply(&valid).unwrap())));
+    assert_eq!(command.since(), versions::V6);
+    let changeable = Changeable { has_route_options: true, ..Changeable::default() };
+    let [command, changeable] =
+        [encoding::encode(&command), encoding::encode(&changeable)].map(|it| hex(&it));
+    compare("sockets.txt", &format!("apply {command}\nchangeable {changeable}\n"));
+    for (field, value, expected) in [
+        ("sockets", json!({"web": 80}), "sockets must be one name for each"),
+        ("sockets", json!({"web": 80, "a:b": 9}), "a key of sockets must be"),
+        ("publish", json!(["80:81", "9:9"]), "sockets must be one name for each"),
+        ("publish", json!(["80:80/udp", "9:9"]), "sockets must be one name for each"),
+        ("network", json!({"name": "a"}), "network must be left out with sockets"),
+        ("internal", json!(true), "internal must be left out with sockets"),
+        ("health_host", json!("a\r\nb: c"), "health_host must be a host name"),
+        ("health", json!({"tcp": 8082}), "health_host must be left out without health.http"),
+    ] {
+        let mut fields = valid.clone();
+        fields[field] = value;
+        let found = apply(&fields).unwrap_err();
+        assert!(found.contains(expected), "{found}");
     }
 }

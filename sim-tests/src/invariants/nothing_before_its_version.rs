@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use capstan_invariants::verdicts::judged;
 use capstan_model::{
     auth::AuthCommand,
+    certificates::CertificateCommand,
     cluster::settings::Setting,
     machine::{
         command::Command,
@@ -165,7 +166,11 @@ fn since(command: &Command) -> u32 {
         Command::ReportBudget { .. } | Command::StartChild(_) | Command::Secrets(_) | Command::Trigger(_) => {
             V4
         }
-        Command::Certificates(_) => V5,
+        Command::Certificates(command) => match &**command {
+            CertificateCommand::Reschedule { .. } => V6,
+            CertificateCommand::Fail { retry_after, .. } if !retry_after.is_zero() => V6,
+            _ => V5,
+        },
         Command::Auth(AuthCommand::ChangeProject(_) | AuthCommand::RecordDenial(_)) => V5,
         Command::Volume(VolumeCommand::BeginTransfer { .. } | VolumeCommand::AdvanceTransfer { .. }) => V5,
         Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => V4,

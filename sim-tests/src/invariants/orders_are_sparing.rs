@@ -1,12 +1,12 @@
 //! CAs limit failures and duplicates. So whatever leaders do, a host has at most five failed attempts in an hour, and
-//! three in two minutes, unless an operator intervenes. No renewal is early, and the keys never change.
+//! three in two minutes, unless an operator intervenes or its certificate is about to expire. No renewal is early, and the keys never change.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use capstan_invariants::verdicts::judged;
 use capstan_model::{
     certificates::{CertificateEvent, Issued},
-    machine::event::Event,
+    machine::{event::Event, versions::V6},
     time::Timestamp,
 };
 
@@ -34,11 +34,14 @@ impl Invariant for OrdersAreSparing {
         }
         for event in &committed.events {
             let Event::Certificate(CertificateEvent::Host { host, now: Some(now) }) = event else { continue };
+            let is_urgent =
+                committed.before.allows(V6) && now.issued.as_ref().is_some_and(|it| it.expires_at > at);
             // Few runs last long enough to show the attempts that would follow.
-            if now
-                .attempts
-                .as_ref()
-                .is_some_and(|it| !it.is_open && it.count > 1 && it.next_at.since(at) < MINUTE)
+            if !is_urgent
+                && now
+                    .attempts
+                    .as_ref()
+                    .is_some_and(|it| !it.is_open && it.count > 1 && it.next_at.since(at) < MINUTE)
             {
                 return Err(format!("{host} does not back off at {at}: {now:?}"));
             }
@@ -47,7 +50,8 @@ impl Invariant for OrdersAreSparing {
             if attempts.count == 1 {
                 begun.clear();
             }
-            begun.push(at);
+            // Each of those has half of the remaining time, which `orders_are_timely.rs` guards.
+            begun.extend((!is_urgent || attempts.count == 1).then_some(at));
             let within = |time: Duration| begun.iter().filter(|begun| at.since(**begun) < time).count();
             let is_fresh =
                 |old: &Issued| old.source == attempts.source && old.renew_at.is_none_or(|due| at < due);

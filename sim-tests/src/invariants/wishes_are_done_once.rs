@@ -178,10 +178,11 @@ fn is_marked(committed: &Committed, before: &Desired, after: &Desired) -> bool {
     made_by.peek().is_some() && made_by.all(|update| update.annotation.is_some())
 }
 
-/// Without the ranks of its hosts, which the cluster sets.
+/// Without the facts about its hosts that the cluster sets.
 fn unranked(desired: &Desired) -> Desired {
     let mut desired = desired.clone();
     desired.changeable.host_ranks.clear();
+    desired.changeable.has_route_options = false;
     desired
 }
 

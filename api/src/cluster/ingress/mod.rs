@@ -21,7 +21,7 @@ use crate::{
         request::Head,
         response::{self, Response, at_index},
     },
-    ops::{certificates, ingress},
+    ops::{certificates::ServedCertificates, ingress},
 };
 
 /// A proxy sends this header once it has a configuration. Before that, an old one is better than none.
@@ -44,7 +44,7 @@ pub(crate) async fn configuration(api: &Context, head: &Head<'_>) -> Result<Resp
         api.endpoints.reach(cluster, 0).await?;
         cluster.view()
     };
-    let served = certificates::served(api, view.state()).await?;
+    let served = ServedCertificates::read(api, view.state()).await?;
     let lrps = &view.state().lrps;
     if let Some((index, proxy)) = index.zip(lrps.desired(PROXY))
         && lrps.group(&ActualKey::new(&proxy.guid, index)).is_some()

@@ -45,14 +45,17 @@ pub(crate) fn identify(
     if is_receptor && let Some(name) = access.configured_caller(head) {
         return known(state, head, name, Credential::Receptor);
     }
+    // The whole internet can call through the ingress, so that needs a token even if the cluster requires none.
+    let is_public = head.headers.contains_key(headers::VIA_INGRESS);
     match credentials::read(head.headers, is_receptor) {
+        Ok(Credentials::Nothing) if is_public => Err(NotAuthenticated::Nothing.into()),
         Ok(Credentials::Nothing) => known(state, head, "", Credential::None),
         Ok(Credentials::Token { id, hash }) => match state.auth.token(id) {
             Some(token) if token.hash.is(&hash) => known(state, head, "", Credential::Token(id)),
             _ => Err(NotAuthenticated::NoSuchToken.into()),
         },
         // Without auth Diego ignores credentials that are not its own.
-        Ok(Credentials::Unknown) | Err(_) if is_receptor && !state.auth.policy().required => {
+        Ok(Credentials::Unknown) | Err(_) if is_receptor && !is_public && !state.auth.policy().required => {
             known(state, head, "", Credential::None)
         }
         Ok(Credentials::Unknown) => Err(NotAuthenticated::NoSuchToken.into()),

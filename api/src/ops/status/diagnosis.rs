@@ -80,6 +80,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         proxy_problem: ingress::proxy_problem(state),
         dead_proxies: ingress::dead_proxies(state),
         unheard_proxies: ingress::unheard_proxies(api, state),
+        proxies_are_relayed: ingress::are_proxies_relayed(state),
         outages: problems::sites_down(state, |_| true, api.parts.clock.wall()),
         unenforced_memory: counted(state.lrps.cells().filter_map(|(node, cell)| {
             let lacking = cell.isolation.unlimited.iter().find(|it| it.limit == Limit::Memory)?;

@@ -17,6 +17,7 @@ use super::answers::{self, NodeResponse, statuses_of};
 use crate::{
     console::{Console, Shade},
     failure::{Exit, Failure},
+    ingress::handshakes::Handshakes,
     options::{CallOptions, Output},
     text::escape,
 };
@@ -75,7 +76,7 @@ pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<Exami
 }
 
 pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let Examination { responses, findings } = examine(options, (console.now)()).await?;
+    let Examination { responses, mut findings } = examine(options, (console.now)()).await?;
     let nodes = statuses_of(&responses).len();
     if nodes == 0 {
         return Err(answers::nobody(responses));
@@ -83,6 +84,10 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     if Examination::is_redacted(&responses) {
         let message = "the doctor examines the whole cluster, so it takes the unscoped role read";
         return Err(Failure::new(Exit::Refused, message, "capstan status"));
+    }
+    // Without a leader, the list of certificates would only time out.
+    if statuses_of(&responses).iter().filter_map(|status| status.diagnosis.as_ref()).any(|facts| facts.led) {
+        findings.extend(check_certificates(options, console).await?);
     }
     match options.output {
         Output::Json => console.json(&json!({ "findings": findings }))?,
@@ -93,6 +98,19 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     }
     // The findings are the message.
     if findings.is_empty() { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
+}
+
+async fn check_certificates(
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<Option<Finding>, Failure> {
+    let (finding, unchecked) = match Handshakes::run(&options.client()?).await {
+        Ok(done) if done.unreachable.is_empty() => return Ok(done.finding()),
+        Ok(done) => (done.finding(), format!("this machine does not reach {}", done.unreachable.join(", "))),
+        Err(error) => (None, answers::reason(&error)),
+    };
+    console.note(&escape::line(&format!("not all certificates of the ingress were checked: {unchecked}")))?;
+    Ok(finding)
 }
 
 fn render(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(), Failure> {

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use capstan_client::{
-    CallError, Client, ReadOptions,
-    cluster::{IngressConfig, TokenCreate},
+    CallError, Client, Extended, Image, ReadOptions,
+    cluster::{IngressConfig, LrpManifest, LrpPlan, TokenCreate},
     receptor::ActualLrpState,
 };
 use capstan_model::{
     auth::{Operation, token::TokenId},
     ingress::{PROXY, token_secret},
+    machine::versions::V6,
 };
 
-use super::traefik::{ProxyOptions, TOKEN_VARIABLE, read_pem};
+use super::traefik::{ProxyOptions, TOKEN_VARIABLE, host_name, read_pem};
 use crate::{
     confirm::{self, Consent},
     console::Console,
@@ -47,6 +48,18 @@ pub struct Enable {
     /// Port for HTTPS
     #[arg(long, value_name = "PORT", default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
     https_port: u16,
+    /// Address or network of a load balancer or CDN, which may name the visitor; can be repeated
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
+    trusted_proxy: Vec<String>,
+    /// Treat all requests at the HTTP port as HTTPS, for a load balancer that ends TLS and uses the PROXY protocol
+    #[arg(long, requires = "proxy_protocol")]
+    tls_offload: bool,
+    /// Host name at which the proxies accept webhooks
+    #[arg(long, value_name = "HOST", value_parser = host_name)]
+    hooks_host: Option<String>,
+    /// Host name at which the proxies serve the web UI and the API, to callers with a token
+    #[arg(long, value_name = "HOST", value_parser = host_name)]
+    ui_host: Option<String>,
     #[command(flatten)]
     proxy: ProxyOptions,
     /// Time limit of the wait
@@ -72,12 +85,15 @@ impl Enable {
         (config.internal_domains, config.acme_domains) = (self.internal_domain, self.acme_domain);
         (config.http_port, config.https_port) = (self.http_port, self.https_port);
         config.acme_directory = self.acme_directory;
+        (config.trusted_proxies, config.tls_offload) = (self.trusted_proxy, self.tls_offload);
+        (config.hooks_host, config.ui_host) =
+            (self.hooks_host.unwrap_or_default(), self.ui_host.unwrap_or_default());
         let before = client.ingress_config().await?;
-        let mut manifest = self.proxy.manifest(&config, client).await?;
-        let plan = client.plan_extended_lrp(&manifest, None).await?;
-        let next = "choose other machines with --where, or other ports with --http-port and --https-port";
-        check_room(&plan).map_err(|failure| failure.suggesting(next))?;
+        let (mut manifest, plan) = plan(&self.proxy, &config, client).await?;
         manifest.lrp.rootfs = plan.after.lrp.rootfs;
+        if manifest.extras.sockets.is_empty() && Image::from_rootfs(&manifest.lrp.rootfs).is_some() {
+            console.note("warning: IPv6 visitors will appear with a private address; repeat this command after the upgrade of all machines")?;
+        }
 
         client.set_ingress_config(&config).await?;
         let started = async {
@@ -117,6 +133,30 @@ impl Disable {
         }
         Ok(())
     }
+}
+
+/// Passed sockets need cluster version 6, also of workers. Without that, the proxies bind their ports themselves.
+async fn plan(
+    proxy: &ProxyOptions,
+    config: &IngressConfig,
+    client: &Client,
+) -> Result<(Extended<LrpManifest>, LrpPlan), Failure> {
+    let attempt = async |has_sockets| {
+        let manifest = proxy.manifest(config, has_sockets, client).await?;
+        let plan = client.plan_extended_lrp(&manifest, None).await?;
+        Ok::<_, Failure>((manifest, plan))
+    };
+    let mut planned = attempt(client.cluster_status().await?.version >= Some(V6)).await?;
+    // Behind a relay, visitors could pass for a trusted proxy.
+    if planned.1.unplaced.is_some()
+        && !planned.0.extras.sockets.is_empty()
+        && config.trusted_proxies.is_empty()
+    {
+        planned = attempt(false).await.unwrap_or(planned);
+    }
+    let next = "choose other machines with --where, or other ports with --http-port and --https-port";
+    check_room(&planned.1).map_err(|failure| failure.suggesting(next))?;
+    Ok(planned)
 }
 
 /// Returns the name of a secret with a valid token. Only a running proxy proves that the `present` one is readable.

@@ -1,7 +1,12 @@
 //! `capstan ingress ls`.
 
-use capstan_client::{Client, doctor, receptor::ActualLrpState};
-use capstan_model::ingress::PROXY;
+use capstan_client::{
+    Client,
+    cluster::{IngressConfig, IngressRoute},
+    doctor,
+    receptor::ActualLrpState,
+};
+use capstan_model::{certificates::Config, ingress::PROXY};
 use serde_json::json;
 
 use crate::{
@@ -16,7 +21,7 @@ use crate::{
 };
 
 pub(super) async fn run(client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
-    let (config, routes) = (client.ingress_config().await?, client.ingress_routes().await?);
+    let (config, mut routes) = (client.ingress_config().await?, client.ingress_routes().await?);
     let certificates = client.ingress_certificates().await?;
     // Scoped roles read neither the proxies nor the nodes.
     let (instances, is_scoped) = match client.instances_of(PROXY).await {
@@ -30,6 +35,7 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             json!({ "config": config, "proxies": proxies, "routes": routes, "certificates": certificates });
         return Ok(console.json(&all)?);
     }
+    routes.extend(config.iter().filter(|_| !is_scoped).flat_map(own_routes));
     let nodes = if is_scoped { Vec::new() } else { client.nodes().await? };
     let mut servers = nodes.iter().filter_map(|node| node.status.as_ref()?.diagnosis.as_ref());
     let problem = doctor::proxy_problem(servers.clone())
@@ -48,27 +54,55 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
         return Ok(console.note("no LRP has routes.hosts, and no service has x-capstan.hosts")?);
     }
     let mut table = Table::new(&["URL", "LRP", "INSTANCES", "ISSUER", "EXPIRES", "PROBLEM"]);
-    for route in routes {
+    let restricted = Vec::from_iter(routes.iter().map(|route| is_restricted(route, &routes)));
+    for (route, is_restricted) in routes.into_iter().zip(restricted) {
         let certificate = certificates.iter().find(|it| route.host.as_ref() == Some(&it.host));
         let expires = certificate.map(|it| {
-            it.expires_at.map_or_else(|| "not issued yet".to_owned(), |at| ago(at, (console.now)()))
+            let expires =
+                it.expires_at.map_or_else(|| "not issued yet".to_owned(), |at| ago(at, (console.now)()));
+            it.shared_with.iter().fold(expires, |expires, other| format!("{expires} (that of {other})"))
         });
+        let has_instances = route.redirect.is_none() && !route.process_guid.is_empty();
+        let redirect = route.redirect.map(|host| format!(" (redirects to {host})")).unwrap_or_default();
+        let limit = if is_restricted { " (restricted)" } else { "" };
         let problem = route.problem.or_else(|| certificate?.error.clone());
         let lack = if route.uses_unreachable_nodes {
             "requests go to instances on unreachable nodes, which may be down"
         } else {
             "no healthy instance"
         };
-        let problem = problem.or_else(|| (route.instances == 0).then(|| lack.to_owned()));
+        let problem = problem.or_else(|| (has_instances && route.instances == 0).then(|| lack.to_owned()));
         let shade = if problem.is_some() { Shade::Bad } else { Shade::Plain };
         table.row([
-            Cell::maybe(route.url),
-            Cell::text(route.process_guid),
-            Cell::number(route.instances),
+            Cell::maybe(route.url.map(|url| format!("{url}{redirect}{limit}"))),
+            Cell::maybe(Some(route.process_guid).filter(|guid| !guid.is_empty())),
+            if has_instances { Cell::number(route.instances) } else { Cell::maybe(None::<String>) },
             Cell::maybe(certificate.map(|it| it.issuer.name())),
             Cell::maybe(expires),
             Cell::maybe(problem).shaded(shade),
         ]);
     }
     Ok(console.line(table.render(console))?)
+}
+
+/// The hosts that lead to the servers.
+fn own_routes(config: &IngressConfig) -> Vec<IngressRoute> {
+    let Ok(stored) = Config::try_from(config.clone()) else { return Vec::new() };
+    let all = [(&stored.hooks_host, "/cluster/v1/hooks"), (&stored.ui_host, "/ui")].into_iter();
+    let route = |(host, path): (&String, &str)| {
+        let mut route = IngressRoute::default();
+        (route.host, route.url) = (Some(host.clone()), Some(stored.origin(host) + path));
+        route
+    };
+    all.filter(|(host, _)| !host.is_empty()).map(route).collect()
+}
+
+/// The list of the longest prefix that has one counts.
+fn is_restricted(route: &IngressRoute, all: &[IngressRoute]) -> bool {
+    let prefix = |route: &IngressRoute| route.url.as_ref().map(|url| format!("{url}/"));
+    let covers = |other: &&IngressRoute| {
+        prefix(route).zip(prefix(other)).is_some_and(|(own, it)| own.starts_with(&it))
+    };
+    let nearest = all.iter().filter(|other| !other.allow.is_empty()).filter(covers).max_by_key(|it| &it.url);
+    nearest.is_some_and(|it| it.allow.iter().filter(|network| network.ends_with("/0")).count() < 2)
 }

@@ -1,6 +1,7 @@
 //! `capstan ingress`: HTTPS by host name.
 
 mod enable;
+pub(crate) mod handshakes;
 mod ls;
 mod traefik;
 

@@ -3,7 +3,7 @@
 //! Traefik polls only one URL, and backs off for longer than `stop.after` when that fails. So it polls itself, and
 //! a fixed router passes the poll to the next server that responds (ADR 58).
 
-use std::{fs, net::SocketAddr};
+use std::{collections::BTreeMap, fs, net::SocketAddr};
 
 use capstan_client::{
     Client, Extended, Image, MachineQuery, Selector,
@@ -18,7 +18,7 @@ use crate::failure::{Exit, Failure};
 pub(super) const TOKEN_VARIABLE: &str = "TRAEFIK_PROVIDERS_HTTP_HEADERS_AUTHORIZATION";
 /// The host of the instance's own machine, as a Go template.
 const OWN_HOST: &str = "{{ regexReplaceAll `:[0-9]+$` (env `CF_INSTANCE_ADDR`) `` }}";
-const START: &str = "export TRAEFIK_ENTRYPOINTS_CAPSTAN_ADDRESS=:$PORT \
+const START: &str = "export TRAEFIK_ENTRYPOINTS_CAPSTAN_ADDRESS=HOST:$PORT \
     \"TRAEFIK_PROVIDERS_HTTP_ENDPOINT=http://127.0.0.1:$PORT/cluster/v1/ingress?index=$INSTANCE_INDEX\"; exec \"$0\"";
 
 #[derive(Debug, clap::Args)]
@@ -38,6 +38,15 @@ pub(super) struct ProxyOptions {
     /// Name in the certificates of all servers [default: the address of each]
     #[arg(long, value_name = "HOST", value_parser = host_name)]
     server_name: Option<String>,
+    /// Accept the PROXY protocol from the trusted proxies
+    #[arg(long, requires = "trusted_proxy")]
+    proxy_protocol: bool,
+    /// Log each request with its status and duration; capstan lrp logs capstan-ingress shows them
+    #[arg(long)]
+    access_log: bool,
+    /// Serve Traefik's metrics for Prometheus there; a port alone is on 127.0.0.1
+    #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = metrics_address)]
+    metrics: Option<SocketAddr>,
 }
 
 pub(super) fn read_pem(path: &str) -> Result<String, String> {
@@ -46,7 +55,15 @@ pub(super) fn read_pem(path: &str) -> Result<String, String> {
     if is_public { Ok(text) } else { Err("the file must have certificates in PEM, and no key".to_owned()) }
 }
 
-fn host_name(text: &str) -> Result<String, &'static str> {
+fn metrics_address(text: &str) -> Result<SocketAddr, &'static str> {
+    let address = text.parse().or_else(|_| format!("127.0.0.1:{text}").parse::<SocketAddr>());
+    address
+        .ok()
+        .filter(|address| address.port() > 0)
+        .ok_or("write a port, or an address such as 0.0.0.0:9180")
+}
+
+pub(super) fn host_name(text: &str) -> Result<String, &'static str> {
     is_host_name(text).then(|| text.to_owned()).ok_or("write a name such as capstan.example.com")
 }
 
@@ -55,45 +72,85 @@ impl ProxyOptions {
     pub(super) async fn manifest(
         &self,
         config: &IngressConfig,
+        has_sockets: bool,
         client: &Client,
     ) -> Result<Extended<LrpManifest>, Failure> {
-        let ports = [config.http_port, config.https_port];
-        let own_port = (8082..8085).find(|port| !ports.contains(port));
+        let mut ports = BTreeMap::from([("web", config.http_port), ("websecure", config.https_port)]);
+        let mut publish = Vec::from_iter(ports.values().map(|port| format!("{port}:{port}")));
+        if let Some(address) = self.metrics {
+            if !has_sockets {
+                let message = "--metrics needs cluster version 6, also on the machines of the proxies";
+                return Err(Failure::new(Exit::Refused, message, "capstan cluster status"));
+            }
+            ports.insert("metrics", address.port());
+            publish.push(format!("{address}:{}", address.port()));
+        }
+        let own_port = (8082..).find(|port| ports.values().all(|other| other != port));
         let file = if self.program.is_some() { "servers.yml" } else { "/etc/capstan/servers.yml" };
+        // A relay calls a container at its own address.
+        let start = START.replace("HOST", if has_sockets { "127.0.0.1" } else { "" });
         let mut manifest = json!({
             "name": PROXY,
             "domain": PROXY,
             "everywhere": self.machines(client).await?,
-            "run": ["/bin/sh", "-c", START, self.program.as_deref().unwrap_or("traefik")],
+            "run": ["/bin/sh", "-c", start, self.program.as_deref().unwrap_or("traefik")],
+            "env": self.variables(config, file),
             "ports": [own_port],
-            "publish": ports.map(|port| format!("{port}:{port}")),
-            "files": [{ "path": file, "text": self.route_to_servers(client).await?.to_string() }],
+            "publish": publish,
+            "files": [{ "path": file, "text": self.route_to_servers(config, has_sockets, client).await?.to_string() }],
             "health": { "http": "/ready" },
             "start_timeout": 60,
             "stop": { "after": "0s" },
             "update": { "healthy_for": "2s" },
         });
-        manifest["env"] = json!({
-            "TRAEFIK_GLOBAL_CHECKNEWVERSION": "false",
-            "TRAEFIK_LOG_NOCOLOR": "true",
-            "TRAEFIK_PING_MANUALROUTING": "true",
-            "TRAEFIK_ENTRYPOINTS_WEB_ADDRESS": format!(":{}", config.http_port),
-            "TRAEFIK_ENTRYPOINTS_WEBSECURE_ADDRESS": format!(":{}", config.https_port),
-            // The nodes of `capstan dev` share a machine.
-            "TRAEFIK_ENTRYPOINTS_WEB_REUSEPORT": "true",
-            "TRAEFIK_ENTRYPOINTS_WEBSECURE_REUSEPORT": "true",
-            "TRAEFIK_ENTRYPOINTS_WEBSECURE_TRANSPORT_RESPONDINGTIMEOUTS_READTIMEOUT": "1h",
-            "TRAEFIK_PROVIDERS_FILE_FILENAME": file,
-            "TRAEFIK_PROVIDERS_FILE_WATCH": "false",
-            "TRAEFIK_PROVIDERS_HTTP_POLLINTERVAL": "1s",
-            "TRAEFIK_PROVIDERS_HTTP_POLLTIMEOUT": "40s",
-            "TRAEFIK_PROVIDERS_PROVIDERSTHROTTLEDURATION": "100ms",
-        });
+        if has_sockets {
+            manifest["sockets"] = json!(ports);
+        }
         if self.program.is_none() {
             manifest["image"] = self.image.to_string().into();
         }
         versioned_lrp_of_text(&manifest.to_string())
             .map_err(|error| Failure::new(Exit::Usage, error.to_string(), "correct the options"))
+    }
+
+    /// The static configuration of Traefik.
+    fn variables(&self, config: &IngressConfig, file: &str) -> BTreeMap<String, String> {
+        let mut all = BTreeMap::new();
+        let mut set = |name: &str, value: &str| _ = all.insert(format!("TRAEFIK_{name}"), value.to_owned());
+        set("GLOBAL_CHECKNEWVERSION", "false");
+        set("LOG_NOCOLOR", "true");
+        set("PING_MANUALROUTING", "true");
+        set("PROVIDERS_FILE_FILENAME", file);
+        set("PROVIDERS_FILE_WATCH", "false");
+        set("PROVIDERS_HTTP_POLLINTERVAL", "1s");
+        set("PROVIDERS_HTTP_POLLTIMEOUT", "40s");
+        set("PROVIDERS_PROVIDERSTHROTTLEDURATION", "100ms");
+        let trusted = config.trusted_proxies.join(",");
+        for (entry, port) in [("WEB", config.http_port), ("WEBSECURE", config.https_port)] {
+            let mut set = |name: &str, value: &str| set(&format!("ENTRYPOINTS_{entry}_{name}"), value);
+            set("ADDRESS", &format!(":{port}"));
+            // The nodes of `capstan dev` share a machine.
+            set("REUSEPORT", "true");
+            if entry == "WEBSECURE" || !trusted.is_empty() {
+                set("TRANSPORT_RESPONDINGTIMEOUTS_READTIMEOUT", "1h");
+            }
+            if !trusted.is_empty() {
+                set("FORWARDEDHEADERS_TRUSTEDIPS", &trusted);
+            }
+            if self.proxy_protocol {
+                set("PROXYPROTOCOL_TRUSTEDIPS", &trusted);
+            }
+        }
+        if self.access_log {
+            set("ACCESSLOG", "true");
+            set("ENTRYPOINTS_CAPSTAN_OBSERVABILITY_ACCESSLOGS", "false");
+        }
+        if let Some(address) = self.metrics {
+            set("ENTRYPOINTS_METRICS_ADDRESS", &address.to_string());
+            set("METRICS_PROMETHEUS_ENTRYPOINT", "metrics");
+            set("ENTRYPOINTS_CAPSTAN_OBSERVABILITY_METRICS", "false");
+        }
+        all
     }
 
     async fn machines(&self, client: &Client) -> Result<Selector, Failure> {
@@ -122,16 +179,25 @@ impl ProxyOptions {
         }
     }
 
-    async fn route_to_servers(&self, client: &Client) -> Result<Value, Failure> {
+    async fn route_to_servers(
+        &self,
+        config: &IngressConfig,
+        has_sockets: bool,
+        client: &Client,
+    ) -> Result<Value, Failure> {
         let mut addresses: Vec<String> =
             client.cluster_status().await?.nodes.into_iter().map(|node| node.http).collect();
         let is_loopback = |address: &str| address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
-        addresses.retain(|address| !address.is_empty() && (self.program.is_some() || !is_loopback(address)));
+        // A network of its own has no IPv6 either.
+        let is_reached = |address: &str| {
+            has_sockets || self.program.is_some() || !is_loopback(address) && !address.starts_with('[')
+        };
+        addresses.retain(|address| !address.is_empty() && is_reached(address));
         let Some((_, port)) = addresses.first().and_then(|first| first.rsplit_once(':')) else {
-            let next = "give the servers an --address, or name an installed Traefik with --program";
+            let next = "raise the cluster version, or name an installed Traefik with --program";
             return Err(Failure::new(
                 Exit::Refused,
-                "containers cannot call servers that listen on loopback",
+                "before cluster version 6, a proxy in a container cannot call servers on loopback or IPv6",
                 next,
             ));
         };
@@ -143,8 +209,9 @@ impl ProxyOptions {
             Some(ca) => ca.replace('{', ""),
             None => client.ca().await?,
         };
+        let name = self.server_name.as_deref().unwrap_or_default();
         // Without a certificate it refuses the handshake. Its self-signed one would alarm visitors.
-        Ok(json!({ "tls": { "options": { "default": { "sniStrict": true } } }, "http": {
+        let mut file = json!({ "tls": { "options": { "default": { "sniStrict": true } } }, "http": {
             "routers": { "servers": {
                 "entryPoints": ["capstan"],
                 "rule": "ClientIP(`127.0.0.1`) && Host(`127.0.0.1`) && Path(`/cluster/v1/ingress`)",
@@ -160,10 +227,17 @@ impl ProxyOptions {
             } },
             "serversTransports": { "servers": {
                 "rootCAs": [ca],
-                "serverName": self.server_name.as_deref().unwrap_or_default(),
+                "serverName": name,
                 "forwardingTimeouts": { "dialTimeout": "1s", "responseHeaderTimeout": "2s" },
             } },
-        } }))
+        } });
+        if !config.hooks_host.is_empty() || !config.ui_host.is_empty() {
+            // A server closes an idle connection after a while, and a webhook must not be sent just then.
+            let timeouts = json!({ "dialTimeout": "1s", "idleConnTimeout": "5s" });
+            file["http"]["serversTransports"]["api"] =
+                json!({ "rootCAs": [ca], "serverName": name, "forwardingTimeouts": timeouts });
+        }
+        Ok(file)
     }
 
     /// Adds the usual cause to the failure of a host process.

@@ -80,7 +80,7 @@ impl Client {
         for node in self.nodes.in_order().filter(|node| node.url.scheme() == "https") {
             let config = Arc::new(tls::recording(Arc::clone(&seen)));
             let connected = timeout(self.options.attempt_timeout, connect_to(node.url, config)).await;
-            if let Some(fingerprint) = seen.get() {
+            if let Some([_, fingerprint]) = seen.get() {
                 return Ok(fingerprint.clone());
             }
             if let Err(error) = connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -89,6 +89,20 @@ impl Client {
         }
         Err(CallError::Unreachable { tried })
     }
+}
+
+/// The fingerprint of the certificate that the server at the other end shows for a host, as `sha256:` and its digits.
+///
+/// # Errors
+/// The handshake fails before the server has sent one.
+pub async fn presented_certificate(stream: TcpStream, host: &str) -> io::Result<String> {
+    let (seen, name) =
+        (Arc::new(OnceLock::new()), ServerName::try_from(host.to_owned()).map_err(io::Error::other)?);
+    let refused =
+        TlsConnector::from(Arc::new(tls::recording(Arc::clone(&seen)))).connect(name, stream).await.err();
+    seen.get()
+        .map(|[leaf, _]| leaf.clone())
+        .ok_or_else(|| refused.unwrap_or(io::ErrorKind::InvalidData.into()))
 }
 
 async fn connect_to(url: &Url, tls: Arc<ClientConfig>) -> io::Result<Box<dyn Connection>> {

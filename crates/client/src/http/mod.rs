@@ -43,7 +43,7 @@ pub use auth::AuditQuery;
 pub use backup::BackupStream;
 use base64::{Engine, prelude::BASE64_STANDARD};
 pub use cluster::Ready;
-pub use connect::Connection;
+pub use connect::{Connection, presented_certificate};
 pub use endpoints::EndpointQuery;
 pub use error::{CallError, Tried};
 pub use export::ExportStream;

@@ -56,8 +56,8 @@ pub(super) fn config(ca: Option<&Ca>, has_https: bool) -> Result<ClientConfig, S
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
-/// A configuration that refuses every node, and leaves the fingerprint of its last certificate in `seen`.
-pub(super) fn recording(seen: Arc<OnceLock<String>>) -> ClientConfig {
+/// A configuration that refuses every node, and leaves the fingerprints of its first and last certificate in `seen`.
+pub(super) fn recording(seen: Arc<OnceLock<[String; 2]>>) -> ClientConfig {
     let provider = Arc::new(default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
@@ -100,7 +100,7 @@ enum Trusted {
     Hash([u8; 32]),
     Certificates(Vec<CertificateDer<'static>>),
     /// See [`recording`].
-    Nobody(Arc<OnceLock<String>>),
+    Nobody(Arc<OnceLock<[String; 2]>>),
 }
 
 impl ServerCertVerifier for Pinned {
@@ -115,9 +115,13 @@ impl ServerCertVerifier for Pinned {
         let authorities = match &self.trusted {
             Trusted::Certificates(certificates) => certificates,
             Trusted::Nobody(seen) => {
-                let hash = digest(&SHA256, intermediates.last().unwrap_or(end_entity));
-                let digits: Vec<_> = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-                seen.get_or_init(|| format!("sha256:{}", digits.concat()));
+                let fingerprint = |certificate: &CertificateDer<'_>| {
+                    let hash = digest(&SHA256, certificate);
+                    hash.as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+                };
+                seen.get_or_init(|| {
+                    [end_entity, intermediates.last().unwrap_or(end_entity)].map(fingerprint)
+                });
                 return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
             }
             Trusted::Hash(hash) => {

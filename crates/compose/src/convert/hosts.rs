@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    ingress::declared::{self, HOSTS, Site},
+    ingress::declared::{self, ENTRY_KEYS, HOSTS, Route, RouteError, Site},
     processes::lrp::publish::Publish,
 };
 use serde_json::{json, value::to_raw_value};
@@ -32,30 +32,26 @@ impl Converter<'_> {
             return Err(hosts.at.error("a service that runs to completion has no hosts", "remove them"));
         }
         let (mut entries, mut named) = (Vec::new(), Vec::new());
+        let mut needs_main = false;
         for item in hosts.items()? {
-            let (mut host, mut port) = (item, None);
-            if let Value::Mapping(_) = item.value {
-                self.only(item, &["host", "port"])?;
-                (host, port) = (item.required("host")?, item.get("port").map(read_port).transpose()?);
-            }
-            let site = host
-                .text()?
-                .parse::<Site>()
-                .map_err(|error| host.at.error(error.to_string(), "correct it"))?;
-            if let Some(other) = earlier.iter().find(|other| other.has_site(&site)) {
-                let text = format!("{} has {site} too", other.name);
+            let (entry, route) = self.entry(item)?;
+            if let Some(other) = earlier.iter().find(|other| other.has_site(&route.site)) {
+                let text = format!("{} has {} too", other.name, route.site);
+                let host = item.get("host").unwrap_or(item);
                 return Err(host.at.error(text, "give each service its own host or path"));
             }
-            named.extend(port);
-            let site = site.to_string();
-            push_new(
-                &mut entries,
-                port.map_or_else(|| json!(site), |port| json!({ "host": site, "port": port })),
-            );
+            named.extend(route.port);
+            needs_main |= route.port.is_none() && route.redirect.is_none();
+            push_new(&mut entries, entry);
+        }
+        if let Some(Err(error)) =
+            declared::read(HOSTS, &json!(entries).to_string()).iter().find(|it| it.is_err())
+        {
+            return Err(hosts.at.error(error.to_string(), "correct it"));
         }
         let main = match chosen {
             Some(port) => Some(read_port(port)?),
-            None if entries.iter().all(serde_json::Value::is_object) => None,
+            None if !needs_main => None,
             None => match self.tcp_ports(node, service)?[..] {
                 [only] => Some(only),
                 // The cluster reads the image's `EXPOSE`.
@@ -76,6 +72,33 @@ impl Converter<'_> {
             return Ok(());
         }
         Err(hosts.at.note("needs no host port in ports; with one, each update stops the old instance first"))
+    }
+
+    /// An item of `hosts`, as `routes.hosts` has it.
+    fn entry(&self, item: &Node) -> Checked<(serde_json::Value, Route)> {
+        let (mut host, mut fields) = (item, serde_json::Map::new());
+        if let Value::Mapping(_) = item.value {
+            self.only(item, &ENTRY_KEYS)?;
+            host = item.required("host")?;
+            for (key, field) in ENTRY_KEYS[1..].iter().filter_map(|key| Some((*key, item.get(key)?))) {
+                let value = match key {
+                    "port" => json!(read_port(field)?),
+                    "allow" => json!(field.strings()?),
+                    _ => json!(field.text()?),
+                };
+                fields.insert(key.to_owned(), value);
+            }
+        }
+        let invalid = |at: &Node, error: RouteError| at.at.error(error.to_string(), "correct it");
+        let site = json!(host.text()?.parse::<Site>().map_err(|error| invalid(host, error))?.to_string());
+        let entry = if fields.is_empty() {
+            site
+        } else {
+            fields.insert("host".to_owned(), site);
+            fields.into()
+        };
+        let route = declared::read(HOSTS, &json!([entry]).to_string()).remove(0);
+        Ok((entry, route.map_err(|error| invalid(item, error))?))
     }
 
     /// Those in `ports` and `expose`. A range counts with both ends.

@@ -14,6 +14,7 @@ fn the_port_of_the_hosts_comes_first() {
     for (keys, ports) in [
         ("expose: [80, 53/udp], x-capstan: {hosts: [A.test]}", json!([80])),
         ("ports: ['8080:80'], x-capstan: {hosts: [a.test]}", json!([80])),
+        ("expose: [80], x-capstan: {hosts: [a.test, {host: b.test, redirect: a.test}]}", json!([80])),
         (
             "ports: [90, 80], x-capstan: {hosts: [a.test, {host: b.test, port: 81}], port: 80}",
             json!([80, 81, 90]),
@@ -36,6 +37,13 @@ fn wrong_hosts_and_ambiguous_ports_are_errors() {
         ("expose: [80-81], x-capstan: {hosts: [a.test]}", "several ports"),
         ("x-capstan: {hosts: [a.test], port: 0}", "from 1 to 65535"),
         ("x-capstan: {port: 80}", "needs hosts"),
+        ("x-capstan: {hosts: [{host: a.test, allow: [10.0.0.1/8]}]}", "write 10.0.0.0/8 or 10.0.0.1"),
+        ("x-capstan: {hosts: [{host: a.test, allow: }]}", "write a list"),
+        ("x-capstan: {hosts: [{host: a.test, protocol: grpc}]}", "http1 or http2"),
+        (
+            "x-capstan: {hosts: [{host: a.test, redirect: b.test}, {host: b.test, redirect: a.test}]}",
+            "redirects too",
+        ),
     ] {
         let errors = web(keys).errors().join("\n");
         assert!(errors.contains(reason), "{keys}: {errors}");

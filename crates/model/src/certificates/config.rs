@@ -3,7 +3,10 @@
 use capstan_types::cluster::IngressConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::ingress::routes::is_host_name;
+use crate::{
+    ingress::{networks, routes::is_host_name},
+    machine::encoding::added,
+};
 
 /// No public CA signs names in these.
 const INTERNAL_DOMAINS: [&str; 10] =
@@ -19,9 +22,35 @@ pub struct Config {
     pub acme_domains: Vec<String>,
     pub http_port: u16,
     pub https_port: u16,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub trusted_proxies: Vec<String>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub tls_offload: bool,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub hooks_host: String,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub ui_host: String,
 }
 
 impl Config {
+    /// The hosts that lead to the servers.
+    pub fn own_hosts(&self) -> impl Iterator<Item = &String> {
+        [&self.hooks_host, &self.ui_host].into_iter().filter(|host| !host.is_empty())
+    }
+
+    /// The port in URLs and redirects. Behind a load balancer, visitors use the usual one.
+    pub fn public_port(&self) -> u16 {
+        if self.trusted_proxies.is_empty() { self.https_port } else { 443 }
+    }
+
+    /// The URL of a host, without a path.
+    pub fn origin(&self, host: &str) -> String {
+        match self.public_port() {
+            443 => format!("https://{host}"),
+            port => format!("https://{host}:{port}"),
+        }
+    }
+
     /// Whether the internal CA signs for a host. The longest configured domain decides.
     pub fn is_internal(&self, host: &str) -> bool {
         let covers = |domain: &str| {
@@ -45,7 +74,18 @@ impl TryFrom<IngressConfig> for Config {
         if let Some(both) = acme_domains.iter().find(|domain| internal_domains.contains(domain)) {
             return Err(format!("{both} is in both internal_domains and acme_domains: remove one"));
         }
-        let IngressConfig { email, acme_directory, acme_ca, http_port, https_port, .. } = given;
+        let trusted =
+            networks::parse(&given.trusted_proxies).map_err(|it| format!("trusted_proxies: {it}"))?;
+        if let Some(all) = trusted.iter().find(|network| network.prefix_len() == 0) {
+            return Err(format!(
+                "trusted_proxies: {all} lets each visitor choose an address: name your proxies"
+            ));
+        } else if given.tls_offload && trusted.is_empty() {
+            return Err("tls_offload needs the address of the load balancer in trusted_proxies".to_owned());
+        }
+        let (hooks_host, ui_host) =
+            (host("hooks_host", &given.hooks_host)?, host("ui_host", &given.ui_host)?);
+        let IngressConfig { email, acme_directory, acme_ca, http_port, https_port, tls_offload, .. } = given;
         let is_address = email.split_once('@').is_some_and(|(user, domain)| {
             !user.is_empty()
                 && user.bytes().all(|byte| byte.is_ascii_graphic())
@@ -57,7 +97,19 @@ impl TryFrom<IngressConfig> for Config {
         if http_port == 0 || https_port == 0 || http_port == https_port {
             return Err("http_port and https_port must be two different ports from 1 to 65535".to_owned());
         }
-        Ok(Self { email, acme_directory, acme_ca, internal_domains, acme_domains, http_port, https_port })
+        Ok(Self {
+            email,
+            acme_directory,
+            acme_ca,
+            internal_domains,
+            acme_domains,
+            http_port,
+            https_port,
+            trusted_proxies: trusted.iter().map(ToString::to_string).collect(),
+            tls_offload,
+            hooks_host,
+            ui_host,
+        })
     }
 }
 
@@ -68,7 +120,17 @@ impl From<Config> for IngressConfig {
             (config.email, config.acme_directory, config.acme_ca);
         (shown.internal_domains, shown.acme_domains) = (config.internal_domains, config.acme_domains);
         (shown.http_port, shown.https_port) = (config.http_port, config.https_port);
+        (shown.trusted_proxies, shown.tls_offload) = (config.trusted_proxies, config.tls_offload);
+        (shown.hooks_host, shown.ui_host) = (config.hooks_host, config.ui_host);
         shown
+    }
+}
+
+fn host(field: &str, given: &str) -> Result<String, String> {
+    if given.is_empty() || is_host_name(given) {
+        Ok(given.to_ascii_lowercase())
+    } else {
+        Err(format!("{field}: {given:?} is not a host name, such as capstan.example.com"))
     }
 }
 

@@ -10,7 +10,12 @@ use super::{
     plan::{self, back_off},
 };
 use crate::{
-    machine::{rejection::Rejection, state::State},
+    machine::{
+        encoding::{self, added},
+        rejection::Rejection,
+        state::State,
+        versions,
+    },
     secrets::{Key, KeyId, Secret, SecretName, SecretsEvent, check_sealed},
     time::Timestamp,
 };
@@ -22,41 +27,34 @@ const REVISION: u64 = 1;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CertificateCommand {
     /// `None` disables the ingress. Drops what was encrypted with `lost_keys`, so that the leader replaces it.
-    Configure {
-        config: Option<Config>,
-        lost_keys: Vec<KeyId>,
-    },
+    Configure { config: Option<Config>, lost_keys: Vec<KeyId> },
     /// Ends the back-off of a host.
-    Retry {
-        host: String,
-    },
+    Retry { host: String },
     /// Changes nothing if there are keys.
-    SetKeys {
-        public: PublicKeys,
-        private: SealedValue,
-    },
+    SetKeys { public: PublicKeys, private: SealedValue },
     /// Precedes each attempt. Refused unless one is due.
-    Begin {
-        host: String,
-        source: Source,
-    },
+    Begin { host: String, source: Source },
     Fail {
         host: String,
         source: Source,
         error: String,
+        /// The wait that the CA asks for. Since version 6.
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        retry_after: Duration,
     },
     /// `lifetime` counts from now, so that a wrong log time causes no early renewals.
-    Store {
-        host: String,
-        source: Source,
-        expires_at: Timestamp,
-        lifetime: Duration,
-        pem: SealedValue,
-    },
+    Store { host: String, source: Source, expires_at: Timestamp, lifetime: Duration, pem: SealedValue },
     /// See [`plan::unused`].
-    Forget {
-        hosts: Vec<String>,
-    },
+    Forget { hosts: Vec<String> },
+    /// Moves the renewal of the certificate with this expiry, as the CA suggests. Since version 6.
+    Reschedule { host: String, expires_at: Timestamp, wait: Duration },
+}
+
+impl CertificateCommand {
+    pub(crate) fn since(&self) -> u32 {
+        let is_new = matches!(self, Self::Reschedule { .. }) || encoding::has_added_field(self);
+        if is_new { versions::V6 } else { versions::V5 }
+    }
 }
 
 /// The value of a managed secret.
@@ -118,7 +116,8 @@ pub(crate) fn handle(
             // The next leader repeats an interrupted attempt soon, but not two in a row.
             let is_repeat = before.is_some_and(|before| before.is_open);
             sometimes!("an interrupted order is repeated", is_repeat);
-            let next_at = at.after(back_off(if is_repeat { count } else { 1 }));
+            let wait = back_off(if is_repeat { count } else { 1 });
+            let next_at = plan::retry_at(state, host, at, wait, Duration::ZERO);
             let error = before.and_then(|before| before.error.clone());
             let attempts = Attempts { source: source.clone(), count, is_open: true, next_at, error };
             vec![with_attempts(state, host, Some(attempts))]
@@ -128,9 +127,10 @@ pub(crate) fn handle(
         {
             forget(state, host)
         }
-        CertificateCommand::Fail { host, source, error } => {
+        CertificateCommand::Fail { host, source, error, retry_after } => {
             Vec::from_iter(all.attempts(host, source).map(|before| {
-                let (next_at, error) = (at.after(back_off(before.count)), Some(error.clone()));
+                let next_at = plan::retry_at(state, host, at, back_off(before.count), *retry_after);
+                let error = Some(error.clone());
                 with_attempts(
                     state,
                     host,
@@ -149,6 +149,15 @@ pub(crate) fn handle(
             vec![pem.put(state, at, host_secret(host))?, CertificateEvent::Host { host: host.clone(), now }]
         }
         CertificateCommand::Forget { hosts } => hosts.iter().flat_map(|host| forget(state, host)).collect(),
+        CertificateCommand::Reschedule { host, expires_at, wait } => {
+            let is_meant = |issued: &&Issued| issued.expires_at == *expires_at && issued.source.is_acme();
+            Vec::from_iter(all.issued(host).filter(is_meant).map(|issued| {
+                sometimes!("the CA moves a renewal");
+                let issued = Some(Issued { renew_at: Some(at.after(*wait)), ..issued.clone() });
+                let now = Some(Arc::new(HostRecord { issued, ..(*all.by_host[host]).clone() }));
+                CertificateEvent::Host { host: host.clone(), now }
+            }))
+        }
     })
 }
 

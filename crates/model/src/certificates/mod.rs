@@ -4,6 +4,7 @@
 //! caller and no process can name. The rows here have only public facts
 //! (`docs/design/adr/0059-the-leader-orders-certificates.md`).
 
+pub mod choice;
 mod config;
 mod handle;
 pub mod plan;

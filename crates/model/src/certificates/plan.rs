@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{CERTIFICATES_MAX, HostRecord, OWN_PREFIX, Source};
+use super::{CERTIFICATES_MAX, HostRecord, Issued, OWN_PREFIX, Source};
 use crate::{
     ingress::{PROXY, routes},
-    machine::state::State,
+    machine::{state::State, versions},
     processes::lrp::guid::ProcessGuid,
     time::Timestamp,
 };
@@ -13,6 +13,10 @@ use crate::{
 /// The seconds after each failure; the last one repeats. Let's Encrypt allows five failures an hour for a host. These
 /// make four, and leave one for a new leader or for the user.
 const BACK_OFF_SECONDS: [u64; 6] = [15, 120, 600, 3_000, 2 * 3_600, 6 * 3_600];
+/// The longest wait that a CA can ask for. Let's Encrypt counts over seven days.
+const RETRY_AFTER_LONGEST: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// The shortest of the waits before the expiry of a certificate with a usual lifetime.
+const LAST_WAIT: Duration = Duration::from_secs(15 * 60);
 /// A running proxy has read its configuration after this time.
 const PROXY_SETTLES: Duration = Duration::from_secs(3);
 /// DNS may name any proxy, so orders wait so long after the first for the others.
@@ -26,9 +30,38 @@ pub(super) fn back_off(count: u32) -> Duration {
     Duration::from_secs(BACK_OFF_SECONDS[count.clamp(1, BACK_OFF_SECONDS.len()) - 1])
 }
 
+/// The time of the attempt after one at `at`. It waits for the back-off and for as long as the CA has `asked`. But if
+/// the certificate in use would expire meanwhile, it waits for half of the remaining time.
+pub(super) fn retry_at(
+    state: &State,
+    host: &str,
+    at: Timestamp,
+    wait: Duration,
+    asked: Duration,
+) -> Timestamp {
+    let asked = if mutant!("retry-after-ignored") { Duration::ZERO } else { asked.min(RETRY_AFTER_LONGEST) };
+    let in_use = state.certificates.issued(host).filter(|_| state.allows(versions::V6));
+    let Some(&Issued { expires_at, renew_at, .. }) = in_use.filter(|_| !mutant!("waits-beyond-expiry"))
+    else {
+        return at.after(wait.max(asked));
+    };
+    let left = expires_at.since(at);
+    at.after(if left.is_zero() {
+        // The site is down, so its waits begin again below an hour.
+        wait.min((at.since(expires_at) / 2).max(back_off(4))).max(asked)
+    } else if wait.max(asked) < left {
+        wait.max(asked)
+    } else {
+        sometimes!("the expiry shortens a back-off");
+        let shortest = renew_at.map_or(LAST_WAIT, |renew_at| LAST_WAIT.min(expires_at.since(renew_at) / 8));
+        (left / 2).max(shortest).max(Duration::from_secs(1)).min(left)
+    })
+}
+
 /// The hosts that should have a certificate.
 pub fn hosts(state: &State) -> BTreeSet<String> {
-    state.certificates.config().map(|_| routes::hosts(state)).unwrap_or_default()
+    let Some(config) = state.certificates.config() else { return BTreeSet::new() };
+    routes::hosts(state).into_iter().chain(config.own_hosts().cloned()).collect()
 }
 
 /// `None` while the ingress is disabled.

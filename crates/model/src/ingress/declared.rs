@@ -2,14 +2,18 @@
 //!
 //! Released APIs store any JSON there. So each entry is read by itself, and a wrong one spoils no other.
 
-use std::{fmt, str::FromStr, sync::Arc};
+use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
 
+use ipnet::IpNet;
 use serde_json::Value;
 
+use super::networks;
 use crate::processes::lrp::{definition::Changeable, endpoints::is_label};
 
 pub const HOSTS: &str = "hosts";
 const CF_ROUTER: &str = "cf-router";
+/// The keys of an entry of `hosts`. The first two are older than cluster version 6.
+pub const ENTRY_KEYS: [&str; 5] = ["host", "port", "protocol", "allow", "redirect"];
 /// The longest host name, as in DNS, and the longest path prefix.
 pub const SITE_PART_BYTES_MAX: usize = 253;
 
@@ -27,6 +31,14 @@ pub struct Route {
     pub site: Site,
     /// `None` for the first port of each instance, which may differ between versions.
     pub port: Option<u16>,
+    /// Whether the instances speak HTTP/2 without TLS.
+    pub is_http2: bool,
+    /// The networks of the visitors that it admits; empty for all.
+    pub allow: Vec<IpNet>,
+    /// The host to which it sends visitors, instead of to instances.
+    pub redirect: Option<Arc<str>>,
+    /// Whether its entry has a key that needs cluster version 6.
+    has_options: bool,
 }
 
 /// Why the ingress leaves a route out. A string is the start of the user's JSON.
@@ -36,8 +48,16 @@ pub enum RouteError {
     Host(String),
     #[error("{0} has an invalid path: write segments of letters, digits and -._~, such as /api/v1")]
     Path(String),
-    #[error("routes.hosts has {0}: write a list of HOST[/PATH] or {{host: HOST[/PATH], port: PORT}}")]
+    #[error(
+        "routes.hosts has {0}: write a list of HOST[/PATH] or {{host: HOST[/PATH], port: PORT}}; further keys are protocol, allow and redirect"
+    )]
     HostsForm(String),
+    #[error("{site} has an invalid {key}: {reason}")]
+    Option { site: Site, key: &'static str, reason: String },
+    #[error("{0} got its options before cluster version 6: finish the upgrade, and then change routes.hosts")]
+    TooEarly(Site),
+    #[error("{0} serves the web UI: choose another host")]
+    OfUi(Arc<str>),
     #[error("routes.cf-router has {0}: write a list of {{hostnames: [HOST], port: PORT}}")]
     DiegoForm(String),
     #[error("routes.cf-router has a route_service_url, which the ingress would bypass: remove it")]
@@ -81,6 +101,13 @@ impl FromStr for Site {
     }
 }
 
+impl Site {
+    /// Whether its path is `prefix`, or lies below it.
+    pub fn is_below(&self, prefix: &str) -> bool {
+        self.path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}
+
 impl fmt::Display for Site {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.host, self.path)
@@ -88,7 +115,21 @@ impl fmt::Display for Site {
 }
 
 pub fn all(changeable: &Changeable) -> impl Iterator<Item = Result<Route, RouteError>> {
-    changeable.routes.iter().flat_map(|(key, json)| read(key, json))
+    changeable.routes.iter().flat_map(|(key, json)| read_as(key, json, changeable.has_route_options))
+}
+
+/// Whether `routes.hosts` needs cluster version 6.
+pub fn has_options(routes: &BTreeMap<Arc<str>, Arc<str>>) -> bool {
+    routes.get(HOSTS).is_some_and(|json| read(HOSTS, json).iter().flatten().any(|route| route.has_options))
+}
+
+/// As [`read`]. Earlier releases take an entry with options for a wrong one, and all nodes must agree on that.
+pub(crate) fn read_as(key: &str, json: &str, allows_options: bool) -> Vec<Result<Route, RouteError>> {
+    let gated = |route: Route| match route.has_options && !allows_options {
+        true => Err(RouteError::TooEarly(route.site)),
+        false => Ok(route),
+    };
+    read(key, json).into_iter().map(|route| gated(route?)).collect()
 }
 
 /// The routes under one key of `routes`. Keys of other routers have none.
@@ -101,7 +142,9 @@ pub fn read(key: &str, json: &str) -> Vec<Result<Route, RouteError>> {
     let value: Value = serde_json::from_str(json).unwrap_or_default();
     let wrong = |value: &Value| vec![Err(form(excerpt(value)))];
     let Some(entries) = value.as_array() else { return wrong(&value) };
-    entries.iter().flat_map(|entry| read_entry(key, entry).unwrap_or_else(|| wrong(entry))).collect()
+    let routes: Vec<_> =
+        entries.iter().flat_map(|entry| read_entry(key, entry).unwrap_or_else(|| wrong(entry))).collect();
+    routes.iter().cloned().map(|route| without_loop(route?, &routes)).collect()
 }
 
 fn read_entry(key: &str, entry: &Value) -> Option<Vec<Result<Route, RouteError>>> {
@@ -109,19 +152,58 @@ fn read_entry(key: &str, entry: &Value) -> Option<Vec<Result<Route, RouteError>>
     let port = serde_json::from_value::<Option<u16>>(entry["port"].clone()).ok()?;
     let port = port.filter(|port| key == HOSTS || *port != 0);
     let route = |name: &Value| {
-        Ok(Route { site: name.as_str().ok_or_else(|| RouteError::Host(excerpt(name)))?.parse()?, port })
+        let site = name.as_str().ok_or_else(|| RouteError::Host(excerpt(name)))?.parse()?;
+        let is_http2 = entry["protocol"] == "http2";
+        Ok(Route { site, port, is_http2, allow: Vec::new(), redirect: None, has_options: false })
     };
     Some(match (key, entry) {
-        (HOSTS, Value::Object(fields)) if fields.keys().any(|key| key != "host" && key != "port") => {
+        (HOSTS, Value::Object(fields)) if fields.keys().any(|key| !ENTRY_KEYS.contains(&&**key)) => {
             return None;
         }
-        (HOSTS, _) => vec![route(entry.get("host").unwrap_or(entry))],
+        (HOSTS, _) => vec![route(entry.get("host").unwrap_or(entry)).and_then(|it| with_options(it, entry))],
         _ if entry["route_service_url"].as_str().is_some_and(|url| !url.is_empty()) => {
             vec![Err(RouteError::RouteService)]
         }
         _ if entry.get("hostnames")?.is_null() => Vec::new(),
         _ => entry["hostnames"].as_array()?.iter().map(route).collect(),
     })
+}
+
+fn with_options(mut route: Route, entry: &Value) -> Result<Route, RouteError> {
+    let site = route.site.clone();
+    let invalid = |key, reason: &str| RouteError::Option { site: site.clone(), key, reason: reason.into() };
+    route.has_options = ENTRY_KEYS[2..].iter().any(|key| entry.get(key).is_some());
+    if entry.get("protocol").is_some_and(|protocol| protocol != "http1" && protocol != "http2") {
+        return Err(invalid("protocol", "write http1 or http2"));
+    }
+    if let Some(allow) = entry.get("allow") {
+        // An empty list may come from an unset variable, and must not open the site.
+        let given = serde_json::from_value::<Vec<String>>(allow.clone()).ok().filter(|it| !it.is_empty());
+        let given =
+            given.ok_or_else(|| invalid("allow", "write a list such as [203.0.113.7, 10.0.0.0/8]"))?;
+        route.allow = networks::parse(&given).map_err(|error| invalid("allow", &error.to_string()))?;
+    }
+    if let Some(redirect) = entry.get("redirect") {
+        let host = redirect.as_str().filter(|host| is_host_name(host));
+        let host =
+            host.ok_or_else(|| invalid("redirect", "write a host name, without scheme, port or path"))?;
+        if entry.get("port").or(entry.get("protocol")).is_some() {
+            return Err(invalid("redirect", "it reaches no instance, so remove port and protocol"));
+        }
+        route.redirect = Some(host.to_ascii_lowercase().into());
+    }
+    Ok(route)
+}
+
+/// Refuses a redirect to a redirect of the same list, and so to itself.
+fn without_loop(route: Route, all: &[Result<Route, RouteError>]) -> Result<Route, RouteError> {
+    let Some(target) = &route.redirect else { return Ok(route) };
+    let mut redirects = all.iter().flatten().filter(|other| other.redirect.is_some());
+    if redirects.any(|other| other.site.host == *target && route.site.is_below(&other.site.path)) {
+        let reason = format!("{target} redirects too; name the final host");
+        return Err(RouteError::Option { site: route.site, key: "redirect", reason });
+    }
+    Ok(route)
 }
 
 fn excerpt(value: &Value) -> String {
@@ -170,5 +252,29 @@ mod tests {
             let found: Vec<_> = read(key, json).into_iter().map(|it| it.map_or("!".into(), shown)).collect();
             assert_eq!(found.join(" "), expected, "{json}");
         }
+    }
+
+    #[test]
+    fn a_wrong_option_names_its_cause() {
+        for (options, cause) in [
+            (r#""protocol":"h2c""#, "http1 or http2"),
+            (r#""allow":[]"#, "write a list"),
+            (r#""allow":null"#, "write a list"),
+            (r#""allow":"10.0.0.0/8""#, "write a list"),
+            (r#""allow":["10.0.0.0/33"]"#, "10.0.0.0/33"),
+            (r#""allow":["10.0.0.0/8`) || Host(`b"]"#, "is no address"),
+            (r#""redirect":"https://b""#, "without scheme"),
+            (r#""redirect":"b${1}""#, "without scheme"),
+            (r#""redirect":"b","port":1"#, "remove port"),
+            (r#""redirect":"A""#, "a redirects too"),
+        ] {
+            let [wrong, other] = &read(HOSTS, &format!(r#"[{{"host":"a",{options}}},"b"]"#))[..] else {
+                panic!()
+            };
+            assert!(wrong.as_ref().unwrap_err().to_string().contains(cause), "{wrong:?}");
+            assert!(other.is_ok());
+        }
+        let circle = read(HOSTS, r#"[{"host":"a","redirect":"b"},{"host":"b","redirect":"a"}]"#);
+        assert!(circle.iter().all(Result::is_err));
     }
 }

@@ -39,7 +39,8 @@ pub fn add(manifest: &mut LrpManifest, mut exposed: Vec<u16>, has_check: bool) -
 }
 
 fn first_route(manifest: &LrpManifest) -> Option<Route> {
-    declared::read(HOSTS, manifest.lrp.routes.get(HOSTS)?.get()).into_iter().find_map(Result::ok)
+    let routes = declared::read(HOSTS, manifest.lrp.routes.get(HOSTS)?.get());
+    routes.into_iter().flatten().find(|route| route.redirect.is_none())
 }
 
 fn needs_port(manifest: &LrpManifest) -> bool {

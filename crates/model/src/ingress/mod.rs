@@ -4,6 +4,7 @@
 
 pub mod declared;
 pub mod defaults;
+pub mod networks;
 pub mod routes;
 
 use crate::{machine::state::State, processes::lrp::guid::ProcessGuid};

@@ -14,7 +14,7 @@ use imbl::OrdSet;
 pub use super::declared::is_host_name;
 use super::declared::{self, HOSTS, Route, RouteError};
 use crate::{
-    machine::{rejection::Rejection, state::State},
+    machine::{rejection::Rejection, state::State, versions},
     processes::lrp::{
         Lrps, command::Apply, definition::Definition, desired::Desired, endpoints, guid::ProcessGuid,
     },
@@ -60,6 +60,20 @@ fn claimants<'a>(lrps: &'a Lrps, host: &Arc<str>) -> impl DoubleEndedIterator<It
     claims.filter_map(move |(_, rank, guid)| Some((*rank, &**lrps.desired(guid.as_str())?)))
 }
 
+/// Puts the options in the routes of an LRP into effect. Those that it had before cluster version 6 stay wrong until its
+/// hosts change, because nobody has checked the right to these hosts.
+pub(crate) fn admit_options(lrps: &Lrps, desired: &mut Arc<Desired>) {
+    let routes = &desired.changeable.routes;
+    let before = lrps.desired(desired.guid.as_str()).map(|before| &before.changeable);
+    let has_options = match before.filter(|before| before.routes.get(HOSTS) == routes.get(HOSTS)) {
+        Some(before) => before.has_route_options,
+        None => declared::has_options(routes),
+    };
+    if has_options != desired.changeable.has_route_options {
+        Arc::make_mut(desired).changeable.has_route_options = has_options;
+    }
+}
+
 /// Sets the ranks of an LRP that is about to be stored.
 pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<Desired>) {
     let is_ally = |other: &Desired| other.definition.domain == desired.definition.domain;
@@ -94,7 +108,7 @@ pub fn of(lrps: &Lrps, desired: &Desired) -> impl Iterator<Item = Result<Route, 
         .map(move |route| admit(lrps, &desired.guid, &desired.definition, route?))
 }
 
-/// The hosts that need a certificate.
+/// The hosts of all routes.
 pub fn hosts(state: &State) -> BTreeSet<String> {
     all(&state.lrps).filter_map(|(_, route)| Some(route.ok()?.site.host.to_string())).collect()
 }
@@ -115,6 +129,7 @@ fn admit(
     let fixed: BTreeSet<u16> =
         definition.publish.iter().filter(|it| it.is_endpoint()).map(|it| it.port).collect();
     match route.port {
+        _ if route.redirect.is_some() => Ok(route),
         None if definition.ports.is_empty() && fixed.len() != 1 => Err(RouteError::NoPort(route.site)),
         Some(port) if !definition.ports.contains(&port) && !fixed.contains(&port) => {
             Err(RouteError::NoSuchPort(route.site, port))
@@ -124,10 +139,13 @@ fn admit(
 }
 
 /// Refuses a manifest with a wrong entry in `routes.hosts`.
-pub(crate) fn check(lrps: &Lrps, apply: &Apply) -> Result<(), Rejection> {
-    let Apply { guid, definition, changeable, .. } = apply;
+pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
+    let (lrps, Apply { guid, definition, changeable, .. }) = (&state.lrps, apply);
     let check = |route: Result<Route, RouteError>| {
         let Route { site, .. } = admit(lrps, guid, definition, route?)?;
+        if state.certificates.config().is_some_and(|config| config.ui_host == *site.host) {
+            return Err(RouteError::OfUi(site.host));
+        }
         // Unrelated applications have the default domain, so there a second LRP is a mistake.
         let has_it = |other: &Desired| of(lrps, other).flatten().any(|route| route.site == site);
         if &*definition.domain != DEFAULT_DOMAIN || lrps.desired(guid.as_str()).is_some_and(|own| has_it(own))
@@ -139,7 +157,7 @@ pub(crate) fn check(lrps: &Lrps, apply: &Apply) -> Result<(), Rejection> {
     };
     let json = changeable.routes.iter().filter_map(|routes| routes.get(HOSTS));
     let checked: Result<(), RouteError> =
-        json.flat_map(|json| declared::read(HOSTS, json)).try_for_each(check);
+        json.flat_map(|json| declared::read_as(HOSTS, json, state.allows(versions::V6))).try_for_each(check);
     checked.map_err(|error| Rejection::InvalidRoute { guid: guid.clone(), reason: error.to_string() })
 }
 

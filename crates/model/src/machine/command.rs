@@ -454,7 +454,7 @@ impl Command {
                 versions::V5
             }
             Self::Release => versions::MEMBERS,
-            Self::Certificates(_) => versions::V5,
+            Self::Certificates(command) => command.since(),
             Self::PutCompose(_) => versions::V6,
             Self::Trigger(command) => command.since(),
             Self::ReportBudget { .. }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::spin_cycle::UtcTime;
+use crate::{is_default, spin_cycle::UtcTime};
 
 /// The body of `/cluster/v1/ingress/config`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +24,19 @@ pub struct IngressConfig {
     pub http_port: u16,
     /// The port of the proxies for HTTPS.
     pub https_port: u16,
+    /// The addresses and networks of load balancers and CDNs, which may name the visitor. This field and the following
+    /// ones need cluster version 6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub trusted_proxies: Vec<String>,
+    /// Whether a load balancer ends TLS, so that all requests at `http_port` count as HTTPS.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tls_offload: bool,
+    /// A host name at which the proxies accept webhooks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hooks_host: String,
+    /// A host name at which the proxies serve the web UI and the API.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ui_host: String,
 }
 
 impl Default for IngressConfig {
@@ -36,6 +49,10 @@ impl Default for IngressConfig {
             acme_domains: Vec::new(),
             http_port: 80,
             https_port: 443,
+            trusted_proxies: Vec::new(),
+            tls_offload: false,
+            hooks_host: String::new(),
+            ui_host: String::new(),
         }
     }
 }
@@ -57,6 +74,12 @@ pub struct HostCertificate {
     pub error: Option<String>,
     /// Whether nothing can be ordered, because no proxy runs.
     pub waits_for_proxy: bool,
+    /// The host whose certificate the proxies serve instead, because it has this name too; absent if there is none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub shared_with: Option<String>,
+    /// The SHA-256 of the certificate in use. There are several if the proxies may choose; absent without one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fingerprints: Vec<String>,
 }
 
 /// Where a certificate comes from.

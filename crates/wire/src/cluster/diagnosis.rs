@@ -91,6 +91,9 @@ pub struct Diagnosis {
     /// The machines whose proxies have got no routes from this node for a minute; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unheard_proxies: Vec<String>,
+    /// Whether the proxies are containers with a network of their own, although the cluster version allows better.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub proxies_are_relayed: bool,
     /// The problems of workers; absent except on the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workers: Option<WorkerHealth>,

@@ -18,6 +18,12 @@ pub struct IngressRoute {
     /// Whether its requests still go to instances on unreachable nodes, because it has no others; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_unreachable_nodes: bool,
+    /// The host to which it redirects; absent if it does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redirect: Option<String>,
+    /// The networks of its `allow`; absent without one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allow: Vec<String>,
     /// Why the ingress leaves it out; null if it does not.
     pub problem: Option<String>,
 }

@@ -25,7 +25,12 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         );
         Finding::new(Problem::Alarm, "visitors may reach an address without a proxy", evidence, next)
     });
-    proxy.into_iter().chain(dead).chain(routes).collect()
+    let relayed = facts.proxies_are_relayed.then(|| {
+        let evidence = "they are slower than they could be, and hide the addresses of IPv6 visitors";
+        let next = "upgrade their machines, and run capstan ingress enable again, with the same options";
+        Finding::new(Problem::Alarm, "the proxies do not use the network of their machines", evidence, next)
+    });
+    proxy.into_iter().chain(dead).chain(routes).chain(relayed).collect()
 }
 
 impl Outage {

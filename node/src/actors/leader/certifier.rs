@@ -1,19 +1,23 @@
 //! Gets and renews the certificates of the ingress, as [`plan`] decides. Each host has its own attempt.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use capstan_model::{
     certificates::{CertificateCommand, SealedValue, Source, host_secret, keys_secret, plan},
-    machine::{command::Command, rejection::Rejection},
+    machine::{command::Command, rejection::Rejection, versions},
     secrets::SecretName,
+    time::Timestamp,
 };
 use capstan_raft_store::handle::ProposeOptions;
-use futures::{StreamExt, future::join, stream::FuturesUnordered};
-use tokio::time::sleep;
+use futures::{StreamExt, future::join3, stream::FuturesUnordered};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     actors::{Tools, log_clock::LogClock},
-    net::tls::issuer::{CertificateOrder, CertifiedPem},
+    net::tls::issuer::{CertificateOrder, CertifiedPem, OrderError, RenewalWindow},
 };
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -22,10 +26,14 @@ const REFUSED_WAIT: Duration = Duration::from_secs(10);
 const ORDERS_AT_ONCE: usize = 32;
 /// The error of an attempt is cut to this length.
 const ERROR_CHARS: usize = 500;
+/// The time between two questions for the renewal window of a host, unless the CA names one.
+const WINDOW_POLL_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The bounds of the time that a CA can name.
+const WINDOW_POLL_BOUNDS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(24 * 3_600)];
 
 /// Runs for one term.
 pub(super) async fn run(tools: Tools) {
-    join(attempt_due(&tools), maintain(&tools)).await;
+    join3(attempt_due(&tools), maintain(&tools), follow_renewal_windows(&tools)).await;
 }
 
 async fn attempt_due(tools: &Tools) {
@@ -80,21 +88,76 @@ async fn maintain(tools: &Tools) {
     }
 }
 
+/// Moves each renewal into the window that its CA suggests, for example before it revokes certificates.
+async fn follow_renewal_windows(tools: &Tools) {
+    let mut clock = LogClock::new(tools.clock.monotonic());
+    // A renewal keeps the time of the next question. So a CA that always says "now" causes no burst of orders.
+    let mut asks_at = BTreeMap::<String, Instant>::new();
+    loop {
+        sleep(POLL_EVERY).await;
+        asks_at.retain(|_, at| *at > Instant::now());
+        let view = tools.cluster.view();
+        let state = view.state();
+        let Some(config) = state.certificates.config().filter(|_| state.allows(versions::V6)) else {
+            continue;
+        };
+        let (now, wall) = (clock.at(&view, tools.clock.monotonic()), tools.clock.wall());
+        let is_current = |host: &str, source: &Source| plan::source(state, host).as_ref() == Some(source);
+        let due =
+            plan::hosts(state).into_iter().filter(|host| !asks_at.contains_key(host)).filter_map(|host| {
+                let issued = state.certificates.issued(&host).filter(|it| it.source.is_acme())?;
+                let renew_at = issued.renew_at.filter(|at| *at > now && is_current(&host, &issued.source))?;
+                Some((host, wall.after(renew_at.since(now)), issued.expires_at))
+            });
+        for (host, planned, expires_at) in Vec::from_iter(due.take(ORDERS_AT_ONCE)) {
+            let chain = tools.secret_keys.decrypt(state, &host_secret(&host)).await.unwrap_or_default();
+            let window = tools.issuer.renewal_window(config.clone(), chain).await;
+            let ([least, most], asked) = (WINDOW_POLL_BOUNDS, window.and_then(|it| it.retry_after));
+            asks_at.insert(
+                host.clone(),
+                Instant::now() + asked.unwrap_or(WINDOW_POLL_INTERVAL).clamp(least, most),
+            );
+            if let Some(at) = window.and_then(|window| time_in(window, planned, expires_at, tools)) {
+                let wait = at.since(tools.clock.wall());
+                _ = commit(tools, CertificateCommand::Reschedule { host, expires_at, wait }).await;
+            }
+        }
+    }
+}
+
+/// A random time in the window, which spreads the load of the CA. `None` keeps the `planned` one.
+fn time_in(
+    window: RenewalWindow,
+    planned: Timestamp,
+    expires_at: Timestamp,
+    tools: &Tools,
+) -> Option<Timestamp> {
+    let RenewalWindow { start, end, .. } = window;
+    // A renewal needs time for its own failures.
+    let span = end.since(start).min(expires_at.since(start) / 2).as_nanos();
+    if span == 0 || (start..=end).contains(&planned) {
+        return None;
+    }
+    Some(start.after(Duration::from_nanos((tools.entropy.u128() % span).try_into().ok()?)))
+}
+
 async fn attempt(tools: &Tools, host: &str, source: Source) {
     match commit(tools, CertificateCommand::Begin { host: host.to_owned(), source: source.clone() }).await {
         Ok(true) => {}
         Ok(false) => return,
         Err(_) => return sleep(REFUSED_WAIT).await,
     }
-    if let Err(error) = obtain(tools, host, &source).await {
+    if let Err(OrderError { reason, retry_after }) = obtain(tools, host, &source).await {
         let error: String =
-            error.chars().take(ERROR_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
+            reason.chars().take(ERROR_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
         tracing::warn!(host, %error, "cannot get a certificate");
-        _ = commit(tools, CertificateCommand::Fail { host: host.to_owned(), source, error }).await;
+        let can_wait = tools.cluster.view().state().allows(versions::V6);
+        let (host, retry_after) = (host.to_owned(), if can_wait { retry_after } else { Duration::ZERO });
+        _ = commit(tools, CertificateCommand::Fail { host, source, error, retry_after }).await;
     }
 }
 
-async fn obtain(tools: &Tools, host: &str, source: &Source) -> Result<(), String> {
+async fn obtain(tools: &Tools, host: &str, source: &Source) -> Result<(), OrderError> {
     let order = {
         let view = tools.cluster.view();
         let state = view.state();
@@ -102,11 +165,18 @@ async fn obtain(tools: &Tools, host: &str, source: &Source) -> Result<(), String
         let Some(config) = state.certificates.config().filter(|_| is_wanted).cloned() else { return Ok(()) };
         let name = if let Source::Own { secret, .. } = source { secret.clone() } else { keys_secret() };
         let secret = tools.secret_keys.decrypt(state, &name).await.map_err(|error| error.to_string())?;
+        let replaces = match state.certificates.issued(host) {
+            Some(old) if old.source == *source => {
+                tools.secret_keys.decrypt(state, &host_secret(host)).await.ok()
+            }
+            _ => None,
+        };
         CertificateOrder {
             host: host.to_owned(),
             source: source.clone(),
             config,
             secret,
+            replaces: replaces.unwrap_or_default(),
             now: tools.clock.wall(),
         }
     };

@@ -49,8 +49,14 @@ impl Authorities for RealAuthorities {
         }
     }
 
-    fn check_own(&self, name: &SecretName, host: &str, pem: &[u8], now: Timestamp) -> Result<(), String> {
-        super::issuer::check(&format!("secret {name}"), host, pem, now).map(drop)
+    fn check_own(
+        &self,
+        name: &SecretName,
+        host: &str,
+        [pem, replaced]: [&[u8]; 2],
+        now: Timestamp,
+    ) -> Result<(), String> {
+        super::issuer::check_own(name, host, pem, replaced, now).map(drop)
     }
 }
 

@@ -7,7 +7,7 @@ use capstan_types::{Image, short::DEFAULT_DOMAIN};
 use super::{Footprint, Object, ObjectKind};
 use crate::{
     ingress::declared,
-    machine::state::State,
+    machine::{state::State, versions},
     processes::{
         lrp::{
             action::{Action, EmitProgress, Kind, Timeout, Try},
@@ -191,6 +191,7 @@ impl<'a> References<'a> {
         let Some(extras) = extras else { return };
         extras.images().flat_map(str::parse::<Image>).for_each(|image| self.add_image(image));
         self.add_host_access(!extras.devices.is_empty(), "a device");
+        self.add_host_access(!extras.sockets.is_empty(), "the network of the machine");
         let calls_host = extras.extra_hosts.values().flatten().any(|address| address == "host-gateway");
         self.add_host_access(calls_host, "the address host-gateway");
     }
@@ -209,7 +210,7 @@ impl<'a> References<'a> {
     }
 
     fn add_route(&mut self, key: &str, json: &str) {
-        for route in declared::read(key, json).into_iter().flatten() {
+        for route in declared::read_as(key, json, self.state.allows(versions::V6)).into_iter().flatten() {
             self.add(ObjectKind::HostName, &route.site.host);
         }
         for name in endpoints::names_in(json).filter(|_| key == endpoints::NAMES).unwrap_or_default() {

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     ids::Incarnation,
+    ingress::declared,
     machine::{encoding::added, versions},
 };
 
@@ -223,6 +224,9 @@ impl LrpCommand {
     pub(crate) fn since(&self) -> u32 {
         match self {
             Self::Healed { .. } | Self::Prepared { .. } => versions::V6,
+            Self::Apply(apply) if apply.changeable.routes.as_ref().is_some_and(declared::has_options) => {
+                versions::V6
+            }
             Self::Attach { .. } | Self::Crashed { cause: Some(_), .. } => versions::V5,
             Self::Place(place) if place.failures.iter().any(|failure| failure.cause.is_some()) => {
                 versions::V5

@@ -96,6 +96,9 @@ pub struct Changeable {
     /// Set by the cluster: see [`crate::ingress::routes`].
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub host_ranks: BTreeMap<Arc<str>, u64>,
+    /// Set by the cluster since version 6: whether the entries of `routes.hosts` have options that are in effect.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub has_route_options: bool,
 }
 
 /// A change by the owner. A field that is `None` stays as it is, and any other is replaced as a whole.
@@ -134,12 +137,13 @@ impl Changeable {
 
     /// The part after a change.
     pub(super) fn updated(&self, update: &Update) -> Self {
-        let Self { instances, routes, annotation, host_ranks } = self;
+        let Self { instances, routes, annotation, host_ranks, has_route_options } = self;
         Self {
             instances: update.instances.unwrap_or(*instances),
             routes: update.routes.as_ref().unwrap_or(routes).clone(),
             annotation: update.annotation.as_ref().unwrap_or(annotation).clone(),
             host_ranks: host_ranks.clone(),
+            has_route_options: *has_route_options,
         }
     }
 }

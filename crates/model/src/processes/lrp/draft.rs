@@ -43,6 +43,9 @@ impl Draft {
         if let LrpEvent::DesiredCreated(after) | LrpEvent::DesiredChanged { after, .. } = &mut event
             && self.allows(versions::V5)
         {
+            if self.allows(versions::V6) {
+                routes::admit_options(&self.lrps, after);
+            }
             routes::rank(&self.lrps, after);
         }
         self.lrps.apply_to_copy(&event);

@@ -1,12 +1,18 @@
-//! Reads from a certificate when it expires. The TLS library checks that only in certificates of others.
+//! Reads from a certificate when it expires, and what names it at its CA. The TLS library shows neither.
+
+use std::iter;
 
 use capstan_client::spin_cycle::UtcTime;
 use capstan_model::time::Timestamp;
 use rustls::pki_types::CertificateDer;
 
-/// The tags of DER that lead to the time.
+/// The object identifier 2.5.29.35.
+const AUTHORITY_KEY_IDENTIFIER: [u8; 3] = [0x55, 0x1d, 0x23];
+/// Tags of DER.
 const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
+const EXTENSIONS: u8 = 0xa3;
+const KEY_IDENTIFIER: u8 = 0x80;
 const SHORT_TIME: u8 = 0x17;
 const LONG_TIME: u8 = 0x18;
 
@@ -18,19 +24,31 @@ struct Element<'a> {
 
 /// The time after which clients refuse the certificate; `None` if it is malformed.
 pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
-    let mut rest: &[u8] = certificate;
-    let mut certificate = sequence(&mut rest)?;
-    let mut signed = sequence(&mut certificate)?;
-    if signed.first() == Some(&VERSION) {
-        next(&mut signed)?;
-    }
-    // Its number, the algorithm of its signature, and its issuer.
-    for _ in 0..3 {
-        next(&mut signed)?;
-    }
-    let mut validity = sequence(&mut signed)?;
+    // It follows the serial number, the algorithm of the signature, and the issuer.
+    let mut validity = fields(certificate)?.nth(3).filter(|field| field.tag == SEQUENCE)?.content;
     next(&mut validity)?;
     time(&next(&mut validity)?)
+}
+
+/// The identifier of the key that has signed the certificate, and its serial number (RFC 9773, 4.1).
+pub(crate) fn identifier<'a>(certificate: &'a CertificateDer<'_>) -> Option<[&'a [u8]; 2]> {
+    let mut fields = fields(certificate)?;
+    let serial = fields.next()?.content;
+    let mut extensions = sequence(&mut fields.find(|field| field.tag == EXTENSIONS)?.content)?;
+    loop {
+        let mut extension = sequence(&mut extensions)?;
+        if next(&mut extension)?.content == AUTHORITY_KEY_IDENTIFIER {
+            let mut value = iter::from_fn(|| next(&mut extension)).last()?.content;
+            let key = next(&mut sequence(&mut value)?).filter(|key| key.tag == KEY_IDENTIFIER)?;
+            return Some([key.content, serial]);
+        }
+    }
+}
+
+/// The fields of `TBSCertificate` (RFC 5280, 4.1), from the serial number on.
+fn fields(mut certificate: &[u8]) -> Option<impl Iterator<Item = Element<'_>>> {
+    let mut signed = sequence(&mut sequence(&mut certificate)?)?;
+    Some(iter::from_fn(move || next(&mut signed)).skip_while(|field| field.tag == VERSION))
 }
 
 /// Takes the next element.

@@ -1,64 +1,166 @@
-//! Orders a certificate with ACME (RFC 8555) and the challenge HTTP-01, to which every server responds.
+//! Orders a certificate with ACME (RFC 8555) and the challenge HTTP-01, to which every server responds. Also reads the
+//! CA's renewal information (ARI, RFC 9773).
 
-use std::{error::Error, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use bytes::Bytes;
-use capstan_model::{certificates::Config, machine::sha256};
-use futures::future::BoxFuture;
+use capstan_model::{certificates::Config, machine::sha256, time::Timestamp};
+use capstan_types::spin_cycle::UtcTime;
 use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeStatus, ChallengeType,
-    Error as AcmeError, HttpClient, Identifier, Key, NewOrder, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error as AcmeError,
+    Identifier, Key, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
-use serde_json::Value;
-use tokio::{sync::Mutex, task::spawn_blocking};
-use ureq::{
-    Agent,
-    http::{Method, Request, Uri, header::RETRY_AFTER},
-    tls::{Certificate, RootCerts, TlsConfig},
-};
+use tokio::sync::Mutex;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+use super::{
+    OrderError, RenewalWindow,
+    transport::{Transport, TryLater, retry_after},
+};
+use crate::net::tls::http::expiry;
+
 const POLLS: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
+/// Let's Encrypt forgets an order after this time.
+const ORDER_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// After so many further attempts, the order itself may be what fails.
+const CONTINUATIONS: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct AcmeClient {
     /// Two registrations of one key at once could make two accounts.
     registering: Mutex<()>,
+    /// By directory and host. CAs limit duplicates, so the next attempt continues such an order.
+    interrupted: Mutex<BTreeMap<(String, String), OpenOrder>>,
+}
+
+struct OpenOrder {
+    url: String,
+    /// For the new certificate.
+    key: KeyPair,
+    begun: Instant,
+    /// The attempts that have continued it.
+    continued: u32,
 }
 
 impl AcmeClient {
-    /// Returns the chain and its new key, in PEM.
-    pub(super) async fn order(&self, config: &Config, key: Vec<u8>, host: &str) -> Result<String, String> {
-        let ordered = async { order(&self.account(config, key.into()).await?, host).await };
-        ordered.await.map_err(|error| match error {
-            AcmeError::Api(problem) => {
-                format!("the CA refuses: {}", problem.detail.or(problem.r#type).unwrap_or_default())
-            }
-            AcmeError::Json(error) => {
-                format!("{} does not respond with ACME: {error}", config.acme_directory)
-            }
-            error => format!("cannot order from {}: {error}", config.acme_directory),
-        })
+    /// Returns the chain and its new key, in PEM. `replaces` is the present chain from this CA, or empty.
+    pub(super) async fn order(
+        &self,
+        config: &Config,
+        key: Vec<u8>,
+        host: &str,
+        replaces: &[u8],
+    ) -> Result<String, OrderError> {
+        let name = (config.acme_directory.clone(), host.to_owned());
+        let mut open = self.interrupted.lock().await.remove(&name);
+        let ordered =
+            async { order(&self.account(config, key).await?, host, replaces, &mut open).await }.await;
+        if let Some(open) =
+            open.filter(|_| matches!(ordered, Err(AcmeError::Other(_) | AcmeError::Timeout(_))))
+        {
+            let mut interrupted = self.interrupted.lock().await;
+            interrupted.retain(|_, other| other.begun.elapsed() < ORDER_LIFETIME);
+            interrupted.insert(name, open);
+        }
+        ordered.map_err(|error| explain(error, &config.acme_directory))
     }
 
     /// The CA finds the account by its key, or creates it. So nothing about it has to be stored.
-    async fn account(&self, config: &Config, key: PrivatePkcs8KeyDer<'static>) -> Result<Account, AcmeError> {
+    async fn account(&self, config: &Config, key: Vec<u8>) -> Result<Account, AcmeError> {
         let _registering = self.registering.lock().await;
+        let contact = (!config.email.is_empty()).then(|| format!("mailto:{}", config.email));
+        let transport = Transport::new(config, contact.clone().map(|contact| (contact, key.clone())));
+        let key = PrivatePkcs8KeyDer::from(key);
         let key = (Key::from_pkcs8_der(key.clone_key())?, key.into());
-        let builder = Account::builder_with_http(Box::new(Https::trusting(&config.acme_ca)));
+        let builder = Account::builder_with_http(Box::new(transport));
         let (account, _) = builder.create_from_key(key, config.acme_directory.clone()).await?;
-        if !config.email.is_empty() {
-            account.update_contacts(&[format!("mailto:{}", config.email).as_str()]).await?;
+        // An existing account may have an earlier contact. Not every CA can change that.
+        if let Some(contact) = contact
+            && let Err(error) = account.update_contacts(&[&contact]).await
+        {
+            tracing::warn!(%error, "cannot update the contact of the ACME account");
         }
         Ok(account)
     }
 }
 
-async fn order(account: &Account, host: &str) -> Result<String, AcmeError> {
-    let mut order = account.new_order(&NewOrder::new(&[Identifier::Dns(host.to_owned())])).await?;
+fn explain(error: AcmeError, directory: &str) -> OrderError {
+    let retry_after = match &error {
+        AcmeError::Other(cause) => cause.downcast_ref::<TryLater>().and_then(|it| it.retry_after),
+        AcmeError::Timeout(Some(at)) => Some(at.saturating_duration_since(Instant::now())),
+        _ => None,
+    };
+    let reason = match error {
+        AcmeError::Api(problem) => {
+            format!("the CA refuses: {}", problem.detail.or(problem.r#type).unwrap_or_default())
+        }
+        AcmeError::Json(error) => format!("{directory} does not respond with ACME: {error}"),
+        error => format!("cannot order from {directory}: {error}"),
+    };
+    OrderError { reason, retry_after: retry_after.unwrap_or_default() }
+}
+
+/// Continues the `open` order if it can, and else puts a new one there.
+async fn order(
+    account: &Account,
+    host: &str,
+    replaces: &[u8],
+    open: &mut Option<OpenOrder>,
+) -> Result<String, AcmeError> {
+    if let Some(OpenOrder { url, key, continued, .. }) =
+        open.as_mut().filter(|it| it.continued < CONTINUATIONS)
+    {
+        *continued += 1;
+        match account.order(url.clone()).await {
+            Ok(mut order) => {
+                if order.state().status != OrderStatus::Invalid {
+                    return complete(order, host, key).await;
+                }
+            }
+            Err(AcmeError::Api(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let order = begin(account, host, replaces).await?;
+    // `Order::finalize` would choose P-384, which makes each handshake several times slower.
+    let new =
+        OpenOrder { url: order.url().to_owned(), key: super::new_key(), begun: Instant::now(), continued: 0 };
+    complete(order, host, &open.insert(new).key).await
+}
+
+async fn begin(account: &Account, host: &str, replaces: &[u8]) -> Result<Order, AcmeError> {
+    let names = [Identifier::Dns(host.to_owned())];
+    // Let's Encrypt exempts such a renewal from its limits. A CA may lack ARI, or know a replacement already.
+    if let Some(old) = identifier(replaces) {
+        match account.new_order(&NewOrder::new(&names).replaces(old)).await {
+            Err(AcmeError::Other(cause)) if cause.is::<TryLater>() => return Err(AcmeError::Other(cause)),
+            Err(_) => {}
+            Ok(order) => return Ok(order),
+        }
+    }
+    account.new_order(&NewOrder::new(&names)).await
+}
+
+async fn complete(mut order: Order, host: &str, key: &KeyPair) -> Result<String, AcmeError> {
+    if order.state().status == OrderStatus::Pending {
+        authorize(&mut order).await?;
+    }
+    if order.state().status == OrderStatus::Ready {
+        let request = CertificateParams::new([host.to_owned()]).and_then(|mut params| {
+            params.distinguished_name = DistinguishedName::new();
+            params.serialize_request(key)
+        });
+        let request = request.map_err(|error| AcmeError::Other(error.into()))?;
+        order.finalize_csr(request.der()).await?;
+    }
+    Ok(format!("{}\n{}", order.poll_certificate(&POLLS).await?, key.serialize_pem()))
+}
+
+async fn authorize(order: &mut Order) -> Result<(), AcmeError> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
@@ -71,22 +173,37 @@ async fn order(account: &Account, host: &str) -> Result<String, AcmeError> {
             }
         }
     }
-    if order.poll_ready(&POLLS).await? != OrderStatus::Ready {
-        // Only the challenge has the reason.
-        let mut authorizations = order.authorizations();
-        let mut authorization = authorizations.next().await.ok_or("the authorization")??;
-        let problem = authorization.refresh().await?.challenges.iter().find_map(|tried| tried.error.clone());
-        return Err(problem.map_or(AcmeError::Str("the reason why the order is invalid"), AcmeError::Api));
+    if order.poll_ready(&POLLS).await? == OrderStatus::Ready {
+        return Ok(());
     }
-    // `Order::finalize` would choose P-384, which makes each handshake several times slower.
-    let key = super::new_key();
-    let request = CertificateParams::new([host.to_owned()]).and_then(|mut params| {
-        params.distinguished_name = DistinguishedName::new();
-        params.serialize_request(&key)
-    });
-    let request = request.map_err(|error| AcmeError::Other(error.into()))?;
-    order.finalize_csr(request.der()).await?;
-    Ok(format!("{}\n{}", order.poll_certificate(&POLLS).await?, key.serialize_pem()))
+    // Only the challenge has the reason.
+    let mut authorizations = order.authorizations();
+    let mut authorization = authorizations.next().await.ok_or("the authorization")??;
+    let problem = authorization.refresh().await?.challenges.iter().find_map(|tried| tried.error.clone());
+    Err(problem.map_or(AcmeError::Str("the reason why the order is invalid"), AcmeError::Api))
+}
+
+/// Blocks.
+pub(super) fn renewal_window(config: &Config, chain: &[u8]) -> Option<RenewalWindow> {
+    let (transport, certificate) = (Transport::new(config, None), identifier(chain)?);
+    let directory = transport.get(&config.acme_directory)?;
+    let base = directory.body()["renewalInfo"].as_str()?.trim_end_matches('/');
+    let response = transport.get(&format!("{base}/{certificate}"))?;
+    let time = |name: &str| {
+        let time = UtcTime::parse(response.body()["suggestedWindow"][name].as_str()?)?;
+        Some(Timestamp(time.unix_nanos().max(0).try_into().ok()?))
+    };
+    Some(RenewalWindow {
+        start: time("start")?,
+        end: time("end")?,
+        retry_after: retry_after(response.headers()),
+    })
+}
+
+fn identifier(chain: &[u8]) -> Option<CertificateIdentifier<'static>> {
+    let leaf = CertificateDer::from_pem_slice(chain).ok()?;
+    let [key, serial] = expiry::identifier(&leaf)?;
+    Some(CertificateIdentifier::new(key.into(), serial.into()).into_owned())
 }
 
 /// Of a P-256 key (RFC 7638). Servers need it before there is an account.
@@ -94,57 +211,4 @@ pub(super) fn thumbprint(key: &KeyPair) -> String {
     let (x, y) = key.public_key_raw()[1..].split_at(32);
     let [x, y] = [x, y].map(|half| BASE64_URL_SAFE_NO_PAD.encode(half));
     BASE64_URL_SAFE_NO_PAD.encode(sha256::of(format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#)))
-}
-
-/// Trusts the CAs in `pem`, or those of this machine if it is empty.
-pub(crate) fn trusting(pem: &str) -> TlsConfig {
-    let roots = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten();
-    let roots: Vec<_> = roots.map(|root| Certificate::from_der(&root).to_owned()).collect();
-    let roots = if pem.is_empty() { RootCerts::PlatformVerifier } else { RootCerts::new_with_certs(&roots) };
-    TlsConfig::builder().root_certs(roots).build()
-}
-
-struct Https(Agent);
-
-impl Https {
-    fn trusting(pem: &str) -> Self {
-        let config = Agent::config_builder()
-            .timeout_global(Some(CALL_TIMEOUT))
-            .https_only(true)
-            .http_status_as_error(false)
-            .tls_config(trusting(pem));
-        Self(Agent::new_with_config(config.build()))
-    }
-}
-
-impl HttpClient for Https {
-    fn request(
-        &self,
-        request: Request<BodyWrapper<Bytes>>,
-    ) -> BoxFuture<'static, Result<BytesResponse, AcmeError>> {
-        let agent = self.0.clone();
-        Box::pin(async move {
-            let (parts, body) = request.into_parts();
-            // Only the body of a response can be read without the trait `Body`.
-            let body = BytesResponse::from(ureq::http::Response::new(body)).body.into_bytes().await;
-            let request = Request::from_parts(parts, body.map_err(AcmeError::Other)?.to_vec());
-            let called = spawn_blocking(move || call(&agent, request)).await;
-            called.map_err(|error| AcmeError::Other(error.into()))?.map_err(AcmeError::Other)
-        })
-    }
-}
-
-fn call(agent: &Agent, request: Request<Vec<u8>>) -> Result<BytesResponse, Box<dyn Error + Send + Sync>> {
-    let response =
-        if request.method() == Method::POST { agent.run(request) } else { agent.run(request.map(drop)) };
-    let (mut parts, mut body) = response?.into_parts();
-    let body = body.read_to_vec()?;
-    // instant-acme panics on a huge wait and on a malformed URL for nonces, which would stop the node.
-    parts.headers.remove(RETRY_AFTER);
-    if !body.is_empty() && !body.trim_ascii_start().starts_with(b"-----") {
-        let fields: serde_json::Map<String, Value> = serde_json::from_slice(&body)
-            .map_err(|_| format!("it responds with status {}, and not with ACME", parts.status))?;
-        fields.get("newNonce").and_then(Value::as_str).map(str::parse::<Uri>).transpose()?;
-    }
-    Ok(BytesResponse { parts, body: Box::new(Bytes::from(body)) })
 }

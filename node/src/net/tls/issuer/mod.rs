@@ -1,6 +1,10 @@
 //! Gets the certificates of the ingress: from ACME, from the internal CA, or from an operator.
 
 mod acme;
+mod own;
+mod transport;
+
+use std::time::Duration;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use capstan_api::ports::Authorities;
@@ -18,8 +22,10 @@ use rustls::{
     server::{ParsedCertificate, ServerSessionMemoryCache},
 };
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
 
-pub(crate) use self::acme::trusting;
+pub use self::own::check_own;
+pub(crate) use self::transport::trusting;
 use super::{
     authority::{self, RealAuthorities},
     http::{expiry, files::PemPair},
@@ -31,8 +37,33 @@ pub struct CertificateOrder {
     pub config: Config,
     /// The value of an own secret, or else the private keys from [`Issuer::generate_keys`].
     pub secret: Vec<u8>,
+    /// The chain that it replaces, if the same CA has issued that; else empty.
+    pub replaces: Vec<u8>,
     /// On the wall clock.
     pub now: Timestamp,
+}
+
+#[derive(Debug)]
+pub struct OrderError {
+    /// For users.
+    pub reason: String,
+    /// The wait that the CA asks for.
+    pub retry_after: Duration,
+}
+
+impl From<String> for OrderError {
+    fn from(reason: String) -> Self {
+        Self { reason, retry_after: Duration::ZERO }
+    }
+}
+
+/// The time in which a CA wants a certificate renewed (RFC 9773), on the wall clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RenewalWindow {
+    pub start: Timestamp,
+    pub end: Timestamp,
+    /// When to ask again.
+    pub retry_after: Option<Duration>,
 }
 
 pub struct CertifiedPem {
@@ -45,8 +76,10 @@ pub trait Issuer: Send + Sync {
     /// The keys of the ACME account and of the internal CA: their public and their private halves.
     fn generate_keys(&self, now: Timestamp) -> (PublicKeys, Vec<u8>);
 
-    /// The error is for users.
-    fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, String>>;
+    fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, OrderError>>;
+
+    /// `None` if the ACME directory has no suggestion for this chain, or does not respond.
+    fn renewal_window(&self, config: Config, chain: Vec<u8>) -> LocalBoxFuture<'_, Option<RenewalWindow>>;
 }
 
 #[derive(Default)]
@@ -69,18 +102,18 @@ impl Issuer for RealIssuer {
         (public, serde_json::to_vec(&private).expect("keys are plain data"))
     }
 
-    fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, String>> {
+    fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, OrderError>> {
         Box::pin(async move {
-            let CertificateOrder { host, source, config, secret, now } = order;
+            let CertificateOrder { host, source, config, secret, replaces, now } = order;
             let keys = || {
                 serde_json::from_slice::<PrivateKeys>(&secret)
                     .map_err(|_| "the keys of the ingress are malformed".to_owned())
             };
             let pem = match source {
                 Source::Own { secret: name, .. } => {
-                    return check(&format!("secret {name}"), &host, &secret, now);
+                    return Ok(check_own(&name, &host, &secret, &[], now)?);
                 }
-                Source::Acme { .. } => self.0.order(&config, keys()?.account, &host).await?,
+                Source::Acme { .. } => self.0.order(&config, keys()?.account, &host, &replaces).await?,
                 Source::Internal => {
                     let key = new_key();
                     let chain = authority::sign(&keys()?.ca, &key, vec![host.clone()], now)
@@ -88,8 +121,12 @@ impl Issuer for RealIssuer {
                     to_pem("CERTIFICATE", &chain[0]) + &key.serialize_pem()
                 }
             };
-            check("the response of the CA", &host, pem.as_bytes(), now)
+            Ok(check("the response of the CA", &host, pem.as_bytes(), now)?)
         })
+    }
+
+    fn renewal_window(&self, config: Config, chain: Vec<u8>) -> LocalBoxFuture<'_, Option<RenewalWindow>> {
+        Box::pin(async move { spawn_blocking(move || acme::renewal_window(&config, &chain)).await.ok()? })
     }
 }
 

@@ -25,7 +25,7 @@ use crate::{
 pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Decision {
     let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label } = apply;
     if state.certificates.config().is_some() {
-        routes::check(&state.lrps, apply)?;
+        routes::check(state, apply)?;
     }
     let Some(desired) = state.lrps.desired(guid.as_str()) else { return create(state, at, apply) };
     check_version(state, guid, *if_version)?;

@@ -1,0 +1,93 @@
+//! Checks by TLS handshakes that the proxies serve the certificates that the cluster lists.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use capstan_client::{
+    CallError, Client,
+    cluster::HostCertificate,
+    doctor::{self, Finding, NextStep, Problem},
+    presented_certificate,
+    receptor::ActualLrpState,
+};
+use capstan_model::ingress::PROXY;
+use futures::{StreamExt, future::join_all, stream};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const HANDSHAKES_AT_ONCE: usize = 16;
+
+#[derive(Default)]
+pub(crate) struct Handshakes {
+    /// The addresses of the proxies that this machine does not reach.
+    pub(crate) unreachable: Vec<String>,
+    /// What a proxy does instead, by host and address.
+    wrong: BTreeMap<(String, String), String>,
+}
+
+impl Handshakes {
+    pub(crate) async fn run(client: &Client) -> Result<Self, CallError> {
+        let first = Self::once(client).await?;
+        if first.wrong.is_empty() {
+            return Ok(first);
+        }
+        // A new certificate takes a poll to reach the proxies.
+        sleep(doctor::LASTS_MIN).await;
+        let mut second = Self::once(client).await?;
+        second.wrong.retain(|key, _| first.wrong.contains_key(key));
+        Ok(second)
+    }
+
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        let ((host, address), instead) = self.wrong.first_key_value()?;
+        let problem = format!("visitors of {host} do not get its certificate");
+        let evidence =
+            format!("the proxy at {address} {instead}; wrong handshakes in all: {}", self.wrong.len());
+        let next = NextStep::run(format!("capstan lrp logs {PROXY} --all")).after(
+            "check that no own certificate has this host as its common name; for the errors of the proxies",
+        );
+        Some(Finding::new(Problem::CertificateExpires, problem, evidence, next))
+    }
+
+    async fn once(client: &Client) -> Result<Self, CallError> {
+        let mut found = Self::default();
+        let config = match client.ingress_config().await {
+            // Servers before 0.4.0 have no ingress.
+            Err(error) if error.status() == Some(404) => None,
+            config => config?,
+        };
+        let Some(config) = config else { return Ok(found) };
+        let mut certificates = client.ingress_certificates().await?;
+        certificates.retain(|certificate| !certificate.fingerprints.is_empty());
+        let mut proxies = client.instances_of(PROXY).await?;
+        proxies.retain(|proxy| proxy.state == ActualLrpState::Running && !certificates.is_empty());
+
+        let connect =
+            async |address: &str| timeout(TIMEOUT, TcpStream::connect((address, config.https_port))).await?;
+        let reached = join_all(proxies.iter().map(|proxy| connect(&proxy.address))).await;
+        for (proxy, reached) in proxies.iter().zip(reached) {
+            if reached.is_err() {
+                found.unreachable.push(proxy.address.clone());
+                continue;
+            }
+            let check = async |HostCertificate { host, fingerprints, .. }: &HostCertificate| {
+                let shown = async {
+                    timeout(TIMEOUT, presented_certificate(connect(&proxy.address).await?, host)).await?
+                };
+                let instead = match shown.await {
+                    Ok(shown) if fingerprints.contains(&shown) => return None,
+                    Ok(shown) => format!("serves another one, {shown}"),
+                    Err(error) => format!("ends the handshake: {error}"),
+                };
+                Some(((host.clone(), proxy.address.clone()), instead))
+            };
+            let checks = stream::iter(Vec::from_iter(certificates.iter().map(check)));
+            found.wrong.extend(
+                checks.buffer_unordered(HANDSHAKES_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten(),
+            );
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,97 @@
+//! Chooses the certificates that the proxies get, so that the one that a visitor sees is known.
+//!
+//! Traefik cannot tie a certificate to a host. It prefers one with the exact name to one with a wildcard, and chooses
+//! among equals by chance. An own certificate may have the names of other hosts. So all that others replace stay out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::time::Timestamp;
+
+/// The certificate that is stored for a host.
+#[derive(Debug)]
+pub struct Candidate {
+    pub host: String,
+    /// Its DNS names, in lower case.
+    pub names: BTreeSet<String>,
+    pub expires_at: Timestamp,
+    pub is_own: bool,
+}
+
+/// For each of `hosts` that gets a certificate, the indexes of those that it may get. The first one expires first.
+pub fn choose<'a>(
+    hosts: &'a BTreeSet<String>,
+    all: &[Candidate],
+    now: Timestamp,
+) -> BTreeMap<&'a str, Vec<usize>> {
+    // An expired certificate must not hide a valid one.
+    let valid = all.iter().filter(|it| it.expires_at > now);
+    let guarded: BTreeSet<String> = valid
+        .flat_map(|it| [Some(it.host.clone()), (!it.names.contains(&it.host)).then(|| wildcard(&it.host))])
+        .flatten()
+        .collect();
+    let is_usable = |index: &usize| all[*index].expires_at > now || all[*index].names.is_disjoint(&guarded);
+    let mut usable: Vec<usize> = (0..all.len()).filter(is_usable).collect();
+
+    let mut by_name = BTreeMap::<&str, BTreeSet<usize>>::new();
+    for index in &usable {
+        all[*index].names.iter().for_each(|name| _ = by_name.entry(name).or_default().insert(*index));
+    }
+    let best_name = |host: &'a String| {
+        let (name, _) = by_name.get_key_value(&**host).or_else(|| by_name.get_key_value(&*wildcard(host)))?;
+        Some((&**host, *name))
+    };
+    let best_names: Vec<(&str, &str)> = hosts.iter().filter_map(best_name).collect();
+    let needed: BTreeSet<&str> = best_names.iter().map(|(_, name)| *name).collect();
+
+    // The least wanted go first.
+    usable.sort_by_key(|index| (all[*index].is_own, all[*index].expires_at));
+    for index in usable {
+        let names = || all[index].names.iter().map(String::as_str);
+        if names().all(|name| !needed.contains(name) || by_name[name].len() > 1) {
+            names().for_each(|name| _ = by_name.entry(name).or_default().remove(&index));
+        }
+    }
+    let chosen = best_names.into_iter().map(|(host, name)| {
+        let mut indexes = Vec::from_iter(by_name[name].iter().copied());
+        indexes.sort_by_key(|index| all[*index].expires_at);
+        (host, indexes)
+    });
+    chosen.collect()
+}
+
+fn wildcard(host: &str) -> String {
+    format!("*.{}", host.split_once('.').map_or("", |(_, domain)| domain))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_host_gets_a_known_certificate_and_never_an_expired_one_for_a_valid_one() {
+        // Each is a host, the expiry and the names. Only own certificates list their names. The time is 5.
+        for (stored, expected) in [
+            ("a 7 a *.a, s.a 9 a *.a", "a:1 s.a:1"),
+            ("a 7 a *.a, s.a 9 *.a", "a:0 s.a:0"),
+            ("a 3 a *.a, s.a 9 *.a", "s.a:1"),
+            ("a 7 a w.a, w.a 9", "a:0 w.a:0"),
+            ("a 3 a w.a, w.a 9", "w.a:1"),
+            ("s.a 9 *.a, w.a 7", "s.a:0 w.a:1"),
+            ("s.a 3 *.a, w.a 7", "s.a:0 w.a:1"),
+            ("a 9 a c, b 7 b c, c 8", "a:0 b:1 c:1,0"),
+        ] {
+            let candidate = |text: &str| {
+                let words = Vec::from_iter(text.split(' ').map(String::from));
+                let (is_own, expires_at) = (words.len() > 2, Timestamp(words[1].parse().unwrap()));
+                let names = if is_own { &words[2..] } else { &words[..1] }.iter().cloned().collect();
+                Candidate { host: words[0].clone(), names, expires_at, is_own }
+            };
+            let all = Vec::from_iter(stored.split(", ").map(candidate));
+            let hosts = all.iter().map(|it| it.host.clone()).collect();
+            let chosen = choose(&hosts, &all, Timestamp(5)).into_iter().map(|(host, indexes)| {
+                format!("{host}:{}", Vec::from_iter(indexes.iter().map(usize::to_string)).join(","))
+            });
+            assert_eq!(Vec::from_iter(chosen).join(" "), expected, "{stored}");
+        }
+    }
+}
