@@ -1,16 +1,28 @@
 # shellcheck shell=bash
-# The programs that Capstan works with in tests: a proxy, a certificate authority, an S3 server and two OpenID
-# providers. Source this file after common.sh and deps.sh.
+# The programs that Capstan works with in tests: a proxy, a certificate authority, an S3 server, a forge, a gRPC
+# client and two OpenID providers. Source this file after common.sh and deps.sh.
 
 # Debian lacks these, so they come from conda-forge.
 TRAEFIK=traefik=3.7.1
 SEAWEEDFS=seaweedfs=4.18
+GITEA=gitea=1.25.5
+GRPCURL=grpcurl=1.9.3
 
 # Puts the peers on PATH. Tests that lack one skip themselves.
 use_peers() {
   provide "to test certificates" pebble openssl || true
   use_conda_package "$TRAEFIK" || true
   use_conda_package "$SEAWEEDFS" || true
+}
+
+# Puts Gitea and grpcurl on PATH, and returns whether it could. They come last, because Gitea brings its own git.
+use_edge_peers() {
+  local package before
+  for package in "$GITEA" "$GRPCURL"; do
+    before=$PATH
+    use_conda_package "$package" || return
+    PATH=$before:${PATH%%:*}
+  done
 }
 
 # Puts the programs of the package $1, as NAME=VERSION, on PATH. Installs it into the cache first, and returns whether

@@ -37,7 +37,7 @@ prepare_ci() {
     [[ -c $device ]] || die "--ci needs $device; $help"
   done
   has_releases || die "--ci needs a git clone with the commits of the releases; $help"
-  if ! { use_conda_package "$TRAEFIK" && use_conda_package "$SEAWEEDFS" && provide_test_programs &&
+  if ! { use_conda_package "$TRAEFIK" && use_conda_package "$SEAWEEDFS" && use_edge_peers && provide_test_programs &&
     provide "by --ci" "${CONTAINER_PROGRAMS[@]}" dpkg-shlibdeps:dpkg-dev podman pebble openssl valgrind &&
     ensure_glewlwyd && ensure_oidc_provider; }; then
     die "--ci could not install its programs: see above; $help"
@@ -84,6 +84,7 @@ check_ui() {
 
 check_online() {
   prepare_containers
+  use_edge_peers || true
   run_system_tests "$ONLINE_TESTS"
 }
 
