@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use capstan_client::{IDEMPOTENCY_HEADER, INDEX_HEADER};
-use capstan_model::sometimes;
+use capstan_model::{sometimes, time::Timestamp};
 use futures::future::join;
 use http::{Method, Request, Response, StatusCode, header};
 use rand::RngExt;
@@ -72,6 +72,7 @@ impl RequestClient {
         *self.requests.calls.borrow_mut() += 1;
         let key = (method != Method::GET).then(|| format!("{}-{}", self.id, self.requests.calls()));
         let mut is_open = false;
+        let begun = self.requests.oracle.committed_state().log_time();
         for _ in 0..ATTEMPTS_MAX {
             let node = self.requests.net.any(&mut self.rng);
             let sent = || request(&method, &path, key.as_deref(), body);
@@ -85,6 +86,14 @@ impl RequestClient {
             match answer {
                 Answer::Unknown => is_open = true,
                 Answer::NotDone => {}
+                // A clock that leaps makes the cluster forget the key. The first copy then causes this conflict.
+                Answer::Response(response)
+                    if is_open
+                        && response.status() == StatusCode::CONFLICT
+                        && self.is_key_forgotten(begun) =>
+                {
+                    return Answer::Unknown;
+                }
                 Answer::Response(response) => {
                     sometimes!("a repeated call gets an answer after an unknown outcome", is_open);
                     return Answer::Response(response);
@@ -92,6 +101,11 @@ impl RequestClient {
             }
         }
         if is_open { Answer::Unknown } else { Answer::NotDone }
+    }
+
+    fn is_key_forgotten(&self, begun: Timestamp) -> bool {
+        let state = self.requests.oracle.committed_state();
+        state.log_time().since(begun) >= state.settings.idempotency_window()
     }
 
     /// The common answer to two copies of one call. They must not have started two requests.
