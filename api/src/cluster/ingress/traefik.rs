@@ -65,6 +65,9 @@ pub(super) fn configuration(state: &State, certificates: &ServedCertificates, is
         };
         let (rank, allow) = (site.path.len(), allow_lists(site, &sites));
         let mut middlewares = vec![middleware];
+        if is_managed {
+            middlewares.insert(0, "no-forwarded".to_owned());
+        }
         if with_restricted_path.contains(&site.host) {
             http["middlewares"]["plain-slashes"] = plain_slashes();
             middlewares.insert(0, "plain-slashes".to_owned());
@@ -224,6 +227,8 @@ fn add_own_routers(http: &mut Value, state: &State, config: &Config) {
         "entryPoints": ["capstan"], "priority": OWN_PRIORITY, "middlewares": ["has-routes", "next-server@file"],
         "rule": "ClientIP(`127.0.0.1`) && Host(`127.0.0.1`) && Path(`/cluster/v1/ingress`)", "service": "servers@file",
     });
+    // Traefik checks only the `X-Forwarded` headers, but some frameworks read the visitor's address from this one.
+    http["middlewares"]["no-forwarded"] = setting_header("Forwarded", "");
     http["middlewares"]["has-routes"] = setting_header(super::HAS_ROUTES, "true");
 
     let hooks = " && Method(`POST`) && PathRegexp(`^/cluster/v1/hooks/[^/]+/[^/]+$`)";

@@ -82,6 +82,13 @@ impl ProxyOptions {
                 let message = "--metrics needs cluster version 6, also on the machines of the proxies";
                 return Err(Failure::new(Exit::Refused, message, "capstan cluster status"));
             }
+            if ports.values().any(|port| *port == address.port()) {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    "--metrics has a port of the sites",
+                    "choose another, such as 9180",
+                ));
+            }
             ports.insert("metrics", address.port());
             publish.push(format!("{address}:{}", address.port()));
         }

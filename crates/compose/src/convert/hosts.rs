@@ -78,15 +78,22 @@ impl Converter<'_> {
     fn entry(&self, item: &Node) -> Checked<(serde_json::Value, Route)> {
         let (mut host, mut fields) = (item, serde_json::Map::new());
         if let Value::Mapping(_) = item.value {
-            self.only(item, &ENTRY_KEYS)?;
             host = item.required("host")?;
-            for (key, field) in ENTRY_KEYS[1..].iter().filter_map(|key| Some((*key, item.get(key)?))) {
-                let value = match key {
-                    "port" => json!(read_port(field)?),
+            // Elsewhere a key without a value counts as absent, but `allow` must not vanish with its last address.
+            for field in item.entries()? {
+                let value = match &*field.name {
                     "allow" => json!(field.strings()?),
-                    _ => json!(field.text()?),
+                    "host" => continue,
+                    key if key.starts_with("x-") || field.is_null() && ENTRY_KEYS.contains(&key) => continue,
+                    "port" => json!(read_port(field)?),
+                    "redirect" if field.flag().is_ok() => return Err(field.must_be("a host name")),
+                    "redirect" | "protocol" => json!(field.text()?),
+                    _ => {
+                        let next = format!("use one of {}", ENTRY_KEYS.join(", "));
+                        return Err(field.at.error("is no key of a host", next));
+                    }
                 };
-                fields.insert(key.to_owned(), value);
+                fields.insert(field.name.clone(), value);
             }
         }
         let invalid = |at: &Node, error: RouteError| at.at.error(error.to_string(), "correct it");

@@ -39,6 +39,8 @@ fn wrong_hosts_and_ambiguous_ports_are_errors() {
         ("x-capstan: {port: 80}", "needs hosts"),
         ("x-capstan: {hosts: [{host: a.test, allow: [10.0.0.1/8]}]}", "write 10.0.0.0/8 or 10.0.0.1"),
         ("x-capstan: {hosts: [{host: a.test, allow: }]}", "write a list"),
+        ("x-capstan: {hosts: [{host: a.test, alow: [10.0.0.1]}]}", "is no key of a host"),
+        ("x-capstan: {hosts: [{host: a.test, redirect: false}]}", "must be a host name"),
         ("x-capstan: {hosts: [{host: a.test, protocol: grpc}]}", "http1 or http2"),
         (
             "x-capstan: {hosts: [{host: a.test, redirect: b.test}, {host: b.test, redirect: a.test}]}",

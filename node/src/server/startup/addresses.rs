@@ -184,6 +184,18 @@ mod tests {
     }
 
     #[test]
+    fn a_node_listens_on_the_family_of_its_address_unless_it_is_told_otherwise() {
+        for (flags, listen) in [
+            ("--address fd00::1", "[::]:8641 [::]:8741"),
+            ("--address fd00::1 --http-listen 0.0.0.0:1", "0.0.0.0:1 [::]:8741"),
+            ("--address 10.0.0.1", "0.0.0.0:8641 0.0.0.0:8741"),
+        ] {
+            let config = resolved(flags, None).unwrap();
+            assert_eq!(format!("{} {}", config.http_listen, config.peer_listen), listen);
+        }
+    }
+
+    #[test]
     fn an_interface_is_a_mistake_and_an_unknown_name_may_arrive_later() {
         for (flags, exit_code, text) in [
             ("--address lo", EXIT_CONFIG, "(--address) = \"lo\" is a network interface"),

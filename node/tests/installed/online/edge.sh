@@ -48,6 +48,7 @@ redirect_and_restrict() {
   done
   prints 'status 400' ask 10.0.0.11:443 https://shop.internal/vault%2Fdeep
   # This caller is not trusted.
+  not prints '^Forwarded' ask 10.0.0.11:443 https://shop.internal/ -H 'Forwarded: for=192.0.2.1'
   prints '^X-Forwarded-For: 10.0.0.1$' ask 10.0.0.11:443 https://shop.internal/ -H 'X-Forwarded-For: 192.0.2.1'
   prints '^X-Forwarded-For: 10.0.0.1$' eval "printf 'PROXY TCP4 192.0.2.1 10.0.0.11 1 443\r\n' | after_header"
   prints 'status 301 https://shop.internal/$' ask 10.0.0.11:80 http://shop.internal/ -H 'X-Forwarded-Proto: https'
@@ -201,4 +202,22 @@ observe_proxies() {
   # On all addresses, the proxy has only its two ports.
   prints '^\*:443 \*:80 $' eval "on s1 ss -Hltnp | awk '/traefik/ && \$4 !~ /^127/ { print \$4 }' | sort | tr '\n' ' '"
   not prints 'certificate|proxies' echo "$(capstan cluster doctor 2>&1)"
+}
+
+# Until a killed proxy serves again, a connection is refused or waits.
+restart_proxy() {
+  local killed deadline=$((SECONDS + 120))
+  killed=$(on s1 pgrep --exact traefik)
+  on s1 pkill --signal KILL --exact traefik
+  until ask 10.0.0.11:80 http://shop.internal/ --output /dev/null | tee --append seen | grep 'status 200'; do
+    ((SECONDS < deadline))
+  done
+  [[ $(on s1 pgrep --exact traefik) != "$killed" ]]
+  not grep --invert-match --extended-regexp 'status (000|200)' seen
+}
+
+# slirp4netns would not find out that the peer of a container has died.
+probe_peers() {
+  capstan lrp apply - <<<'{name: caller, image: busybox, where: {name: w1}, run: sleep 600 | nc 10.0.0.11 80, update: {healthy_for: 1s}}'
+  await prints 'slirp4netns.*keepalive' on w1 ss --tcp --processes --options dst 10.0.0.11:80
 }
