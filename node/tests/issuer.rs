@@ -194,8 +194,12 @@ fn an_own_certificate_that_visitors_would_refuse_replaces_none() {
     }
 }
 
-/// Serves ACME without checking anything. It refuses the first order and the first download, and records all calls.
-fn serve_busy_ca() -> (String, String, Arc<Mutex<Vec<(String, Value)>>>) {
+/// The path and the payload of each call.
+type Calls = Arc<Mutex<Vec<(String, Value)>>>;
+
+/// Serves ACME without checking anything, and refuses the first order and the first download. Returns its directory, its
+/// certificate and its calls.
+fn serve_busy_ca() -> (String, String, Calls) {
     let tls = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = PrivateKeyDer::try_from(tls.signing_key.serialize_der()).unwrap();
     let config = ServerConfig::builder_with_provider(Arc::new(default_provider()));

@@ -150,6 +150,8 @@ const OF_PIPELINES: &[&str] = &[
     "an interrupted order is repeated",
     "the CA refuses an order",
     "the CA refuses a renewal",
+    "the CA moves a renewal",
+    "the expiry shortens a back-off",
     "the leader is killed during an order",
     "a worker receives a secret",
     "a secret is encrypted with a new key",
