@@ -201,6 +201,7 @@ fn updates() -> Vec<String> {
         progress_at: Timestamp(301),
         healthy_max: 3,
         good_hosts: None,
+        good_hosts_have_options: false,
         has_lost_copy: false,
     };
     let stages = successors(Some(Stage::Canaries), |stage| match stage {

@@ -1,5 +1,6 @@
 //! CAs limit failures and duplicates. So whatever leaders do, a host has at most five failed attempts in an hour, and
-//! three in two minutes, unless an operator intervenes or its certificate is about to expire. No renewal is early, and the keys never change.
+//! three in two minutes, unless an operator intervenes or its certificate expires within an hour. No renewal is early,
+//! and the keys never change.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -34,8 +35,8 @@ impl Invariant for OrdersAreSparing {
         }
         for event in &committed.events {
             let Event::Certificate(CertificateEvent::Host { host, now: Some(now) }) = event else { continue };
-            let is_urgent =
-                committed.before.allows(V6) && now.issued.as_ref().is_some_and(|it| it.expires_at > at);
+            let expires_soon = |it: &Issued| at < it.expires_at && it.expires_at.since(at) <= 60 * MINUTE;
+            let is_urgent = committed.before.allows(V6) && now.issued.as_ref().is_some_and(expires_soon);
             // Few runs last long enough to show the attempts that would follow.
             if !is_urgent
                 && now

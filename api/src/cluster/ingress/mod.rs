@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use capstan_model::{
     auth::projects::ObjectKind,
-    ingress::{PROXY, routes},
+    ingress::{PROXY, routes, sites::Sites},
     processes::lrp::actual::ActualKey,
 };
 use capstan_raft_store::handle::Consistency;
@@ -64,10 +64,15 @@ pub(crate) async fn list_routes(api: &Context, head: &Head<'_>) -> Result<Respon
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = Visible::objects(&view, head);
     let response = busy::elsewhere(move || {
-        let state = view.state();
+        let (state, sites) = (view.state(), Sites::of(view.state()));
         let all = routes::all(&state.lrps)
             .filter(|(desired, _)| visible.has(ObjectKind::Lrp, desired.guid.as_str()))
-            .map(|(desired, route)| ingress::to_wire(state, desired, route));
+            .map(|(desired, route)| {
+                let is_restricted = route.as_ref().is_ok_and(|route| sites.is_restricted(&route.site));
+                let mut route = ingress::to_wire(state, desired, route);
+                route.restricted = is_restricted;
+                route
+            });
         at_index(response::json(StatusCode::OK, &all.collect::<Vec<_>>()), view.index())
     });
     Ok(response.await.map_err(ArchiveError::Task)?)

@@ -3,16 +3,15 @@
 //! Names that end in `@file` are in the manifest of the managed proxies. Hosts and paths have no character with a meaning
 //! in a rule, and networks are printed from their parsed form.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use capstan_model::{
     certificates::Config,
     ingress::{
-        declared::{HOSTS, Route, SITE_PART_BYTES_MAX, Site},
-        routes,
+        declared::{SITE_PART_BYTES_MAX, Site},
+        sites::Sites,
     },
     machine::state::State,
-    processes::lrp::desired::Desired,
 };
 use serde_json::{Value, json};
 
@@ -20,17 +19,6 @@ use crate::{http::headers::VIA_INGRESS, ops::certificates::ServedCertificates};
 
 /// The routers of Capstan itself come before those of the sites, whose priority is the length of their rule.
 const OWN_PRIORITY: usize = 10_000;
-/// No visitor has the address of a broadcast.
-const NOBODY: &str = "255.255.255.255/32";
-
-/// The entries of all LRPs for one site.
-#[derive(Default)]
-struct Target {
-    urls: BTreeSet<String>,
-    /// A visitor must be in each list.
-    allow: BTreeSet<Vec<String>>,
-    redirect: Option<String>,
-}
 
 /// The routers of a site, or of a host that leads to the servers.
 struct Router<'a> {
@@ -49,10 +37,10 @@ pub(super) fn configuration(state: &State, certificates: &ServedCertificates, is
     if is_managed {
         add_own_routers(&mut http, state, config);
     }
-    let sites = targets(state, config);
+    let sites = Sites::of(state);
     let restricted = sites.iter().filter(|(site, target)| !site.path.is_empty() && !target.allow.is_empty());
     let with_restricted_path = BTreeSet::from_iter(restricted.map(|(site, _)| &site.host));
-    for (site, target) in &sites {
+    for (site, target) in sites.iter() {
         let name = format!("site-{site}");
         let (middleware, service) = if let Some(host) = &target.redirect {
             let (regex, replacement) = ("^[a-z]+://[^/]+(.*)$", config.origin(host) + "${1}");
@@ -63,7 +51,7 @@ pub(super) fn configuration(state: &State, certificates: &ServedCertificates, is
             http["services"][&name] = balancer(&target.urls, "sites", is_managed);
             ("retry".to_owned(), name.clone())
         };
-        let (rank, allow) = (site.path.len(), allow_lists(site, &sites));
+        let (rank, allow) = (site.path.len(), sites.allow_lists(site));
         let mut middlewares = vec![middleware];
         if is_managed {
             middlewares.insert(0, "no-forwarded".to_owned());
@@ -83,56 +71,11 @@ pub(super) fn configuration(state: &State, certificates: &ServedCertificates, is
     }
 }
 
-fn targets(state: &State, config: &Config) -> BTreeMap<Site, Target> {
-    let (mut sites, mut owners) = (BTreeMap::<Site, Target>::new(), BTreeMap::new());
-    let mut with_wrong_route = BTreeMap::new();
-    for (desired, route) in routes::all(&state.lrps) {
-        let Some(route) = route.ok().filter(|route| *route.site.host != config.ui_host) else {
-            with_wrong_route.insert(&desired.guid, desired);
-            continue;
-        };
-        owners.insert(route.site.host.clone(), &desired.definition.domain);
-        let backends = routes::backends(&state.lrps, &desired.guid, &route);
-        let Route { site, is_http2, allow, redirect, .. } = route;
-        let (target, scheme) = (sites.entry(site).or_default(), if is_http2 { "h2c" } else { "http" });
-        target.urls.extend(backends.iter().map(|address| format!("{scheme}://{address}")));
-        target.allow.extend((!allow.is_empty()).then(|| allow.iter().map(ToString::to_string).collect()));
-        target.redirect = target.redirect.take().or(redirect.as_deref().map(str::to_owned));
-    }
-    // Otherwise a shorter prefix would serve the path of a wrong entry to everybody.
-    for desired in with_wrong_route.into_values() {
-        for site in
-            restricted_sites(desired).filter(|it| owners.get(&it.host) == Some(&&desired.definition.domain))
-        {
-            let target = sites.entry(site).or_default();
-            target.allow.extend(target.allow.is_empty().then(|| vec![NOBODY.to_owned()]));
-        }
-    }
-    sites
-}
-
-/// The sites of all entries with the key `allow`, however wrong they are otherwise.
-fn restricted_sites(desired: &Desired) -> impl Iterator<Item = Site> {
-    let entries =
-        desired.changeable.routes.get(HOSTS).and_then(|json| serde_json::from_str::<Vec<Value>>(json).ok());
-    entries
-        .into_iter()
-        .flatten()
-        .filter_map(|entry| entry.get("allow").and(entry["host"].as_str()?.parse().ok()))
-}
-
 /// An application may decode `/admin%2Fusers`, which the rule for `/admin` does not match.
 fn plain_slashes() -> Value {
     json!({ "encodedCharacters": {
         "allowEncodedSemicolon": true, "allowEncodedPercent": true, "allowEncodedQuestionMark": true, "allowEncodedHash": true,
     } })
-}
-
-/// A site without a list of its own has those of the nearest site above it.
-fn allow_lists<'a>(site: &Site, sites: &'a BTreeMap<Site, Target>) -> Vec<&'a Vec<String>> {
-    let of_host = sites.range(..=site).rev().take_while(|(other, _)| other.host == site.host);
-    let mut above = of_host.filter(|(other, target)| site.is_below(&other.path) && !target.allow.is_empty());
-    above.next().map(|(_, target)| target.allow.iter().collect()).unwrap_or_default()
 }
 
 /// The longest rule wins, and so the longest prefix.

@@ -89,6 +89,7 @@ mod tests {
                 progress_at: Timestamp(0),
                 healthy_max: 1,
                 good_hosts: None,
+                good_hosts_have_options: false,
                 has_lost_copy: false,
             };
             needs_a_person(&rollout, Timestamp(100))

@@ -54,8 +54,7 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
         return Ok(console.note("no LRP has routes.hosts, and no service has x-capstan.hosts")?);
     }
     let mut table = Table::new(&["URL", "LRP", "INSTANCES", "ISSUER", "EXPIRES", "PROBLEM"]);
-    let restricted = Vec::from_iter(routes.iter().map(|route| is_restricted(route, &routes)));
-    for (route, is_restricted) in routes.into_iter().zip(restricted) {
+    for route in routes {
         let certificate = certificates.iter().find(|it| route.host.as_ref() == Some(&it.host));
         let expires = certificate.map(|it| {
             let expires =
@@ -64,7 +63,7 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
         });
         let has_instances = route.redirect.is_none() && !route.process_guid.is_empty();
         let redirect = route.redirect.map(|host| format!(" (redirects to {host})")).unwrap_or_default();
-        let limit = if is_restricted { " (restricted)" } else { "" };
+        let limit = if route.restricted { " (restricted)" } else { "" };
         let problem = route.problem.or_else(|| certificate?.error.clone());
         let lack = if route.uses_unreachable_nodes {
             "requests go to instances on unreachable nodes, which may be down"
@@ -77,7 +76,8 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             Cell::maybe(route.url.map(|url| format!("{url}{redirect}{limit}"))),
             Cell::maybe(Some(route.process_guid).filter(|guid| !guid.is_empty())),
             if has_instances { Cell::number(route.instances) } else { Cell::maybe(None::<String>) },
-            Cell::maybe(certificate.map(|it| it.issuer.name())),
+            // Only own certificates are shared.
+            Cell::maybe(certificate.map(|it| if it.shared_with.is_some() { "own" } else { it.issuer.name() })),
             Cell::maybe(expires),
             Cell::maybe(problem).shaded(shade),
         ]);
@@ -95,14 +95,4 @@ fn own_routes(config: &IngressConfig) -> Vec<IngressRoute> {
         route
     };
     all.filter(|(host, _)| !host.is_empty()).map(route).collect()
-}
-
-/// The list of the longest prefix that has one counts.
-fn is_restricted(route: &IngressRoute, all: &[IngressRoute]) -> bool {
-    let prefix = |route: &IngressRoute| route.url.as_ref().map(|url| format!("{url}/"));
-    let covers = |other: &&IngressRoute| {
-        prefix(route).zip(prefix(other)).is_some_and(|(own, it)| own.starts_with(&it))
-    };
-    let nearest = all.iter().filter(|other| !other.allow.is_empty()).filter(covers).max_by_key(|it| &it.url);
-    nearest.is_some_and(|it| it.allow.iter().filter(|network| network.ends_with("/0")).count() < 2)
 }

@@ -1,11 +1,12 @@
 //! The ingress: which host names lead to which instances (ADR 58).
 //!
-//! [`declared`] reads the `routes` of one LRP. [`routes`] decides between LRPs.
+//! [`declared`] reads the `routes` of one LRP. [`routes`] decides between LRPs, and [`sites`] combines them.
 
 pub mod declared;
 pub mod defaults;
 pub mod networks;
 pub mod routes;
+pub mod sites;
 
 use crate::{machine::state::State, processes::lrp::guid::ProcessGuid};
 

@@ -24,6 +24,9 @@ pub struct IngressRoute {
     /// The networks of its `allow`; absent without one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<String>,
+    /// Whether its own `allow` or that of a shorter prefix refuses some visitors. Only the list of all routes has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restricted: bool,
     /// Why the ingress leaves it out; null if it does not.
     pub problem: Option<String>,
 }

@@ -8,7 +8,7 @@ use super::{
     Failure, OnFailure, Rollout, Stage, UpdateNews, UpdateStep, progress::Motion, records, steps::take_back,
 };
 use crate::{
-    ingress::declared::HOSTS,
+    ingress::declared::{self, HOSTS},
     machine::versions,
     processes::lrp::{
         actual::{ActualKey, Group, Phase, Presence},
@@ -77,7 +77,10 @@ impl Change<'_> {
         let hosts = self.rollout.good_hosts.take_if(|_| is_back)?;
         let mut routes = self.draft.lrps.desired(self.guid.as_str())?.changeable.routes.clone();
         routes.insert(HOSTS.into(), hosts);
-        Some(Update { routes: Some(routes), ..Update::default() })
+        // Their return would put options into effect for hosts that nobody has checked the right to.
+        let is_unchecked = declared::has_options(&routes) && !self.rollout.good_hosts_have_options;
+        (!is_unchecked || !self.draft.allows(versions::V6))
+            .then(|| Update { routes: Some(routes), ..Update::default() })
     }
 
     /// Starts the instances of the wanted version that wait after crashes, with a new crash count.

@@ -55,6 +55,7 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     if begins {
         if state.certificates.config().is_some() && change.rollout.good == Some(change.rollout.wanted) {
             change.rollout.good_hosts = desired.changeable.routes.get(HOSTS).cloned();
+            change.rollout.good_hosts_have_options = desired.changeable.has_route_options;
         }
         change.begin(to, changeable, None);
     } else {

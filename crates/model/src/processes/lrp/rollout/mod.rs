@@ -84,6 +84,9 @@ pub struct Rollout {
     /// start. Since version 5.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub has_lost_copy: bool,
+    /// Whether `good_hosts` has options that were in effect. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub good_hosts_have_options: bool,
 }
 
 /// New variants go at the end.
@@ -208,6 +211,7 @@ impl Rollout {
             progress_at: Timestamp::ZERO,
             healthy_max: 0,
             good_hosts: None,
+            good_hosts_have_options: false,
             has_lost_copy: false,
         }
     }

@@ -1,0 +1,83 @@
+//! Combines the routes of all LRPs: where the requests for each site go, and who may send them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::{
+    declared::{HOSTS, Route, Site},
+    routes,
+};
+use crate::{machine::state::State, processes::lrp::desired::Desired};
+
+/// No visitor has the address of a broadcast.
+const NOBODY: &str = "255.255.255.255/32";
+
+/// The entries of all LRPs for one site.
+#[derive(Debug, Default)]
+pub struct SiteTarget {
+    pub urls: BTreeSet<String>,
+    /// Lists of networks. A visitor must be in each.
+    pub allow: BTreeSet<Vec<String>>,
+    pub redirect: Option<String>,
+}
+
+#[derive(Debug)]
+pub struct Sites(BTreeMap<Site, SiteTarget>);
+
+impl Sites {
+    pub fn of(state: &State) -> Self {
+        let ui_host = state.certificates.config().map_or("", |config| &config.ui_host);
+        let (mut sites, mut owners) = (BTreeMap::<Site, SiteTarget>::new(), BTreeMap::new());
+        let mut with_wrong_route = BTreeMap::new();
+        for (desired, route) in routes::all(&state.lrps) {
+            let Some(route) = route.ok().filter(|route| *route.site.host != *ui_host) else {
+                with_wrong_route.insert(&desired.guid, desired);
+                continue;
+            };
+            owners.insert(route.site.host.clone(), &desired.definition.domain);
+            let backends = routes::backends(&state.lrps, &desired.guid, &route);
+            let Route { site, is_http2, allow, redirect, .. } = route;
+            let (target, scheme) = (sites.entry(site).or_default(), if is_http2 { "h2c" } else { "http" });
+            target.urls.extend(backends.iter().map(|address| format!("{scheme}://{address}")));
+            target.allow.extend((!allow.is_empty()).then(|| allow.iter().map(ToString::to_string).collect()));
+            target.redirect = target.redirect.take().or(redirect.as_deref().map(str::to_owned));
+        }
+        // Otherwise a shorter prefix would serve the path of a wrong entry to everybody.
+        for desired in with_wrong_route.into_values() {
+            let is_own = |site: &Site| owners.get(&site.host) == Some(&&desired.definition.domain);
+            for site in restricted_sites(desired).filter(is_own) {
+                let target = sites.entry(site).or_default();
+                target.allow.extend(target.allow.is_empty().then(|| vec![NOBODY.to_owned()]));
+            }
+        }
+        Self(sites)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Site, &SiteTarget)> {
+        self.0.iter()
+    }
+
+    /// A site without a list of its own has those of the nearest site above it.
+    pub fn allow_lists(&self, site: &Site) -> Vec<&Vec<String>> {
+        let of_host = self.0.range(..=site).rev().take_while(|(other, _)| other.host == site.host);
+        let mut above = of_host.filter(|(other, target)| site.is_below(&other.path) && !target.allow.is_empty());
+        above.next().map(|(_, target)| target.allow.iter().collect()).unwrap_or_default()
+    }
+
+    /// Whether some visitors are refused.
+    pub fn is_restricted(&self, site: &Site) -> bool {
+        let admits_all = |list: &Vec<String>| ["0.0.0.0/0", "::/0"].iter().all(|all| list.iter().any(|it| it == all));
+        !self.allow_lists(site).into_iter().all(admits_all)
+    }
+}
+
+/// The sites of all entries with the key `allow`, however wrong they are otherwise.
+fn restricted_sites(desired: &Desired) -> impl Iterator<Item = Site> {
+    let entries =
+        desired.changeable.routes.get(HOSTS).and_then(|json| serde_json::from_str::<Vec<Value>>(json).ok());
+    entries
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| entry.get("allow").and(entry["host"].as_str()?.parse().ok()))
+}
