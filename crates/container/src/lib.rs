@@ -38,7 +38,7 @@ pub use self::{
     launcher::{
         SHARING_NOTE,
         build::{dockerfile::Dockerfile, has_buildah},
-        is_lent,
+        is_lent, note_new_files,
     },
     network::{AddressRange, PrivateNetwork},
     sockets::Sockets,

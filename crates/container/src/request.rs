@@ -120,6 +120,8 @@ pub struct Launch {
     /// Whether it belongs to a try, of which nobody expects that it keeps its data.
     #[serde(default)]
     pub is_of_job: bool,
+    #[serde(default)]
+    pub step: StepOptions,
     /// Variables beside those of the image.
     pub env: Vec<(String, String)>,
     /// Variables that the container takes from the launcher's environment, where they have the prefix
@@ -138,6 +140,24 @@ pub struct Launch {
     pub link_local: bool,
     #[serde(default)]
     pub range: AddressRange,
+}
+
+/// The settings that only the container of a step has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepOptions {
+    /// `None` for 022.
+    pub umask: Option<u32>,
+    /// With this, a stop sends SIGTERM to all its processes, and they may outlive the program for so long.
+    pub stop_wait: Option<Duration>,
+    pub forwards: Vec<Forward>,
+}
+
+/// A port on the `localhost` of a container that leads to a port of another one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forward {
+    pub local: u16,
+    pub door: Door,
+    pub port: u16,
 }
 
 /// `capstan __build`: builds an image from files in [`WORK`], and writes `image=REFERENCE` to `$CAPSTAN_OUTPUT`.
@@ -188,6 +208,9 @@ pub enum BindSource {
     /// As `Shared`, for a directory that only containers use meanwhile. The user of the first one owns its files until
     /// the last one ends. Only a container with another user needs ACLs.
     Owned(PathBuf),
+    /// As `Owned`, but the files keep their owners until a container has another user, or until
+    /// [`ImageRequest::Reclaim`].
+    Workspace(PathBuf),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

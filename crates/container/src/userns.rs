@@ -7,6 +7,7 @@ use std::{
     fs,
     io::{self, Write},
     process::{self, Child, Stdio},
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use nix::{
@@ -35,7 +36,12 @@ pub(crate) fn enter_image_namespace() -> io::Result<()> {
 
 /// The same, but this process is root, and the range begins at 1. It can then read the files of all containers.
 pub fn enter_launcher_namespace() -> io::Result<()> {
-    enter(0, CONTAINER_ROOT)
+    static IS_INSIDE: AtomicBool = AtomicBool::new(false);
+    if !IS_INSIDE.load(Ordering::Relaxed) {
+        enter(0, CONTAINER_ROOT)?;
+        IS_INSIDE.store(true, Ordering::Relaxed);
+    }
+    Ok(())
 }
 
 /// `own` and `first` are the new ids of this process and of the start of the range.

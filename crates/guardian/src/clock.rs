@@ -28,6 +28,11 @@ impl BootTime {
         Duration::from_nanos(self.0)
     }
 
+    /// For a moment in the past.
+    pub fn on_wall_clock(self) -> Timestamp {
+        wall().before(Self::now().since(self))
+    }
+
     /// The time since an earlier moment; zero if that is in the future.
     pub(crate) fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))

@@ -96,7 +96,7 @@ pub use self::{
     clock::BootTime,
     command::serve,
     lock::LOCK_FILE,
-    processes::own_children,
+    processes::{STOP_WAIT, own_children, terminate_all},
     protocol::key::{ProcessKey, TryKey},
     service::NODE_WAIT,
     socket::SOCKET_FILE,

@@ -11,6 +11,7 @@ use std::{
         process::ExitStatusExt,
     },
     process::ExitStatus,
+    time::Duration,
 };
 
 use nix::{
@@ -19,8 +20,12 @@ use nix::{
         signal::{Signal, kill, killpg},
         wait::{Id, WaitPidFlag, WaitStatus, waitid},
     },
-    unistd::Pid,
+    unistd::{Pid, getpgid},
 };
+
+/// For this long after a stop, the processes of a job may outlive its program. The rest of the time until SIGKILL is for
+/// its artifacts.
+pub const STOP_WAIT: Duration = Duration::from_secs(8);
 
 /// Some fields of `/proc/PID/stat`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +115,15 @@ pub(crate) fn kill_all(pids: &[Pid]) {
     for pid in pids {
         let _ = kill(*pid, Signal::SIGKILL);
     }
+}
+
+/// Sends one SIGTERM to each descendant of this process. `program` is the child that leads the group of most.
+pub fn terminate_all(program: Pid) {
+    let mut others = descendants([Pid::this()], &all().unwrap_or_default());
+    others.retain(|pid| *pid != program && getpgid(Some(*pid)) != Ok(program));
+    signal_group(program, Signal::SIGTERM);
+    // Some may have ended by now.
+    others.into_iter().for_each(|pid| _ = kill(pid, Signal::SIGTERM));
 }
 
 /// Signals the group of a process, or the process alone if it has no group of its own yet.

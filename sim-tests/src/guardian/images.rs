@@ -38,6 +38,7 @@ impl Containers for SimContainers {
             extras: Default::default(),
             idle: false,
             is_of_job: true,
+            step: Default::default(),
             env: vec![],
             inherit: vec![],
             mounts: vec![],

@@ -118,6 +118,7 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
         extras: Default::default(),
         idle: false,
         is_of_job: false,
+        step: Default::default(),
         env: Vec::new(),
         inherit: Vec::new(),
         mounts: Vec::new(),

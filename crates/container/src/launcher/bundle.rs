@@ -98,6 +98,10 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
             .write(&file.path, file.content()?, file.mode, read_only)
             .cannot(format_args!("create {}", file.path))?;
     }
+    if launch.is_of_job {
+        // All users of the container may read its secrets. ssh refuses such a key only if it is the user's own.
+        bundle.owner.0 = shared::GROUP + CONTAINER_ROOT;
+    }
     for file in &plan.copies {
         let moved =
             launch.extras.paths.iter().filter(|(_, it)| file.path.rsplit('/').next() == Some(&it.secret));
@@ -157,7 +161,7 @@ impl<'a> Bundle<'a> {
                 access::warn(&staged, host, self.owner, *read_only);
             }
             BindSource::Shared(dir) => drop(self.bind(dir, path, *read_only)?),
-            BindSource::Owned(dir) => {
+            BindSource::Owned(dir) | BindSource::Workspace(dir) => {
                 shared::give(dir, self.owner).cannot(format_args!("give {path} to the container's user"))?;
                 Path::new(path)
                     .parent()

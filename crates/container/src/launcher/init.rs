@@ -85,6 +85,7 @@ pub(crate) fn second_stage() -> io::Result<u8> {
         name if name.is_empty() || plan.launch.idle => "SIGTERM".to_owned(),
         name => name,
     };
+    let stop_wait = plan.launch.step.stop_wait;
     drop(plan);
-    Supervisor { container, network, template, stop_signal, signals, entrance }.run()
+    Supervisor { container, network, template, stop_signal, stop_wait, signals, entrance }.run()
 }

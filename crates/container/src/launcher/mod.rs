@@ -20,6 +20,7 @@ mod program;
 mod seccomp;
 mod shared;
 mod supervisor;
+mod tree;
 
 use std::{
     env,
@@ -50,7 +51,7 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use self::shared::Loan;
-pub use self::shared::{SHARING_NOTE, is_lent};
+pub use self::shared::{SHARING_NOTE, is_lent, note_new_files};
 pub(crate) use self::{init::second_stage, shared::reclaim};
 use crate::{
     channel::{send, send_fd},
@@ -142,6 +143,7 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
         extras: Default::default(),
         idle: true,
         is_of_job: false,
+        step: Default::default(),
         env: Vec::new(),
         inherit: Vec::new(),
         mounts: Vec::new(),
@@ -247,6 +249,7 @@ fn start(
     let loans = plan.launch.mounts.iter().filter_map(|mount| match &mount.source {
         BindSource::Shared(dir) => Some(Loan::shared(dir).cannot(format_args!("share {}", dir.display()))),
         BindSource::Owned(dir) => Some(Loan::new(dir).cannot(format_args!("lend {}", dir.display()))),
+        BindSource::Workspace(dir) => Some(Loan::lasting(dir).cannot(format_args!("lend {}", dir.display()))),
         _ => None,
     });
     let _loans = loans.collect::<io::Result<Vec<_>>>()?;

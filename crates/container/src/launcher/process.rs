@@ -65,6 +65,7 @@ pub(super) struct Template {
     limits: BTreeMap<String, (u64, u64)>,
     has_shared_dir: bool,
     group_add: Vec<String>,
+    umask: u32,
     pub(super) pids_limit: Option<u64>,
 }
 
@@ -105,11 +106,14 @@ impl Template {
             no_new_privileges: container.no_new_privileges,
             limits,
             pids_limit,
+            umask: launch.step.umask.unwrap_or(0o022),
             group_add: launch.extras.group_add.clone(),
-            has_shared_dir: launch
-                .mounts
-                .iter()
-                .any(|mount| matches!(mount.source, BindSource::Shared(_) | BindSource::Owned(_))),
+            has_shared_dir: launch.mounts.iter().any(|mount| {
+                matches!(
+                    mount.source,
+                    BindSource::Shared(_) | BindSource::Owned(_) | BindSource::Workspace(_)
+                )
+            }),
         })
     }
 
@@ -166,7 +170,7 @@ impl Template {
             "args": command,
             "cwd": identity.dir,
             "env": Vec::from_iter(variables.iter().map(|(name, value)| format!("{name}={value}"))),
-            "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.groups},
+            "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.groups, "umask": self.umask},
             "capabilities": {"bounding": all, "effective": all, "permitted": all},
             "noNewPrivileges": self.no_new_privileges,
             "rlimits": Vec::from_iter(limits),

@@ -2,25 +2,29 @@
 //!
 //! If only containers use it, the user of the first one becomes the owner of its files. Beside host processes or another
 //! user, owners stay as they are, and POSIX ACLs let all use it; see acl(5). The last container that ends gives all files
-//! to the work user, and removes the ACLs.
+//! to the work user, and removes the ACLs. Only a workspace without ACLs stays lent, because the next step often has the
+//! same user.
+//!
+//! | file beside the directory | |
+//! |---|---|
+//! | `.lock` | Locked while owners change. |
+//! | `.user` | The user to whom it was given. Each running container has a shared lock on it. |
+//! | `.new` | Exists if the work user has added files since then. |
 
 use std::{
-    ffi::OsString,
     fs::{self, File, Metadata, Permissions, TryLockError},
-    io,
+    io, mem,
     os::unix::fs::{MetadataExt, PermissionsExt},
     path::Path,
-    rc::Rc,
 };
 
 use capstan_os::{
     acl::{ACCESS, DEFAULT, OWNING_GROUP, plain_mode},
     path_of,
 };
-use rustix::fs::{
-    AtFlags, Gid, Mode, OFlags, Uid, XattrFlags, chownat, getxattr, openat, removexattr, setxattr,
-};
+use rustix::fs::{AtFlags, Gid, Uid, XattrFlags, chownat, getxattr, removexattr, setxattr};
 
+use super::tree::{walk, walk_unlinked};
 use crate::{
     failure::report,
     userns::{CONTAINER_ROOT, enter_launcher_namespace},
@@ -36,12 +40,20 @@ pub const SHARING_NOTE: &str = "note: several users share this workspace, so chm
 /// The sticky bit marks the parent of a lent directory. A node can read its mode, but nothing in it.
 const LENT: u32 = 0o1000;
 
-/// Whether a container uses this directory, or was killed before it could hand it back.
+/// Whether containers may own files in this directory.
 pub fn is_lent(dir: &Path) -> bool {
     dir.parent().and_then(|parent| parent.symlink_metadata().ok()).is_some_and(|it| it.mode() & LENT != 0)
 }
 
-/// Ends the loan of a killed container. This process must have only one thread.
+/// Makes the next container the owner of the files that the work user has added to a lent directory.
+///
+/// # Errors
+/// The parent of the directory is not writable.
+pub fn note_new_files(dir: &Path) -> io::Result<()> {
+    fs::write(dir.with_extension("new"), "")
+}
+
+/// Ends the loan of containers that have ended. This process must have only one thread.
 pub(crate) fn reclaim(dir: &Path) -> io::Result<()> {
     // The next step reports that a host process has replaced it.
     if dir.is_symlink() || !dir.is_dir() {
@@ -59,21 +71,36 @@ pub(super) fn give(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
         // This namespace has no rights to a file whose group it lacks. The owner may change that group.
         Ok(to_user().or_else(|_| chown(None, Gid::ROOT).and_then(|()| to_user()))?)
     };
-    let (turn, dir) = (File::create(dir.with_extension("lock"))?, File::open(dir)?);
+    let (turn, top, record) =
+        (File::create(dir.with_extension("lock"))?, File::open(dir)?, dir.with_extension("user"));
     turn.lock()?;
-    match dir.metadata()?.uid() {
-        // This fails for the files of other users of the machine.
-        0 => walk(&dir, |file, _| drop(give(file))).and_then(|()| give(&dir)),
-        owner if owner == uid => Ok(()),
-        _ => share(&dir),
+    let users = File::options().create(true).append(true).open(&record)?;
+    let (is_given, is_own) = (top.metadata()?.uid() != 0, fs::read_to_string(&record)? == uid.to_string());
+    let has_new_files = fs::remove_file(dir.with_extension("new")).is_ok();
+    // `give` fails for the files of other users of the machine.
+    if is_given && is_own {
+        if has_new_files {
+            walk(&top, |file, metadata| drop((metadata.uid() == 0).then(|| give(file))))?;
+        }
+    } else if !is_given || users.try_lock().is_ok() {
+        users.set_len(0)?;
+        walk_unlinked(&top, |file, _| drop(give(file)))?;
+        give(&top)?;
+        fs::write(&record, uid.to_string())?;
+    } else {
+        share(&top)?;
     }
+    users.lock_shared()?;
+    // The lock ends with this process, and so with the container.
+    mem::forget(users);
+    Ok(())
 }
 
 fn share(dir: &File) -> io::Result<()> {
     report(SHARING_NOTE);
     grant(dir, &dir.metadata()?)?;
     // The files of other users stay closed.
-    walk(dir, |file, metadata| drop(grant(file, metadata)))
+    walk_unlinked(dir, |file, metadata| drop(grant(file, metadata)))
 }
 
 /// A lent directory.
@@ -81,6 +108,7 @@ pub(super) struct Loan {
     dir: File,
     /// Each loan has a shared lock on it. A step may want to lock the directory itself.
     parent: File,
+    outlasts_container: bool,
 }
 
 impl Loan {
@@ -89,9 +117,14 @@ impl Loan {
         let (parent, dir) = (File::open(dir.join(".."))?, File::open(dir)?);
         parent.lock_shared()?;
         parent.set_permissions(Permissions::from_mode(parent.metadata()?.mode() | LENT))?;
-        // A program loses its further groups with `su`.
-        dir.set_permissions(Permissions::from_mode(dir.metadata()?.mode() | 0o005))?;
-        Ok(Self { dir, parent })
+        open_to_all(&dir)?;
+        Ok(Self { dir, parent, outlasts_container: false })
+    }
+
+    pub(super) fn lasting(dir: &Path) -> io::Result<Self> {
+        let mut loan = Self::new(dir)?;
+        loan.outlasts_container = true;
+        Ok(loan)
     }
 
     pub(super) fn shared(dir: &Path) -> io::Result<Self> {
@@ -102,10 +135,20 @@ impl Loan {
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        if let Err(error) = hand_back(&self.dir, &self.parent) {
+        let stays = self.outlasts_container && !is_shared(&self.dir);
+        if let Err(error) = if stays { open_to_all(&self.dir) } else { hand_back(&self.dir, &self.parent) } {
             report(format_args!("cannot take back the files of the container: {error}"));
         }
     }
+}
+
+/// A program loses its further groups with `su`, and the launcher of the next step opens the directory as the work user.
+fn open_to_all(dir: &File) -> io::Result<()> {
+    dir.set_permissions(Permissions::from_mode(dir.metadata()?.mode() | 0o005))
+}
+
+fn is_shared(dir: &File) -> bool {
+    getxattr(path_of(dir), DEFAULT, &mut [0_u8; 256]).is_ok()
 }
 
 /// While the directory has another loan, this only opens the new files of a shared one to later steps.
@@ -119,12 +162,15 @@ fn hand_back(dir: &File, parent: &File) -> io::Result<()> {
     };
     if !is_last()? {
         parent.lock_shared()?;
-        if getxattr(path_of(dir), DEFAULT, &mut [0_u8; 256]).is_ok() {
-            walk(dir, |file, metadata| drop(grant(file, metadata)))?;
+        if is_shared(dir) {
+            walk_unlinked(dir, |file, metadata| drop(grant(file, metadata)))?;
         }
         if !is_last()? {
             return Ok(());
         }
+    }
+    if parent.metadata()?.mode() & LENT == 0 {
+        return Ok(());
     }
     // This fails for the files of other users of the machine.
     walk(dir, |file, metadata| drop(revoke(file, metadata)))?;
@@ -148,7 +194,9 @@ fn revoke(file: &File, metadata: &Metadata) -> io::Result<()> {
     if metadata.uid() != 0 {
         chownat(file, "", Some(Uid::ROOT), Some(Gid::ROOT), AtFlags::EMPTY_PATH)?;
     }
-    if !metadata.is_symlink() {
+    // Such a file may have a further name outside.
+    let is_untouched = metadata.uid() == 0 && getxattr(path_of(file), ACCESS, &mut [0_u8; 256]).is_err();
+    if !metadata.is_symlink() && (metadata.is_dir() || !is_untouched) {
         // The new owner does not inherit the set-id bits of another.
         let mode = plain_mode(file, &file.metadata()?);
         fs::set_permissions(path_of(file), Permissions::from_mode(mode))?;
@@ -183,23 +231,4 @@ pub(super) fn undo_umask(dir: &File) -> io::Result<()> {
             let _ = fs::set_permissions(path_of(file), Permissions::from_mode(mode));
         }
     })
-}
-
-/// Visits everything below a directory. It follows no symlink, even if a container changes the tree meanwhile.
-fn walk(top: &File, visit: impl Fn(&File, &Metadata)) -> io::Result<()> {
-    let entries = |dir: File| -> Vec<(Rc<File>, OsString)> {
-        let (entries, dir) = (fs::read_dir(path_of(&dir)), Rc::new(dir));
-        entries.into_iter().flatten().flatten().map(|entry| (Rc::clone(&dir), entry.file_name())).collect()
-    };
-    let mut pending = entries(top.try_clone()?);
-    while let Some((dir, name)) = pending.pop() {
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let Ok(file) = openat(&*dir, name, flags, Mode::empty()).map(File::from) else { continue };
-        let metadata = file.metadata()?;
-        visit(&file, &metadata);
-        if metadata.is_dir() {
-            pending.extend(entries(file));
-        }
-    }
-    Ok(())
 }

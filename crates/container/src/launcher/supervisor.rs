@@ -10,7 +10,8 @@ use std::{
         fd::AsFd,
         unix::net::{UnixListener, UnixStream},
     },
-    time::Duration,
+    thread,
+    time::{Duration, Instant},
 };
 
 use nix::{
@@ -48,6 +49,7 @@ pub(super) struct Supervisor {
     pub(super) network: Option<Network>,
     pub(super) template: Template,
     pub(super) stop_signal: String,
+    pub(super) stop_wait: Option<Duration>,
     pub(super) signals: SignalFd,
     pub(super) entrance: UnixListener,
 }
@@ -85,6 +87,7 @@ impl Supervisor {
             let mut has_spoken = ready[2..].iter();
             callers.retain(|program, caller| has_spoken.next() != Some(&true) || obey(*program, caller));
             if self.must_stop()?
+                && !self.stop_wait.map_or(Ok(false), |wait| self.terminate_all(wait))?
                 && let Err(error) = crun::kill(&self.stop_signal)
             {
                 report(error);
@@ -108,6 +111,26 @@ impl Supervisor {
             must_stop |= signal.ssi_signo == Signal::SIGTERM as u32;
         }
         Ok(must_stop)
+    }
+
+    /// Sends SIGTERM to all processes below process 1, and waits for them. Returns whether there were any.
+    fn terminate_all(&self, wait: Duration) -> io::Result<bool> {
+        // It would exit with its child, and the kernel would kill the rest.
+        kill(self.container, Signal::SIGSTOP)?;
+        let namespace = |pid: Pid, kind| fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok();
+        let outside = namespace(Pid::this(), "pid");
+        // A zombie has no mount namespace.
+        let is_member = |pid: &Pid| {
+            *pid != self.container && namespace(*pid, "mnt").is_some() && namespace(*pid, "pid") != outside
+        };
+        let (members, begun) = (Vec::from_iter(processes().filter(is_member)), Instant::now());
+        // Some may have ended by now.
+        members.iter().for_each(|member| _ = kill(*member, Signal::SIGTERM));
+        while !members.is_empty() && begun.elapsed() < wait && processes().any(|pid| is_member(&pid)) {
+            thread::sleep(Duration::from_millis(20));
+        }
+        kill(self.container, Signal::SIGCONT)?;
+        Ok(!members.is_empty())
     }
 
     /// Returns the program that it started, if any.
@@ -170,12 +193,17 @@ fn obey(program: Pid, mut caller: &UnixStream) -> bool {
     let _ = signal.and_then(|signal| killpg(getpgid(Some(program))?, signal));
     if !is_there {
         // The jobs of a shell with a terminal have groups of their own.
-        let names = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.file_name());
-        for pid in names.filter_map(|name| name.to_str()?.parse().ok()).map(Pid::from_raw) {
+        for pid in processes() {
             if getsid(Some(pid)) == Ok(program) {
                 let _ = kill(pid, Signal::SIGKILL);
             }
         }
     }
     is_there
+}
+
+/// Those of the launcher's second stage, and those of its container.
+fn processes() -> impl Iterator<Item = Pid> {
+    let names = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.file_name());
+    names.filter_map(|name| name.to_str()?.parse().ok()).map(Pid::from_raw)
 }

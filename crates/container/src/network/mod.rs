@@ -147,6 +147,7 @@ impl Network {
         };
         let router = launch.network.as_ref().zip(device).map(start).transpose()?;
         ports::serve(launch, descriptors, &inside, router.as_ref(), connections)?;
+        private::forward(&launch.step.forwards, &inside, connections)?;
         sockets.dns_udp.set_nonblocking(true)?;
         Resolver::new(launch, router.clone(), inside.clone())
             .serve(UdpSocket::from_std(sockets.dns_udp)?, asynchronous(sockets.dns_tcp)?);

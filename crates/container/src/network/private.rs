@@ -5,8 +5,9 @@
 
 use std::{
     fs, io,
-    net::Ipv4Addr,
+    net::{Ipv4Addr, Ipv6Addr, TcpListener},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use nix::{
@@ -16,13 +17,17 @@ use nix::{
 };
 use ring::rand::{SystemRandom, generate};
 use rustix::mount::mount_bind;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::{
+    net::{TcpSocket, TcpStream},
+    sync::Semaphore,
+};
 
-use super::{door, files};
+use super::{door, files, inside::Inside, ports::asynchronous};
 use crate::{
     enter,
     failure::Context,
-    request::{Door, Instance, Launch, Membership, NetworkFile},
+    relay::{self, accept_all},
+    request::{Door, Forward, Instance, Launch, Membership, NetworkFile},
 };
 
 /// Holds the ports of its doors, so that no other process takes one before its container listens.
@@ -70,6 +75,25 @@ impl PrivateNetwork {
         fs::write(file, serde_json::to_vec(&NetworkFile::V1 { names, instances })?)?;
         Ok(Self { _ports: ports })
     }
+}
+
+/// Serves the ports on the `localhost` of a guest, in the current runtime.
+pub(super) fn forward(forwards: &[Forward], inside: &Inside, connections: usize) -> io::Result<()> {
+    let permits = Arc::new(Semaphore::new(connections));
+    for &Forward { local, door, port } in forwards {
+        let listeners = inside.run(move || {
+            let own = TcpListener::bind((Ipv4Addr::LOCALHOST, local))
+                .cannot(format_args!("listen on port {local}"))?;
+            // The machine may lack IPv6.
+            Ok([own].into_iter().chain(TcpListener::bind((Ipv6Addr::LOCALHOST, local))))
+        });
+        for listener in listeners? {
+            let pass =
+                move |stream, _| async move { relay::pass(stream, door::knock(door, port).await).await };
+            tokio::spawn(accept_all(asynchronous(listener)?, Arc::clone(&permits), pass));
+        }
+    }
+    Ok(())
 }
 
 fn reserve_door() -> io::Result<(TcpSocket, Door)> {

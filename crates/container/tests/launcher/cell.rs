@@ -90,6 +90,7 @@ impl Cell {
             extras: Default::default(),
             idle: script.is_empty(),
             is_of_job: false,
+            step: Default::default(),
             guid: String::new(),
             env: vec![],
             inherit: vec![],

@@ -8,6 +8,7 @@ use std::{
         unix::{net::UnixStream, process::ExitStatusExt},
     },
     process::ExitStatus,
+    time::Instant,
 };
 
 use nix::{
@@ -27,7 +28,7 @@ use super::{
     launcher::{Forked, Launcher},
 };
 use crate::{
-    processes::{self, has_ended},
+    processes::{self, STOP_WAIT, has_ended},
     protocol::{End, StartFailure, StartStep},
     scratch,
     signals::{self, Order},
@@ -141,6 +142,10 @@ struct Main {
     /// The bytes read from `failures`.
     written: Vec<u8>,
     got_sigterm: bool,
+    /// Whether a stop is for all processes below it too. A helper of Capstan passes it on by itself.
+    stops_all: bool,
+    /// Until then, its end waits for that of the others.
+    waits_until: Option<Instant>,
     /// Set if the process is a forked launcher, until it is idle or exits.
     launcher: Option<Launcher>,
 }
@@ -152,13 +157,19 @@ impl Tree<'_> {
     /// Only children have to be killed. When one dies, its own children come to this process, and SIGCHLD
     /// leads to the next call.
     fn reap(&mut self) -> io::Result<bool> {
-        if let Some(main) = self.main.take_if(|main| has_ended(main.pid)) {
+        let is_waiting = self.is_waiting_for_others()?;
+        if let Some(main) = self.main.take_if(|main| !is_waiting && has_ended(main.pid)) {
             self.report_end(main)?;
             self.ends_all |= self.survivors == Survivors::Kill;
         }
         if processes::has_no_children() {
             return Ok(false);
         }
+        self.reap_others()?;
+        Ok(!processes::has_no_children())
+    }
+
+    fn reap_others(&self) -> io::Result<()> {
         let main = self.main.as_ref().map(|main| main.pid);
         for child in processes::own_children()? {
             if self.ends_all {
@@ -169,7 +180,20 @@ impl Tree<'_> {
                 let _ = waitpid(child, Some(WaitPidFlag::WNOHANG));
             }
         }
-        Ok(!processes::has_no_children())
+        Ok(())
+    }
+
+    /// After a stop, the tool below a script may need longer than its shell.
+    fn is_waiting_for_others(&mut self) -> io::Result<bool> {
+        let Some(main) = &mut self.main else { return Ok(false) };
+        main.waits_until.take_if(|until| self.ends_all || *until <= Instant::now());
+        if main.waits_until.is_none() {
+            return Ok(false);
+        }
+        // The children of the program arrive here before it counts as ended.
+        let is_running = !has_ended(main.pid);
+        self.reap_others()?;
+        Ok(is_running || processes::own_children()?.iter().any(|child| !has_ended(*child)))
     }
 
     /// Reaps the program, which has ended, and reports its end.
@@ -187,7 +211,8 @@ impl Tree<'_> {
         let launcher = self.main.as_ref().and_then(|main| main.launcher.as_ref()).map(Launcher::socket);
         let mut sources = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
         sources.extend(failures.or(launcher).map(|file| PollFd::new(file, PollFlags::POLLIN)));
-        match poll(&mut sources, PollTimeout::NONE) {
+        let left = self.main.as_ref().and_then(|main| Some(main.waits_until? - Instant::now()));
+        match poll(&mut sources, left.and_then(|left| left.try_into().ok()).unwrap_or(PollTimeout::NONE)) {
             Ok(_) => {}
             Err(Errno::EINTR) => return Ok(None),
             Err(errno) => return Err(errno.into()),
@@ -209,7 +234,12 @@ impl Tree<'_> {
         let Some(main) = self.main.as_mut().filter(|main| !has_ended(main.pid)) else { return };
         if signal == Order::Stop.signal() {
             main.got_sigterm = true;
-            processes::signal_group(main.pid, Signal::SIGTERM);
+            if main.stops_all {
+                main.waits_until = Some(Instant::now() + STOP_WAIT);
+                processes::terminate_all(main.pid);
+            } else {
+                processes::signal_group(main.pid, Signal::SIGTERM);
+            }
         } else if signal == Order::Kill.signal() {
             processes::signal_group(main.pid, Signal::SIGKILL);
         }
@@ -217,6 +247,11 @@ impl Tree<'_> {
 }
 
 impl Main {
+    fn new(pid: Pid) -> Self {
+        let (failures, written, got_sigterm, stops_all, waits_until, launcher) = Default::default();
+        Self { pid, failures, written, got_sigterm, stops_all, waits_until, launcher }
+    }
+
     /// Closes the keeper's copies of the streams: a reader must see their end when the program closes them.
     fn start(
         plan: &mut Plan,
@@ -233,13 +268,7 @@ impl Main {
             idle.start(plan, &files)?;
             report.add(&Message::Executed);
             let pid = idle.pid;
-            return Ok(Self {
-                pid,
-                failures: None,
-                written: Vec::new(),
-                got_sigterm: false,
-                launcher: launcher.take(),
-            });
+            return Ok(Self { launcher: launcher.take(), ..Self::new(pid) });
         }
         plan.parent = Pid::this().as_raw();
         let (failures, failures_end) = pipe().map_err(exec::failed_io(StartStep::Setup))?;
@@ -251,8 +280,8 @@ impl Main {
         let was_dumpable = prctl::get_dumpable();
         let pid = start(plan, &files, &failures_end)?;
         drop(failures_end);
-        let mut main =
-            Self { pid, failures: Some(failures), written: Vec::new(), got_sigterm: false, launcher: None };
+        let stops_all = is_job && plan.program.first().is_some_and(|program| program != "/proc/self/exe");
+        let mut main = Self { failures: Some(failures), stops_all, ..Self::new(pid) };
         if is_job {
             main.read_all_failures(report);
             // A change of user has hidden the borrowed memory from `/proc`, where a node looks for marked

@@ -120,6 +120,7 @@ impl Images {
             container: Container::default(),
             idle: false,
             is_of_job: false,
+            step: Default::default(),
             guid: String::new(),
             env: Vec::new(),
             inherit: Vec::new(),

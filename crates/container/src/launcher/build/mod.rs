@@ -63,7 +63,11 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     let launch = &mut plan.launch;
     let context = Path::new(&launch.container.dir).join(&build.context);
     let top = launch.mounts.iter().find_map(|mount| match &mount.source {
-        BindSource::Owned(top) | BindSource::Shared(top) if mount.path == WORK => Some(top),
+        BindSource::Owned(top) | BindSource::Shared(top) | BindSource::Workspace(top)
+            if mount.path == WORK =>
+        {
+            Some(top)
+        }
         _ => None,
     });
     let top = File::open(top.ok_or(io::ErrorKind::NotFound)?)?;
