@@ -190,9 +190,11 @@ impl Child {
         pieces
     }
 
-    /// Whether a stream has outgrown its tail. Then both go to the log.
+    /// Both streams go to the log once one has outgrown its tail, or their order matters. The archive shows standard
+    /// output first.
     pub(crate) fn has_log(&self) -> bool {
-        self.stdout.sink().has_log() || self.stderr.sink().has_log()
+        let (stdout, stderr) = (self.stdout.sink(), self.stderr.sink());
+        stdout.has_log() || stderr.has_log() || stderr.begins_before_end_of(stdout)
     }
 
     /// Queues the new output for the log, if it has one.

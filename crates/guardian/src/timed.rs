@@ -82,6 +82,10 @@ impl TimedTail {
         self.unlogged.is_some()
     }
 
+    pub(crate) fn begins_before_end_of(&self, other: &Self) -> bool {
+        self.reads.front().zip(other.reads.back()).is_some_and(|(first, last)| first.at < last.at)
+    }
+
     /// Takes the output since the last call, or since the start.
     pub(crate) fn take_unlogged(&mut self, stream: Stream) -> Vec<OutputPiece> {
         let reads = mem::take(self.begin_log()).into_iter();

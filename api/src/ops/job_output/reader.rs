@@ -119,7 +119,7 @@ impl Reader {
                 let found = archive::read(view.clone(), move |view| {
                     let origin = model::origin_of_try(view, request, job, try_no)?;
                     Ok(model::log_of_try(view, request, job, try_no)?
-                        .map(|log| TryTail::of_ended(origin, log)))
+                        .map(|log| TryTail::of_ended(view.state(), origin, log)))
                 });
                 let Some(tail) = found.await? else { return Ok(Looked::Never) };
                 Ok(self.catch_up(tail, Instant::now(), view, to).await)

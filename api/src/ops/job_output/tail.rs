@@ -2,6 +2,7 @@
 
 use capstan_model::{
     ids::{NodeId, RequestId},
+    machine::state::State,
     requests::{archive::JobLog, job::JobState},
 };
 use capstan_types::cluster::JobOutputLine;
@@ -31,13 +32,18 @@ impl TryTail {
         Self { origin: Some(origin), start, content: Content::Running(pieces) }
     }
 
-    pub(super) fn of_ended(origin: Option<(NodeId, RequestId)>, log: JobLog) -> Self {
+    pub(super) fn of_ended(state: &State, origin: Option<(NodeId, RequestId)>, log: JobLog) -> Self {
         let kept = [log.stdout.kept(), log.stderr.kept()];
         let start = JobOutputPlace { stdout: kept[0].dropped, stderr: kept[1].dropped };
         let is_empty = kept.iter().all(|kept| kept.text.is_empty());
         // A try that was lost with its node has reported no output, but the machine may be back.
         let may_be_lost = is_empty && log.state != JobState::Complete;
-        let origin = origin.filter(|_| may_be_lost || start != JobOutputPlace::default());
+        // Only a log has the order of the streams. That is not worth the wait for a lost machine.
+        let is_up =
+            |node| state.record(node).is_some_and(|record| !record.lost) && !state.is_unreachable(node);
+        let has_order = |node| kept.iter().all(|kept| !kept.text.is_empty()) && is_up(node);
+        let origin =
+            origin.filter(|(node, _)| may_be_lost || start != JobOutputPlace::default() || has_order(*node));
         Self { origin, start, content: Content::Ended(Box::new(log)) }
     }
 

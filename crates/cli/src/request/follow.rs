@@ -95,7 +95,6 @@ struct Follower<'a> {
     log_at: Instant,
     /// The reasons to wait that were shown.
     waits: BTreeSet<String>,
-    /// Only for `capstan run`.
     steps: Steps,
 }
 
@@ -164,13 +163,20 @@ impl Follower<'_> {
             if !self.show_ended(console).await? {
                 return Ok(false);
             }
+        } else if !self.log.is_run
+            && status.jobs.iter().any(|job| is_new(job) && !self.steps.knows(&job.job_id))
+        {
+            match self.steps.read(self.client, id).await {
+                Err(failure) if failure.is_unavailable() => {}
+                read => drop(read?),
+            }
         }
         for job in &status.jobs {
             let runs = !waits(job);
             // Without the outline, its lines would lack their item.
             let is_named =
                 !self.log.is_run || self.steps.knows(&job.job_id) || self.tries.len() < ORDERED_TRIES;
-            if runs && is_named && self.log.has_job(&job.job_id, &job.name) {
+            if runs && is_named && self.log.has_job(&self.steps, &job.job_id, &job.name) {
                 self.follow(job).await?;
             } else if self.log.is_run && job.status == "(waiting for approval)" {
                 self.note_wait(
@@ -274,7 +280,7 @@ impl Follower<'_> {
             return steps::show_line(&self.steps.name(job_id, name), &line.text, console);
         }
         if self.last.as_ref() != Some(key) {
-            console.line(log::head(name, job_id, kind, *try_no, console))?;
+            console.line(log::head(&self.steps, name, job_id, kind, *try_no, console))?;
             self.last = Some(key.clone());
         }
         log::show_line(line.stream.name(), &line.text, console)
@@ -286,9 +292,8 @@ impl Follower<'_> {
         let begun = Instant::now();
         let read = self.client.request_log(&self.log.id, ReadOptions::default()).await;
         let mut entries = read.map_err(about_request(&self.log.id))?;
+        let outline = self.steps.read(self.client, &self.log.id).await?;
         if self.log.is_run {
-            let outline = self.client.request_outline(&self.log.id, ReadOptions::default()).await?;
-            self.steps.learn(&outline.items, "");
             for reason in steps::unmatched(&outline.items, (console.now)()) {
                 self.note_wait(reason, console)?;
             }
@@ -296,7 +301,8 @@ impl Follower<'_> {
         self.is_log_old = false;
         self.log_at = Instant::now() + LOG_PAUSE * begun.elapsed();
         entries.retain(|entry| {
-            self.log.has_job(&entry.job_id, &entry.name) && (self.log.is_run || !self.log.hides(entry))
+            self.log.has_job(&self.steps, &entry.job_id, &entry.name)
+                && (self.log.is_run || !self.log.hides(entry))
         });
         log::sort(&mut entries);
         for entry in &entries {
@@ -319,14 +325,15 @@ impl Follower<'_> {
                     self.steps.show(entry, &entries, console)?;
                 }
                 (_, None) => {
-                    self.is_whole &= log::show(self.log, self.client, entry, self.output, console).await?;
+                    self.is_whole &=
+                        log::show(self.log, self.client, &self.steps, entry, self.output, console).await?;
                 }
                 (Output::Table, Some(Progress::Read)) if self.log.is_run => {
                     self.steps.show(entry, &entries, console)?;
                 }
                 (output, Some(Progress::Read)) => {
                     if output == Output::Table && !self.log.raw {
-                        log::show_result(entry, console)?;
+                        log::show_result(&self.steps, entry, console)?;
                     }
                     self.is_whole &= !log::note_loss(self.log, entry, console)?;
                 }

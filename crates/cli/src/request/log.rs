@@ -4,7 +4,7 @@ use std::{mem, time::Duration};
 
 use capstan_client::{
     Client, ReadOptions,
-    cluster::{JobOutputLine, OutlineItem, RequestOutline},
+    cluster::{JobOutputLine, OutlineItem},
     legacy,
     spin_cycle::{JobLogEntry, State},
 };
@@ -13,6 +13,7 @@ use capstan_model::requests::job::is_child;
 use super::{
     about_request, follow,
     output::{self, SeenLines},
+    steps::Steps,
 };
 use crate::{
     console::{Console, Shade, shade_of},
@@ -25,7 +26,7 @@ use crate::{
 pub struct Log {
     /// Id of the request
     pub(super) id: String,
-    /// Only this job, by id or by name
+    /// Only this job, by id or by name; 'test[3.11]' is one item of the step test
     job: Option<String>,
     /// The older form of the argument
     #[arg(long = "job", value_name = "JOB", hide = true, conflicts_with = "job")]
@@ -74,8 +75,8 @@ impl Log {
         self.job.as_deref().or(self.job_flag.as_deref())
     }
 
-    pub(super) fn has_job(&self, id: &str, name: &str) -> bool {
-        self.only().is_none_or(|only| only == id || only == name)
+    pub(super) fn has_job(&self, steps: &Steps, id: &str, name: &str) -> bool {
+        self.only().is_none_or(|only| only == id || only == name || only == steps.name(id, name))
     }
 
     /// Whether the caller relies on all output: a file or a search does not show which tries it lacks.
@@ -111,33 +112,34 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
         return follow::run(&log, &client, options.output, console).await;
     }
     // The outline comes first, so that the log has each try that ends in between.
-    let outline = if log.needs_all() {
-        client.request_outline(&log.id, ReadOptions::default()).await.map_err(about_request(&log.id))?
-    } else {
-        RequestOutline::default()
-    };
+    let mut steps = Steps::default();
+    let outline = steps.read(&client, &log.id).await?;
+    // This format has only ended tries.
+    let is_list = options.output == Output::Json && log.grep.is_none();
     let mut entries =
         client.request_log(&log.id, ReadOptions::default()).await.map_err(about_request(&log.id))?;
-    let running: Vec<_> =
-        outline.jobs().filter(|job| log.has_job(&job.id, &job.name) && runs(job, &entries)).collect();
+    let running: Vec<_> = outline
+        .jobs()
+        .filter(|job| !is_list && log.has_job(&steps, &job.id, &job.name) && runs(job, &entries))
+        .collect();
     if let Some(job) = log.only() {
         let before = entries.len();
-        entries.retain(|entry| log.has_job(&entry.job_id, &entry.name));
+        entries.retain(|entry| log.has_job(&steps, &entry.job_id, &entry.name));
         if entries.is_empty() && running.is_empty() {
             let message = format!("the log has {before} entries, none of job {job}; it may not have run yet");
             return Err(Failure::new(Exit::NotFound, message, format!("capstan request show {}", log.id)));
         }
     }
     sort(&mut entries);
-    if options.output == Output::Json && log.grep.is_none() {
+    if is_list {
         return Ok(console.json(&entries)?);
     }
     let mut is_whole = true;
     for entry in entries.iter().filter(|entry| !log.hides(entry)) {
-        is_whole &= show(&log, &client, entry, options.output, console).await?;
+        is_whole &= show(&log, &client, &steps, entry, options.output, console).await?;
     }
     for job in running {
-        is_whole &= show_running(&log, &client, job, options.output, console).await?;
+        is_whole &= show_running(&log, &client, &steps, job, options.output, console).await?;
     }
     log.verdict(is_whole)
 }
@@ -152,13 +154,14 @@ fn runs(job: &OutlineItem, ended: &[JobLogEntry]) -> bool {
 async fn show_running(
     log: &Log,
     client: &Client,
+    steps: &Steps,
     job: &OutlineItem,
     format: Output,
     console: &mut Console,
 ) -> Result<bool, Failure> {
     let (mut is_whole, try_no) = (true, u64::from(job.try_no));
-    let mut head =
-        (format == Output::Table && !log.raw).then(|| head(&job.name, &job.id, &job.called, try_no, console));
+    let mut head = (format == Output::Table && !log.raw)
+        .then(|| head(steps, &job.name, &job.id, &job.called, try_no, console));
     let show = |line: JobOutputLine| {
         is_whole &= !line.is_note;
         if let Some(head) = head.take() {
@@ -167,7 +170,7 @@ async fn show_running(
         show_in(format, log, (&job.id, &job.name, try_no), line, console)
     };
     output::so_far(log, client, (&job.id, try_no), &mut SeenLines::default(), show).await?;
-    console.note(&format!("{} still runs: --follow shows its next lines", escape::line(&job.name)))?;
+    console.note(&format!("{} still runs: --follow shows its next lines", steps.name(&job.id, &job.name)))?;
     Ok(is_whole)
 }
 
@@ -181,6 +184,7 @@ pub(super) fn sort(entries: &mut [JobLogEntry]) {
 pub(super) async fn show(
     log: &Log,
     client: &Client,
+    steps: &Steps,
     entry: &JobLogEntry,
     format: Output,
     console: &mut Console,
@@ -188,12 +192,12 @@ pub(super) async fn show(
     let mut is_whole = true;
     let mut needs_head = format == Output::Table && !log.raw;
     if log.grep.is_none() && mem::take(&mut needs_head) {
-        show_result(entry, console)?;
+        show_result(steps, entry, console)?;
     }
     let show = |line: JobOutputLine| {
         is_whole &= !line.is_note;
         if mem::take(&mut needs_head) {
-            show_result(entry, console)?;
+            show_result(steps, entry, console)?;
         }
         show_in(format, log, (&entry.job_id, &entry.name, entry.try_no), line, console)
     };
@@ -226,18 +230,25 @@ pub(super) fn show_in(
 }
 
 /// Shows how a try ended.
-pub(super) fn show_result(entry: &JobLogEntry, console: &mut Console) -> Result<(), Failure> {
+pub(super) fn show_result(steps: &Steps, entry: &JobLogEntry, console: &mut Console) -> Result<(), Failure> {
     let took = u64::try_from(entry.finished_at - entry.started_at)
         .map_or_else(|_| "-".to_owned(), |nanos| duration(Duration::from_nanos(nanos)));
-    let head = head(&entry.name, &entry.job_id, &entry.kind, entry.try_no, console);
+    let head = head(steps, &entry.name, &entry.job_id, &entry.kind, entry.try_no, console);
     let state = console.painted(shade_of(entry.state), entry.state.name());
     console.line(format!("{head}: {state}, exit {}, {took}", entry.exit))?;
     entry.error.lines().try_for_each(|line| show_line("error", line, console))
 }
 
 /// The name of a try, as it stands above its output.
-pub(super) fn head(name: &str, job_id: &str, kind: &str, try_no: u64, console: &Console) -> String {
-    let name = console.painted(Shade::Strong, &escape::line(name));
+pub(super) fn head(
+    steps: &Steps,
+    name: &str,
+    job_id: &str,
+    kind: &str,
+    try_no: u64,
+    console: &Console,
+) -> String {
+    let name = console.painted(Shade::Strong, &steps.name(job_id, name));
     format!("{name} ({}, {}) try {try_no}", escape::line(job_id), escape::line(kind))
 }
 

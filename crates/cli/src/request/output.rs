@@ -108,7 +108,9 @@ fn needs_stream(log: &Log, entry: &JobLogEntry) -> bool {
     let is_empty = entry.stdout.is_empty() && entry.stderr.is_empty();
     // A try that was lost with its node has reported no output, but the machine may be back.
     let may_be_lost = is_empty && entry.state != State::Complete;
+    let has_order = !entry.stdout.is_empty() && !entry.stderr.is_empty();
     entry.truncated
+        || has_order
         || may_be_lost && (log.raw || log.only().is_some())
         || log.grep.is_some() && (may_be_lost || !is_empty)
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use capstan_client::{
-    cluster::{OutlineItem, WaitReason},
+    Client, ReadOptions,
+    cluster::{OutlineItem, RequestOutline, WaitReason},
     spin_cycle::{JobLogEntry, State, UtcTime},
     words::service_output::{is_in_summary, is_labelled},
 };
@@ -31,7 +32,17 @@ struct Step {
 }
 
 impl Steps {
-    /// Adds the steps of an outline; `outer` are the items around them.
+    /// Adds the steps of a request. The outline is empty for an unknown request, and from the nodes of 0.1.0.
+    pub(super) async fn read(&mut self, client: &Client, id: &str) -> Result<RequestOutline, Failure> {
+        let outline = match client.request_outline(id, ReadOptions::default()).await {
+            Err(error) if error.is_not_found() => RequestOutline::default(),
+            read => read.map_err(super::about_request(id))?,
+        };
+        self.learn(&outline.items, "");
+        Ok(outline)
+    }
+
+    /// `outer` are the items around the steps.
     pub(super) fn learn(&mut self, outline: &[OutlineItem], outer: &str) {
         for step in outline {
             let item = step.element.get("item").and_then(|item| item.as_str());
