@@ -120,5 +120,16 @@ fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Reject
     let suffix = format!("@{}", change.name);
     effect.tokens = ops::auth::page(&state.auth, None, usize::MAX).tokens;
     effect.tokens.retain(|it| it.session_of.is_none() && it.roles.iter().any(|role| role.ends_with(&suffix)));
+    for issuer in &state.auth.policy().issuers {
+        for grant in
+            issuer.grants.iter().filter(|grant| grant.roles.iter().any(|role| role.ends_with(&suffix)))
+        {
+            let claims = Vec::from_iter(grant.claims.iter().map(|(name, value)| format!("{name}={value}")));
+            effect.grants.push(format!("{}: {} ({})", issuer.name, claims.join(","), grant.roles.join(",")));
+        }
+    }
+    if matches!(change.action, ProjectAction::Create { .. }) {
+        effect.warnings = capstan_model::auth::projects::name_warnings(state.auth.policy(), &change.name);
+    }
     Ok(effect)
 }

@@ -3,8 +3,12 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    auth::{AuthCommand, CreateToken, token::TokenId},
-    machine::{command::Command, reply::CommandOutput},
+    auth::{
+        AuthCommand, AuthPolicy, CreateToken,
+        projects::{check_scopes, misspelt_project},
+        token::TokenId,
+    },
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput},
 };
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::{TokenCreate, TokenCreated};
@@ -31,6 +35,12 @@ const PAGE_MAX: usize = 1_000;
 
 pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let TokenCreate { name, roles, expires_in_seconds } = json_body::read(body)?;
+    if !query::bare_flag(head.query, "force")? && roles.iter().any(|role| role.contains('@')) {
+        check_spelling(
+            api.parts.cluster.read(Consistency::Linearizable).await?.state().auth.policy(),
+            &roles,
+        )?;
+    }
     let drawn = GeneratedToken::generate(&*api.parts.entropy);
     let create = CreateToken {
         id: drawn.id,
@@ -52,6 +62,20 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     let token = drawn.text();
     let created = TokenCreated { id: id.to_string(), token, secret: drawn.secret, expires_at };
     Ok(at_index(response::json(StatusCode::CREATED, &created), index))
+}
+
+fn check_spelling(policy: &AuthPolicy, roles: &[String]) -> Result<(), Rejection> {
+    let Some((role, project)) = roles.iter().find_map(|role| Some((role, misspelt_project(policy, role)?)))
+    else {
+        return Ok(());
+    };
+    let reason = format!(
+        "the project of {role} does not exist, so the role would apply in the whole cluster; did you mean {project}? If \
+         not, add --force"
+    );
+    // No flag permits that for a built-in role.
+    let reason = check_scopes(policy, &[role.as_str().into()]).err().unwrap_or(reason);
+    Err(Rejection::InvalidAuth { what: "the token".to_owned(), reason })
 }
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {

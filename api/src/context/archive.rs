@@ -1,13 +1,21 @@
 //! Reads rows from disk without blocking the runtime.
 
 use capstan_model::machine::rows::LoadError;
-use capstan_raft_store::handle::View;
+use capstan_raft_store::{handle::View, runtime};
+use tokio::sync::Semaphore;
 
 use crate::{context::busy, http::error::ArchiveError};
+
+/// Each read may load tens of megabytes.
+static READS: Semaphore = Semaphore::const_new(8);
 
 pub(crate) async fn read<T: Send + 'static>(
     view: View,
     reading: impl FnOnce(&View) -> Result<T, LoadError> + Send + 'static,
 ) -> Result<T, ArchiveError> {
-    Ok(busy::elsewhere(move || reading(&view)).await??)
+    // The threads of simulations must not wait for each other.
+    let turn = if runtime::current() == 0 { READS.acquire().await.ok() } else { None };
+    // The turn lasts until the work has ended, and the caller has its result.
+    let (result, _turn) = busy::elsewhere(move || (reading(&view), turn)).await?;
+    Ok(result?)
 }

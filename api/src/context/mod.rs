@@ -27,7 +27,7 @@ use serde_json::Value;
 pub(crate) use self::auth::visible::Visible;
 use crate::{
     context::{
-        auth::denials::DenialRate,
+        auth::rates::Rates,
         plain_callers::PlainCallers,
         ports::{
             Authorities, InstanceOutput, InstanceUsage, JobOutput, JobTypes, LiveStatus, LogLines,
@@ -85,9 +85,8 @@ pub(crate) struct Context {
     providers: providers::Providers,
     pub(crate) endpoints: endpoints::Kept,
     pub(crate) plain_callers: PlainCallers,
-    denied_writes: DenialRate,
-    /// Apart, so that callers without a token cannot suppress the records of others.
-    denied_sign_ins: DenialRate,
+    pub(crate) rates: Rates,
+    pub(crate) buffers: crate::http::buffers::Buffers,
     pub(crate) proxy_polls: ProxyPolls,
     /// Held while the node records a webhook call without a proof.
     pub(crate) unproved_hook: tokio::sync::Mutex<()>,
@@ -101,8 +100,8 @@ impl Context {
             providers: providers::Providers::default(),
             endpoints: endpoints::Kept::default(),
             plain_callers: PlainCallers::new(),
-            denied_writes: DenialRate::default(),
-            denied_sign_ins: DenialRate::default(),
+            rates: Rates::default(),
+            buffers: Default::default(),
             proxy_polls: ProxyPolls::new(),
             unproved_hook: tokio::sync::Mutex::new(()),
             specs: SpecsInUse::default(),

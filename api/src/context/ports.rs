@@ -235,5 +235,11 @@ pub type ProviderResponse = Result<(u16, Vec<u8>), String>;
 /// Calls OpenID providers.
 pub trait ProviderCalls: Send + Sync + 'static {
     /// Sends a GET, or a POST with a form, and follows no redirect. `ca` is PEM, or empty for the machine's CAs.
-    fn call(&self, url: &str, ca: &str, form: Option<String>) -> BoxFuture<'static, ProviderResponse>;
+    fn call(
+        &self,
+        url: &str,
+        ca: &str,
+        authorization: Option<String>,
+        form: Option<String>,
+    ) -> BoxFuture<'static, ProviderResponse>;
 }

@@ -23,6 +23,9 @@ pub(crate) struct Provider {
     /// CI services have neither endpoint.
     pub(crate) authorization_endpoint: Option<String>,
     pub(crate) token_endpoint: Option<String>,
+    pub(crate) userinfo_endpoint: Option<String>,
+    /// Whether it takes a client secret only in the form, and not by Basic authentication.
+    pub(crate) needs_posted_secret: bool,
 }
 
 /// By [`Issuer::trust`].
@@ -84,30 +87,37 @@ impl Context {
     }
 }
 
-pub(crate) fn unreachable(issuer: &Issuer, reason: &str) -> InputError {
+fn unreachable(issuer: &Issuer, reason: &str) -> InputError {
     InputError::IssuerUnreachable { name: issuer.name.to_string(), reason: reason.to_owned() }
 }
 
 async fn fetch(calls: &dyn ProviderCalls, issuer: &Issuer) -> Result<Provider, String> {
     let url = format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'));
-    let found = get(calls, issuer, &url).await?;
+    let found = get(calls, issuer, &url, None).await?;
     if found["issuer"] != issuer.url {
         return Err(format!("{url} names the issuer {}, not {}", found["issuer"], issuer.url));
     }
     // A provider on another machine must not direct a server to its own plain ports.
     let is_allowed =
         |url: &&str| is_secure_url(url) && (url.starts_with("https:") || issuer.url.starts_with("http:"));
-    let [keys_url, authorization_endpoint, token_endpoint] =
-        ["jwks_uri", "authorization_endpoint", "token_endpoint"]
+    let [keys_url, authorization_endpoint, token_endpoint, userinfo_endpoint] =
+        ["jwks_uri", "authorization_endpoint", "token_endpoint", "userinfo_endpoint"]
             .map(|name| found[name].as_str().filter(is_allowed).map(str::to_owned));
     let keys_url = keys_url.ok_or_else(|| format!("{url} has no jwks_uri with HTTPS"))?;
-    let keys = get(calls, issuer, &keys_url).await?["keys"].as_array().cloned();
+    let keys = get(calls, issuer, &keys_url, None).await?["keys"].as_array().cloned();
     let keys = keys.ok_or_else(|| format!("{keys_url} has no keys"))?;
-    Ok(Provider { keys, authorization_endpoint, token_endpoint })
+    let methods = found["token_endpoint_auth_methods_supported"].as_array();
+    let needs_posted_secret = methods.is_some_and(|methods| !methods.contains(&"client_secret_basic".into()));
+    Ok(Provider { keys, authorization_endpoint, token_endpoint, userinfo_endpoint, needs_posted_secret })
 }
 
-async fn get(calls: &dyn ProviderCalls, issuer: &Issuer, url: &str) -> Result<Value, String> {
-    match calls.call(url, &issuer.ca, None).await.map_err(|error| format!("{url}: {error}"))? {
+pub(crate) async fn get(
+    calls: &dyn ProviderCalls,
+    issuer: &Issuer,
+    url: &str,
+    authorization: Option<String>,
+) -> Result<Value, String> {
+    match calls.call(url, &issuer.ca, authorization, None).await.map_err(|error| format!("{url}: {error}"))? {
         (200, body) => serde_json::from_slice(&body).map_err(|_| format!("{url} does not respond with JSON")),
         (status, _) => Err(format!("{url} responds with status {status}")),
     }

@@ -1,4 +1,4 @@
-//! Bounds the memory for large bodies of callers without a token.
+//! Bounds the memory for the large bodies of calls.
 //!
 //! A body that is still arriving takes its bytes from a shared buffer, so a slow caller holds only what it has
 //! sent. A complete body needs one of a few permits, because it grows when it is decompressed and parsed. So
@@ -7,7 +7,9 @@
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 const BUFFER_BYTES_MAX: usize = 64 * 1024 * 1024;
-const LARGE_OPEN_CALLS_MAX: usize = 4;
+/// The permits for callers without a token, and for all others.
+pub(crate) const LARGE_OPEN_CALLS_MAX: usize = 4;
+pub(crate) const LARGE_CALLS_MAX: usize = 32;
 
 pub(crate) struct LargeBodies {
     buffer: Semaphore,
@@ -22,8 +24,8 @@ pub(crate) struct BodyLease<'a> {
 }
 
 impl LargeBodies {
-    pub(crate) fn new() -> Self {
-        Self { buffer: Semaphore::new(BUFFER_BYTES_MAX), calls: Semaphore::new(LARGE_OPEN_CALLS_MAX) }
+    pub(crate) fn new(calls_max: usize) -> Self {
+        Self { buffer: Semaphore::new(BUFFER_BYTES_MAX), calls: Semaphore::new(calls_max) }
     }
 
     pub(crate) fn lease(&self) -> BodyLease<'_> {
@@ -61,7 +63,7 @@ mod tests {
 
     #[tokio::test]
     async fn slow_callers_delay_others_only_once_they_have_filled_the_buffer() {
-        let (bodies, headers) = (LargeBodies::new(), HeaderMap::new());
+        let (bodies, headers) = (LargeBodies::new(LARGE_OPEN_CALLS_MAX), HeaderMap::new());
         let chunk = || stream::iter([Ok::<_, ()>(Bytes::from(vec![0; 1 << 20]))]);
         let is_read =
             || read_body(&headers, chunk(), usize::MAX, Some(&mut bodies.lease())).now_or_never().is_some();

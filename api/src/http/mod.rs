@@ -1,6 +1,7 @@
 //! HTTP without Capstan's state: requests, responses, errors and limits. The lowest layer.
 
 pub(crate) mod browsers;
+pub(crate) mod buffers;
 pub(crate) mod encoding;
 pub(crate) mod error;
 pub(crate) mod go_escape;

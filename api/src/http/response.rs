@@ -55,6 +55,8 @@ pub(crate) enum StreamError {
     Blob(#[from] BlobError),
     #[error("the snapshot cannot be read: {0}")]
     Backup(#[source] io::Error),
+    #[error(transparent)]
+    BuffersFull(#[from] super::buffers::BuffersFull),
 }
 
 #[cfg(test)]
@@ -68,6 +70,10 @@ impl Body {
 }
 
 impl Pieces {
+    pub(super) fn new(pieces: impl Stream<Item = Result<Bytes, StreamError>> + Send + 'static) -> Self {
+        Self(Mutex::new(pieces.boxed()))
+    }
+
     /// Makes a body by calling `next` until it returns `None`.
     pub(crate) fn unfold<S, F, N>(state: S, next: N) -> Self
     where
@@ -75,7 +81,7 @@ impl Pieces {
         F: Future<Output = Result<Option<(Bytes, S)>, StreamError>> + Send + 'static,
         N: FnMut(S) -> F + Send + 'static,
     {
-        Self(Mutex::new(stream::try_unfold(state, next).boxed()))
+        Self::new(stream::try_unfold(state, next))
     }
 }
 

@@ -540,6 +540,7 @@ pub(super) const ROUTES: &[Route] = &[
     post("create_token", "/cluster/v1/auth/tokens", Granted(Administer), "Create a token")
         .counted_as("manage_auth")
         .writes()
+        .with(&[super::parameters::FORCE_ROLES])
         .takes(json::<TokenCreate>(), AUTH_BYTES_MAX)
         .responses(&[(201, json::<TokenCreated>())])
         .refuses(&[409])

@@ -176,6 +176,12 @@ pub(super) const PROXY_INDEX: Parameter = query(
     "The instance of `capstan-ingress` that calls: read with a majority, and add its health check",
 );
 
+pub(super) const FORCE_ROLES: Parameter = query(
+    "force",
+    Form::OneOf(&["", "true", "false"]),
+    "Accept a role that misses the name of a project by one typo",
+);
+
 pub(super) const PLAN: Parameter = query(
     "plan",
     Form::OneOf(&["", "true", "false"]),

@@ -51,6 +51,6 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("sign_in")
     .takes(json::<TokenExchange>(), SIGN_IN_BYTES_MAX)
     .responses(&[(201, json::<TokenCreated>())])
-    .refuses(&[403, 404, 409, 504, 507])
+    .refuses(&[403, 404, 409, 429, 504, 507])
     .by(serve!(|api, call| sso::exchange(api, &call.body).await)),
 ];

@@ -29,7 +29,7 @@ use crate::{
         browsers::{self, HostNames},
         error::{ApiError, InputError, lrps::Refusal},
         headers,
-        large_bodies::LargeBodies,
+        large_bodies::{LARGE_CALLS_MAX, LARGE_OPEN_CALLS_MAX, LargeBodies},
         limits::{self, InFlight},
         request::{Head, HttpRequest, Identity, Surface},
         request_id,
@@ -54,14 +54,16 @@ pub(super) struct Pipeline {
     access: Access,
     names: HostNames,
     calls: InFlight,
-    large_bodies: LargeBodies,
+    /// Those of callers without a token, and those of the others.
+    large_bodies: [LargeBodies; 2],
     metrics: CallMetrics,
 }
 
 impl Pipeline {
     pub(super) fn new(context: Arc<Context>, access: Access, names: HostNames) -> Self {
         let handlers = Handlers { ui: Arc::new(Ui::new(Arc::clone(&context))), context };
-        let (calls, large_bodies) = (InFlight::new(CALLS_MAX), LargeBodies::new());
+        let (calls, large_bodies) =
+            (InFlight::new(CALLS_MAX), [LARGE_OPEN_CALLS_MAX, LARGE_CALLS_MAX].map(LargeBodies::new));
         Self { handlers, access, names, calls, large_bodies, metrics: CallMetrics::new() }
     }
 
@@ -224,7 +226,8 @@ impl Pipeline {
         }
         let is_large =
             route.body_bytes_max().is_some_and(|bytes_max| limits::may_be_large(head.headers, bytes_max));
-        let mut lease = (route.permission == Permission::Open && is_large).then(|| self.large_bodies.lease());
+        let mut lease =
+            is_large.then(|| self.large_bodies[usize::from(route.permission != Permission::Open)].lease());
         let body = match route.body_bytes_max() {
             Some(bytes_max) => limits::read_body(head.headers, body, bytes_max, lease.as_mut()).await?,
             None => Bytes::new(),
@@ -232,7 +235,15 @@ impl Pipeline {
         if buggify!("buggify: a call is taken up late") {
             tokio::time::sleep(LATE).await;
         }
-        let response = (route.handler)(&self.handlers, HttpRequest { head, params, body }).await;
+        let mut response = (route.handler)(&self.handlers, HttpRequest { head, params, body }).await;
+        // The result of a write must reach its caller.
+        if head.method.is_safe() && route.work != Work::Local {
+            response = response.and_then(|response| {
+                let (parts, body) = response.into_parts();
+                let body = self.handlers.context.buffers.count(|| head.caller().name, body);
+                Ok(Response::from_parts(parts, body.map_err(InputError::from)?))
+            });
+        }
         if buggify!("buggify: an answer leaves late") {
             tokio::time::sleep(LATE).await;
         }

@@ -35,6 +35,8 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::Credentials { .. }
             | InputError::Denied(_)
             | InputError::DeniedByAcl { .. }
+            | InputError::TooManySignIns
+            | InputError::BuffersFull(_)
             | InputError::TooManyCalls { .. } => true,
             InputError::Name(_)
             | InputError::VolumeName(_)

@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use capstan_api::{Api, Parts};
-use capstan_model::{auth::exchange::CALLER_TOKENS_MAX, machine::versions::V5};
+use capstan_model::{auth::exchange::CALLER_TOKENS_MAX, machine::versions::V6};
 use capstan_testing::provider::{FAR_FUTURE, FakeProvider, URL, id_token, sign};
 use http::Request;
 use serde_json::{Value, json};
@@ -46,7 +47,7 @@ fn assert_says(body: &Value, text: &str) {
 impl World {
     async fn start() -> Self {
         let (node, provider) = (TestNode::start().await, Arc::new(FakeProvider::default()));
-        node.raise_to(V5).await;
+        node.raise_to(V6).await;
         let api = Api::new(Parts { providers: Arc::clone(&provider) as _, ..parts(&node.cluster) });
         let world = Self { node, api, provider };
         world.call("PUT", "auth/issuers", json!({ "ci": issuer() }), 200).await;
@@ -87,6 +88,11 @@ async fn a_rejection_names_its_check_and_stores_only_an_audit_record() {
         (of_main(1, json!({})), "the signature"),
         (of_main(0, json!({ "iss": "https://other.test" })), r#"the issuer "https://other.test""#),
         (of_main(0, json!({ "aud": ["other"] })), r#"the audience ["other"]"#),
+        (of_main(0, json!({ "aud": ["wiki", "capstan"], "azp": "wiki" })), r#"the client "wiki""#),
+        (sign(0, br#"{"alg":"EdDSA","typ":"application/AT+JWT"}"#, b"{}"), "no ID token"),
+        (of_main(0, json!({ "typ": "Bearer" })), "no ID token"),
+        (of_main(0, json!({ "token_use": "access" })), "no ID token"),
+        (of_main(0, json!({ "events": {} })), "no ID token"),
         (of_main(0, json!({ "exp": 1 })), "expired"),
         (of_main(0, json!({ "exp": null })), "claim exp"),
         (of_main(0, json!({ "nbf": FAR_FUTURE })), "not valid for another"),
@@ -170,7 +176,7 @@ async fn invalid_issuers_are_refused() {
         (json!({ "expires": "soon" }), "b.expires"),
         (json!({ "scopes": ["email"] }), "b.scopes"),
         (json!({ "ca": "ca.pem" }), "b.ca"),
-        (json!({ "client_secret": "x" }), "client_secret"),
+        (json!({ "client_secret": "x" }), "b.client_secret: there is no secret"),
         (json!({}), "the same issuer and audience"),
     ] {
         let issuers = json!({ "a": issuer(), "b": merged(issuer(), &changes) });
@@ -230,4 +236,58 @@ async fn any_server_finishes_a_flow_but_only_with_its_own_callback() {
         assert_says(&finish(callback, 403).await, said);
     }
     finish(format!("state={state}&code={code}"), 201).await;
+}
+
+#[tokio::test]
+async fn user_info_adds_only_missing_claims_of_the_same_subject() {
+    let world = World::start().await;
+    let sign_in = async |claims: Value, user_info: Value, status: u16| {
+        *world.provider.user_info.lock().unwrap() = merged(json!({ "sub": "ann" }), &user_info);
+        let flow = world.call("POST", "auth/sso", json!({ "issuer": "ci", "redirect_uri": "x" }), 200).await;
+        let nonce = flow["url"].as_str().unwrap().split('&').find_map(|pair| pair.strip_prefix("nonce="));
+        let code = id_token(0, &merged(json!({ "nonce": nonce }), &claims));
+        let callback = format!("state={}&code={code}", flow["state"].as_str().unwrap());
+        world.call("POST", "auth/exchange", json!({ "flow": flow, "callback": callback }), status).await
+    };
+    let dev = json!({ "realm": { "groups": ["dev"] }, "login": "ann.b" });
+    assert_says(&sign_in(json!({}), merged(dev.clone(), &json!({ "sub": "bob" })), 403).await, "UserInfo");
+    sign_in(json!({ "realm": { "groups": [] } }), dev.clone(), 403).await;
+    let verified = json!({ "email": "ann@example.com", "email_verified": true });
+    sign_in(json!({ "email": "root@example.com" }), verified.clone(), 403).await;
+    sign_in(json!({}), merged(dev.clone(), &verified), 201).await;
+    assert_eq!(world.tokens(), ["ci:ann reader"]);
+
+    world.call("PUT", "secrets/id", json!("word"), 201).await;
+    let changes = json!({ "client_secret": "id", "name_claim": "login" });
+    world.call("PUT", "auth/issuers", json!({ "ci": merged(issuer(), &changes) }), 200).await;
+    assert_says(&sign_in(json!({}), dev.clone(), 403).await, "invalid_client");
+    *world.provider.login.lock().unwrap() =
+        Some(format!("Basic {}", BASE64_STANDARD.encode("capstan:%22word%22")));
+    assert_says(&sign_in(json!({}), json!({}), 403).await, "name_claim");
+    sign_in(json!({}), dev, 201).await;
+    assert_eq!(world.tokens(), ["ci:ann.b reader"]);
+}
+
+#[tokio::test]
+async fn projects_name_their_grants_and_a_misspelt_role_needs_force() {
+    let world = World::start().await;
+    world.call("POST", "projects", json!({ "name": "shop" }), 201).await;
+    let effect = world.call("POST", "projects", json!({ "name": "shop-staging" }), 201).await;
+    assert!(effect["warnings"][0].as_str().unwrap().contains("shop-prod beside shop-staging"), "{effect}");
+    let grants = json!({ "grants": [{ "claims": { "sub": "ann" }, "roles": ["operator@shop"] }] });
+    world.call("PUT", "auth/issuers", json!({ "ci": merged(issuer(), &grants) }), 200).await;
+    let effect = world.call("DELETE", "projects/shop?plan", Value::Null, 200).await;
+    assert_eq!(effect["grants"], json!(["ci: sub=ann (operator@shop)"]));
+
+    let token = |role: &str| json!({ "name": "a", "roles": [role] });
+    for typo in ["deploy@shop-stagign", "deploy@Shop", "deploy@shp"] {
+        assert_says(&world.call("POST", "auth/tokens", token(typo), 400).await, "did you mean shop");
+    }
+    world.call("POST", "auth/tokens", token("ann@example.com"), 201).await;
+    let forced = world.call("POST", "auth/tokens?force", token("deploy@shp"), 201).await;
+    let status = world.call("GET", "status", Value::Null, 200).await;
+    assert_eq!(
+        status["diagnosis"]["misspelt_tokens"],
+        json!([format!("{} (deploy@shp)", forced["id"].as_str().unwrap())])
+    );
 }

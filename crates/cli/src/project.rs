@@ -16,7 +16,7 @@ use crate::{
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ProjectCommand {
-    /// Create a project; asks first if it takes over objects, or gives rights to tokens
+    /// Create a project; asks first if it takes over objects, or gives rights to tokens or grants
     Create(Create),
     /// Change the host names, the host access or the sources of a project
     Set(Set),
@@ -82,7 +82,8 @@ pub(crate) async fn run(
         ProjectCommand::Create(Create { target: Target { name, consent }, allow_host, hosts }) => {
             let mut create = ProjectCreate::default();
             (create.name, create.allow_host, create.hosts) = (name.clone(), allow_host, hosts);
-            if preview(&client.create_project(&create, true).await?, "gains", console)? {
+            let effect = client.create_project(&create, true).await?;
+            if preview(&effect, "gains", console)? || !effect.grants.is_empty() {
                 confirm::ask(&format!("Create project {name}?"), consent, console)?;
             }
             ("created", name, client.create_project(&create, false).await?)
@@ -110,7 +111,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Returns whether the change affects anything.
+/// Returns whether the change affects objects or tokens.
 fn preview(effect: &ProjectEffect, verb: &str, console: &mut Console) -> Result<bool, Failure> {
     note_handovers(effect, console)?;
     for token in &effect.tokens {
@@ -118,7 +119,14 @@ fn preview(effect: &ProjectEffect, verb: &str, console: &mut Console) -> Result<
         console
             .note(&escape::line(&format!("token {id} of {name} ({roles}) {verb} rights in this project")))?;
     }
-    Ok(*effect != ProjectEffect::default())
+    for grant in &effect.grants {
+        console.note(&escape::line(&format!("a grant {verb} rights in this project: issuer {grant}")))?;
+    }
+    effect
+        .warnings
+        .iter()
+        .try_for_each(|warning| console.note(&escape::line(&format!("warning: {warning}"))))?;
+    Ok(!effect.objects.is_empty() || !effect.tokens.is_empty())
 }
 
 fn note_handovers(effect: &ProjectEffect, console: &mut Console) -> Result<(), Failure> {

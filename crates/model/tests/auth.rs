@@ -575,6 +575,8 @@ fn stored_bytes_of_projects_are_as_shipped() {
 #[test]
 fn apply_matches_claims_against_the_current_issuer() {
     let issuer = |audience: &str, group: &str| Issuer {
+        client_secret: None,
+        name_claim: None,
         name: "id".into(),
         url: "https://id.test".to_owned(),
         audience: audience.to_owned(),

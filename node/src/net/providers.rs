@@ -5,12 +5,20 @@ use std::{sync::Arc, time::Duration};
 use capstan_api::ports::{ProviderCalls, ProviderResponse};
 use futures::future::BoxFuture;
 use tokio::{sync::Semaphore, task::spawn_blocking};
-use ureq::Agent;
+use ureq::{
+    Agent,
+    http::{
+        Request,
+        header::{AUTHORIZATION, CONTENT_TYPE},
+    },
+};
 
 use super::tls::issuer::trusting;
 
 /// Short enough that a client gets the reason before its own timeout.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// A code works only once, so a client waits longer for its redemption.
+const POST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024;
 /// Anybody can make a server redeem a code, and each call takes a thread.
 const POSTS_MAX: usize = 8;
@@ -24,30 +32,46 @@ impl Default for HttpProviders {
 }
 
 impl ProviderCalls for HttpProviders {
-    fn call(&self, url: &str, ca: &str, form: Option<String>) -> BoxFuture<'static, ProviderResponse> {
+    fn call(
+        &self,
+        url: &str,
+        ca: &str,
+        authorization: Option<String>,
+        form: Option<String>,
+    ) -> BoxFuture<'static, ProviderResponse> {
         let (posts, url, ca) = (Arc::clone(&self.0), url.to_owned(), ca.to_owned());
         Box::pin(async move {
             let permit = if form.is_some() { posts.acquire_owned().await.ok() } else { None };
             let called = spawn_blocking(move || {
                 let _permit = permit;
-                call(&url, &ca, form).map_err(|error| error.to_string())
+                call(&url, &ca, authorization, form).map_err(|error| error.to_string())
             });
             called.await.unwrap_or_else(|error| Err(error.to_string()))
         })
     }
 }
 
-fn call(url: &str, ca: &str, form: Option<String>) -> Result<(u16, Vec<u8>), ureq::Error> {
+fn call(
+    url: &str,
+    ca: &str,
+    authorization: Option<String>,
+    form: Option<String>,
+) -> Result<(u16, Vec<u8>), ureq::Error> {
     let config = Agent::config_builder()
-        .timeout_global(Some(CALL_TIMEOUT))
+        .timeout_global(Some(if form.is_some() { POST_TIMEOUT } else { CALL_TIMEOUT }))
         .max_redirects(0)
         .http_status_as_error(false)
         .tls_config(trusting(ca));
     let config = if capstan_client::is_on_this_machine(&origin(url)) { config.proxy(None) } else { config };
     let agent = Agent::new_with_config(config.build());
+    let request = authorization
+        .into_iter()
+        .fold(Request::builder().uri(url), |request, value| request.header(AUTHORIZATION, value));
     let mut response = match form {
-        Some(form) => agent.post(url).content_type("application/x-www-form-urlencoded").send(form)?,
-        None => agent.get(url).call()?,
+        Some(form) => agent.run(
+            request.method("POST").header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form)?,
+        )?,
+        None => agent.run(request.body(())?)?,
     };
     let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
     Ok((response.status().as_u16(), body))

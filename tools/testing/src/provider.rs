@@ -1,6 +1,9 @@
 //! An issuer of ID tokens without a network. It signs with Ed25519, whose signatures need no randomness.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{
+    Mutex,
+    atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed},
+};
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use capstan_api::ports::{ProviderCalls, ProviderResponse};
@@ -19,20 +22,37 @@ pub struct FakeProvider {
     pub key: AtomicU8,
     pub is_down: AtomicBool,
     pub calls: AtomicU64,
+    /// The header `Authorization` that its token endpoint demands.
+    pub login: Mutex<Option<String>>,
+    pub user_info: Mutex<Value>,
 }
 
 impl ProviderCalls for FakeProvider {
-    fn call(&self, url: &str, _: &str, form: Option<String>) -> BoxFuture<'static, ProviderResponse> {
+    fn call(
+        &self,
+        url: &str,
+        _: &str,
+        authorization: Option<String>,
+        form: Option<String>,
+    ) -> BoxFuture<'static, ProviderResponse> {
         self.calls.fetch_add(1, Relaxed);
         let form = form.unwrap_or_default();
         let body = match url.strip_prefix(URL).filter(|_| !self.is_down.load(Relaxed)) {
             Some("/.well-known/openid-configuration") => json!({
                 "issuer": URL, "jwks_uri": format!("{URL}/keys"),
                 "authorization_endpoint": format!("{URL}/auth"), "token_endpoint": format!("{URL}/token"),
+                "userinfo_endpoint": format!("{URL}/user"),
             }),
             Some("/keys") => json!({ "keys": [public_key(self.key.load(Relaxed))] }),
+            Some("/token") if authorization != *self.login.lock().expect("no holder panics") => {
+                json!({ "error": "invalid_client" })
+            }
             Some("/token") => {
-                json!({ "id_token": form.split('&').find_map(|field| field.strip_prefix("code=")) })
+                let id_token = form.split('&').find_map(|field| field.strip_prefix("code="));
+                json!({ "id_token": id_token, "access_token": "opaque" })
+            }
+            Some("/user") if authorization.as_deref() == Some("Bearer opaque") => {
+                self.user_info.lock().expect("no holder panics").clone()
             }
             _ => return Box::pin(ready(Err("connection refused".to_owned()))),
         };

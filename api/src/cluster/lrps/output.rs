@@ -16,6 +16,7 @@ use crate::{
         streams::{HEARTBEAT, Open},
     },
     http::{
+        buffers::Reservation,
         error::{ApiError, InputError, lrps::Refusal},
         query,
         request::Head,
@@ -41,7 +42,8 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Re
     let clock = Arc::clone(&api.parts.clock);
     let merge = Merge::open(Arc::clone(&api.parts.output), &view, wanted, cursor, clock.wall()).await?;
     let next_poll = Instant::now() + merge.poll_interval();
-    let reader = MergedReader { open, clock, merge, guid, follow, is_gone, next_poll, cursor: None };
+    let memory = api.buffers.reservation(head.caller().name);
+    let reader = MergedReader { open, clock, merge, memory, guid, follow, is_gone, next_poll, cursor: None };
     let pieces = Pieces::unfold(reader, |reader| reader.piece().boxed());
     Ok(at_index(response::in_pieces(response::LINES, pieces), view.index()))
 }
@@ -77,6 +79,7 @@ struct MergedReader {
     open: Open,
     clock: Arc<dyn Clock>,
     merge: Merge,
+    memory: Reservation,
     guid: ProcessGuid,
     follow: bool,
     /// Whether the LRP was gone before the last poll, which therefore finds its last lines.
@@ -98,6 +101,7 @@ impl MergedReader {
                 self.open.may_finish(Operation::Read)?;
             }
             let mut records = self.merge.next().await;
+            self.memory.resize(self.merge.held_bytes())?;
             let cursor = self.merge.cursor();
             // Other events of the cluster move the cursor too, so a quiet stream sends it with its heartbeats.
             let is_due = !records.is_empty() || self.cursor.is_none() || Instant::now() >= heartbeat;

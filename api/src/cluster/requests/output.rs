@@ -32,7 +32,7 @@ use crate::{
 /// Responds with the lines of one try. With `follow`, the response continues until the try has ended. If the
 /// call names no try, it continues with the next tries until the job has ended.
 pub(crate) async fn get(api: &Context, head: &Head<'_>, [id, job]: Params<'_>) -> Result<Response, ApiError> {
-    let wanted = JobOutputQuery::of(head.query)?;
+    let wanted = JobOutputQuery::of(head.query, api.buffers.reservation(head.caller().name))?;
     let request = request_id(id)?;
     let open = wanted.follow.then(|| open_stream(api, head)).transpose()?;
     open.iter().try_for_each(Open::may_begin)?;
@@ -69,6 +69,7 @@ async fn so_far(
     let content_type = if wanted.download { response::TEXT } else { response::LINES };
     let mut lines = Vec::new();
     if reader.look_fresh(view, &mut lines).await? == Looked::Behind {
+        wanted.reserve().map_err(InputError::from)?;
         let first = wanted.select(lines, false).await?;
         let follower = Follower::new(open_stream(api, head)?, reader, wanted, first);
         return Ok(response::in_pieces(content_type, follower.pieces()));

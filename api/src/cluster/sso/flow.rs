@@ -2,17 +2,21 @@
 //!
 //! No server stores anything about a flow. Its `state` and `nonce` are hashes of the verifier, which the client keeps.
 
-use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use base64::{
+    Engine,
+    prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
+};
 use capstan_model::{auth::issuers::Issuer, machine::sha256};
 use capstan_types::cluster::{SsoFlow, SsoStart};
 use futures::future::join_all;
 use http::StatusCode;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::{current_issuers, rejected};
 use crate::{
-    context::{Context, auth::secret::GeneratedToken, providers::unreachable},
+    context::{Context, auth::secret::GeneratedToken, providers},
     http::{
         error::{ApiError, InputError},
         json_body, query,
@@ -59,13 +63,13 @@ pub(crate) async fn start(api: &Context, body: &[u8]) -> Result<Response, ApiErr
     Ok(response::json(StatusCode::OK, &flow))
 }
 
-/// Redeems the code of a callback at the provider, and returns the ID token.
+/// Redeems the code of a callback at the provider, and returns the ID token and the access token.
 pub(super) async fn redeem(
     api: &Context,
     issuer: &Issuer,
     flow: &SsoFlow,
     callback: &str,
-) -> Result<String, ApiError> {
+) -> Result<(String, Option<String>), ApiError> {
     let parameter = |name: &'static str| query::first(callback, name).map(String::from);
     // `iss` shows if one provider has sent the browser on to another (RFC 9207).
     if parameter("state") != Some(derive("state", flow))
@@ -74,24 +78,59 @@ pub(super) async fn redeem(
         return Err(rejected("the state or issuer of the callback is that of another sign-in: start again"));
     }
     let code = parameter("code").ok_or_else(|| refused("code", parameter))?;
-    let endpoint = api.provider(issuer, false).await?.token_endpoint.clone();
-    let endpoint = endpoint.ok_or_else(|| no_such_issuer(&flow.start))?;
-    let form = form(&[
+    let provider = api.provider(issuer, false).await?;
+    let endpoint = provider.token_endpoint.as_ref().ok_or_else(|| no_such_issuer(&flow.start))?;
+    api.rates.redemptions.admits("", Instant::now()).then_some(()).ok_or(InputError::TooManySignIns)?;
+    let mut form = form(&[
         ("grant_type", "authorization_code"),
         ("client_id", issuer.audience.as_str()),
         ("redirect_uri", flow.start.redirect_uri.as_str()),
         ("code", code.as_str()),
         ("code_verifier", flow.verifier.as_str()),
     ]);
-    let body: Value = match api.parts.providers.call(&endpoint, &issuer.ca, Some(form)).await {
-        Ok((..500, body)) => serde_json::from_slice(&body).unwrap_or_default(),
-        Ok((status, _)) => {
-            return Err(unreachable(issuer, &format!("{endpoint} responds with status {status}")).into());
+    let mut login = None;
+    match client_secret(api, issuer).await? {
+        Some(secret) if provider.needs_posted_secret => {
+            form = format!("{form}&client_secret={}", escaped(&secret));
         }
-        Err(error) => return Err(unreachable(issuer, &format!("{endpoint}: {error}")).into()),
+        Some(secret) => {
+            let credentials = format!("{}:{}", escaped(&issuer.audience), escaped(&secret));
+            login = Some(format!("Basic {}", BASE64_STANDARD.encode(credentials)));
+        }
+        None => {}
+    }
+    // The code may be used up, so the client must not send it again.
+    let failed = |reason: String| {
+        rejected(format!("the issuer {} has failed: {endpoint}: {reason}; sign in again", issuer.name))
     };
+    let body: Value =
+        match api.parts.providers.call(endpoint, &issuer.ca, login, Some(form)).await.map_err(failed)? {
+            (..500, body) => serde_json::from_slice(&body).unwrap_or_default(),
+            (status, _) => return Err(failed(format!("status {status}"))),
+        };
     let field = |name: &'static str| body[name].as_str().map(str::to_owned);
-    field("id_token").ok_or_else(|| refused("ID token", field))
+    Ok((field("id_token").ok_or_else(|| refused("ID token", field))?, field("access_token")))
+}
+
+async fn client_secret(api: &Context, issuer: &Issuer) -> Result<Option<String>, ApiError> {
+    let Some(name) = &issuer.client_secret else { return Ok(None) };
+    let secret = api.parts.secret_keys.reveal(api.parts.cluster.view().state(), name).await;
+    let secret = secret
+        .map_err(|error| rejected(format!("the client secret of the issuer {}: {error}", issuer.name)))?;
+    Ok(Some(String::from_utf8_lossy(&secret).trim().to_owned()))
+}
+
+/// `None` if the provider has no such endpoint.
+pub(super) async fn user_info(
+    api: &Context,
+    issuer: &Issuer,
+    access_token: &str,
+) -> Result<Option<Value>, String> {
+    let provider = api.provider(issuer, false).await.map_err(|error| error.to_string())?;
+    let Some(endpoint) = &provider.userinfo_endpoint else { return Ok(None) };
+    providers::get(&*api.parts.providers, issuer, endpoint, Some(format!("Bearer {access_token}")))
+        .await
+        .map(Some)
 }
 
 fn refused(missing: &str, field: impl Fn(&'static str) -> Option<String>) -> ApiError {
@@ -117,6 +156,10 @@ pub(super) fn derive(purpose: &str, flow: &SsoFlow) -> String {
 }
 
 fn form(fields: &[(&str, &str)]) -> String {
-    let fields = fields.iter().map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ESCAPED)));
+    let fields = fields.iter().map(|(name, value)| format!("{name}={}", escaped(value)));
     fields.collect::<Vec<_>>().join("&")
+}
+
+fn escaped(value: &str) -> String {
+    utf8_percent_encode(value, ESCAPED).to_string()
 }

@@ -10,7 +10,7 @@ use capstan_model::{
     },
     machine::command::Command,
 };
-use capstan_raft_store::handle::Committed;
+use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::{IssuerConfig, Issuers};
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -35,6 +35,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Response, ApiE
 pub(crate) async fn set(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let issuers: Vec<Issuer> =
         json_body::read::<Issuers>(body)?.into_iter().map(from_wire).collect::<Result<_, _>>()?;
+    check_secrets(api, &issuers).await?;
     let command = Command::Auth(AuthCommand::SetIssuers(issuers.clone()));
     let options = auth::options(head, body)?;
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
@@ -49,6 +50,29 @@ pub(crate) async fn set(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<R
     Ok(at_index(response::json(StatusCode::OK, &warnings), index))
 }
 
+/// The error does not repeat the name, which may be the client secret itself.
+async fn check_secrets(api: &Context, issuers: &[Issuer]) -> Result<(), ApiError> {
+    for (name, secret) in
+        issuers.iter().filter_map(|issuer| Some((&issuer.name, issuer.client_secret.as_ref()?)))
+    {
+        if api
+            .parts
+            .cluster
+            .read(Consistency::Linearizable)
+            .await?
+            .state()
+            .secrets
+            .get(secret.as_str())
+            .is_none()
+        {
+            let reason =
+                format!("{name}.client_secret: there is no secret with this name: see capstan secret put");
+            return Err(InputError::Body { reason }.into());
+        }
+    }
+    Ok(())
+}
+
 fn from_wire((name, config): (String, IssuerConfig)) -> Result<Issuer, InputError> {
     let lifetime = humantime::parse_duration(config.expires.as_deref().unwrap_or("8h")).map_err(|_| {
         InputError::Body { reason: format!("{name}.expires: it must be a duration such as 30m") }
@@ -57,7 +81,13 @@ fn from_wire((name, config): (String, IssuerConfig)) -> Result<Issuer, InputErro
         .grants
         .into_iter()
         .map(|grant| Grant { claims: grant.claims, roles: grant.roles.into_iter().map(Arc::from).collect() });
+    let client_secret =
+        config.client_secret.map(|secret| secret.parse()).transpose().map_err(|_| InputError::Body {
+            reason: format!("{name}.client_secret: it must be the name of a secret: see capstan secret put"),
+        })?;
     Ok(Issuer {
+        client_secret,
+        name_claim: config.name_claim,
         name: name.into(),
         url: config.issuer,
         audience: config.audience,
@@ -70,11 +100,18 @@ fn from_wire((name, config): (String, IssuerConfig)) -> Result<Issuer, InputErro
 }
 
 fn to_wire(issuer: &Issuer) -> (String, Value) {
-    let Issuer { name, url, audience, ca, lifetime_secs, browser, scopes, grants } = issuer;
+    let Issuer { name, url, audience, ca, lifetime_secs, browser, scopes, grants, client_secret, name_claim } =
+        issuer;
     let expires = humantime::format_duration(Duration::from_secs(*lifetime_secs)).to_string();
-    let config = json!({
+    let mut config = json!({
         "issuer": url, "audience": audience, "ca": ca, "expires": expires, "browser": browser, "scopes": scopes,
         "grants": grants,
     });
+    // The clients of 0.4.0 refuse unknown fields.
+    for (field, value) in [("client_secret", json!(client_secret)), ("name_claim", json!(name_claim))] {
+        if !value.is_null() {
+            config[field] = value;
+        }
+    }
     (name.to_string(), config)
 }

@@ -17,6 +17,8 @@ use capstan_model::{
 use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::{TokenCreated, TokenExchange};
 use http::StatusCode;
+use serde_json::Value;
+use tokio::time::Instant;
 
 use super::sessions::create_token;
 use crate::{
@@ -45,36 +47,50 @@ pub(crate) async fn exchange(api: &Context, body: &[u8]) -> Result<Response, Api
 
 /// `caller` gets the caller's name once the ID token has proved it.
 async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> Result<Response, ApiError> {
-    let (text, issuers, nonce) = match (sent.id_token, sent.flow, sent.callback) {
-        (Some(text), None, None) => (text, current_issuers(api).await?, None),
+    let ((text, access_token), issuers, nonce) = match (sent.id_token, sent.flow, sent.callback) {
+        (Some(text), None, None) => ((text, None), current_issuers(api).await?, None),
         (None, Some(flow), Some(callback)) => {
             let issuer = flow::issuer_of(api, &flow.start).await?;
-            let text = flow::redeem(api, &issuer, &flow, &callback).await?;
-            (text, vec![issuer], Some(flow::derive("nonce", &flow)))
+            let tokens = flow::redeem(api, &issuer, &flow, &callback).await?;
+            (tokens, vec![issuer], Some(flow::derive("nonce", &flow)))
         }
         _ => {
             let reason = "the body needs either id_token, or flow and callback".to_owned();
             return Err(InputError::Body { reason }.into());
         }
     };
-    let id_token = IdToken::parse(&text).map_err(rejected)?;
-    let with_claims = |reason: String| {
-        ApiError::from(InputError::SignInRejected { reason, claims: Some(id_token.describe()) })
-    };
-    let failed = |error: IdTokenError| with_claims(error.to_string());
-    let issuer = id_token.issuer(&issuers).map_err(failed)?;
+    let mut id_token = IdToken::parse(&text).map_err(rejected)?;
+    let issuer = id_token.issuer(&issuers).map_err(|error| with_claims(&id_token, error))?;
     let now = api.parts.clock.wall();
     let mut claims = id_token.verify(&api.provider(issuer, false).await?.keys, nonce.as_deref(), now);
     if claims == Err(IdTokenError::Signature) {
         claims = id_token.verify(&api.provider(issuer, true).await?.keys, nonce.as_deref(), now);
     }
-    let claims = claims.map_err(failed)?;
-    *caller = id_token.caller(issuer).map_err(failed)?;
+    let mut claims = claims.map_err(|error| with_claims(&id_token, error))?;
+    // An address from UserInfo must not rename a caller.
+    let (own_name, mut lacking) = (id_token.caller(issuer), String::new());
+    if let Some(token) = access_token.filter(|_| issuer.claims_read().any(|name| !claims.contains_key(name)))
+    {
+        let found = flow::user_info(api, issuer, &token).await;
+        let complete = |info: Value| id_token.complete(&info, issuer).map_err(|error| error.to_string());
+        // The claims of the ID token may suffice.
+        match found.and_then(|info| info.map(complete).transpose()) {
+            Ok(all) => claims = all.unwrap_or(claims),
+            Err(reason) => {
+                tracing::warn!(issuer = %issuer.name, reason, "a sign-in lacks the claims of UserInfo");
+                lacking = format!(", and UserInfo has failed: {reason}");
+            }
+        }
+    }
+    let with_claims = |reason: String| with_claims(&id_token, reason + &lacking);
+    *caller =
+        own_name.or_else(|_| id_token.caller(issuer)).map_err(|error| with_claims(error.to_string()))?;
 
     let drawn = GeneratedToken::generate(&*api.parts.entropy);
     let exchange = Exchange::new(drawn.id, drawn.hash(), issuer, Arc::clone(caller), &claims);
     // Every customer of a hosted issuer gets this far, and must not cause a write.
     exchange.token(&api.parts.cluster.view().state().auth, now).map_err(with_claims)?;
+    api.rates.sign_ins.admits(caller, Instant::now()).then_some(()).ok_or(InputError::TooManySignIns)?;
     let created = create_token(api, AuthCommand::Exchange(Box::new(exchange)), drawn.id).await;
     let (expires_at, index) = created.map_err(|error| match error {
         ApiError::Refused(Rejection::InvalidAuth { reason, .. }) => with_claims(reason),
@@ -92,4 +108,8 @@ async fn current_issuers(api: &Context) -> Result<Vec<Issuer>, ApiError> {
 
 fn rejected(reason: impl ToString) -> ApiError {
     InputError::SignInRejected { reason: reason.to_string(), claims: None }.into()
+}
+
+fn with_claims(id_token: &IdToken<'_>, reason: impl ToString) -> ApiError {
+    InputError::SignInRejected { reason: reason.to_string(), claims: Some(id_token.describe()) }.into()
 }

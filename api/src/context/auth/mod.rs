@@ -7,6 +7,7 @@ pub(crate) mod commands;
 mod credentials;
 pub(crate) mod denials;
 pub(crate) mod permission;
+pub(crate) mod rates;
 pub(crate) mod requests;
 pub(crate) mod scoped;
 pub(crate) mod secret;

@@ -135,6 +135,10 @@ pub(crate) enum InputError {
     Closed(#[from] Closed),
     #[error("this node already serves {calls_max} calls, its limit: try again later")]
     TooManyCalls { calls_max: usize },
+    #[error("this node gets too many sign-ins: try again in a second, or keep the token for several calls")]
+    TooManySignIns,
+    #[error(transparent)]
+    BuffersFull(#[from] crate::http::buffers::BuffersFull),
     #[error("events after {id} were deleted: list the current state, then follow without Last-Event-ID")]
     EventsGone { id: EventId },
     #[error(

@@ -112,7 +112,9 @@ impl ApiError {
                 InputError::JobRunnerOnly => (S::GONE, "gone"),
                 InputError::Closed(Closed::Starting) => (S::SERVICE_UNAVAILABLE, "starting"),
                 InputError::Closed(_) => DRAINING,
-                InputError::TooManyCalls { .. } => (S::TOO_MANY_REQUESTS, "too_many_calls"),
+                InputError::TooManyCalls { .. } | InputError::TooManySignIns | InputError::BuffersFull(_) => {
+                    (S::TOO_MANY_REQUESTS, "too_many_calls")
+                }
                 InputError::EventsGone { .. } => (S::GONE, "events_gone"),
                 InputError::NotOfThisLog { .. } => (S::GONE, "not_of_this_log"),
                 InputError::Draining => DRAINING,

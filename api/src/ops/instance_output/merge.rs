@@ -128,6 +128,11 @@ impl Merge {
         self.notices.is_empty() && self.sources.values().all(Source::is_caught_up)
     }
 
+    /// The memory of the lines that wait for those of other sources.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.sources.values().map(Source::held_bytes).sum()
+    }
+
     /// The time to leave between two polls.
     pub(crate) fn poll_interval(&self) -> Duration {
         LOOK_EVERY.max(POLL_PER_SOURCE * u32::try_from(self.sources.len()).unwrap_or(u32::MAX))

@@ -1,9 +1,9 @@
 //! Selects lines by their stream and by a pattern. Notes match every pattern, so a search shows its gaps.
 
-use std::{mem, sync::Arc};
+use std::{mem, sync::Arc, time::Duration};
 
 use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::Instant};
 
 use super::{excerpts::Excerpts, reader::APPEARS_LATER};
 use crate::{
@@ -17,6 +17,11 @@ use crate::{
 /// The most lines on each side of a match.
 const CONTEXT_LINES_MAX: usize = 100;
 
+/// The time that a search may spend on matching. One that follows a job also gets a tenth of its own age.
+pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
+pub(super) const TOO_LONG: &str =
+    "[the search took too long and stopped here: search for plain text, or download the output]";
+
 /// Searches take turns page by page, so that they leave CPU time to the rest of the server.
 static SEARCHES: Semaphore = Semaphore::const_new(2);
 
@@ -25,6 +30,9 @@ pub(crate) struct LineFilter {
     stream: Option<OutputStream>,
     pattern: Option<Arc<OutputPattern>>,
     excerpts: Excerpts,
+    begun: Instant,
+    /// The time of matching so far; `None` once the search has given up.
+    spent: Option<Duration>,
 }
 
 impl LineFilter {
@@ -44,7 +52,13 @@ impl LineFilter {
                 lines.ok_or_else(|| output_query::refused("context", &text, &expected))?
             }
         };
-        Ok(Self { stream, pattern, excerpts: Excerpts::new(context) })
+        Ok(Self {
+            stream,
+            pattern,
+            excerpts: Excerpts::new(context),
+            begun: Instant::now(),
+            spent: Some(Duration::ZERO),
+        })
     }
 
     /// Keeps the lines of one try out of the context of the next.
@@ -56,6 +70,11 @@ impl LineFilter {
         self.pattern.is_some()
     }
 
+    /// Whether the search has ended with [`TOO_LONG`].
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.spent.is_none()
+    }
+
     pub(crate) async fn apply(
         &mut self,
         mut lines: Vec<JobOutputLine>,
@@ -64,19 +83,25 @@ impl LineFilter {
             lines.retain(|line| line.stream == stream || line.text == APPEARS_LATER);
         }
         let Some(pattern) = self.pattern.clone().filter(|_| !lines.is_empty()) else { return Ok(lines) };
+        let Some(spent) = self.spent else { return Ok(Vec::new()) };
+        let allowed = SEARCH_TIME_MAX + self.begun.elapsed() / 10;
         let permit = SEARCHES.acquire().await;
         let mut excerpts = mem::take(&mut self.excerpts);
         let search = move || {
             let _permit = permit;
-            let mut found = Vec::new();
+            let (mut found, begun) = (Vec::new(), Instant::now());
             for line in lines {
+                if spent + begun.elapsed() > allowed {
+                    found.push(JobOutputLine::note(line.stream, TOO_LONG.to_owned()));
+                    return (excerpts, None, found);
+                }
                 let is_match = pattern.is_match(&line.text);
                 excerpts.take(line, is_match, &mut found);
             }
-            (excerpts, found)
+            (excerpts, Some(spent + begun.elapsed()), found)
         };
-        let (excerpts, found) = busy::elsewhere(search).await?;
-        self.excerpts = excerpts;
+        let found;
+        (self.excerpts, self.spent, found) = busy::elsewhere(search).await?;
         Ok(found)
     }
 }

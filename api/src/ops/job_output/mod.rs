@@ -11,8 +11,6 @@ pub(crate) mod reader;
 mod tail;
 pub(crate) mod tries;
 
-use std::time::Duration;
-
 use capstan_model::ids::{JobId, RequestId, TryNo};
 use capstan_raft_store::handle::View;
 use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};
@@ -22,13 +20,10 @@ use crate::{
     context::Context,
     http::error::ApiError,
     ops::job_output::{
-        filter::LineFilter,
+        filter::{LineFilter, SEARCH_TIME_MAX, TOO_LONG},
         reader::{Looked, Reach, Reader},
     },
 };
-
-/// The longest search for a page of the web UI.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The last lines of a try, from the node that runs it or from the archive. Without `try_no`, these are the
 /// lines of the newest try.
@@ -70,14 +65,12 @@ pub(crate) async fn first_lines(
         }
         let matches = filter.apply(page).await?;
         found.extend(matches);
-        if is_last || found.len() >= count {
+        if is_last || filter.is_exhausted() || found.len() >= count {
             found.truncate(count);
             return Ok(found);
         }
         if begun.elapsed() > SEARCH_TIME_MAX {
-            let text =
-                "[the search took too long and stopped here: search for plain text, or download the output]";
-            found.push(JobOutputLine::note(OutputStream::Stdout, text.to_owned()));
+            found.push(JobOutputLine::note(OutputStream::Stdout, TOO_LONG.to_owned()));
             return Ok(found);
         }
     }

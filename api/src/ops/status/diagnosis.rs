@@ -3,6 +3,7 @@
 use std::{cell::LazyCell, collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
+    auth::projects::misspelt_project,
     blobs::BLOBS_MAX,
     cluster::{members::SERVERS_MAX, nodes::Nodes, settings::Settings},
     ids::NodeId,
@@ -92,6 +93,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         fsync_ms,
         state_budget: state_budget(state),
         unconfined_tokens: state.auth.unconfined_tokens().count() as u64,
+        misspelt_tokens: misspelt_tokens(state),
         diverged: !readiness.state_agrees,
         bugs: cluster.status().bugs,
         plain_http: api.plain_callers.recent().iter().map(ToString::to_string).collect(),
@@ -162,6 +164,15 @@ fn needs_image(state: &State, guid: &ProcessGuid, version: u32) -> bool {
 }
 
 /// Counts objects with their reasons. The first one is the example.
+fn misspelt_tokens(state: &State) -> Vec<String> {
+    let tokens = state.auth.tokens().filter(|token| state.auth.origin(token.id).is_none());
+    let found = tokens.filter_map(|token| {
+        let role = token.roles.iter().find(|role| misspelt_project(state.auth.policy(), role).is_some())?;
+        Some(format!("{} ({role})", token.id))
+    });
+    found.take(20).collect()
+}
+
 fn counted(all: impl Iterator<Item = (impl ToString, impl ToString)>) -> Option<Waiting> {
     let mut all = all.take(COUNTED_MAX);
     let (example, reason) = all.next()?;

@@ -40,7 +40,14 @@ pub(super) async fn apply(
     for warning in client.set_issuers(&issuers).await? {
         console.note(&format!("warning: {warning}"))?;
     }
-    let after = client.issuers().await?;
+    let after = match client.issuers().await {
+        Ok(after) => after,
+        // The change may have revoked the token of this command.
+        Err(error) => {
+            console.note(&format!("applied the file; its result cannot be shown: {error}"))?;
+            return if options.output == Output::Json { Ok(console.json(&issuers)?) } else { Ok(()) };
+        }
+    };
     for (name, _) in before.iter().filter(|(name, config)| after.get(*name) != Some(*config)) {
         let done = if after.contains_key(name) { "changed" } else { "removed" };
         console.note(&format!("{done} the issuer {name}, and revoked its tokens"))?;

@@ -90,12 +90,10 @@ impl CallOptions {
         }
     }
 
-    /// Exchanges the given ID token for the token of this command.
-    pub(crate) async fn exchange_id_token(&mut self) {
+    /// Exchanges the given ID token for the token of this command. Returns a client with that token.
+    pub(crate) async fn exchange_id_token(&mut self) -> Option<capstan_client::Client> {
         // The command itself reports why it has no client.
-        let Some((id_token, Ok(client))) = self.given_id_token().map(|token| (token, self.client())) else {
-            return;
-        };
+        let (id_token, client) = (self.given_id_token()?, self.client().ok()?);
         let exchanged = client.exchange_id_token(id_token).await;
         match exchanged.map_err(Failure::from) {
             Ok(created) => self.token = Some(Password(created.token)),
@@ -106,6 +104,7 @@ impl CallOptions {
             Err(Failure::Message(message)) => self.target = Target::Unusable(message),
             Err(Failure::Shown(_) | Failure::Io(_)) => unreachable!("a call fails with a message"),
         }
+        self.client().ok()
     }
 
     fn target_in(&self, store: &Store) -> Result<Target, Failure> {

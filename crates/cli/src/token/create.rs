@@ -26,10 +26,13 @@ pub struct Create {
     /// Time until the token expires, in whole seconds [default: never]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     expires: Option<Duration>,
+    /// Accept a role that misses the name of a project by one typo, and so applies in the whole cluster
+    #[arg(long)]
+    force: bool,
 }
 
 pub(super) async fn run(create: Create, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let Create { name, roles, expires } = create;
+    let Create { name, roles, expires, force } = create;
     if expires.is_some_and(|time| time.as_secs() == 0 || time.subsec_nanos() != 0) {
         let next = "give --expires in whole seconds, or leave it out for a token that never expires";
         return Err(Failure::new(Exit::Usage, "--expires is not a whole number of seconds", next));
@@ -41,7 +44,8 @@ pub(super) async fn run(create: Create, options: &CallOptions, console: &mut Con
         policy.projects = capstan_compose::ownership::projects(&client).await?;
     }
     let warnings = role_warnings(&policy, &roles.iter().map(|role| role.as_str().into()).collect::<Vec<_>>());
-    let created = client.create_token(&TokenCreate { name, roles, expires_in_seconds }).await?;
+    let create = TokenCreate { name, roles, expires_in_seconds };
+    let created = if force { client.force_token(&create).await } else { client.create_token(&create).await }?;
     for warning in warnings {
         console.note(&escape::line(&format!("warning: {warning}")))?;
     }

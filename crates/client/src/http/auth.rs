@@ -1,5 +1,7 @@
 //! Calls about authentication, tokens and the audit.
 
+use std::time::Duration;
+
 use http::Method;
 use serde_json::{Value, json};
 
@@ -13,6 +15,9 @@ use crate::cluster::{
     AuditPage, AuthChange, AuthStatus, Issuers, SessionCode, SsoFlow, TokenCreate, TokenCreated, TokenEntry,
     TokenList,
 };
+
+/// The time that a server may need to redeem a code at its provider, and to read UserInfo.
+const PROVIDER_TIME: Duration = Duration::from_secs(15);
 
 /// Selects records of the audit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,6 +48,13 @@ impl Client {
     /// the secret again.
     pub async fn create_token(&self, create: &TokenCreate) -> Result<TokenCreated, CallError> {
         let call = self.keyed(Method::POST, TOKENS.to_owned()).with_json(create);
+        self.call(&call).await?.json()
+    }
+
+    /// As [`Client::create_token`], also with a role that looks like a misspelt one of a project.
+    pub async fn force_token(&self, create: &TokenCreate) -> Result<TokenCreated, CallError> {
+        let mut call = self.keyed(Method::POST, TOKENS.to_owned()).with_json(create);
+        call.query.push(("force", "true".to_owned()));
         self.call(&call).await?.json()
     }
 
@@ -92,7 +104,7 @@ impl Client {
 
     /// Exchanges the ID token of an issuer for a token. The status is 403 if a check fails.
     pub async fn exchange_id_token(&self, id_token: &str) -> Result<TokenCreated, CallError> {
-        self.exchange_token(json!({ "id_token": id_token })).await
+        self.exchange_token(json!({ "id_token": id_token }), Duration::ZERO).await
     }
 
     /// Starts the sign-in of a browser at an issuer.
@@ -103,12 +115,20 @@ impl Client {
 
     /// Exchanges the query with which the browser has returned for a token.
     pub async fn finish_sso(&self, flow: &SsoFlow, callback: &str) -> Result<TokenCreated, CallError> {
-        self.exchange_token(json!({ "flow": flow, "callback": callback })).await
+        self.exchange_token(json!({ "flow": flow, "callback": callback }), PROVIDER_TIME).await
     }
 
-    async fn exchange_token(&self, body: Value) -> Result<TokenCreated, CallError> {
+    /// Revokes the token of this client, which must be a session or come from an issuer.
+    pub async fn end_session(&self) -> Result<(), CallError> {
+        let call = HttpRequest::new(Method::DELETE, "/cluster/v1/auth/sessions".to_owned(), Repeat::Harmless);
+        self.call(&call).await.map(drop)
+    }
+
+    async fn exchange_token(&self, body: Value, extra_time: Duration) -> Result<TokenCreated, CallError> {
         // If the response is lost, the token expires unused.
-        let call = HttpRequest::new(Method::POST, "/cluster/v1/auth/exchange".to_owned(), Repeat::Harmless);
+        let mut call =
+            HttpRequest::new(Method::POST, "/cluster/v1/auth/exchange".to_owned(), Repeat::Harmless);
+        call.extra_time = extra_time;
         self.call(&call.with_json(&body)).await?.json()
     }
 

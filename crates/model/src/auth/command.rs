@@ -75,6 +75,7 @@ impl AuthCommand {
             {
                 versions::V6
             }
+            Self::SetIssuers(issuers) if issuers.iter().any(Issuer::needs_v6) => versions::V6,
             Self::ChangeProject(_) | Self::RecordDenial(_) | Self::SetIssuers(_) | Self::Exchange(_) => {
                 versions::V5
             }

@@ -21,6 +21,13 @@ use crate::{machine::sha256, time::Timestamp};
 const LEEWAY_SECS: u64 = 60;
 /// An error repeats so many characters of a value.
 const SHOWN_CHARS: usize = 300;
+const SHOWN_CLAIMS: usize = 60;
+/// Claims with longer names are ignored, because each field of an object repeats its name.
+const CLAIM_NAME_BYTES_MAX: usize = 256;
+/// The values of `typ` in the header (RFC 9068, RFC 8417) or the claims (Keycloak), and of `token_use` (Cognito), with
+/// which providers mark their other tokens.
+const OTHER_TYPES: [&str; 8] =
+    ["at+jwt", "logout+jwt", "secevent+jwt", "bearer", "refresh", "offline", "logout", "access"];
 /// Names have only visible ASCII, so that no letter of another script looks like one of theirs.
 const ESCAPED_IN_EMAIL: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'#');
 /// No subject looks like an email address.
@@ -37,6 +44,12 @@ pub enum IdTokenError {
     Issuer(String),
     #[error("the audience {0} is not the configured one")]
     Audience(String),
+    #[error("the token was issued to the client {0}, and has this cluster only as a further audience")]
+    OtherClient(String),
+    #[error("the token is no ID token, but one of the type {0}")]
+    Type(String),
+    #[error("the user has no claim {0} with a string, which name_claim asks for; an email must be verified")]
+    Nameless(String),
     #[error("the signature matches no key of the issuer; a new key may need a minute")]
     Signature,
     #[error("the ID token has no valid claim {0}")]
@@ -73,7 +86,16 @@ impl<'a> IdToken<'a> {
         if !matches!(token.header["alg"].as_str(), Some("RS256" | "ES256" | "EdDSA")) {
             return Err(IdTokenError::Algorithm(shown(&token.header["alg"])));
         }
-        Ok(token)
+        let is_other = |kind: &&Value| {
+            let kind = kind.as_str().unwrap_or_default().to_ascii_lowercase();
+            OTHER_TYPES.contains(&kind.trim_start_matches("application/"))
+        };
+        let (kinds, events) = (
+            [&token.header["typ"], &token.payload["typ"], &token.payload["token_use"]],
+            &token.payload["events"],
+        );
+        let other = kinds.into_iter().find(is_other).or(events.is_object().then_some(events)).map(shown);
+        other.map_or(Ok(token), |kind| Err(IdTokenError::Type(kind)))
     }
 
     /// The issuer that has its `iss` and `aud`.
@@ -82,9 +104,14 @@ impl<'a> IdToken<'a> {
         let audiences = audience.as_array().map_or(std::slice::from_ref(audience), Vec::as_slice);
         let mut named = issuers.iter().filter(|issuer| *url == issuer.url).peekable();
         named.peek().ok_or_else(|| IdTokenError::Issuer(shown(url)))?;
+        let mut named = named.filter(|issuer| audiences.iter().any(|own| *own == issuer.audience)).peekable();
+        named.peek().ok_or_else(|| IdTokenError::Audience(shown(audience)))?;
+        // With a single audience, Google names the service account that has asked for the token.
+        let mut clients = ["azp", "client_id", "cid"].into_iter().map(|name| &self.payload[name]);
+        let client = clients.find(|client| !client.is_null()).unwrap_or(&Value::Null);
         let found =
-            named.find(|issuer| audiences.iter().any(|own| own.as_str() == Some(issuer.audience.as_str())));
-        found.ok_or_else(|| IdTokenError::Audience(shown(audience)))
+            named.find(|issuer| audiences.len() == 1 || client.is_null() || *client == issuer.audience);
+        found.ok_or_else(|| IdTokenError::OtherClient(shown(client)))
     }
 
     /// Checks the signature with the keys of [`Self::issuer`], the times, and the nonce of a browser's sign-in.
@@ -110,20 +137,60 @@ impl<'a> IdToken<'a> {
         if nonce.is_some() && self.payload["nonce"].as_str() != nonce {
             return Err(IdTokenError::Claim("nonce"));
         }
+        Ok(self.claims())
+    }
+
+    /// Adds those claims of a UserInfo response that the issuer reads, and the token lacks. Returns all claims.
+    pub fn complete(&mut self, user_info: &Value, issuer: &Issuer) -> Result<Claims, IdTokenError> {
+        if user_info["sub"] != self.payload["sub"] {
+            return Err(IdTokenError::Claim("sub, which must equal that of UserInfo"));
+        }
+        // `email_verified` says nothing about another address.
+        let has_email = !self.payload["email"].is_null();
+        if !has_email && issuer.reads("email")
+            || has_email
+                && self.payload["email"] == user_info["email"]
+                && self.payload["email_verified"].is_null()
+        {
+            for name in ["email", "email_verified"] {
+                self.payload[name] = user_info[name].clone();
+            }
+        }
+        for (name, value) in user_info.as_object().into_iter().flatten() {
+            if self.payload[name].is_null() && issuer.reads(name) && name != "email_verified" {
+                self.payload[name] = value.clone();
+            }
+        }
+        Ok(self.claims())
+    }
+
+    fn claims(&self) -> Claims {
         let mut claims = Claims::new();
         for (name, value) in self.payload.as_object().into_iter().flatten() {
             // Many providers let their users enter any address.
             let is_unverified = name == "email" && self.verified_email().is_none();
             flatten(if is_unverified { "unverified_email" } else { name.as_str() }, value, &mut claims);
         }
-        Ok(claims)
+        claims
     }
 
-    /// `ISSUER:EMAIL` or `ISSUER:SUBJECT`, neither of which a user can take from another one.
+    /// By default `ISSUER:EMAIL` or `ISSUER:SUBJECT`, neither of which a user can take from another one.
     pub fn caller(&self, issuer: &Issuer) -> Result<Arc<str>, IdTokenError> {
         let subject = self.payload["sub"].as_str().filter(|subject| !subject.is_empty());
         let subject = utf8_percent_encode(subject.ok_or(IdTokenError::Claim("sub"))?, ESCAPED_IN_SUBJECT);
-        let own = self.verified_email().map_or(subject, |email| utf8_percent_encode(email, ESCAPED_IN_EMAIL));
+        let nameless = |claim: &str| IdTokenError::Nameless(claim.to_owned());
+        let chosen = match issuer.name_claim.as_deref() {
+            None => self.verified_email(),
+            Some("sub") => None,
+            Some("email") => Some(self.verified_email().ok_or_else(|| nameless("email"))?),
+            Some(claim) => Some(
+                self.payload[claim]
+                    .as_str()
+                    .filter(|name| !name.is_empty())
+                    .ok_or_else(|| nameless(claim))?,
+            ),
+        };
+        let own = chosen.map_or(subject, |name| utf8_percent_encode(name, ESCAPED_IN_EMAIL));
         let name = format!("{}:{own}", issuer.name);
         if name.len() <= NAME_BYTES_MAX {
             return Ok(name.into());
@@ -134,10 +201,16 @@ impl<'a> IdToken<'a> {
 
     /// The claims as they arrived, for an error.
     pub fn describe(&self) -> String {
-        let claims = self.payload.as_object().into_iter().flatten().map(|(name, value)| {
-            let note = if name == "email" && self.verified_email().is_none() { " (unverified)" } else { "" };
-            format!("{}={}{note}", name.escape_debug(), shown(value))
-        });
+        let claims =
+            self.payload.as_object().into_iter().flatten().take(SHOWN_CLAIMS).map(|(name, value)| {
+                let note =
+                    if name == "email" && self.verified_email().is_none() { " (unverified)" } else { "" };
+                format!(
+                    "{}={}{note}",
+                    name[..name.floor_char_boundary(SHOWN_CHARS)].escape_debug(),
+                    shown(value)
+                )
+            });
         claims.collect::<Vec<_>>().join(", ")
     }
 
@@ -183,6 +256,7 @@ impl<'a> IdToken<'a> {
 /// The fields of an object get names such as `realm_access.roles`.
 fn flatten(name: &str, value: &Value, claims: &mut Claims) {
     match value {
+        _ if name.len() > CLAIM_NAME_BYTES_MAX => {}
         Value::Null => {}
         // A grant must not combine the fields of different objects in a list.
         Value::Array(items) => {

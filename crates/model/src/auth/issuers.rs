@@ -13,7 +13,10 @@ use super::{
     Auth, AuthEvent, AuthPolicy,
     policy::{checked_roles, invalid},
 };
-use crate::machine::{rejection::Rejection, reply::CommandOutput, sha256};
+use crate::{
+    machine::{encoding::added, rejection::Rejection, reply::CommandOutput, sha256},
+    secrets::SecretName,
+};
 
 pub const ISSUERS_MAX: usize = 16;
 pub const ISSUER_NAME_BYTES_MAX: usize = 32;
@@ -38,6 +41,12 @@ pub struct Issuer {
     pub browser: bool,
     pub scopes: Vec<String>,
     pub grants: Vec<Grant>,
+    /// The secret of the cluster with the client secret. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub client_secret: Option<SecretName>,
+    /// The claim that names callers; `None` for a verified email address, or else the subject. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub name_claim: Option<String>,
 }
 
 /// An ID token with all these claims gets these roles.
@@ -83,8 +92,33 @@ impl Issuer {
         sha256::of(format!("{}\n{}\n{}", self.url, self.audience, self.ca))
     }
 
+    pub(super) fn needs_v6(&self) -> bool {
+        self.client_secret.is_some() || self.name_claim.is_some()
+    }
+
+    /// Whether a grant or `name_claim` reads this claim, or one of its fields.
+    pub(super) fn reads(&self, claim: &str) -> bool {
+        self.claims_read()
+            .any(|name| name.strip_prefix(claim).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')))
+    }
+
+    pub fn claims_read(&self) -> impl Iterator<Item = &String> {
+        self.grants.iter().flat_map(|grant| grant.claims.keys()).chain(&self.name_claim)
+    }
+
     fn check(&self, auth: &Auth) -> Result<(), Rejection> {
-        let Self { name, url, audience, ca, lifetime_secs, browser: _, scopes, grants } = self;
+        let Self {
+            name,
+            url,
+            audience,
+            ca,
+            lifetime_secs,
+            browser: _,
+            scopes,
+            grants,
+            client_secret: _,
+            name_claim,
+        } = self;
         let require = |holds: bool, field: &str, reason: &str| {
             if holds { Ok(()) } else { Err(invalid(&format!("{name}{field}"), reason)) }
         };
@@ -106,6 +140,11 @@ impl Issuer {
         let are_scopes =
             scopes.iter().all(|scope| is_word(scope)) && scopes.iter().any(|scope| scope == "openid");
         require(are_scopes, ".scopes", "it must be a list of words that includes openid")?;
+        require(
+            name_claim.as_deref().is_none_or(is_word),
+            ".name_claim",
+            "it must be a claim such as preferred_username",
+        )?;
         require(!grants.is_empty(), ".grants", "there must be at least one")?;
         grants
             .iter()

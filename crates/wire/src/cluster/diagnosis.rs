@@ -38,6 +38,9 @@ pub struct Diagnosis {
     pub state_budget: Option<StateBudget>,
     /// The number of tokens with only the roles `metrics` and `endpoints` that may read and start requests.
     pub unconfined_tokens: u64,
+    /// The first tokens with a role that misses a project by one typo, each as `ID (ROLE)`; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub misspelt_tokens: Vec<String>,
     /// Whether the node's state differs from that of the majority.
     pub diverged: bool,
     /// The number of commands that have failed because of a bug since the node started.

@@ -69,6 +69,12 @@ pub struct ProjectEffect {
     pub objects: Vec<ProjectHandover>,
     /// The tokens with a role of the project.
     pub tokens: Vec<TokenEntry>,
+    /// The grants of issuers with a role of the project, each as `ISSUER: CLAIMS (ROLES)`; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub grants: Vec<String>,
+    /// The warnings about the name of a new project; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// An object that gets another owner.

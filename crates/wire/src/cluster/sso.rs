@@ -27,6 +27,12 @@ pub struct IssuerConfig {
     pub scopes: Option<Vec<String>>,
     /// A caller gets the roles of all grants that match.
     pub grants: Vec<IssuerGrant>,
+    /// The name of the cluster's secret with the client secret, for a provider that demands one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_secret: Option<String>,
+    /// The claim that names callers; by default a verified `email`, or else `sub`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name_claim: Option<String>,
 }
 
 /// Roles for the callers with certain claims.

@@ -17,6 +17,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         .into_iter()
         .chain(work_is_admin(seen))
         .chain(unconfined(seen))
+        .chain(misspelt(seen))
         .chain(certificates)
         .chain(plain_http(seen))
         .collect()
@@ -57,6 +58,17 @@ fn unconfined(seen: &Observations<'_>) -> Option<Finding> {
             NextStep::run("capstan auth set --confine-monitoring true"),
         )
     })
+}
+
+fn misspelt(seen: &Observations<'_>) -> Option<Finding> {
+    let tokens = &seen.best.diagnosis.as_ref()?.misspelt_tokens;
+    let first = tokens.first()?.split(' ').next()?;
+    Some(Finding::new(
+        Problem::MonitoringReadsRequests,
+        "tokens have rights in all projects, because a role misspells its project",
+        format!("tokens: {}", tokens.join(", ")),
+        NextStep::run(format!("capstan token revoke {first}")).after("create a token with the right role"),
+    ))
 }
 
 fn expires(node: u64, certificate: &CertificateStatus, seen: &Observations<'_>) -> Option<Finding> {

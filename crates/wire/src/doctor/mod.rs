@@ -95,7 +95,8 @@ pub enum Problem {
     WorkIsAdmin,
     /// The cluster state has reached its memory budget, or is close to it.
     StateNearlyFull,
-    /// Tokens with only the roles `metrics` and `endpoints` may read and start requests.
+    /// Tokens may read and start requests by mistake: those with only the roles `metrics` and `endpoints`, or with a
+    /// role that misspells its project.
     MonitoringReadsRequests,
     /// A schedule has missed a start or could not build its request, and has started none since.
     MissedSchedule,

@@ -255,6 +255,11 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         Problem::MonitoringReadsRequests,
         "capstan auth set --confine-monitoring true",
     ),
+    (
+        |all| facts(&mut all[0]).misspelt_tokens = vec!["k7 (deploy@shpo)".to_owned()],
+        Problem::MonitoringReadsRequests,
+        "capstan token revoke k7",
+    ),
     (|all| facts(&mut all[1]).diverged = true, Problem::StateDiffers, "capstan node invite --replaces 2"),
     (
         |all| all.iter_mut().for_each(|status| facts(status).bugs = 1),

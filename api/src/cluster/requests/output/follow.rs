@@ -75,6 +75,8 @@ impl Follower {
         }
         let has_caught_up = matches!(looked, Looked::Open | Looked::Ended | Looked::Never);
         let selected = self.wanted.select(lines, has_caught_up).await?;
+        self.wanted.reserve()?;
+        self.is_over |= self.wanted.filter.is_exhausted();
         if looked == Looked::Ended {
             self.wanted.filter.end_try();
         }

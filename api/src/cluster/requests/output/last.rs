@@ -20,6 +20,11 @@ impl LastLines {
         Self { count, lines: VecDeque::new(), bytes: 0, seen: 0 }
     }
 
+    /// Its memory now, or that of so many ordinary lines.
+    pub(super) fn expected_bytes(&self) -> usize {
+        self.count.saturating_mul(256).clamp(self.bytes, TAIL_BYTES_MAX)
+    }
+
     pub(super) fn extend(&mut self, lines: Vec<JobOutputLine>) {
         let size = |line: &JobOutputLine| size_of::<JobOutputLine>() + line.text.len();
         self.seen += lines.len();

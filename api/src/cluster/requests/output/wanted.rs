@@ -8,6 +8,7 @@ use super::last::LastLines;
 use crate::{
     context::output_query,
     http::{
+        buffers::{BuffersFull, Reservation},
         error::{ArchiveError, InputError},
         query,
     },
@@ -23,20 +24,20 @@ pub(super) struct JobOutputQuery {
     /// Whether to send a text file instead of JSON.
     pub(super) download: bool,
     pub(super) filter: LineFilter,
-    tail: Option<LastLines>,
+    tail: Option<(LastLines, Reservation)>,
 }
 
 impl JobOutputQuery {
     /// # Errors
     /// [`InputError::Query`].
-    pub(super) fn of(query: &str) -> Result<Self, InputError> {
+    pub(super) fn of(query: &str, memory: Reservation) -> Result<Self, InputError> {
         let tail = output_query::tail(query)?.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
         let wanted = Self {
             try_no: query::first(query, "try").map(|text| try_no(&text)).transpose()?,
             follow: output_query::follow(query)?,
             download: output_query::flag(query, "download")?,
             filter: LineFilter::of(query)?,
-            tail: tail.map(LastLines::new),
+            tail: tail.map(|count| (LastLines::new(count), memory)),
         };
         // A text file has no place for heartbeats.
         if wanted.download && wanted.follow {
@@ -47,9 +48,14 @@ impl JobOutputQuery {
 
     pub(super) fn reach(&self) -> Reach {
         match &self.tail {
-            Some(tail) if !self.filter.is_search() => Reach::LastLines(tail.count),
+            Some((tail, _)) if !self.filter.is_search() => Reach::LastLines(tail.count),
             _ => Reach::Whole,
         }
+    }
+
+    /// Reserves the memory for a `tail` that waits for further pages.
+    pub(super) fn reserve(&mut self) -> Result<(), BuffersFull> {
+        self.tail.as_mut().map_or(Ok(()), |(tail, memory)| memory.resize(tail.expected_bytes()))
     }
 
     /// Encodes the lines that the caller wants. `tail` holds them back until the reader has caught up, and has no
@@ -60,9 +66,13 @@ impl JobOutputQuery {
         has_caught_up: bool,
     ) -> Result<Bytes, ArchiveError> {
         let mut lines = self.filter.apply(lines).await?;
-        if let Some(tail) = &mut self.tail {
+        if let Some((tail, _)) = &mut self.tail {
             tail.extend(lines);
-            lines = self.tail.take_if(|_| has_caught_up).map(LastLines::finish).unwrap_or_default();
+            lines = self
+                .tail
+                .take_if(|_| has_caught_up || self.filter.is_exhausted())
+                .map(|(tail, _)| tail.finish())
+                .unwrap_or_default();
         }
         let mut encoded = Vec::new();
         for line in &lines {
@@ -90,12 +100,17 @@ mod tests {
     use capstan_types::receptor::OutputStream::{Stderr, Stdout};
 
     use super::*;
+    use crate::http::buffers::Buffers;
+
+    fn of(query: &str) -> Result<JobOutputQuery, InputError> {
+        JobOutputQuery::of(query, Buffers::default().reservation("".into()))
+    }
 
     #[tokio::test]
     async fn the_last_lines_of_a_stream_are_counted_once() {
         let all = [(Stdout, "a"), (Stderr, "b"), (Stdout, "c"), (Stderr, "d")];
         let all = all.map(|(stream, text)| JobOutputLine::new(stream, text.to_owned()));
-        let mut wanted = JobOutputQuery::of("try=2&stream=stderr&tail=3&download").unwrap();
+        let mut wanted = of("try=2&stream=stderr&tail=3&download").unwrap();
         assert_eq!(wanted.try_no, Some(TryNo(2)));
         for (has_caught_up, expected) in [(false, ""), (true, "d\nb\nd\n"), (false, "b\nd\n")] {
             assert_eq!(wanted.select(all.to_vec(), has_caught_up).await.unwrap(), expected);
@@ -104,9 +119,9 @@ mod tests {
 
     #[test]
     fn a_try_is_a_number_from_1_on() {
-        assert_eq!(JobOutputQuery::of("").unwrap().try_no, None);
+        assert_eq!(of("").unwrap().try_no, None);
         for query in ["try=", "try=0", "try=-1", "try=+1", "try=x", "try=4294967296", "tail=x", "follow=1"] {
-            assert!(matches!(JobOutputQuery::of(query), Err(InputError::Query { .. })), "{query}");
+            assert!(matches!(of(query), Err(InputError::Query { .. })), "{query}");
         }
     }
 }

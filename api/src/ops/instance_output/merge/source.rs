@@ -43,6 +43,10 @@ enum SourceStatus {
 }
 
 impl Source {
+    pub(super) fn held_bytes(&self) -> usize {
+        self.lines.iter().map(|line| size_of::<OutputLine>() + line.text.len()).sum()
+    }
+
     pub(super) fn new(from: OutputFrom, until: Timestamp) -> Self {
         let status = SourceStatus::Behind;
         Self {

@@ -24,7 +24,7 @@ pub use self::{
     change::{ProjectAction, ProjectChange, existing_objects},
     footprint::{Footprint, authorise_command},
     object::{Object, ObjectKind},
-    warnings::{check_scopes, role_warnings},
+    warnings::{check_scopes, misspelt_project, name_warnings, role_warnings},
 };
 use crate::{ingress::PROXY, machine::encoding::added};
 

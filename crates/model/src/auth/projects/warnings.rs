@@ -22,6 +22,26 @@ pub fn check_scopes(policy: &AuthPolicy, roles: &[Arc<str>]) -> Result<(), Strin
     }
 }
 
+/// The project that `deploy@shop-stagign` misses by one typo. As an ordinary role, it has rights in all projects.
+pub fn misspelt_project<'a>(policy: &'a AuthPolicy, role: &str) -> Option<&'a str> {
+    let (_, given) = role.rsplit_once('@').filter(|(_, given)| policy.projects.get(given).is_none())?;
+    let mut names = policy.projects.iter().map(|(name, _)| &**name);
+    names.find(|name| strsim::damerau_levenshtein(&given.to_ascii_lowercase(), name) <= 1)
+}
+
+/// The warnings about the name of a new project.
+pub fn name_warnings(policy: &AuthPolicy, new: &str) -> Vec<String> {
+    let pairs = policy.projects.iter().flat_map(|(other, _)| [(&**other, new), (new, &**other)]);
+    let warning = |(short, long): (&str, &str)| {
+        let rest = long.strip_prefix(short)?.strip_prefix(['-', '_'])?;
+        Some(format!(
+            "the name {short} begins the name {long}, so {short} cannot use names that begin with {rest}; prefer \
+             names such as {short}-prod beside {long}"
+        ))
+    };
+    pairs.filter_map(warning).collect()
+}
+
 /// The warnings about the roles of one token.
 pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
     let is_any_scoped = roles.iter().any(|role| policy.projects.split(role).is_some());
