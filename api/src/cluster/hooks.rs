@@ -1,6 +1,6 @@
 //! `POST /cluster/v1/hooks/{request}/{trigger}`: webhooks. The caller proves that it knows a secret.
 
-use std::{sync::Arc, time::Duration};
+use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_model::{
@@ -47,6 +47,8 @@ const SIGNATURE_HEADERS: [(&str, &str); 3] =
     [("x-hub-signature-256", "sha256="), ("x-hub-signature", "sha256="), ("x-gitea-signature", "")];
 /// The headers with which GitHub and Bitbucket only test the connection.
 const PINGS: [(&str, &str); 2] = [("x-github-event", "ping"), ("x-event-key", "diagnostics:ping")];
+/// The headers with the name of the event.
+const EVENT_HEADERS: [&str; 4] = ["x-gitea-event", "x-github-event", "x-gitlab-event", "x-event-key"];
 /// Anybody can call without a proof, so the cluster records one such call in this time.
 const UNPROVED_PERIOD: Duration = Duration::from_secs(5);
 
@@ -112,11 +114,15 @@ async fn accept(
     }
     let spec = api.specs_in_use(state).await?.specs.trigger(trigger).cloned();
     let spec = spec.ok_or_else(|| Rejection::NoSuchTrigger { name: trigger.clone() })?;
-    let scope =
-        match runtime::spawn_blocking(move || read(&spec, &body)).await.map_err(ArchiveError::Task)?? {
-            Ok(scope) => scope,
-            Err(reason) => return Ok(Accepted::Ignored(reason)),
-        };
+    let event =
+        EVENT_HEADERS.iter().find_map(|name| header(head.headers, name)).unwrap_or_default().to_owned();
+    let scope = match runtime::spawn_blocking(move || read(&spec, &body, &event))
+        .await
+        .map_err(ArchiveError::Task)??
+    {
+        Ok(scope) => scope,
+        Err(reason) => return Ok(Accepted::Ignored(reason)),
+    };
     let user = Arc::<str>::from(format!("trigger {trigger}"));
     let delivery = DELIVERY_HEADERS
         .iter()
@@ -139,9 +145,13 @@ async fn accept(
     Ok(Accepted::Started(id))
 }
 
-/// The scope of a call, or why the `if` of its webhook does not hold.
-fn read(spec: &TriggerSpec, body: &[u8]) -> Result<Result<Scope, String>, InputError> {
-    let scope = spec.scope_of_call(json(body)?);
+/// The scope of a call, or why its webhook ignores it.
+fn read(spec: &TriggerSpec, body: &[u8], event: &str) -> Result<Result<Scope, String>, InputError> {
+    let body = json(body)?;
+    if !spec.may_change_paths(&body) {
+        return Ok(Err("the push changes no file in 'paths'".to_owned()));
+    }
+    let scope = spec.scope_of_call(body, event);
     let Some(condition) = &spec.condition else { return Ok(Ok(scope)) };
     match condition.holds(&scope) {
         Ok(true) => Ok(Ok(scope)),
@@ -183,11 +193,15 @@ fn check_proof(headers: &HeaderMap, body: &[u8], secret: &[u8]) -> Result<(), &'
     let bearer = header(headers, "authorization").and_then(|value| value.split_once(' '));
     let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token);
     let tokens: Vec<&str> = header(headers, "x-gitlab-token").into_iter().chain(bearer).collect();
+    // Gitea signs the JSON in a form, and GitHub the whole form.
+    let payload = str::from_utf8(body).ok().and_then(payload);
+    let signed = [Some(body), payload.as_deref().map(str::as_bytes)];
     let proves = |secret: &[u8]| {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
         let is_secret =
             |token: &&str| hmac::verify(&key, token.as_bytes(), hmac::sign(&key, secret).as_ref()).is_ok();
-        signatures.iter().any(|tag| hmac::verify(&key, body, tag).is_ok()) || tokens.iter().any(is_secret)
+        let is_signed = |bytes: &&[u8]| signatures.iter().any(|tag| hmac::verify(&key, bytes, tag).is_ok());
+        signed.iter().flatten().any(is_signed) || tokens.iter().any(is_secret)
     };
     // A secret from a file ends with a line ending, which no form of a sender keeps.
     let line = secret.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
@@ -211,9 +225,13 @@ fn json(body: &[u8]) -> Result<JsonText, InputError> {
         reason: format!("the body of a webhook must be JSON: {reason}"),
     };
     let text = str::from_utf8(body).map_err(|error| refused(&error))?.trim_start_matches('\u{feff}').trim();
-    let form = text.starts_with("payload=").then(|| query::first(text, "payload")).flatten();
+    let form = payload(text);
     let text = form.as_deref().unwrap_or(if text.is_empty() { "{}" } else { text });
     JsonText::try_from(Arc::from(text)).map_err(|invalid| refused(&invalid))
+}
+
+fn payload(form: &str) -> Option<Cow<'_, str>> {
+    form.starts_with("payload=").then(|| query::first(form, "payload")).flatten()
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -255,6 +273,14 @@ mod tests {
             }
             assert!(check("Jeff", headers).unwrap_err().contains("does not match"), "{headers:?}");
         }
+    }
+
+    #[test]
+    fn a_signature_may_cover_only_the_payload_of_a_form() {
+        let headers =
+            HeaderMap::from_iter([(HeaderName::from_static("x-gitea-signature"), TAG.parse().unwrap())]);
+        assert_eq!(check_proof(&headers, b"payload=what+do+ya+want+for+nothing%3F", b"Jefe"), Ok(()));
+        assert!(check_proof(&headers, b"payload=what+do+ya+want", b"Jefe").is_err());
     }
 
     #[test]

@@ -92,7 +92,9 @@ pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<
         .map(|file| SpecFile { path: file.path.into(), text: file.text.into() })
         .collect();
     files.sort_by(|a, b| a.path.cmp(&b.path));
-    let (files, specs) = match check(files, head.project().map(Arc::from)).await? {
+    // A caller that names the version which it replaces has seen what it removes.
+    let may_be_empty = head.project().is_some() || head.headers.contains_key(http::header::IF_MATCH);
+    let (files, specs) = match check(files, head.project().map(Arc::from), may_be_empty).await? {
         Ok(checked) => checked,
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
@@ -188,15 +190,16 @@ async fn respond(
 }
 
 /// Returns the files if requests can be built from them, else the findings. Files without any sequence have
-/// no findings. A project may remove all its files.
+/// no findings.
 async fn check(
     files: Vec<SpecFile>,
     project: Option<Arc<str>>,
+    may_be_empty: bool,
 ) -> Result<Result<(Vec<SpecFile>, Specs), Vec<Finding>>, ApiError> {
     let checking = move || {
         let texts = files.iter().map(|file| (&file.path, Ok(&file.text)));
         let linted = lint(texts, &JobTypes::default()).in_project(project.as_deref());
-        if linted.sequences.is_empty() && !(project.is_some() && files.is_empty()) {
+        if linted.sequences.is_empty() && !(may_be_empty && files.is_empty()) {
             Err(linted.findings)
         } else {
             linted.into_specs().map(|specs| (files, specs))

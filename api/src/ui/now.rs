@@ -88,6 +88,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     });
     let denied_retries = denied.map(|(listed, _)| listed.request.id.clone()).collect();
     let (approvals, approvals_next) = approvals(reading, specs);
+    let approvals = archive::read(reading.view.clone(), |view| with_later_runs(view, approvals)).await?;
     let state = reading.view.state();
     let lrps = ops::lrps::summary::summaries(state, &reading.objects, now, true, None, COUNTED_MAX);
     let has_more_lrps = lrps.len() == COUNTED_MAX;
@@ -188,11 +189,21 @@ fn approvals(reading: &Reading, specs: Option<&Specs>) -> (Counted<Approval>, Op
                 .map(|live| listed::about(live.terms.title.as_deref(), &live.created.args))
                 .unwrap_or_default(),
             awaited,
+            passed_by: None,
         }
     });
     let first: Vec<Approval> = first.collect();
     let count = first.len() + rest.approvals.len();
     (Counted { first, count, has_more: rest.next.is_some() }, page.next)
+}
+
+fn with_later_runs(view: &View, mut approvals: Counted<Approval>) -> Result<Counted<Approval>, LoadError> {
+    for approval in &mut approvals.first {
+        let live = approval.awaited.request_id.parse().ok().and_then(|id| view.state().requests.get(&id));
+        let later = live.map(|live| model::superseded_by(view.state(), view, &live.summary())).transpose()?;
+        approval.passed_by = later.flatten().map(|later| later.to_string());
+    }
+    Ok(approvals)
 }
 
 fn of_requests(

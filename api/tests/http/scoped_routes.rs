@@ -160,7 +160,7 @@ async fn member(api: &Api, root: &str, project: &str) -> String {
 async fn declare(node: &TestNode, trigger: &str) {
     let Some(specs) = node.cluster.view().state().specs.current_id() else { return };
     let when = When::Webhook { secret: "shop/till".parse().unwrap() };
-    let triggers = vec![Declared { name: trigger.into(), when, next: None }];
+    let triggers = vec![Declared { name: trigger.into(), when, next: None, is_of_cluster: false }];
     let declare = Command::Trigger(TriggerCommand::Declare { specs, triggers });
     node.cluster.propose(declare, ProposeOptions::progress()).await.unwrap().reply.unwrap();
 }

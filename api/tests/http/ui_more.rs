@@ -106,7 +106,7 @@ steps: {wait: {sleep: 1s}}
     // This node has no scheduler, which would declare the trigger.
     let specs = node.cluster.view().state().specs.current_id().unwrap();
     let when = When::Webhook { secret: "hook".parse().unwrap() };
-    let triggers = vec![Declared { name: "ship/github".into(), when, next: None }];
+    let triggers = vec![Declared { name: "ship/github".into(), when, next: None, is_of_cluster: false }];
     let declare = Command::Trigger(TriggerCommand::Declare { specs, triggers });
     node.cluster.propose(declare, ProposeOptions::progress()).await.unwrap().reply.unwrap();
     let pause = "/cluster/v1/triggers/ship/github/pause";

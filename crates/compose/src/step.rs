@@ -95,7 +95,8 @@ impl ComposeStep {
         // The node has another user. No third one can enter the directory of the archive.
         let mut draft = Draft::create(archive.with_extension("part"), 0o644, &[])?.ignore_umask()?;
         let mut select = |path: &Path| files.select(path);
-        if let Ok((_, Some(error))) | Err(error) = Packer::pack(&files.top, &mut select, &mut draft.file) {
+        if let Ok((_, Some(error))) | Err(error) = Packer::pack(&files.top, &[], &mut select, &mut draft.file)
+        {
             return Err(ComposeStepError(format!("cannot pack the files of the project: {error}")));
         }
         Ok(draft.rename(archive)?)

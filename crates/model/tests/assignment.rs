@@ -202,6 +202,7 @@ impl World {
             by: "".into(),
             draw: self.draw(),
             label: "".into(),
+            request: None,
         };
         self.steps.apply(Command::Lrp(LrpCommand::Apply(Arc::new(apply))))
     }

@@ -51,6 +51,7 @@ pub(crate) fn apply(fields: &Value) -> Result<Apply, String> {
         by: "".into(),
         draw: 1,
         label,
+        request: None,
     })
 }
 

@@ -135,6 +135,7 @@ fn lrp_after(command: &LrpCommand) -> Option<LrpCommand> {
             by: "ann".into(),
             draw,
             label: "".into(),
+            request: None,
         })),
         LrpCommand::Apply(_) => LrpCommand::RestartAll(of_version()),
         LrpCommand::RestartAll(_) => LrpCommand::Promote(of_version()),
@@ -202,6 +203,7 @@ fn updates() -> Vec<String> {
         healthy_max: 3,
         good_hosts: None,
         good_hosts_have_options: false,
+        request: None,
         has_lost_copy: false,
     };
     let stages = successors(Some(Stage::Canaries), |stage| match stage {

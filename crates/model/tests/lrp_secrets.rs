@@ -124,6 +124,7 @@ fn the_order_of_different_variables_makes_no_version_from_version_5_on() {
                 by: "".into(),
                 draw: replica.state.index().into(),
                 label: "".into(),
+                request: None,
             };
             apply(&mut replica, Command::Lrp(LrpCommand::Apply(Arc::new(manifest)))).unwrap();
             replica.state.lrps.rollout("web").unwrap().wanted

@@ -70,6 +70,7 @@ pub(crate) fn apply(fields: &Value) -> Result<Apply, String> {
         by: "".into(),
         draw: 1,
         label,
+        request: None,
     })
 }
 
@@ -118,6 +119,7 @@ enum Op {
         per_cell: Option<u32>,
         canaries: u32,
         stops_first: bool,
+        request: None,
     },
     Revert {
         lrp: u8,

@@ -681,6 +681,7 @@ fn a_manifest_comes_back_as_it_was_applied() {
         by: "".into(),
         draw: 1,
         label: valid.label.clone(),
+        request: None,
     };
     let mut world = World::new(&[1_000], true);
     let after = rollout::manifest_after(world.state(), &apply);

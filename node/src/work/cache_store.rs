@@ -1,7 +1,8 @@
 //! The caches that a machine keeps for steps (ADR 57).
 //!
 //! Each copy of a cache is a directory named `BOOT_TIME_BYTES_CONDITION_KEY`. A try takes one by renaming it, and returns it
-//! in the same way. So no two tries have the same copy, and that of a killed try is deleted with its other files.
+//! in the same way. So no two tries have the same copy, and that of a killed try is deleted with its other files. The
+//! condition may end with `-REQUEST`.
 
 use std::{
     cmp::Reverse,
@@ -12,7 +13,7 @@ use std::{
 };
 
 use capstan_guardian::{BootTime, scratch};
-use capstan_model::machine::sha256;
+use capstan_model::{ids::RequestId, machine::sha256, requests::steps::CacheUser};
 use capstan_os::{Space, boot_id};
 use serde::{Deserialize, Serialize};
 
@@ -36,18 +37,27 @@ pub(super) enum CopyCondition {
 struct CacheCopy {
     path: PathBuf,
     /// `None` before the last boot. Nothing syncs a copy, so a power loss may have damaged it.
-    returned_at: Option<u64>,
+    returned_at: Option<BootTime>,
+    returned_by: Option<RequestId>,
     bytes: u64,
     condition: CopyCondition,
     key: String,
 }
 
 impl CacheStore {
-    /// Moves the newest copy of a cache to `to`. `None` if there is no copy.
-    pub(super) fn take(&self, name: &str, to: &Path) -> io::Result<Option<CopyCondition>> {
+    /// Moves the newest copy of a cache that `user` may take to `to`. `None` if there is no such copy.
+    pub(super) fn take(
+        &self,
+        name: &str,
+        user: Option<CacheUser>,
+        to: &Path,
+    ) -> io::Result<Option<CopyCondition>> {
+        let may_take = |copy: &CacheCopy| {
+            copy.returned_at
+                .is_some_and(|at| user.is_none_or(|user| user.may_take(copy.returned_by, at.on_wall_clock())))
+        };
         let key = key(name);
-        let mut copies =
-            self.copies()?.into_iter().filter(|copy| copy.key == key && copy.returned_at.is_some());
+        let mut copies = self.copies()?.into_iter().filter(|copy| copy.key == key && may_take(copy));
         Ok(copies.find(|copy| fs::rename(&copy.path, to).is_ok()).map(|copy| copy.condition))
     }
 
@@ -55,11 +65,19 @@ impl CacheStore {
     pub(super) fn put(
         &self,
         name: &str,
+        request: Option<RequestId>,
         from: &Path,
         bytes: u64,
         condition: CopyCondition,
     ) -> io::Result<()> {
-        let file = format!("{}_{}_{bytes}_{}_{}", boot_id()?, BootTime::now().0, condition as u8, key(name));
+        let request = request.map(|request| format!("-{request}")).unwrap_or_default();
+        let file = format!(
+            "{}_{}_{bytes}_{}{request}_{}",
+            boot_id()?,
+            BootTime::now().0,
+            condition as u8,
+            key(name)
+        );
         fs::rename(from, self.directory.join(file))
     }
 
@@ -103,10 +121,12 @@ impl CacheStore {
             else {
                 return None;
             };
-            let returned_at = time.parse().ok().filter(|_| boot == this_boot);
+            let returned_at = time.parse().ok().filter(|_| boot == this_boot).map(BootTime);
+            let (condition, request) = condition.split_once('-').unwrap_or((condition, ""));
             Some(CacheCopy {
                 path: entry.path(),
                 returned_at,
+                returned_by: request.parse().ok(),
                 bytes: bytes.parse().ok()?,
                 condition: if condition == "0" { CopyCondition::Sound } else { CopyCondition::Suspect },
                 key: key.to_owned(),
@@ -131,7 +151,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let store = CacheStore { directory: top.path().join("caches"), bytes_max: 30 };
         let own = top.path().join("own");
-        let take = |name| store.take(name, &own).unwrap().map(|_| fs::read_to_string(&own).unwrap());
+        let take = |name| store.take(name, None, &own).unwrap().map(|_| fs::read_to_string(&own).unwrap());
         let of_another_boot = store.directory.join(format!("0_1_0_0_{}", key("a")));
         assert_eq!(take("a"), None);
         fs::write(&of_another_boot, "damaged").unwrap();
@@ -139,7 +159,7 @@ mod tests {
 
         for (name, content) in [("a", "first"), ("b", "other"), ("a", "second"), ("a", "third")] {
             fs::write(&own, content).unwrap();
-            store.put(name, &own, 10, CopyCondition::Sound).unwrap();
+            store.put(name, None, &own, 10, CopyCondition::Sound).unwrap();
         }
         store.evict(top.path()).unwrap();
         assert_eq!(

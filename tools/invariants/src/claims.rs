@@ -116,6 +116,7 @@ impl Claims {
             | WorkflowEvent::RequestDue { .. }
             | WorkflowEvent::RequestAdmitted { .. }
             | WorkflowEvent::RequestClosing { .. }
+            | WorkflowEvent::RequestSuperseded { .. }
             | WorkflowEvent::TryDelegated { .. }
             | WorkflowEvent::FamilyGrew { .. }
             | WorkflowEvent::ChildRejected { .. }

@@ -110,7 +110,8 @@ pub(crate) fn is_visible(view: &View, visible: &Visible, event: &PublicEvent) ->
             request_of(event).is_some_and(|request| visible.has_request(view, request))
         }
         PublicEvent::Trigger(TriggerNews::Missed { trigger, .. }) => {
-            visible.has(ObjectKind::Trigger, trigger)
+            let is_of_cluster = view.state().triggers.get(trigger).is_some_and(|it| it.is_of_cluster);
+            !is_of_cluster && visible.has(ObjectKind::Trigger, trigger)
         }
         PublicEvent::VolumeLeft(_) | PublicEvent::Lrp(_) => {
             process_of(event).is_some_and(|guid| visible.has(ObjectKind::Lrp, guid))

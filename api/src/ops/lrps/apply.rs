@@ -48,6 +48,7 @@ pub(crate) fn command(
         by,
         draw,
         label,
+        request: request_of(head)?.filter(|_| api.parts.cluster.view().state().allows(versions::V6)),
     })
 }
 

@@ -90,6 +90,7 @@ mod tests {
                 healthy_max: 1,
                 good_hosts: None,
                 good_hosts_have_options: false,
+                request: None,
                 has_lost_copy: false,
             };
             needs_a_person(&rollout, Timestamp(100))

@@ -77,7 +77,9 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             Cell::maybe(Some(route.process_guid).filter(|guid| !guid.is_empty())),
             if has_instances { Cell::number(route.instances) } else { Cell::maybe(None::<String>) },
             // Only own certificates are shared.
-            Cell::maybe(certificate.map(|it| if it.shared_with.is_some() { "own" } else { it.issuer.name() })),
+            Cell::maybe(
+                certificate.map(|it| if it.shared_with.is_some() { "own" } else { it.issuer.name() }),
+            ),
             Cell::maybe(expires),
             Cell::maybe(problem).shaded(shade),
         ]);

@@ -7,6 +7,7 @@ use capstan_client::{
 
 use super::about_request;
 use crate::{
+    confirm::{self, Consent},
     console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
@@ -22,10 +23,12 @@ pub struct Decision {
     /// Reason, which the log of the job keeps
     #[arg(short, long, default_value = "")]
     comment: String,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 pub(super) async fn run(
-    Decision { id, job, comment }: Decision,
+    Decision { id, job, comment, consent }: Decision,
     approved: bool,
     options: &CallOptions,
     console: &mut Console,
@@ -33,6 +36,15 @@ pub(super) async fn run(
     let client = options.client()?;
     let request = client.request_detail(&id, ReadOptions::default()).await.map_err(about_request(&id))?;
     let awaited = choose(&request, job.as_deref())?;
+    if let Some(later) = request.superseded_by.as_ref().filter(|_| approved) {
+        console.note(&format!(
+            "warning: the later run {later} has passed this approval; {id} may undo its work"
+        ))?;
+        // Scripts of earlier releases do not expect a question.
+        if console.terminal.input && console.terminal.err {
+            confirm::ask("Approve it anyway?", consent, console)?;
+        }
+    }
     let decide = Decide { comment, try_no: Some(awaited.try_no) };
     let decided = client.decide_approval(&id, &awaited.job_id, approved, &decide).await;
     let request = decided.map_err(about_request(&id))?;

@@ -67,7 +67,9 @@ fn warnings(finished: &RequestDetail) -> impl Iterator<Item = String> {
         format!("{earlier} has already retried {id}; another retry repeats the jobs that completed there")
     });
     let superseded = finished.superseded_by.as_ref().filter(|later| !finished.retried_by.contains(later));
-    let superseded = superseded
-        .map(|later| format!("the later run {later} has succeeded; a retry of {id} may undo its work"));
+    let superseded = superseded.map(|later| {
+        let done = if finished.state == "FAIL" { "has succeeded" } else { "has superseded it" };
+        format!("the later run {later} {done}; a retry of {id} may undo its work")
+    });
     retried.into_iter().chain(superseded)
 }

@@ -1,5 +1,6 @@
 //! `capstan spec`: check request specs on this machine, and push them to a cluster.
 
+mod clear_caches;
 mod cluster;
 mod diff;
 mod graph;
@@ -45,6 +46,12 @@ pub enum SpecCommand {
     Diff(diff::Diff),
     /// Return to an older version of the cluster's specs
     Revert(revert::Revert),
+    /// Clear the caches of a request type on all machines, so that its next steps begin with empty ones
+    ClearCaches {
+        /// Type of the request
+        #[arg(value_name = "TYPE")]
+        request_type: String,
+    },
     /// Print a JSON Schema for editors
     Schema(schema::Schema),
 }
@@ -62,6 +69,7 @@ pub(crate) async fn run(
         SpecCommand::Ls(ls) => ls::run(&ls, options, console).await,
         SpecCommand::Show(show) => show::run(&show, options, console).await,
         SpecCommand::Diff(diff) => diff::run(&diff, options, tools, console).await,
+        SpecCommand::ClearCaches { request_type } => clear_caches::run(request_type, options, console).await,
         SpecCommand::Schema(schema) => schema::run(schema, tools, console),
         SpecCommand::Revert(revert) => revert::run(&revert, options, console).await,
     }

@@ -50,7 +50,7 @@ pub(super) async fn run(
         &job_types(push.jobs.as_deref(), tools).await?,
     )
     .in_project(push.scope.project.as_deref());
-    let removes_all = push.scope.project.is_some() && read.is_empty() && passed_over.is_empty();
+    let removes_all = read.is_empty() && passed_over.is_empty();
     if linted.sequences.is_empty() && linted.is_ok() && !removes_all {
         let message = format!("{} has no request specs", push.directory.display());
         return Err(Failure::new(Exit::Refused, message, "name a directory with request specs"));

@@ -7,7 +7,10 @@ use capstan_model::{
     cluster::labels::WORKER,
     requests::{
         json::JsonText,
-        placement::locks::{LockRule, PRIORITY_MAX},
+        placement::{
+            locks::{LockRule, PRIORITY_MAX},
+            supersede::Supersede,
+        },
         steps::{Data, Scope},
     },
     secrets::{SECRETS_USED_MAX, SecretName, SecretRefs, is_reserved_variable},
@@ -22,6 +25,9 @@ use super::{
 };
 use crate::yaml::{Marked, Text, Tree, Value};
 
+const LIMIT_HABITS: [(&[&str], &str); 2] =
+    [(&["cancel-in-progress", "interruptible"], "write supersede: running"), (&["group"], "write by: [ARG]")];
+
 impl Reader {
     /// `get` finds a key of the request.
     pub(super) fn request_options<'t>(
@@ -31,9 +37,12 @@ impl Reader {
         get: impl Fn(&str) -> Option<&'t Tree>,
     ) -> RequestOptions {
         let names: Vec<&str> = args.iter().map(|arg| &*arg.name).collect();
+        let mut supersede = None;
         let limit = get("limit").and_then(|tree| match tree.value {
             Value::Mapping(_) => {
-                let fields = self.fields(tree, "limit", &["max", "by"], &[]);
+                let fields = self.fields(tree, "limit", &["max", "by", "supersede"], &LIMIT_HABITS);
+                let modes = [("waiting", Supersede::Waiting), ("running", Supersede::Running)];
+                supersede = fields.get("supersede").and_then(|tree| self.choice(tree, "supersede", &modes));
                 self.lock_rule(request_type.clone(), &fields, &names)
             }
             _ => Some(LockRule {
@@ -46,6 +55,7 @@ impl Reader {
         let triggers = triggers::read(self, request_type, args, get("schedule"), get("triggers"));
         RequestOptions {
             limit,
+            supersede,
             priority: priority.and_then(|priority| u8::try_from(priority).ok()),
             triggers,
         }

@@ -3,24 +3,30 @@
 use std::sync::Arc;
 
 use capstan_model::requests::{
-    steps::{Data, Expression, Scope, check_arg},
+    steps::{Data, Expression, PATTERNS_MAX, PathPattern, PatternError, Scope, check_arg},
     triggers::{CLUSTER_PROBLEMS, Overlap, Schedule, TriggerSpec, When},
 };
 
-use super::{Arg, ArgKind, Level, Position, Rule, Wait, decode::Reader, did_you_mean, strict::Fields};
+use super::{
+    Arg, ArgKind, Level, Position, Rule, Wait, decode::Reader, did_you_mean, strict::Fields, words::quote,
+};
 use crate::yaml::{Text, Tree, Value};
 
 /// Each kind of trigger with its other keys.
 const KINDS: [(&str, &[&str]); 3] =
-    [("cron", &["zone", "overlap", "late"]), ("webhook", &["if"]), ("after", &["state"])];
-const KEYS: [&str; 9] = ["cron", "webhook", "after", "args", "if", "zone", "overlap", "late", "state"];
-const HABITS: [(&[&str], &str); 5] = [
+    [("cron", &["zone", "overlap", "late"]), ("webhook", &["if", "paths"]), ("after", &["state"])];
+const KEYS: [&str; 10] =
+    ["cron", "webhook", "after", "args", "if", "paths", "zone", "overlap", "late", "state"];
+const HABITS: [(&[&str], &str); 7] = [
+    (&["paths-ignore", "changes"], "write paths: [src, '!**/*.md']"),
+    (&["events", "types", "on"], "write if: event.name == 'push'"),
     (&["branches", "tags", "filter", "when"], "write if: body.ref == 'refs/heads/main'"),
     (&["timezone", "timeZone", "time_zone", "tz"], "write 'zone'"),
     (&["schedule", "schedules"], "write 'cron'"),
     (&["concurrencyPolicy"], "write overlap: skip, wait or together"),
     (&["startingDeadlineSeconds"], "write late: 10m"),
 ];
+const WEBHOOK_ROOTS: [&str; 2] = ["body", "event"];
 /// What `after` can wait for, with the ends of each.
 const SUBJECTS: [(&str, &[&str]); 5] = [
     ("request", &["COMPLETE", "FAIL", "STOPPED"]),
@@ -50,11 +56,13 @@ pub(super) fn read(
         let (when, args) = trigger(reader, &name, tree, args)?;
         let condition = tree.get("if").filter(|_| matches!(when, When::Webhook { .. }));
         let condition = condition.and_then(|tree| self::condition(reader, tree));
+        let paths = tree.get("paths").map(|tree| paths(reader, tree)).unwrap_or_default();
         (reader.failures == before).then(|| TriggerSpec {
             name: format!("{request_type}/{own}").into(),
             when,
             args,
             condition,
+            paths,
         })
     })
     .collect()
@@ -88,7 +96,7 @@ fn trigger(reader: &mut Reader, name: &Text, tree: &Tree, declared: &[Arg]) -> O
     }
     let roots: &[&str] = match kind {
         "cron" => &[],
-        "webhook" => &["body"],
+        "webhook" => &WEBHOOK_ROOTS,
         _ => &["args", "event"],
     };
     let args = args(reader, fields.get("args"), name.at, roots, declared);
@@ -103,10 +111,34 @@ fn trigger(reader: &mut Reader, name: &Text, tree: &Tree, declared: &[Arg]) -> O
 fn condition(reader: &mut Reader, tree: &Tree) -> Option<Expression> {
     let parsed = Expression::parse_condition(&reader.text(tree, "if")?);
     let condition = parsed.inspect_err(|reason| reader.fail(Rule::P3, tree.at, reason)).ok()?;
-    for problem in unreadable(&condition, &["body"]) {
+    for problem in unreadable(&condition, &WEBHOOK_ROOTS) {
         reader.fail(Rule::P4, tree.at, problem);
     }
     Some(condition)
+}
+
+fn paths(reader: &mut Reader, tree: &Tree) -> Vec<PathPattern> {
+    let mut texts = reader.texts(tree, "paths");
+    if !(1..=PATTERNS_MAX).contains(&texts.len()) {
+        reader.unexpected(tree, "paths", &format!("1 to {PATTERNS_MAX} patterns, such as [src, '!**/*.md']"));
+    } else if texts[0].value.starts_with('!') {
+        texts.insert(0, Text { value: ".".to_owned(), at: tree.at });
+    }
+    let parse = |Text { value, at }: Text| {
+        let pattern =
+            PathPattern::try_from((value.trim_start_matches('!').to_owned(), value.starts_with('!')));
+        let problem = match pattern {
+            _ if value.contains(['{', '$']) => "cannot have braces, variables or expressions".to_owned(),
+            Ok(pattern) => return Some(pattern),
+            Err(PatternError::Leaves) => {
+                "must begin at the top of the repository, without '/' or '..'".to_owned()
+            }
+            Err(error) => error.to_string(),
+        };
+        reader.fail(Rule::P1, at, format!("the path '{}' {problem}", quote(&value)));
+        None
+    };
+    texts.into_iter().filter_map(parse).collect()
 }
 
 fn cron(reader: &mut Reader, tree: &Tree, fields: &Fields<'_>) -> Option<When> {
@@ -214,6 +246,9 @@ fn args(reader: &mut Reader, tree: Option<&Tree>, at: Position, roots: &[&str], 
 fn unreadable(expression: &Expression, roots: &[&str]) -> Vec<String> {
     let problem = |path: &Vec<&str>| match path[..] {
         ["args"] => Some("name one arg, as in args.NAME".to_owned()),
+        ["event", field, ..] if roots == WEBHOOK_ROOTS && field != "name" => {
+            Some(format!("a webhook has only event.name; write body.{field} for a field of the call"))
+        }
         _ if roots.contains(&path[0]) => None,
         _ if roots.is_empty() => {
             Some(format!("a schedule cannot read '{}'; steps can read request.scheduled_at", path[0]))

@@ -115,6 +115,7 @@ fn apply_for(event: &PublicEvent) -> Option<Command> {
         by: "".into(),
         draw: 0,
         label: "".into(),
+        request: None,
     };
     Some(Command::Lrp(LrpCommand::Apply(Arc::new(apply))))
 }

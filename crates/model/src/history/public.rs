@@ -349,6 +349,7 @@ fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
         | WorkflowEvent::RequestDue { .. }
         | WorkflowEvent::RequestAdmitted { .. }
         | WorkflowEvent::RequestClosing { .. }
+        | WorkflowEvent::RequestSuperseded { .. }
         | WorkflowEvent::TryDelegated { .. }
         | WorkflowEvent::FamilyGrew { .. }
         | WorkflowEvent::ChildRejected { .. }

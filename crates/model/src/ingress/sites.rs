@@ -61,13 +61,15 @@ impl Sites {
     /// A site without a list of its own has those of the nearest site above it.
     pub fn allow_lists(&self, site: &Site) -> Vec<&Vec<String>> {
         let of_host = self.0.range(..=site).rev().take_while(|(other, _)| other.host == site.host);
-        let mut above = of_host.filter(|(other, target)| site.is_below(&other.path) && !target.allow.is_empty());
+        let mut above =
+            of_host.filter(|(other, target)| site.is_below(&other.path) && !target.allow.is_empty());
         above.next().map(|(_, target)| target.allow.iter().collect()).unwrap_or_default()
     }
 
     /// Whether some visitors are refused.
     pub fn is_restricted(&self, site: &Site) -> bool {
-        let admits_all = |list: &Vec<String>| ["0.0.0.0/0", "::/0"].iter().all(|all| list.iter().any(|it| it == all));
+        let admits_all =
+            |list: &Vec<String>| ["0.0.0.0/0", "::/0"].iter().all(|all| list.iter().any(|it| it == all));
         !self.allow_lists(site).into_iter().all(admits_all)
     }
 }

@@ -437,6 +437,8 @@ impl Command {
             | Self::ResumeRequest(_)
             | Self::PushSpecs(_)
             | Self::RevertSpecs(_) => versions::FIRST,
+            Self::CreateWithTerms(create) if create.terms.needs_v6() => versions::V6,
+            Self::StartChild(start) if start.child.terms.needs_v6() => versions::V6,
             Self::CreateWithTerms(create) if create.terms.needs_v5() => versions::V5,
             Self::CreateWithTerms(_) => versions::FIRST,
             Self::StartChild(start) if start.child.terms.needs_v5() => versions::V5,

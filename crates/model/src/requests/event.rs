@@ -137,6 +137,11 @@ pub enum WorkflowEvent {
     RequestClosing {
         request: RequestId,
     },
+    /// A newer request takes its place at a limit. Its stop follows.
+    RequestSuperseded {
+        request: RequestId,
+        by: RequestId,
+    },
     /// A child request runs the try from now on. Its creation follows.
     TryDelegated {
         request: RequestId,
@@ -226,6 +231,7 @@ impl WorkflowEvent {
             | Self::RequestDue { request, .. }
             | Self::RequestAdmitted { request, .. }
             | Self::RequestClosing { request, .. }
+            | Self::RequestSuperseded { request, .. }
             | Self::TryDelegated { request, .. }
             | Self::FamilyGrew { request, .. }
             | Self::ChildRejected { request, .. }

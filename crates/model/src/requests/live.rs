@@ -240,6 +240,9 @@ impl LiveRequests {
             WorkflowEvent::RequestAdmitted { request } => {
                 self.change_request(*request, |live| live.control.is_admitted = true);
             }
+            WorkflowEvent::RequestSuperseded { request, by } => {
+                self.change_request(*request, |live| live.control.superseded_by = Some(*by));
+            }
             WorkflowEvent::RequestClosing { request } => {
                 self.change_request(*request, |live| live.control.is_closing = true);
             }

@@ -158,8 +158,14 @@ impl RequestPolicy {
     }
 
     /// The value of `request.scheduled_at`, for a request that was created at this time.
-    pub(crate) fn scheduled_at(&self, created_at: Timestamp) -> Timestamp {
+    pub fn scheduled_at(&self, created_at: Timestamp) -> Timestamp {
         self.origin.as_ref().and_then(|origin| origin.due).or(self.not_before).unwrap_or(created_at)
+    }
+
+    /// Whether it has a field of cluster version 6.
+    pub(crate) fn needs_v6(&self) -> bool {
+        self.limit.as_ref().is_some_and(|limit| limit.supersede.is_some())
+            || self.frame.as_ref().is_some_and(|frame| frame.v6_key().is_some())
     }
 
     /// Whether it has a field of cluster version 5.

@@ -87,6 +87,7 @@ impl Runner {
             by: "ann".into(),
             draw: self.draw(),
             label: text("label").unwrap_or_default().into(),
+            request: None,
         })
     }
 

@@ -197,6 +197,7 @@ impl World {
             by: "".into(),
             draw: self.draw(),
             label: "".into(),
+            request: None,
         }
     }
 

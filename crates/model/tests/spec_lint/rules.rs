@@ -154,6 +154,11 @@ fn cases() -> Vec<(Rule, String, &'static [&'static str])> {
         (P6, "{schedule: §daily, steps: {x: y}}".into(), &["P6"]),
         (P7, "{files: [§nosuch], steps: {x: y}}".into(), &["P7"]),
         (P8, "steps:\n  x: §echo #1\n".into(), &["P8?"]),
+        (P8, "{image: i, steps: {x: §make | tee log, y: {shell: bash, run: make | tee log}}}".into(), &["P8?"]),
+        (P8, "steps: {x: {run: y, cache: {python: §.venv}}}".into(), &["P8?"]),
+        (P1, "{umask: §'777', limit: {supersede: §all}, steps: {x: y}}".into(), &["P1", "P1"]),
+        (P1, "steps: {x: {run: y, services: {a: {image: i, ports: ['1:2', §'1:3', §'0:1']}}}}".into(), &["P1", "P1"]),
+        (P1, "{triggers: {t: {webhook: s, paths: [§/src, §'{a,b}']}}, steps: {x: y}}".into(), &["P1", "P1"]),
     ]
 }
 

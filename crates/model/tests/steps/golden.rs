@@ -222,6 +222,29 @@ fn stored_bytes_of_titles_limits_and_volumes_are_as_shipped() {
 }
 
 #[test]
+fn stored_bytes_of_superseded_requests_are_as_shipped() {
+    let (mut world, mut lines) = (World::new(), Lines::default());
+    world.raise(versions::V6);
+    world.join(2, 9);
+    let file = "umask: '022'\nlimit: {supersede: running}\nworkspace: true\n\
+        steps: {a: {run: x, cache: {'${{ 1 }}': d}, services: {db: {image: i, ports: ['1:2']}}}}";
+    world.push(&[("r.yaml".into(), file.into())].into()).unwrap();
+    world.commands.clear();
+    for number in [1, 2] {
+        world
+            .apply(world.build("r", &JsonMap::new()).unwrap().into_command(request(number), "".into()))
+            .unwrap();
+    }
+    assert!(world.commands.iter().all(|command| command.since() == versions::V6));
+    assert_eq!(
+        archive::extras(world.state(), &world.rows(), request(1)).unwrap().control.superseded_by,
+        Some(request(2))
+    );
+    lines.add(&mut world, &[Table::FinishedRequest]);
+    compare("steps_v6.txt", &(lines.lines.join("\n") + "\n"));
+}
+
+#[test]
 fn stored_bytes_of_adoptions_are_as_shipped() {
     let (mut world, mut lines, incarnation) = (World::new(), Lines::default(), incarnation(2, 1));
     world.raise(versions::V5);

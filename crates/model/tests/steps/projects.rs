@@ -170,17 +170,8 @@ fn no_job_uses_the_objects_of_another_project() {
 
 #[test]
 fn the_host_needs_a_permission_also_in_a_child_and_a_retry() {
-    let steps = [
-        "x",
-        "[x]",
-        "{uses: plugin}",
-        "{http: 'http://a.test', secrets: {LD_PRELOAD: k}}",
-        "{run: x, image: i, volumes: [{host: /srv, path: /d}]}",
-    ];
-    let jobs =
-        ["type: plugin", "type: lrp/delete, args: [{expected: processGuid, given: name}], secrets: {K: k}"];
-    for file in steps.map(|step| with_step(step, "")).into_iter().chain(jobs.map(|job| with_job(job, "shop")))
-    {
+    let steps = ["x", "[x]", "{uses: plugin}", "{run: x, image: i, volumes: [{host: /srv, path: /d}]}"];
+    for file in steps.map(|step| with_step(step, "")).into_iter().chain([with_job("type: plugin", "shop")]) {
         let (mut world, files) = (world(), [("p.yaml", "steps: {c: {request: r}}"), ("r.yaml", &*file)]);
         assert!(push(&mut world, "shop", &files).unwrap().contains("--allow-host"), "{file}");
         start(&mut world, "shop-p", 1);

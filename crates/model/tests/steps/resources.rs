@@ -281,6 +281,25 @@ fn an_old_worker_gets_no_step_with_a_stored_image() {
 }
 
 #[test]
+fn new_keys_need_version_6() {
+    for (key, file) in [
+        ("umask", "umask: '022'\nsteps: {a: x}"),
+        ("supersede", "limit: {supersede: waiting}\nsteps: {a: x}"),
+        ("cache", "steps: {a: {run: x, cache: {'${{ 1 }}': d}}}"),
+        ("ports", "steps: {g: {steps: {a: {run: x, services: {db: {image: i, ports: ['1:2']}}}}}}"),
+        ("paths", "triggers: {t: {webhook: s, paths: src}}\nsteps: {a: x}"),
+        ("event.name", "triggers: {t: {webhook: s, if: event.name == 'push'}}\nsteps: {a: x}"),
+    ] {
+        let mut world = World::new();
+        world.raise(V5);
+        world.push(&[("r.yaml".into(), file.into())].into()).unwrap();
+        let refusal =
+            world.specs.sequence("r").unwrap().check_version(world.state()).unwrap_err().to_string();
+        assert!(refusal.starts_with(&format!("'{key}")), "{refusal}");
+    }
+}
+
+#[test]
 fn new_keys_need_version_5() {
     for (key, file) in [
         ("title", "title: t\nsteps: {a: x}"),

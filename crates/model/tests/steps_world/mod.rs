@@ -183,6 +183,7 @@ impl World {
 
     pub(crate) fn declare_triggers(&mut self) {
         let declare = |TriggerSpec { name, when, .. }: &TriggerSpec| Declared {
+            is_of_cluster: false,
             name: name.clone(),
             when: when.clone(),
             next: self.next_due(name),

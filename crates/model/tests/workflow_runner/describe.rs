@@ -30,6 +30,7 @@ impl Runner {
             WorkflowEvent::RequestDue { .. } => format!("{request} due"),
             WorkflowEvent::RequestAdmitted { .. } => format!("{request} admitted"),
             WorkflowEvent::RequestClosing { .. } => format!("{request} closing"),
+            WorkflowEvent::RequestSuperseded { .. } => format!("{request} superseded"),
             WorkflowEvent::TryDelegated { job: place, .. } => format!("{} delegated", job(*place)),
             WorkflowEvent::FamilyGrew { jobs, .. } => format!("{request} grew by {jobs} jobs"),
             WorkflowEvent::ChildRejected { job: place, .. } => {

@@ -5,7 +5,7 @@ use std::{
     fs::File,
     io::{self, Read, Write},
     os::unix::{ffi::OsStrExt, fs::MetadataExt},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use flate2::{Compression, write::GzEncoder};
@@ -21,25 +21,28 @@ use crate::acl::plain_mode;
 pub struct Packer<'a> {
     tar: Builder<GzEncoder<&'a mut dyn Write>>,
     select: &'a mut dyn FnMut(&Path) -> Option<bool>,
+    top_paths: &'a [&'a Path],
     totals: Totals,
     skipped: Option<ArchiveError>,
 }
 
 impl<'a> Packer<'a> {
     /// Returns the number of entries, and the error of the first one that was left out. `select` says whether a
-    /// relative path belongs in the archive; `None` if nothing below it does either.
+    /// relative path belongs in the archive; `None` if nothing below it does either. A link with an absolute target
+    /// below one of `top_paths` becomes relative.
     ///
     /// # Errors
     /// The bytes so far are then worthless.
     pub fn pack(
         top: &Path,
+        top_paths: &'a [&'a Path],
         select: &'a mut dyn FnMut(&Path) -> Option<bool>,
         to: &'a mut dyn Write,
     ) -> Result<(u32, Option<ArchiveError>), ArchiveError> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let top = File::from(rustix::fs::open(top, flags, Mode::empty()).map_err(io::Error::from)?);
         let tar = Builder::new(GzEncoder::new(to, Compression::fast()));
-        let mut packer = Self { tar, select, totals: Totals::default(), skipped: None };
+        let mut packer = Self { tar, select, top_paths, totals: Totals::default(), skipped: None };
         packer.visit_all(&top, &names(&top).map_err(io::Error::from)?, Path::new(""))?;
         packer.tar.into_inner()?.finish()?.flush()?;
         Ok((packer.totals.entries, packer.skipped))
@@ -90,6 +93,11 @@ impl<'a> Packer<'a> {
         } else if metadata.is_symlink() {
             let target = readlinkat(parent, name, Vec::new()).map_err(at(path))?;
             let target = Path::new(OsStr::from_bytes(target.to_bytes()));
+            let inside = self.top_paths.iter().find_map(|top| target.strip_prefix(top).ok());
+            let relative =
+                inside.map(|inside| Path::new(&"../".repeat(path.iter().count() - 1)).join(".").join(inside));
+            let relative = relative.map(|relative| PathBuf::from_iter(relative.components()));
+            let target = relative.as_deref().unwrap_or(target);
             check_link(path, target).map_err(at(path))?;
             header.set_entry_type(EntryType::Symlink);
             Ok(self.tar.append_link(&mut header, path, target)?)

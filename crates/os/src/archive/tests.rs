@@ -12,7 +12,7 @@ use super::*;
 
 fn pack(top: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    let (_, skipped) = Packer::pack(top, &mut |_| Some(true), &mut bytes).unwrap();
+    let (_, skipped) = Packer::pack(top, &[], &mut |_| Some(true), &mut bytes).unwrap();
     skipped.map_or(Ok(bytes), |error| Err(error.to_string()))
 }
 
@@ -72,7 +72,7 @@ fn a_fifo_is_refused_without_a_wait_and_other_files_are_kept() {
 
     let (to, mut bytes) = (tempdir().unwrap(), Vec::new());
     fs::write(top.path().join("report"), "kept").unwrap();
-    Packer::pack(top.path(), &mut |_| Some(true), &mut bytes).unwrap();
+    Packer::pack(top.path(), &[], &mut |_| Some(true), &mut bytes).unwrap();
     unpack(to.path(), &[&bytes]).unwrap();
     assert_eq!(fs::read(to.path().join("report")).unwrap(), b"kept");
 }
@@ -87,7 +87,7 @@ fn a_file_that_vanishes_costs_no_other() {
         let _ = fs::remove_file(top.path().join("gone"));
         Some(true)
     };
-    let (entries, skipped) = Packer::pack(top.path(), &mut remove, &mut io::sink()).unwrap();
+    let (entries, skipped) = Packer::pack(top.path(), &[], &mut remove, &mut io::sink()).unwrap();
     assert_eq!(entries, 1);
     assert!(skipped.unwrap().to_string().starts_with("gone: No such file"));
 }

@@ -15,18 +15,24 @@ pub(super) struct Awaited<'a> {
     pub(super) try_no: u32,
     /// Why the reader cannot decide; `None` if the reader can.
     pub(super) refused: Option<&'a str>,
+    /// The later run that has passed this approval.
+    pub(super) passed_by: Option<&'a str>,
 }
 
 impl Awaited<'_> {
     pub(super) fn buttons(self) -> Markup {
+        let warning = self
+            .passed_by
+            .map(|later| format!("The later run {later} has passed it. This one may undo its work."));
         html! {
-            (self.button("Approve", "approve", "The jobs after it start."))
+            (self.button("Approve", "approve", warning.as_deref().unwrap_or("The jobs after it start.")))
             (self.button("Reject", "reject", "The job fails, and is not retried."))
+            @if let Some(warning) = &warning { small { b { (warning) } } }
         }
     }
 
     fn button(self, label: &str, verb: &str, effect: &str) -> Markup {
-        let Self { request_id, request_type, job_id, name, try_no, refused } = self;
+        let Self { request_id, request_type, job_id, name, try_no, refused, passed_by } = self;
         let action = Action {
             body: Some(json!({ "try": try_no })),
             fields: vec![Field {
@@ -36,7 +42,7 @@ impl Awaited<'_> {
                 is_number: false,
             }],
             refused: refused.map(str::to_owned),
-            is_main: verb == "approve",
+            is_main: verb == "approve" && passed_by.is_none(),
             ..Action::post(
                 label,
                 format!("/cluster/v1/requests/{request_id}/jobs/{job_id}/{verb}"),

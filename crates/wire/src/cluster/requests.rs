@@ -51,7 +51,8 @@ pub struct RequestDetail {
     pub retry_of: Option<String>,
     /// The requests that retry this one: the last hundred, by id.
     pub retried_by: Vec<String>,
-    /// For a failed request, a later run that has succeeded; absent without one.
+    /// The later run that has taken its place; absent without one. That run has succeeded after its failure, has stopped
+    /// it by `supersede`, or has passed the approval for which it still waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub superseded_by: Option<String>,
     /// The jobs that wait for an approval.

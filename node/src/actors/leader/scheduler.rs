@@ -167,7 +167,8 @@ impl Rounds {
             if may_have_any { self.tools.specs.version(state, None).await } else { Ok(Arc::default()) };
         let now = self.tools.clock.wall().max(state.log_time());
         // A time since the push is due, even if the leader changed in between.
-        let triggers = specs.map(|specs| declared(&specs, version.pushed_at.max(now.before(PATIENCE))));
+        let triggers =
+            specs.map(|specs| declared(state, &specs, version.pushed_at.max(now.before(PATIENCE))));
         let refusal = match triggers {
             Ok(triggers) if triggers.is_empty() && state.triggers.is_empty() => None,
             Ok(triggers) => match self.propose(TriggerCommand::Declare { specs: version.id, triggers }).await
@@ -262,12 +263,15 @@ impl Rounds {
     }
 }
 
-fn declared(specs: &Specs, from: Timestamp) -> Vec<Declared> {
-    let declared = |trigger: &triggers::TriggerSpec| {
-        let next = trigger.when.schedule().and_then(|schedule| schedule.after(from));
-        Declared { name: trigger.name.clone(), when: trigger.when.clone(), next }
-    };
-    specs.sequences().flat_map(|sequence| &sequence.options.triggers).map(declared).collect()
+fn declared(state: &State, specs: &Specs, from: Timestamp) -> Vec<Declared> {
+    let declared = specs.sequences().flat_map(|sequence| {
+        let is_of_cluster = sequence.project.is_none() && state.allows(versions::V6);
+        sequence.options.triggers.iter().map(move |trigger| {
+            let next = trigger.when.schedule().and_then(|schedule| schedule.after(from));
+            Declared { name: trigger.name.clone(), when: trigger.when.clone(), next, is_of_cluster }
+        })
+    });
+    declared.collect()
 }
 
 /// The due times of a schedule, and the reason if even the newest one is too late.

@@ -97,6 +97,7 @@ impl Delegation<'_> {
             Work::Child(built) => self.child(*built).await.map(Some),
             Work::Request { request_type, args } => {
                 let mut built = self.build(&request_type, &args).await?;
+                built.terms.limit.take_if(|limit| self.view.state().requests.is_held_around(live, limit));
                 built.limit_time(live.step(place).and_then(|step| step.timeout.clone()));
                 self.child(built).await.map(Some)
             }

@@ -5,6 +5,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::SecretError;
+use capstan_container::PROGRAM;
 use capstan_model::{
     mutant,
     placement::assignment::{AssignedJob, JobInput, Report},
@@ -39,6 +40,9 @@ use crate::{
 /// The longest wait for a key, a plugin or a workspace. A longer grace period replaces it. Then the try fails, and
 /// its retries apply.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// The only variables that the job of a project can give to a helper process. These run on the host, where the C library
+/// and others read files and load code by names in the environment.
+const PROXY_VARIABLES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"];
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "most tries have the large variant")]
@@ -133,9 +137,12 @@ impl Preparation<'_> {
         if let Some(wanted) = &run.step.resources {
             launch.volumes = Box::pin(resources::mounts(&self.tools.host, wanted)).await?;
         }
-        launch.caches = Some(&run.step.caches)
-            .filter(|paths| !paths.is_empty())
-            .map(|paths| Caches { store: self.tools.host.jobs.caches.clone(), paths: paths.clone() });
+        if !run.step.caches.is_empty() {
+            let (store, user) = (self.tools.host.jobs.caches.clone(), run.cache_user);
+            launch.caches =
+                Some(Caches { store, user, paths: self.evaluate(run, |run| run.caches()).await?? });
+        }
+        launch.umask = run.step.environment.umask.filter(|_| run.step.action.has_process());
         let secrets = launch.secrets.variables.clone();
         let work = self.evaluate(run, move |run| run.work(&secrets)).await?;
         let (run, process) = match work.map_err(|error| launch.masks().text(&error.to_string()))? {
@@ -254,9 +261,20 @@ impl Preparation<'_> {
         self.job_type().run(RunInput { key: self.key, bytes, job_data, project: self.job.project.clone() })
     }
 
-    async fn surround(&self, run: Run, launch: JobLaunch, process: Process) -> Result<Prepared, Obstacle> {
+    async fn surround(
+        &self,
+        run: Run,
+        mut launch: JobLaunch,
+        process: Process,
+    ) -> Result<Prepared, Obstacle> {
         let Run::Process(spec) = run else { return Ok(Prepared::Run(run)) };
+        if self.job.project.is_some() && spec.program == PROGRAM && process.image.is_none() {
+            let is_http = &*self.job.job_type == "http-request";
+            launch.secrets.withhold_variables(if is_http { &PROXY_VARIABLES } else { &[] });
+        }
         let Process { env, dir, workspace, owns_workspace, services, files, artifacts, image } = process;
+        // A plugin ignores the image that it inherits.
+        let owns_workspace = owns_workspace && image.is_some();
         if env.values().chain(&spec.args).chain([&spec.program]).any(|text| text.contains('\0')) {
             return Err(StepError::Nul.into());
         }
@@ -267,7 +285,9 @@ impl Preparation<'_> {
             }
             None => None,
         };
-        if let (Some(workspace), Some(containers)) = (&workspace, self.tools.host.jobs.containers()) {
+        if let (Some(workspace), Some(containers)) = (&workspace, self.tools.host.jobs.containers())
+            && !owns_workspace
+        {
             let reclaimed = containers.reclaim(Path::new(workspace).join(WORK_DIRECTORY)).await;
             reclaimed.map_err(|error| Obstacle::Passing(error.to_string()))?;
         }

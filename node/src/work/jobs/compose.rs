@@ -3,7 +3,7 @@
 //! The second one has the user and the token of its server. So nothing of the step may reach its environment or its
 //! working directory: it gets both as data.
 
-use std::{borrow::Cow, env, fs, io, mem, path::PathBuf, process::ExitCode};
+use std::{borrow::Cow, env, fs, io, path::PathBuf, process::ExitCode};
 
 use capstan_compose::ComposeStep;
 use capstan_formats::spec::JobSignature;
@@ -81,14 +81,12 @@ impl JobType for ComposeJob {
     }
 }
 
-/// Moves the variables and the directory of a step into its args, and returns the rest of its surroundings. The launcher
-/// keeps the secrets under harmless names, to mask them.
+/// Moves the variables and the directory of a step into its args, and returns the rest of its surroundings.
 pub(crate) fn detach(args: &mut JsonMap, process: Process, secrets: &mut SecretValues) -> Process {
     let Process { mut env, dir, workspace, files, .. } = process;
-    for (number, (name, value)) in mem::take(secrets).variables.into_iter().enumerate() {
-        env.insert(name.to_string(), value.clone());
-        secrets.variables.insert(format!("MASKED_{number}").into(), value);
-    }
+    env.extend(secrets.variables.iter().map(|(name, value)| (name.to_string(), value.clone())));
+    secrets.withhold_variables(&[]);
+    secrets.files.clear();
     args.insert("variables".into(), JsonText::from(&json!(env)));
     args.insert("dir".into(), JsonText::string(&dir.unwrap_or_default()));
     Process { workspace, files, dir: Some(".".to_owned()), ..Process::default() }

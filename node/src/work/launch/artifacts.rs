@@ -4,12 +4,11 @@
 
 use std::{
     fs::File,
-    mem,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use capstan_container::enter_launcher_namespace;
+use capstan_container::{enter_launcher_namespace, request::WORK};
 use capstan_model::requests::steps::{PathPattern, Selection};
 use capstan_os::{
     Draft,
@@ -21,7 +20,7 @@ use super::JobLaunch;
 use crate::work::executor::artifacts::PACKED;
 
 /// The archives of an earlier step, which the node has downloaded.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct StagedInput {
     pub step: Arc<str>,
     pub archives: Vec<PathBuf>,
@@ -52,55 +51,53 @@ pub(super) fn unpack(inputs: &[StagedInput], top: &Path) -> Result<(), TransferE
     Ok(())
 }
 
-/// Packs the artifacts of a try. Each archive replaces the one before.
-pub(super) struct ArtifactPacker<'a> {
-    launch: &'a JobLaunch,
-    top: &'a Path,
-    scratch: &'a Path,
-    /// The files of containers may be closed to the work user.
-    needs_namespace: bool,
+/// Packs the artifacts of a try. Each archive replaces the one before. If a pattern matches nothing or a file cannot be
+/// kept, the others still are.
+pub(super) fn pack(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(), TransferError> {
+    if launch.artifacts.is_empty() {
+        return Ok(());
+    }
+    if launch.container.is_some() {
+        // The files of containers may be closed to the work user.
+        enter_launcher_namespace().map_err(ArchiveError::Io)?;
+    }
+    let (mut selection, mut lone_link) = (Selection::new(&launch.artifacts), None);
+    let (mut others, top) =
+        (Selection::new(&launch.artifacts), &top.canonicalize().map_err(ArchiveError::Io)?);
+    let mut select = |path: &Path| {
+        let is_taken = selection.select(&path.to_string_lossy());
+        if is_taken == Some(true) && lone_link.is_none() && is_lone_link(&mut others, top, path) {
+            lone_link = Some(path.display().to_string());
+        }
+        is_taken
+    };
+    write_archive(&mut select, top, &scratch.join(PACKED))?;
+    lone_link.map_or(Ok(()), |link| Err(TransferError::ThroughLink(link)))?;
+    selection.unmatched.first().map_or(Ok(()), |pattern| Err(missing(pattern, top, launch.dir.is_some())))
 }
 
-impl<'a> ArtifactPacker<'a> {
-    pub(super) fn new(launch: &'a JobLaunch, top: &'a Path, scratch: &'a Path) -> Self {
-        Self { launch, top, scratch, needs_namespace: launch.container.is_some() }
-    }
-
-    /// If a pattern matches nothing or a file cannot be kept, the others still are.
-    pub(super) fn pack(&mut self) -> Result<(), TransferError> {
-        let Self { launch, top, scratch, .. } = *self;
-        if launch.artifacts.is_empty() {
-            return Ok(());
-        }
-        if mem::take(&mut self.needs_namespace) {
-            enter_launcher_namespace().map_err(ArchiveError::Io)?;
-        }
-        let mut selection = Selection::new(&launch.artifacts);
-        write_archive(&mut selection, top, &scratch.join(PACKED))?;
-        lone_link(&launch.artifacts, top).map_or(Ok(()), |link| Err(TransferError::ThroughLink(link)))?;
-        selection.unmatched.first().map_or(Ok(()), |pattern| Err(missing(pattern, top, launch.dir.is_some())))
-    }
-}
-
-fn write_archive(selection: &mut Selection<'_>, top: &Path, to: &Path) -> Result<(), ArchiveError> {
+fn write_archive(
+    select: &mut dyn FnMut(&Path) -> Option<bool>,
+    top: &Path,
+    to: &Path,
+) -> Result<(), ArchiveError> {
     // The node has another user. No third one can enter the scratch directory.
     let mut draft = Draft::create(to.with_extension("part"), 0o644, &[])?.ignore_umask()?;
-    let mut select = |path: &Path| selection.select(&path.to_string_lossy());
-    let (entries, skipped) = Packer::pack(top, &mut select, &mut draft.file)?;
+    let (entries, skipped) = Packer::pack(top, &[top, Path::new(WORK)], select, &mut draft.file)?;
     if entries > 0 {
         draft.rename(to)?;
     }
     skipped.map_or(Ok(()), Err)
 }
 
-/// A pattern that names a link, whose target no pattern selects.
-fn lone_link(patterns: &[PathPattern], top: &Path) -> Option<String> {
-    let (mut selection, top) = (Selection::new(patterns), top.canonicalize().ok()?);
-    selection.unmatched.clone().iter().map(ToString::to_string).find_map(|text| {
-        let link = Some(top.join(text.trim_end_matches('/'))).filter(|path| path.is_symlink())?;
-        let target = link.canonicalize().ok()?;
-        (selection.select(target.strip_prefix(&top).ok()?.to_str()?) != Some(true)).then_some(text)
-    })
+/// Whether a selected path is a link that comes without its directory and without its target.
+fn is_lone_link(selection: &mut Selection<'_>, top: &Path, path: &Path) -> bool {
+    let mut is_selected = |path: &Path| selection.select(&path.to_string_lossy()) == Some(true);
+    let link = top.join(path);
+    if path.parent().is_some_and(&mut is_selected) || !link.is_symlink() {
+        return false;
+    }
+    link.canonicalize().is_ok_and(|target| target.strip_prefix(top).is_ok_and(|target| !is_selected(target)))
 }
 
 fn missing(pattern: &PathPattern, top: &Path, has_dir: bool) -> TransferError {

@@ -13,6 +13,7 @@ use std::{
 use bytesize::ByteSize;
 use capstan_container::request::{Bind, BindSource};
 use capstan_guardian::protocol::End;
+use capstan_model::requests::steps::CacheUser;
 use capstan_os::path_of;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use serde::{Deserialize, Serialize};
@@ -29,13 +30,15 @@ const GIT_FATAL: i32 = 128;
 #[derive(Serialize, Deserialize)]
 pub struct Caches {
     pub store: CacheStore,
+    #[serde(default)]
+    pub user: Option<CacheUser>,
     /// By the full names of the caches. An absolute path is one in the image.
     pub paths: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 /// A cache that a try has.
 pub(super) struct TakenCache<'a> {
-    store: &'a CacheStore,
+    caches: &'a Caches,
     name: &'a str,
     path: &'a Path,
     /// In the scratch directory.
@@ -84,30 +87,45 @@ impl CacheUse {
 #[error("cannot provide the cache at {0}: {1}")]
 pub(super) struct NoCache(Arc<str>, io::Error);
 
-/// Takes the caches of a step whose files are in `top`.
-pub(super) fn restore<'a>(
+/// Moves the caches of a step whose files are in `top` into its scratch directory.
+pub(super) fn take<'a>(
     launch: &'a JobLaunch,
     scratch: &Path,
     top: &Path,
 ) -> Result<Vec<TakenCache<'a>>, NoCache> {
-    let Some(Caches { store, paths }) = &launch.caches else { return Ok(Vec::new()) };
+    let Some(caches @ Caches { store, user, paths }) = &launch.caches else { return Ok(Vec::new()) };
     let take = |name: &'a str, path: &'a str| -> io::Result<_> {
-        let (own, path) = (own_directory(scratch, path), Path::new(path));
-        let workspace = launch.workspace.as_ref().filter(|_| path.is_relative());
-        let users = workspace.map(|at| own_directory(Path::new(at), &path.to_string_lossy()));
-        let users = users.map(File::create).transpose()?;
-        let mut cache = TakenCache {
-            store,
-            name,
-            path,
-            own,
-            top: File::open(top)?,
-            users,
-            condition: CopyCondition::Sound,
+        let workspace = launch.workspace.as_ref().filter(|_| !path.starts_with('/'));
+        let users = workspace.map(|at| File::create(own_directory(Path::new(at), path))).transpose()?;
+        users.as_ref().map_or(Ok(()), File::lock_shared)?;
+        let own = own_directory(scratch, path);
+        fs::create_dir(&own)?;
+        let condition = match store.take(name, *user, &own.join(FILES))? {
+            Some(condition) => condition,
+            None => fs::create_dir(own.join(FILES)).map(|()| CopyCondition::Sound)?,
         };
-        cache.restore().map(|()| cache)
+        Ok(TakenCache { caches, name, path: Path::new(path), own, top: File::open(top)?, users, condition })
     };
     paths.iter().map(|(name, path)| take(name, path).map_err(|error| NoCache(path.clone(), error))).collect()
+}
+
+/// Moves a taken cache to its relative path.
+pub(super) fn place(scratch: &Path, top: &Path, path: &Arc<str>) -> Result<(), NoCache> {
+    let place = || {
+        let (top, files) = (File::open(top)?, files(scratch, path));
+        let (_parent, target) = target(&top, Path::new(&**path))?;
+        rename_new(&files, &target)?;
+        if files.exists() {
+            open(&top, Path::new(&**path))?;
+            eprintln!("capstan: {path} exists already, and replaces the cache");
+        }
+        Ok(())
+    };
+    place().map_err(|error| NoCache(path.clone(), error))
+}
+
+pub(super) fn relative_paths(launch: &JobLaunch) -> impl Iterator<Item = &Arc<str>> {
+    launch.caches.iter().flat_map(|caches| caches.paths.values()).filter(|path| !path.starts_with('/'))
 }
 
 /// The caches with absolute paths.
@@ -135,10 +153,9 @@ pub(super) fn save(caches: &[TakenCache<'_>], cache_use: CacheUse, masks: &Masks
 
 /// Explains two mistakes with relative paths, which only the end of the step shows.
 pub(super) fn print_hints(launch: &JobLaunch, top: &Path, end: End) {
-    let paths = launch.caches.iter().flat_map(|caches| caches.paths.values());
     let clones = || launch.command.join(" ").contains("git clone") && !top.join(".git").exists();
     let is_empty = |path: &str| fs::read_dir(top.join(path)).is_ok_and(|mut files| files.next().is_none());
-    for path in paths.filter(|path| !path.starts_with('/')) {
+    for path in relative_paths(launch) {
         if end == End::Exited(GIT_FATAL) && clones() {
             eprintln!(
                 "capstan: git clones only into an empty directory, and the cache at {path} exists from the start\n\
@@ -162,30 +179,11 @@ fn own_directory(scratch: &Path, path: &str) -> PathBuf {
 }
 
 impl TakenCache<'_> {
-    fn restore(&mut self) -> io::Result<()> {
-        self.users.as_ref().map_or(Ok(()), File::lock_shared)?;
-        fs::create_dir(&self.own)?;
-        let files = self.own.join(FILES);
-        match self.store.take(self.name, &files)? {
-            Some(condition) => self.condition = condition,
-            None => fs::create_dir(&files)?,
-        }
-        if self.path.is_relative() {
-            let (_parent, target) = self.target()?;
-            rename_new(&files, &target)?;
-            if files.exists() {
-                self.open(self.path)?;
-                eprintln!("capstan: {} exists already, and replaces the cache", self.path.display());
-            }
-        }
-        Ok(())
-    }
-
     fn save(&self, condition: CopyCondition) -> io::Result<()> {
-        let mut files = self.own.join(FILES);
+        let (Caches { store, user, .. }, mut files) = (self.caches, self.own.join(FILES));
         if self.path.is_relative() {
             files.set_file_name("saved");
-            let source = self.open(self.path)?;
+            let source = open(&self.top, self.path)?;
             // Later steps of a workspace still need the files.
             match self.users.as_ref().map(File::try_lock) {
                 Some(Err(TryLockError::WouldBlock)) => return Ok(()),
@@ -198,38 +196,39 @@ impl TakenCache<'_> {
                             .current_dir(path_of(&source)),
                     )?;
                 }
-                None => self.target().and_then(|(_parent, target)| fs::rename(target, &files))?,
+                None => {
+                    target(&self.top, self.path).and_then(|(_parent, target)| fs::rename(target, &files))?;
+                }
             }
         }
         let usage = output_of(Command::new("du").arg("-sk").arg(&files))?;
         let kib = usage.split('\t').next().unwrap_or_default().parse().map_err(io::Error::other)?;
-        let (size, budget) = (ByteSize::kib(kib), ByteSize(self.store.bytes_max));
+        let (size, budget) = (ByteSize::kib(kib), ByteSize(store.bytes_max));
         if size > budget {
             return Err(io::Error::other(format!(
                 "it has {size}, and the setting jobs.caches_max is {budget}"
             )));
         }
-        self.store.put(self.name, &files, size.as_u64(), condition)?;
-        self.store.evict(&self.own)
+        store.put(self.name, user.map(|user| user.request), &files, size.as_u64(), condition)?;
+        store.evict(&self.own)
     }
+}
 
-    /// The place of the cache, while its parent is open.
-    fn target(&self) -> io::Result<(OwnedFd, PathBuf)> {
-        let (parent, name) =
-            self.path.parent().zip(self.path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
-        let parent = self.open(parent)?;
-        let target = path_of(&parent).join(name);
-        Ok((parent, target))
-    }
+/// The place of a cache, while its parent is open.
+fn target(top: &File, path: &Path) -> io::Result<(OwnedFd, PathBuf)> {
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    let parent = open(top, parent)?;
+    let target = path_of(&parent).join(name);
+    Ok((parent, target))
+}
 
-    /// Opens or creates a directory below the top. A symlink of a container must not lead out of it.
-    fn open(&self, path: &Path) -> io::Result<OwnedFd> {
-        path.iter().try_fold(self.top.try_clone()?.into(), |parent: OwnedFd, name| {
-            // If it is still missing, the next call reports that.
-            let _ = mkdirat(&parent, name, Mode::from_raw_mode(0o755));
-            Ok(openat(&parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
-        })
-    }
+/// Opens or creates a directory below the top. A symlink of a container must not lead out of it.
+fn open(top: &File, path: &Path) -> io::Result<OwnedFd> {
+    path.iter().try_fold(top.try_clone()?.into(), |parent: OwnedFd, name| {
+        // If it is still missing, the next call reports that.
+        let _ = mkdirat(&parent, name, Mode::from_raw_mode(0o755));
+        Ok(openat(&parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
+    })
 }
 
 fn output_of(command: &mut Command) -> io::Result<String> {

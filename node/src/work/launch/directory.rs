@@ -9,26 +9,29 @@ use std::{
 
 use rustix::{fs::Mode, process::umask};
 
-use super::{JobLaunch, WORK_DIRECTORY, artifacts};
+use super::{JobLaunch, WORK_DIRECTORY};
 
-/// While it exists, new files get the modes that they would get in an image, whose other users must read them. No
-/// other user of the machine can enter the directory of a step.
-pub(super) struct ImageUmask(Mode);
+/// The umask of this process, while it exists.
+pub(super) struct Umask(Mode);
 
-impl ImageUmask {
-    pub(super) fn set() -> Self {
-        Self(umask(Mode::WGRP | Mode::WOTH))
+impl Umask {
+    /// For the files that a step gets. In an image, other users must read them. No other user of the machine can enter
+    /// the directory of a step.
+    pub(super) const OF_IMAGES: u32 = 0o022;
+
+    pub(super) fn set(mask: u32) -> Self {
+        Self(umask(Mode::from_raw_mode(mask)))
     }
 }
 
-impl Drop for ImageUmask {
+impl Drop for Umask {
     fn drop(&mut self) {
         umask(self.0);
     }
 }
 
-/// Writes the files, and returns their directory and the working directory.
-pub(super) fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(PathBuf, PathBuf), String> {
+/// Writes the files, and returns their directory.
+pub(super) fn prepare_top(launch: &JobLaunch, scratch: &Path) -> Result<PathBuf, String> {
     let top = launch.workspace.as_ref().map_or(scratch, Path::new).join(WORK_DIRECTORY);
     let write_all = |top: &Path| {
         fs::create_dir(top)?;
@@ -59,15 +62,18 @@ pub(super) fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(P
     if launch.container.is_none() {
         super::volumes::link(&launch.volumes, &top).map_err(|error| error.to_string())?;
     }
-    artifacts::unpack(&launch.inputs, &top).map_err(|error| error.to_string())?;
-    let directory = launch.dir.as_ref().map_or(top.clone(), |dir| top.join(dir));
+    Ok(top)
+}
+
+pub(super) fn working_directory(launch: &JobLaunch, top: &Path) -> Result<PathBuf, String> {
+    let directory = launch.dir.as_ref().map_or(top.to_owned(), |dir| top.join(dir));
     // Another container may own the directories above it.
     let is_closed =
         |error: io::Error| launch.owns_workspace && error.kind() == io::ErrorKind::PermissionDenied;
     if !directory.metadata().map_or_else(is_closed, |found| found.is_dir()) {
         return Err(format!("dir: there is no directory {}", launch.dir.as_deref().unwrap_or(".")));
     }
-    Ok((top, directory))
+    Ok(directory)
 }
 
 /// Renames a directory, unless the target exists. A plain rename would replace an empty one.

@@ -11,7 +11,7 @@ use std::{
 use capstan_guardian::protocol::End;
 use capstan_model::requests::job::JOB_DATA_BYTES_MAX;
 
-use super::{JobLaunch, Masks, StepOutputs, artifacts::ArtifactPacker, caches::CacheUse, program::Program};
+use super::{JobLaunch, Masks, StepOutputs, artifacts, caches::CacheUse, directory::Umask, program::Program};
 use crate::work::executor::result_file::{self, STATUS_CHARS_MAX};
 
 pub(super) const STATUS: &str = "CAPSTAN_STATUS";
@@ -35,10 +35,13 @@ pub(super) fn execute(
     launch: &JobLaunch,
     masks: &Masks,
     status_file: &Path,
-    packer: &mut ArtifactPacker<'_>,
+    (scratch, top): (&Path, &Path),
 ) -> io::Result<Executed> {
     let keeps_stdout = launch.outputs().is_some_and(StepOutputs::reads_stdout);
-    let mut program = match Program::start_job(command, launch, masks.clone(), keeps_stdout) {
+    let umask = launch.umask.filter(|_| launch.container.is_none()).map(Umask::set);
+    let started = Program::start_job(command, launch, masks.clone(), keeps_stdout);
+    drop(umask);
+    let mut program = match started {
         Ok(program) => program,
         Err(failure) => {
             return Ok(Executed {
@@ -49,6 +52,7 @@ pub(super) fn execute(
         }
     };
     program.stdout_bytes_max = if keeps_stdout { JOB_DATA_BYTES_MAX + 1 } else { 0 };
+    program.stops_all = launch.container.is_none();
     let (mut status, mut copied_at) = (String::new(), Instant::now());
     let mut lacks_archive = !launch.artifacts.is_empty();
     while (lacks_archive || !masks.is_empty()) && program.poll(STATUS_PERIOD_MS.into())?.is_none() {
@@ -59,14 +63,15 @@ pub(super) fn execute(
         if lacks_archive && program.stopped_at.is_some_and(|at| at.elapsed() >= HANGS_AFTER) {
             lacks_archive = false;
             eprintln!("{PACKING}");
-            if let Err(error) = packer.pack() {
+            if let Err(error) = artifacts::pack(launch, scratch, top) {
                 eprintln!("capstan: {}", masks.text(&error.to_string()));
             }
         }
     }
     let end = program.wait()?;
-    // A daemon must not write to a cache that the next try has.
-    let is_in_use = launch.caches.is_some() && program.kill_descendants().is_err();
+    // A daemon must not write to a cache that the next try has, or to the artifacts of a stopped one.
+    let must_be_alone = launch.caches.is_some() || program.stopped_at.is_some();
+    let is_in_use = must_be_alone && program.kill_descendants().is_err();
     let cache_use =
         if is_in_use { CacheUse::Abandoned } else { CacheUse::of(end, program.stopped_at.is_some()) };
     program.flush()?;

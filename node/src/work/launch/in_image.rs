@@ -13,6 +13,7 @@ use capstan_container::{
     PROGRAM, SHARING_NOTE, is_lent,
     request::{self, Bind, BindSource, Build, WORK},
 };
+use capstan_guardian::STOP_WAIT;
 use capstan_model::requests::steps::ImageBuild;
 
 use super::{JobLaunch, SECRETS_DIRECTORY, caches};
@@ -39,6 +40,9 @@ pub(super) fn command(
     request.container.entrypoint = Some(words.collect()).filter(|_| launch.command != [""]);
     // Process 1 gets no signal that it has no handler for, so a shell would ignore a stop.
     request.container.init = true;
+    request.step.umask = launch.umask;
+    // The program of an image gets the stop signal of that image.
+    request.step.stop_wait = Some(STOP_WAIT).filter(|_| launch.command != [""] && launch.build.is_none());
     let unset = PASSED_ON.iter().filter(|name| launch.env.iter().all(|(own, _)| own != **name));
     request.env.clone_from(&launch.env);
     request.env.extend(unset.filter_map(|name| Some(((*name).to_owned(), env::var(name).ok()?))));
@@ -48,7 +52,9 @@ pub(super) fn command(
     let mut mount =
         |source, path: &str| request.mounts.push(Bind { source, path: path.to_owned(), read_only: false });
     if launch.step.is_some() {
-        if launch.workspace.is_none() || launch.owns_workspace {
+        if launch.lends_workspace() {
+            mount(BindSource::Workspace(work.to_owned()), WORK);
+        } else if launch.workspace.is_none() {
             mount(BindSource::Owned(work.to_owned()), WORK);
         } else {
             mount(BindSource::Shared(work.to_owned()), WORK);

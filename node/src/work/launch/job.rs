@@ -26,10 +26,9 @@ use capstan_model::requests::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Caches, LaunchRequest, Masks, SecretValues, ServiceLaunch, StagedInput, StepOutputs,
-    artifacts::ArtifactPacker,
-    caches,
-    directory::{ImageUmask, prepare_directory},
+    Caches, LaunchRequest, Masks, SecretValues, ServiceLaunch, StagedInput, StepOutputs, artifacts, caches,
+    delivery,
+    directory::{Umask, prepare_top, working_directory},
     execute::{Executed, STATUS, execute},
     in_image, outputs,
     program::exit_code,
@@ -79,6 +78,9 @@ pub struct JobLaunch {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<PathPattern>,
     pub caches: Option<Caches>,
+    /// `None` for that of the guardian, or that of images.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub umask: Option<u32>,
     /// Whether the step asks for a grace period that this node cannot give.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_grace: bool,
@@ -103,7 +105,7 @@ impl JobLaunch {
             || self.has_transfers();
         spec.serves_containers = self.container.is_some() || !self.services.is_empty();
         let uses_streams = self.outputs().is_some() || !self.secrets.is_empty() || self.lacks_grace;
-        if !spec.serves_containers && !has_directory && !uses_streams {
+        if !spec.serves_containers && !has_directory && !uses_streams && self.umask.is_none() {
             self.env.push((OUTPUT.to_owned(), "/dev/null".to_owned()));
             return StartSpec { env: self.env, ..spec };
         }
@@ -133,9 +135,14 @@ impl JobLaunch {
         // An HTTP call reports its URL without the login.
         let is_http =
             self.command.get(1).is_some_and(|argument| argument == Subcommand::HttpRequest.argument());
-        let urls = self.secrets.variables.values().filter(|value| is_http && value.contains('/'));
+        let urls = self.secrets.strings().filter(|value| is_http && value.contains('/'));
         let rests = urls.filter_map(|url| Some(url.split_once('@')?.1.as_bytes()));
         Masks::new(self.secrets.values().chain(rests))
+    }
+
+    /// Whether the user of its container owns the workspace, also after its end.
+    pub(super) fn lends_workspace(&self) -> bool {
+        self.workspace.is_some() && self.owns_workspace && self.container.is_some()
     }
 
     fn has_transfers(&self) -> bool {
@@ -161,9 +168,11 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     let scratch =
         env::current_dir().map_err(|error| format!("cannot find the directory of the try: {error}"))?;
     let (program, args) = launch.command.split_first().ok_or("there is no program to run")?;
-    let umask = ImageUmask::set();
-    let (top, directory) = prepare_directory(launch, &scratch)?;
-    let caches = caches::restore(launch, &scratch, &top).map_err(|error| error.to_string())?;
+    let umask = Umask::set(Umask::OF_IMAGES);
+    let top = prepare_top(launch, &scratch)?;
+    let caches = caches::take(launch, &scratch, &top).map_err(|error| error.to_string())?;
+    delivery::deliver(launch, &scratch, &top)?;
+    let directory = working_directory(launch, &top)?;
     // The program may write elsewhere, so it gets the operator's umask.
     drop(umask);
     // The kernel cannot run a script without `#!`.
@@ -189,13 +198,13 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     };
     let files = launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some());
     let _files = files.map_err(|error| error.to_string())?;
-    let mut packer = ArtifactPacker::new(launch, &top, &scratch);
-    let Executed { end, stdout, cache_use } = execute(&command, launch, masks, &status_file, &mut packer)
-        .map_err(|error| format!("cannot run {program}: {error}"))?;
-    let packed = packer.pack().map_err(|error| error.to_string());
+    let Executed { end, stdout, cache_use } =
+        execute(&command, launch, masks, &status_file, (&scratch, &top))
+            .map_err(|error| format!("cannot run {program}: {error}"))?;
+    let packed = artifacts::pack(launch, &scratch, &top).map_err(|error| error.to_string());
     caches::print_hints(launch, &top, end);
-    if launch.build.is_some() {
-        // The work user could not measure the layers.
+    if launch.build.is_some() || launch.lends_workspace() && caches::relative_paths(launch).next().is_some() {
+        // The work user could neither measure the layers, nor copy the files of a container.
         enter_launcher_namespace().map_err(|error| error.to_string())?;
     }
     caches::save(&caches, cache_use, masks);

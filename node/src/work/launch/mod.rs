@@ -5,12 +5,13 @@
 //!
 //! * `program`: starts a program as a keeper does, forwards signals, and copies its output.
 //! * `secrets`: their variables and files. `mask`, `quoting`: hide them.
-//! * `job`: a try, with `directory`, `caches`, `execute`, `outputs`, `volumes` and `in_image`.
+//! * `job`: a try, with `directory`, `delivery`, `caches`, `execute`, `outputs`, `volumes` and `in_image`.
 //! * `instance`: a process of an instance or a task.
 //! * `services`: the containers beside a try. `artifacts`: the files that it gets and keeps.
 
 mod artifacts;
 mod caches;
+mod delivery;
 mod directory;
 mod execute;
 mod in_image;
@@ -46,6 +47,7 @@ pub enum LaunchRequest {
     /// A host process in the network of this container.
     JobInNetwork(Box<JobLaunch>, Box<capstan_container::request::Launch>),
     Instance(InstanceLaunch),
+    Delivery(delivery::Delivery),
 }
 
 /// A [forked launcher](capstan_guardian::keeper::launcher) calls this for each of its tries.
@@ -58,5 +60,6 @@ pub(crate) fn main(inherited: Environment) -> ExitCode {
             Err(error) => helper::end_job(Err(format!("cannot join the network of the services: {error}"))),
         },
         LaunchRequest::Instance(launch) => instance::main(&launch),
+        LaunchRequest::Delivery(delivery) => delivery.main(),
     })
 }

@@ -1,4 +1,4 @@
-//! A user's program below a helper process. As below a keeper, it leads a session, a stop signals its process group
+//! A user's program below a helper process. As below a keeper, it leads a session, a stop signals each process
 //! once, and it dies with its parent.
 
 use std::{
@@ -16,9 +16,11 @@ use std::{
 };
 
 use capstan_guardian::{
+    STOP_WAIT,
     keeper::exec,
     memory_file, own_children,
     protocol::{End, StartFailure, StartStep},
+    terminate_all,
 };
 use nix::{
     errno::Errno,
@@ -50,6 +52,8 @@ pub(crate) struct Program {
     pub(super) stdout_bytes_max: usize,
     /// When it got its first SIGTERM.
     pub(super) stopped_at: Option<Instant>,
+    /// Whether a stop reaches more than its process group, and waits for all. A container does that by itself.
+    pub(super) stops_all: bool,
     end: Option<End>,
     has_descendants: bool,
 }
@@ -115,6 +119,7 @@ impl Program {
             stdout: Vec::new(),
             stdout_bytes_max: 0,
             stopped_at: None,
+            stops_all: false,
             end: None,
             has_descendants: true,
         }
@@ -123,11 +128,17 @@ impl Program {
     /// Waits for the end of the program, but not for other processes that hold its pipes.
     pub(crate) fn wait(&mut self) -> io::Result<End> {
         loop {
-            match self.end {
+            match self.outcome() {
                 Some(end) => return Ok(end),
-                None => self.poll(PollTimeout::NONE)?,
+                None => self.poll(self.end.map(|_| 100_u8).into())?,
             };
         }
+    }
+
+    /// After a stop, the tool below a script may need longer than its shell.
+    fn outcome(&self) -> Option<End> {
+        let is_early = self.stopped_at.is_some_and(|at| at.elapsed() < STOP_WAIT);
+        self.end.filter(|_| !(self.stops_all && is_early && self.has_descendants))
     }
 
     /// Waits for one event. Returns the end of the program when all its output is copied.
@@ -138,7 +149,11 @@ impl Program {
             match Signal::try_from(signal.ssi_signo.cast_signed())? {
                 Signal::SIGTERM if self.end.is_none() => {
                     self.stopped_at.get_or_insert_with(Instant::now);
-                    _ = killpg(self.pid, Signal::SIGTERM);
+                    if self.stops_all {
+                        terminate_all(self.pid);
+                    } else {
+                        _ = killpg(self.pid, Signal::SIGTERM);
+                    }
                 }
                 KILL_GROUP if self.end.is_none() => _ = killpg(self.pid, Signal::SIGKILL),
                 _ => self.reap()?,
@@ -149,7 +164,7 @@ impl Program {
             self.copy_output(PollTimeout::ZERO)?;
             self.copy_output(PollTimeout::ZERO)?;
         }
-        Ok(self.end)
+        Ok(self.outcome())
     }
 
     /// Copies the output of the daemons that the program has left, until the last one has ended.

@@ -26,11 +26,24 @@ pub(crate) const SECRETS_DIRECTORY: &str = "CAPSTAN_SECRETS";
 pub struct SecretValues {
     pub variables: BTreeMap<Arc<str>, String>,
     pub files: BTreeMap<Arc<str>, Vec<u8>>,
+    /// The program gets these in its request. The launcher only masks them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withheld: Vec<String>,
 }
 
 impl SecretValues {
     pub(crate) fn is_empty(&self) -> bool {
-        self.variables.is_empty() && self.files.is_empty()
+        self.values().next().is_none()
+    }
+
+    /// Keeps all variables out of the environment, except those with these names in any case.
+    pub(crate) fn withhold_variables(&mut self, except: &[&str]) {
+        let is_withheld = |name: &Arc<str>, _: &mut String| !except.contains(&&*name.to_ascii_uppercase());
+        self.withheld.extend(self.variables.extract_if(.., is_withheld).map(|(_, value)| value));
+    }
+
+    pub(super) fn strings(&self) -> impl Iterator<Item = &String> {
+        self.variables.values().chain(&self.withheld)
     }
 
     pub fn masks(&self) -> Masks {
@@ -38,7 +51,7 @@ impl SecretValues {
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &[u8]> {
-        self.variables.values().map(String::as_bytes).chain(self.files.values().map(Vec::as_slice))
+        self.strings().map(String::as_bytes).chain(self.files.values().map(Vec::as_slice))
     }
 
     /// Sets the variables, and links each name in a new directory to one of the returned files. Those are in memory,

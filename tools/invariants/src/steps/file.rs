@@ -116,6 +116,21 @@ impl File {
         }
         texts
     }
+
+    /// The same with the keys of cluster version 6, which must not change what runs. The requests of one family do not
+    /// supersede each other.
+    pub fn texts_of_v6(&self) -> BTreeMap<String, String> {
+        let changes = [
+            ("limit: 999", "limit: {max: 999, supersede: running}"),
+            ("ports: [1]", "ports: ['2:1']"),
+            ("{c: ", "{'c-${{ 1 + 1 }}': "),
+        ];
+        let change = |text: String| changes.iter().fold(text, |text, (old, new)| text.replace(old, new));
+        self.texts()
+            .into_iter()
+            .map(|(path, text)| (path, format!("umask: '002'\n{}", change(text))))
+            .collect()
+    }
 }
 
 impl Options {

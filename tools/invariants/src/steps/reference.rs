@@ -94,7 +94,7 @@ impl Interpreter<'_> {
         let main = context.until(deadline, |context| {
             context.finish(self.steps(&file.steps, context, start, false, memory))
         });
-        if file.options.has_workspace {
+        if file.options.has_workspace && (file.finally.is_empty() || main.state != COMPLETE) {
             *memory = Memory::default();
         }
         if file.finally.is_empty() {

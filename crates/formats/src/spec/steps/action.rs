@@ -93,6 +93,12 @@ impl StepsReader<'_> {
         }
         let script = self.reader.text(tree, "run").unwrap_or_default();
         check_script(self.reader, &script, tree);
+        let is_sh =
+            visible.shell.as_ref().map_or(visible.has_image, |shell| shell.rsplit('/').next() == Some("sh"));
+        if is_sh && super::pipes::hides_failure(&script) {
+            let message = "sh ignores a failure before '|'; add shell: bash, or begin with 'set -o pipefail' if the image has no bash";
+            self.reader.note_rule(Level::Warning, Rule::P8, tree.at, message.to_owned());
+        }
         self.reader.check_braces(&script, tree.at, |name| visible.args.contains(name));
         Action::Script(script)
     }

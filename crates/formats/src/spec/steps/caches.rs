@@ -6,17 +6,35 @@ use std::{
     sync::Arc,
 };
 
-use super::StepsReader;
-use crate::{spec::Rule, yaml::Tree};
+use capstan_model::requests::steps::{Action, Template};
+
+use super::{StepsReader, visible::Visible};
+use crate::{
+    spec::{Level, Rule},
+    yaml::{Text, Tree},
+};
+
+type ByText<T> = BTreeMap<Arc<str>, T>;
 
 /// The most caches of a step.
 const CACHES_MAX: usize = 16;
 
 impl StepsReader<'_> {
-    pub(super) fn caches(&mut self, tree: &Tree, has_image: bool) -> BTreeMap<Arc<str>, Arc<str>> {
-        let mut caches = BTreeMap::<_, Arc<str>>::new();
+    /// Returns the paths by name, and the names with expressions by path.
+    pub(super) fn caches(
+        &mut self,
+        tree: &Tree,
+        action: &Action,
+        visible: &Visible,
+    ) -> (ByText<Arc<str>>, ByText<Template>) {
+        let (mut caches, mut templates, has_image) =
+            (ByText::<Arc<str>>::new(), ByText::new(), visible.has_image);
         for (name, value) in self.reader.entries(tree, "cache", "{npm: node_modules}") {
-            let name = self.reader.label(&name.value, name.at, "a cache");
+            let template = name.value.contains("${{").then(|| self.cache_name(name, visible));
+            let name = match template {
+                Some(_) => name.value.as_str().into(),
+                None => self.reader.label(&name.value, name.at, "a cache"),
+            };
             let Some(text) = self.reader.literal(value, &name) else { continue };
             let path: PathBuf =
                 Path::new(&*text).components().filter(|part| *part != Component::CurDir).collect();
@@ -29,13 +47,39 @@ impl StepsReader<'_> {
             } else if let Some(problem) = path_problem(&path, has_image) {
                 problem
             } else {
-                caches.insert(name, path.to_string_lossy().into());
+                if !has_image && is_python_environment(&path, action) {
+                    let message = format!(
+                        "cache '{name}': a Python environment breaks when its path changes, which it does for each request on the host; add an 'image', or cache PIP_CACHE_DIR instead"
+                    );
+                    self.reader.note_rule(Level::Warning, Rule::P8, value.at, message);
+                }
+                let path: Arc<str> = path.to_string_lossy().into();
+                templates.extend(template.map(|template| (path.clone(), template)));
+                caches.insert(name, path);
                 continue;
             };
             self.reader.fail(Rule::P1, value.at, format!("cache '{name}': {problem}"));
         }
-        caches
+        (caches, templates)
     }
+
+    fn cache_name(&mut self, name: &Text, visible: &Visible) -> Template {
+        let parsed =
+            Template::parse(&name.value).inspect_err(|error| self.reader.fail(Rule::P3, name.at, error));
+        let template = parsed.unwrap_or_default();
+        for problem in template.expressions().flat_map(|it| visible.check(it, &self.names, &mut self.read)) {
+            self.reader.fail(Rule::P4, name.at, problem);
+        }
+        template
+    }
+}
+
+fn is_python_environment(path: &Path, action: &Action) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_activated = |script: &str| script.contains(&format!("{name}/bin/activate"));
+    name.ends_with("venv")
+        || [".tox", ".nox"].contains(&&*name)
+        || matches!(action, Action::Script(script) if is_activated(script))
 }
 
 fn path_problem(path: &Path, has_image: bool) -> Option<&'static str> {

@@ -33,7 +33,10 @@ impl StepsReader<'_> {
         let name = self.checked_name(&fields, "name", visible, ImageBuild::check_name);
         let texts = [
             ("context", context),
-            ("name", name.or_else(|| Some(default_name(&self.request_type, step)))),
+            (
+                "name",
+                name.or_else(|| Some(Template::literal(&ImageBuild::default_name(&self.request_type, step)))),
+            ),
             ("dockerfile", self.checked_name(&fields, "dockerfile", visible, ImageBuild::check_path)),
             ("target", fields.get("target").map(|tree| self.template(tree, "target", visible))),
         ];
@@ -50,11 +53,4 @@ impl StepsReader<'_> {
         self.read.entry(step.into()).or_default().insert(ImageBuild::OUTPUT.into());
         Action::Job { job_type: BUILD.into(), args: Data::Mapping(args) }
     }
-}
-
-fn default_name(request_type: &str, step: &str) -> Template {
-    // Long names of both still fit into a reference.
-    let both = format!("{request_type:.100} {step:.100}").to_ascii_lowercase();
-    let words = both.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    Template::literal(&Vec::from_iter(words).join("-"))
 }

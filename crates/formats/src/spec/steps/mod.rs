@@ -4,7 +4,7 @@
 //! * `apply`: the manifest of an `apply` step. `services`: the containers beside a step.
 //! * `resources`: limits and volumes. `caches`: directories that outlive a request.
 //! * `visible`: the values that an expression may read at its place. `compose`: the keys of such a step.
-//! * `image_build`: the key `build`.
+//! * `image_build`: the key `build`. `pipes`: the failures that `sh` would hide.
 
 mod action;
 mod apply;
@@ -14,6 +14,7 @@ mod caches;
 mod compose;
 mod files;
 mod image_build;
+mod pipes;
 mod resources;
 mod services;
 mod step;
@@ -41,7 +42,7 @@ use capstan_model::requests::steps::{
 };
 
 /// The keys of a file.
-pub const FILE_KEYS: [&str; 22] = [
+pub const FILE_KEYS: [&str; 23] = [
     "steps",
     "name",
     "description",
@@ -51,6 +52,7 @@ pub const FILE_KEYS: [&str; 22] = [
     "secrets",
     "secret_files",
     "shell",
+    "umask",
     "dir",
     "image",
     "network",
@@ -148,7 +150,8 @@ pub(super) fn read(
     let (names, read) = Default::default();
     let mut steps = StepsReader { reader, request_type: name, path, texts, names, read };
     let mut visible = Visible { has_workspace: workspace == Workspace::Own, ..Visible::new(&sequence.args) };
-    let environment = steps.environment(&fields, &mut visible);
+    let mut environment = steps.environment(&fields, &mut visible);
+    environment.umask = fields.get("umask").and_then(|tree| read_umask(steps.reader, tree));
     let mut read = environment.selector.iter().flat_map(Data::expressions).flat_map(Expression::references);
     if let Some(tree) = fields.get("where").filter(|_| read.any(|path| path[0] == "request")) {
         steps.reader.fail(Rule::P4, tree.at, "the 'where' of a file can read only args");
@@ -205,6 +208,16 @@ fn guard(frame: &mut Frame, mut last: Vec<Step>) {
 fn name_of(path: &str) -> Arc<str> {
     let file = path.rsplit('/').next().unwrap_or(path);
     file.rsplit_once('.').map(|(stem, _)| stem).filter(|stem| !stem.is_empty()).unwrap_or(file).into()
+}
+
+/// The owner must keep all rights, because Capstan reads and removes the files.
+fn read_umask(reader: &mut Reader, tree: &Tree) -> Option<u32> {
+    let digits = tree.literal().filter(|text| (3..=4).contains(&text.len()) && text.starts_with('0'));
+    let umask = digits.and_then(|digits| u32::from_str_radix(digits, 8).ok()).filter(|umask| *umask <= 0o77);
+    if umask.is_none() {
+        reader.unexpected(tree, "umask", "three octal digits from \"000\" to \"077\", such as \"022\"");
+    }
+    umask
 }
 
 fn read_acl(reader: &mut Reader, tree: &Tree) -> Vec<AclRule> {

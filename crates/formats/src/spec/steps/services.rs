@@ -1,5 +1,7 @@
 //! Reads the `services` of a step.
 
+use std::collections::BTreeSet;
+
 use capstan_model::requests::steps::{JobImage, Service, ServiceCheck};
 
 use super::{StepsReader, visible::Visible};
@@ -29,10 +31,12 @@ impl StepsReader<'_> {
         if let Some((beyond, _)) = entries.get(SERVICES_MAX) {
             self.reader.fail(Rule::P1, beyond.at, format!("a step has at most {SERVICES_MAX} services"));
         }
-        entries.into_iter().take(SERVICES_MAX).map(|(name, tree)| self.service(name, tree, visible)).collect()
+        let (entries, mut taken) = (entries.into_iter().take(SERVICES_MAX), BTreeSet::new());
+        entries.map(|(name, tree)| self.service(name, tree, visible, &mut taken)).collect()
     }
 
-    fn service(&mut self, name: &Text, tree: &Tree, visible: &Visible) -> Service {
+    /// `taken` has the ports on the step's `localhost` so far.
+    fn service(&mut self, name: &Text, tree: &Tree, visible: &Visible, taken: &mut BTreeSet<u16>) -> Service {
         let called = format!("the service '{}'", quote(&name.value));
         if !is_host_name(&name.value) {
             let rule =
@@ -44,7 +48,10 @@ impl StepsReader<'_> {
         let image =
             self.checked_name(&fields, "image", visible, |image| JobImage::new(image, None).map(drop));
         let ports = self.reader.filled_list(fields.get("ports"), "ports", "[5432]");
-        let ports: Vec<u16> = ports.into_iter().filter_map(|port| self.reader.port(port, "ports")).collect();
+        let ports =
+            Vec::from_iter(ports.into_iter().filter_map(|port| self.reader.service_port(port, taken)));
+        let localhost_ports = ports.iter().filter_map(|(local, port)| Some(((*local)?, *port))).collect();
+        let ports = Vec::from_iter(ports.into_iter().map(|(_, port)| port));
         let health = fields.get("health").and_then(|health| self.reader.service_health(health, &ports));
         let mut checks: Vec<_> = ports.into_iter().map(ServiceCheck::Tcp).chain(health).collect();
         checks.dedup();
@@ -74,6 +81,7 @@ impl StepsReader<'_> {
                 })
                 .collect(),
             checks,
+            localhost_ports,
             start_timeout: fields
                 .get("start_timeout")
                 .and_then(|tree| self.reader.duration(tree, "start_timeout")),
@@ -127,6 +135,25 @@ impl Reader {
                 Vec::new()
             }
         }
+    }
+
+    /// `PORT` or `LOCAL:PORT`.
+    fn service_port(&mut self, tree: &Tree, taken: &mut BTreeSet<u16>) -> Option<(Option<u16>, u16)> {
+        let Some((local, port)) = tree.literal().and_then(|text| text.split_once(':')) else {
+            return Some((None, self.port(tree, "ports")?));
+        };
+        let [Ok(local @ 1..), Ok(port @ 1..)] = [local, port].map(str::parse::<u16>) else {
+            self.unexpected(tree, "ports", "5432, or \"5432:5432\" for a port on the step's localhost too");
+            return None;
+        };
+        if !taken.insert(local) {
+            self.fail(
+                Rule::P1,
+                tree.at,
+                format!("port {local} of the step's localhost is taken; choose another"),
+            );
+        }
+        Some((Some(local), port))
     }
 
     fn port(&mut self, tree: &Tree, field: &str) -> Option<u16> {

@@ -62,7 +62,8 @@ pub const OPTION_KEYS: [&str; 30] = [
     "everywhere",
     "skip_down",
 ];
-const HABITS: [(&[&str], &str); 17] = [
+const HABITS: [(&[&str], &str); 18] = [
+    (&["umask"], "put it at the top of the file, or begin the script with umask 022"),
     (&["depends_on", "dependsOn", "depends", "dependencies", "deps", "after"], "write needs: [STEP]"),
     (&["script", "command", "cmd", "commands"], "write 'run'"),
     (&["when", "condition", "preconditions"], "write if: args.NAME == 'value'"),
@@ -193,12 +194,15 @@ impl StepsReader<'_> {
         let (action, inner) = self.action(name, tree, &fields, &visible);
         let names: Vec<&str> =
             visible.args.iter().map(|arg| &**arg).chain(visible.has_item.then_some("item")).collect();
+        let (caches, cache_names) =
+            fields.get("cache").map(|tree| self.caches(tree, &action, &visible)).unwrap_or_default();
         let step = Step {
             condition,
             each,
             transfers: self.transfers(&fields, &visible),
             services: fields.get("services").map(|tree| self.services(tree, &visible)).unwrap_or_default(),
-            caches: fields.get("cache").map(|tree| self.caches(tree, visible.has_image)).unwrap_or_default(),
+            caches,
+            cache_names,
             retry: fields.get("retry").map(|retry| self.retry(retry)).unwrap_or_default(),
             timeout: fields.get("timeout").and_then(|timeout| self.reader.duration(timeout, "timeout")),
             lock: fields.get("lock").and_then(|lock| self.reader.lock(lock, &names)),
@@ -345,6 +349,7 @@ impl StepsReader<'_> {
             }
             Some(shell)
         });
+        visible.shell = shell.clone().or(visible.shell.take());
         visible.has_image |= fields.get("image").is_some();
         let image = self.checked_name(fields, "image", visible, |image| JobImage::new(image, None).map(drop));
         let network = self.checked_name(fields, "network", visible, check_network);
@@ -359,6 +364,7 @@ impl StepsReader<'_> {
             network,
             selector: fields.get("where").map(|tree| self.selector(tree, "where", visible)),
             dir: fields.get("dir").map(|dir| self.template(dir, "dir", visible)),
+            umask: None,
         }
     }
 

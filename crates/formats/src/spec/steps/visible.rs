@@ -36,6 +36,7 @@ pub(super) struct Visible {
     pub(super) steps: EndedSteps,
     pub(super) has_item: bool,
     pub(super) has_image: bool,
+    pub(super) shell: Option<Arc<str>>,
     pub(super) has_workspace: bool,
     /// The variables of the secrets at this place.
     pub(super) secrets: BTreeSet<Arc<str>>,

@@ -75,6 +75,7 @@ fn apply(fields: &Value) -> LrpCommand {
         by,
         draw: 1,
         label,
+        request: None,
     }))
 }
 

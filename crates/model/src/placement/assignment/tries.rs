@@ -45,7 +45,7 @@ pub struct AssignedJob {
     /// How long it may run without the cluster.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub grace: Duration,
-    /// The project to which an `lrp/…` job narrows the token of its server.
+    /// That of its request. An `lrp/…` job narrows the token of its server to it.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub project: Option<Arc<str>>,
     /// The names of the stored images that the Dockerfile of a project may use.
@@ -114,7 +114,7 @@ impl AssignedJob {
             input,
             is_offer: running.live.host(running.place).is_some_and(|host| host.offer.is_some()),
             grace: running.live.grace(running.place),
-            project: project.filter(|_| spec.job_type.starts_with("lrp/")).cloned(),
+            project: project.cloned(),
             base_images,
         }
     }

@@ -132,6 +132,9 @@ pub struct Apply {
     /// See [`super::version::LrpVersion::label`].
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub label: Arc<str>,
+    /// The request whose job sends it. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub request: Option<crate::ids::RequestId>,
 }
 
 /// The parts that all commands about the update of an LRP have.
@@ -224,6 +227,7 @@ impl LrpCommand {
     pub(crate) fn since(&self) -> u32 {
         match self {
             Self::Healed { .. } | Self::Prepared { .. } => versions::V6,
+            Self::Apply(apply) if apply.request.is_some() => versions::V6,
             Self::Apply(apply) if apply.changeable.routes.as_ref().is_some_and(declared::has_options) => {
                 versions::V6
             }

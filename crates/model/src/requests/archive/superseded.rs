@@ -1,6 +1,7 @@
-//! Finds the later success after which a failed request no longer needs attention.
+//! Finds the later run that has taken the place of a request. A failure then needs no attention, and an approval might
+//! bring back an older version.
 
-use super::{Filter, Page, created_head, find, terms};
+use super::{Filter, Page, created_head, extras, find, terms};
 use crate::{
     ids::RequestId,
     machine::{
@@ -16,23 +17,32 @@ const ROWS: usize = 1_000;
 /// The endings of the names of args that say what a request ships, and not where to.
 const REVISIONS: [&str; 6] = ["commit", "sha", "revision", "version", "tag", "image"];
 
-/// A complete request of the same type that was created after `failed`, for the same target.
+/// For a stopped request, the one that its limit has preferred. For a failed one, a later complete run for the same
+/// target. For one that waits for an approval, also a later run that has got more approvals.
 ///
 /// Any arg may name the target, as `host=db7` or `stage=production` do. So all must be equal, except [`REVISIONS`].
 pub fn superseded_by(
     state: &State,
     rows: &dyn RowReader,
-    failed: &RequestSummary,
+    request: &RequestSummary,
 ) -> Result<Option<RequestId>, LoadError> {
-    if failed.state != RequestState::Failed {
-        return Ok(None);
+    let is_awaiting = state.requests.family(request.id).any(|live| live.awaiting().next().is_some());
+    match request.state {
+        RequestState::Stopped => return Ok(extras(state, rows, request.id)?.control.superseded_by),
+        RequestState::Failed => {}
+        _ if is_awaiting => {}
+        _ => return Ok(None),
     }
-    let Some(head) = created_head(rows, failed.id)? else { return Ok(None) };
+    let approvals = |id| {
+        extras(state, rows, id)
+            .map(|it| it.decisions.iter().filter(|(.., decision)| decision.approved).count())
+    };
+    let Some(head) = created_head(rows, request.id)? else { return Ok(None) };
     let given = head.args.iter().filter(|arg| arg.given && !is_revision(&arg.name));
     let filter = Filter {
-        request_type: Some(failed.request_type.to_string()),
-        states: vec![RequestState::Complete],
-        since: Some(failed.created_at),
+        request_type: Some(request.request_type.to_string()),
+        states: if is_awaiting { Vec::new() } else { vec![RequestState::Complete] },
+        since: Some(request.created_at),
         args: given.filter_map(|arg| Some((arg.name.to_string(), arg.value.to_text()?))).collect(),
         ..Filter::default()
     };
@@ -42,9 +52,10 @@ pub fn superseded_by(
         terms(state, rows, id)
             .map(|it| (it.project.clone(), it.frame.as_ref().is_some_and(|it| it.is_ad_hoc)))
     };
-    for later in found.requests.iter().filter(|request| request.created_at > failed.created_at) {
-        if source(later.id)? == source(failed.id)?
+    for later in found.requests.iter().filter(|later| later.created_at > request.created_at) {
+        if source(later.id)? == source(request.id)?
             && created_head(rows, later.id)?.is_some_and(|it| target(&it.args) == target(&head.args))
+            && (later.state == RequestState::Complete || approvals(later.id)? > approvals(request.id)?)
         {
             return Ok(Some(later.id));
         }

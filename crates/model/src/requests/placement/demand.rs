@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::parts::{Needs, Obstacle};
 use crate::{
     ids::{Incarnation, NodeId, RequestId},
-    machine::{rejection::Rejection, state::State},
+    machine::{encoding::added, rejection::Rejection, state::State},
     processes::{
         lrp::{bindings::Bindings, isolation::Limit},
         volumes::{self, VolumeName},
@@ -28,6 +28,8 @@ pub struct Demand {
     pub volumes: BTreeSet<VolumeName>,
     /// An explicit `grace`. It needs a guardian service, unless no server has one, as on a laptop.
     pub has_grace: bool,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub needs_v6: bool,
 }
 
 impl Demand {

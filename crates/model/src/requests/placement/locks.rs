@@ -7,15 +7,15 @@
 //!
 //! Apply gives a lock to its first waiter. If that one cannot run, [the auction](crate::placement::auction::parts) finds the next.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, iter, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::ownership;
+use super::{ownership, supersede::Supersede};
 use crate::{
     ids::{Incarnation, JobId, RequestId},
-    machine::state::State,
+    machine::{encoding::added, state::State},
     requests::{
         LiveRequests, event::WorkflowEvent, indexes::Turn, job::takes_slot, json::JsonText,
         request::LiveRequest, run::draft::Draft,
@@ -45,6 +45,9 @@ pub struct Lock {
     pub name: Arc<str>,
     /// It waits while the lock has this many holders.
     pub max: u32,
+    /// Only of a limit. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub supersede: Option<Supersede>,
 }
 
 /// Sorts work by priority, the highest first.
@@ -66,6 +69,8 @@ pub(crate) struct Queues {
     by_name: OrdMap<Arc<str>, Queue>,
     /// The locks that have room for their first waiter. Between commands, such a job waits only for a slot or a host.
     open: OrdSet<Arc<str>>,
+    /// The limits with several requests, of which one supersedes older ones.
+    contested: OrdSet<Arc<str>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -73,6 +78,8 @@ struct Queue {
     holders: OrdSet<Claim>,
     /// Each with its `max`.
     waiters: OrdMap<Claim, u32>,
+    /// The number of holders and waiters with [`Lock::supersede`].
+    superseding: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -94,7 +101,7 @@ impl LockRule {
             return Err(LockNameTooLong { by: self.by.clone() });
         }
         let values: String = values.iter().map(|value| format!(" {}", JsonText::string(value))).collect();
-        Ok(Lock { name: format!("{}{values}", self.name).into(), max: self.max })
+        Ok(Lock { name: format!("{}{values}", self.name).into(), max: self.max, supersede: None })
     }
 }
 
@@ -123,7 +130,17 @@ impl Queues {
 
     fn change(&mut self, lock: &Lock, change: impl FnOnce(&mut Queue)) {
         let queue = self.by_name.entry(lock.name.clone()).or_default();
+        let count = |queue: &Queue| queue.holders.len() + queue.waiters.len();
+        let before = count(queue);
         change(queue);
+        if lock.supersede.is_some() {
+            queue.superseding = queue.superseding + count(queue) - before;
+        }
+        if queue.superseding > 0 && count(queue) > 1 {
+            self.contested.insert(lock.name.clone());
+        } else {
+            self.contested.remove(&lock.name);
+        }
         if queue.waiters.get_min().is_some_and(|(_, max)| queue.holders.len() < *max as usize) {
             self.open.insert(lock.name.clone());
         } else {
@@ -151,6 +168,12 @@ impl Queues {
             queue.waiters.get(&claim).is_some_and(|max| queue.holders.len() < *max as usize)
                 && (overtakes || queue.waiters.get_min().is_some_and(|(first, _)| *first == claim))
         })
+    }
+
+    /// The holders and waiters of each contested limit.
+    pub(super) fn contested(&self) -> impl Iterator<Item = impl Iterator<Item = RequestId>> {
+        let queues = self.contested.iter().filter_map(|name| self.by_name.get(name));
+        queues.map(|queue| queue.holders.iter().chain(queue.waiters.keys()).map(|claim| claim.request))
     }
 
     pub(crate) fn has_next(&self) -> bool {
@@ -198,6 +221,12 @@ impl LiveRequests {
         self.indexes.limits.holders(name).filter_map(|id| Some(self.get(&id)?.root()))
     }
 
+    /// Whether a request or one of its ancestors has this limit. Its child would wait for it for ever.
+    pub fn is_held_around(&self, live: &LiveRequest, limit: &Lock) -> bool {
+        let mut around = iter::successors(Some(live), |live| self.get(&live.terms.parent?.request));
+        around.any(|live| live.terms.limit.as_ref().is_some_and(|held| held.name == limit.name))
+    }
+
     /// The jobs whose locks are free, and whose owners or hosts can start them now.
     pub(crate) fn lock_takers<'a>(
         &'a self,
@@ -227,12 +256,14 @@ impl LiveRequests {
 impl Draft<'_> {
     /// Gives free locks and limits to those that wait. A command of one request may free them for any other.
     pub(crate) fn hand_out_locks(&mut self) {
+        self.supersede();
         while self.live.indexes.limits.has_next() || self.live.indexes.locks.has_next() {
             let (admitted, taker) =
                 (self.live.indexes.limits.next().next(), self.live.lock_takers(self.machines).min());
             if let Some(Claim { request, .. }) = admitted {
                 self.record(WorkflowEvent::RequestAdmitted { request });
                 self.begin(request);
+                self.supersede();
             } else if let Some((Claim { request, job: Some(job), .. }, _)) = taker {
                 self.start(request, self.place_of(request, job));
             } else {

@@ -9,3 +9,4 @@ pub mod offers;
 pub(super) mod ownership;
 pub mod parts;
 pub(crate) mod placing;
+pub mod supersede;

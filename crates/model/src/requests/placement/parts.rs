@@ -143,8 +143,8 @@ impl Needs {
         if let Some(missing) = self.job_types.iter().find(|job_type| !ownership::offers(record, job_type)) {
             return Some(Obstacle::NoJobType(missing));
         }
-        self.demand.as_ref()?;
-        (!state.allows_on(record.incarnation.node, versions::V5)).then_some(Obstacle::TooOld)
+        let version = if self.demand.as_ref()?.needs_v6 { versions::V6 } else { versions::V5 };
+        (!state.allows_on(record.incarnation.node, version)).then_some(Obstacle::TooOld)
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     requests::{
         json::JsonText,
         spec::{Node, Sequence, Specs, Work},
-        steps::{Action, COMPOSE_UP, Data, Scope, Step},
+        steps::{Action, BUILD, COMPOSE_UP, Data, ImageBuild, Scope, Step, Template},
         triggers::{TriggerSpec, When},
     },
     secrets::{SecretName, SecretRefs},
@@ -28,13 +28,14 @@ impl Sequence {
     #[must_use]
     pub fn in_project(mut self, project: &str, specs: &Specs) -> Self {
         let prefix = Prefix(project);
+        let own_name = self.name.clone();
         prefix.name(&mut self.name);
         self.options.limit.iter_mut().for_each(|limit| prefix.name(&mut limit.name));
         self.options.triggers.iter_mut().for_each(|trigger| prefix.trigger(trigger));
         self.nodes.iter_mut().for_each(|node| prefix.node(node, specs));
         if let Some(frame) = self.frame.as_mut().map(Arc::make_mut) {
             prefix.secrets(&mut frame.environment.secrets);
-            frame.steps.iter_mut().for_each(|step| step.change_all(&mut |step| prefix.step(step)));
+            frame.steps.iter_mut().for_each(|step| step.change_all(&mut |step| prefix.step(step, &own_name)));
         }
         Self { project: Some(project.into()), ..self }
     }
@@ -96,7 +97,7 @@ impl Prefix<'_> {
         }
     }
 
-    fn step(&self, step: &mut Step) {
+    fn step(&self, step: &mut Step, request_type: &str) {
         self.secrets(&mut step.environment.secrets);
         // All pipelines that deploy a compose project share its lock.
         if !step.has_job_type(COMPOSE_UP) {
@@ -105,6 +106,13 @@ impl Prefix<'_> {
         match &mut step.action {
             Action::Request { request_type, .. } => self.name(request_type),
             Action::Job { job_type, args } if &**job_type == "lrp/apply" => self.manifest(args),
+            Action::Job { job_type, args } if **job_type == *BUILD => {
+                let default = ImageBuild::default_name(request_type, &step.name);
+                let literal = |name: &str| Data::Text(Template::literal(name));
+                for name in values(args, |key| key == "name").filter(|name| **name == literal(&default)) {
+                    *name = literal(&qualified(self.0, &default));
+                }
+            }
             _ => {}
         }
     }

@@ -17,11 +17,8 @@ use crate::{
         },
         triggers::When,
     },
-    secrets::{SecretName, SecretRefs},
+    secrets::SecretName,
 };
-
-/// Prefixes of the variables with which the C library loads code or files.
-const LOADER_VARIABLES: [&str; 6] = ["LD_", "GCONV_", "GLIBC_", "MALLOC_", "LOCPATH", "NLSPATH"];
 
 type Checked = Result<(), StepError>;
 
@@ -56,7 +53,6 @@ pub(crate) fn check_try(state: &State, project: &str, job: &JobSpec, input: &Job
     match input {
         JobInput::Job { secrets, .. } => {
             rights.secrets(secrets.iter().flat_map(|secrets| secrets.refs.names()))?;
-            secrets.iter().try_for_each(|secrets| rights.helper(&job.job_type, &secrets.refs))?;
             let args = job.args.iter().map(|(name, value)| (name.clone(), Data::Literal(value.clone())));
             rights.job(&job.job_type, &Data::Mapping(args.collect()))
         }
@@ -93,10 +89,9 @@ impl Rights<'_> {
                 _ => return Err(StepError::EventOfCluster),
             }
         }
-        for Node { lock, work, secrets, .. } in &sequence.nodes {
+        for Node { lock, work, .. } in &sequence.nodes {
             lock.iter().try_for_each(|lock| self.object(ObjectKind::Lock, &lock.name))?;
             if let Work::Job(job_type) = work {
-                secrets.iter().try_for_each(|secrets| self.helper(job_type, &secrets.refs))?;
                 self.job(job_type, &Data::Mapping(Vec::new()))?;
             }
         }
@@ -127,9 +122,11 @@ impl Rights<'_> {
             transfers: _,
             grace: _,
             caches: _,
+            cache_names: _,
         } = step;
         let environment = defaults.overridden_by(environment);
-        let Environment { secrets, image, network, env: _, shell: _, dir: _, selector: _ } = &environment;
+        let Environment { secrets, image, network, env: _, shell: _, dir: _, selector: _, umask: _ } =
+            &environment;
         self.secrets(secrets.names())?;
         if let Some(lock) = lock.as_ref().filter(|lock| &*lock.name != "compose") {
             self.object(ObjectKind::Lock, &lock.name)?;
@@ -153,7 +150,6 @@ impl Rights<'_> {
                     images.try_for_each(|(_, image)| self.image(Some(image)))?;
                     self.named(ObjectKind::Domain, field(args, "project"))
                 }
-                "http-request" => self.helper(job_type, secrets),
                 _ => self.job(job_type, args),
             },
             Action::Request { request_type, args: _ } => self.object(ObjectKind::RequestType, request_type),
@@ -177,20 +173,6 @@ impl Rights<'_> {
             }
             _ => self.object(ObjectKind::HostAccess, &format!("a host process (job type {job_type})")),
         }
-    }
-
-    /// These job types are processes of the binary on the host, and get their secrets as variables.
-    fn helper(&self, job_type: &str, secrets: &SecretRefs) -> Checked {
-        for name in secrets.env.keys() {
-            let is_of_loader = LOADER_VARIABLES.iter().any(|prefix| name.starts_with(*prefix));
-            if job_type.starts_with("lrp/") || (job_type == "http-request" && is_of_loader) {
-                self.object(
-                    ObjectKind::HostAccess,
-                    &format!("the variable {name} in a job of type {job_type}"),
-                )?;
-            }
-        }
-        Ok(())
     }
 
     fn secrets<'n>(&self, mut names: impl Iterator<Item = &'n SecretName>) -> Checked {

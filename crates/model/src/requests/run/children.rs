@@ -237,7 +237,9 @@ impl Draft<'_> {
             .parent
             .map(|parent| (parent, live.report(state, self.at, is_v5), live.is_rejected(is_v5)));
         let is_child = delegated.is_some();
+        let superseded_by = live.control.superseded_by.filter(|_| state == RequestState::Stopped);
         let error = (is_v5 && state == RequestState::Failed).then(|| live.error());
+        let error = error.or_else(|| superseded_by.map(|newer| format!("superseded by {newer}").into()));
         let deadline = live.control.timed_out_at.or(live.deadline()).filter(|_| is_v5);
         self.record(WorkflowEvent::RequestEnded { request, state, at: self.at, is_child, error });
         let Some((Parent { request, job, try_no, .. }, report, is_rejected)) = delegated else { return };

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{machine::encoding::added, requests::build::chain::JobPlace, time::Timestamp};
+use crate::{ids::RequestId, machine::encoding::added, requests::build::chain::JobPlace, time::Timestamp};
 
 /// The longest name of a caller that pauses, resumes or decides.
 pub const CALLER_BYTES_MAX: usize = 256;
@@ -38,6 +38,9 @@ pub struct Control {
     /// Its timeout, if a pause holds back its `finally`. Since version 5.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub pause_ends_at: Option<Timestamp>,
+    /// The newer request for which its limit has stopped it. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub superseded_by: Option<RequestId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,11 +15,11 @@ use crate::{
 };
 
 /// The job with all steps of a request that has `finally`.
-pub(super) const GUARDED_JOB: JobPlace = JobPlace(1);
+pub(crate) const GUARDED_JOB: JobPlace = JobPlace(1);
 
 impl LiveRequest {
     /// Whether it has `finally`.
-    pub(super) fn is_guarded(&self) -> bool {
+    pub(crate) fn is_guarded(&self) -> bool {
         self.terms.frame.as_ref().is_some_and(|frame| frame.shape == Shape::Guarded)
     }
 

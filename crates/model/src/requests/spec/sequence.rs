@@ -114,6 +114,7 @@ impl Sequence {
 pub struct RequestOptions {
     /// Bounds the requests of the type that run at a time.
     pub limit: Option<LockRule>,
+    pub supersede: Option<crate::requests::placement::supersede::Supersede>,
     pub priority: Option<u8>,
     pub triggers: Vec<TriggerSpec>,
 }

@@ -98,6 +98,11 @@ pub enum StepError {
     NotAList(&'static str),
     #[error("each: the list has {0} items; the most is {ITEMS_MAX}")]
     TooManyItems(usize),
+    #[error(
+        "each: the request would have more than {} jobs",
+        crate::requests::run::children::FAMILY_JOBS_MAX
+    )]
+    TooManyJobs,
     #[error("the message has {0} bytes; the most is {MESSAGE_BYTES_MAX}")]
     MessageTooLong(usize),
     #[error("{0}")]

@@ -48,6 +48,13 @@ impl ImageBuild {
         Ok(Self { name, context: context.unwrap_or_else(|| ".".to_owned()), dockerfile, target, args })
     }
 
+    pub fn default_name(request_type: &str, step: &str) -> String {
+        // Long names of both still fit into a reference.
+        let both = format!("{request_type:.100} {step:.100}").to_ascii_lowercase();
+        let words = both.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        Vec::from_iter(words).join("-")
+    }
+
     pub fn check_name(name: &str) -> Result<(), StepError> {
         let image = format!("{}/{name}", Image::STORE).parse::<Image>();
         let is_valid = image.is_ok_and(|image| image.repository == name);

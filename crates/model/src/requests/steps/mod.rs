@@ -10,7 +10,7 @@
 //! * `placement`: the machines on which steps run. `resources`: their limits and volumes.
 //! * `artifacts`, `patterns`: the files that steps keep and pass on.
 //! * `version`: the keys that older nodes lack. `compose`: the two jobs of such a step.
-//! * `image_build`: the key `build`.
+//! * `image_build`: the key `build`. `caches`: the names of caches, and the copies that a try may get.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
 //! * `services`: the containers beside a step. `overlap`: whether it has its workspace to itself.
 
@@ -18,6 +18,7 @@ mod args;
 mod artifacts;
 mod body;
 mod build;
+mod caches;
 mod chain;
 mod compose;
 mod error;
@@ -45,6 +46,7 @@ pub use self::{
     args::{ArgRules, ArgType, InvalidArg, check_arg},
     artifacts::{ARTIFACT, ArtifactPath, Transfers},
     body::FORM_TYPE,
+    caches::{CacheUser, cache_variable},
     chain::{CONTAINER, EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
     compose::{COMPOSE_FILES, COMPOSE_UP, is_project_char, is_project_name},
     error::{StepError, SyntaxError},
@@ -177,6 +179,9 @@ pub struct Step {
     /// The path of each cache, by its name.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub caches: BTreeMap<Arc<str>, Arc<str>>,
+    /// The names of caches that have expressions, by their paths. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub cache_names: BTreeMap<Arc<str>, Template>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -246,6 +251,9 @@ pub struct Environment {
     /// The value of `where`.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub selector: Option<Data>,
+    /// Only of a file. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub umask: Option<u32>,
 }
 
 impl Frame {
@@ -323,6 +331,7 @@ impl Step {
             outputs: BTreeSet::new(),
             transfers: None,
             caches: BTreeMap::new(),
+            cache_names: BTreeMap::new(),
         }
     }
 
@@ -386,6 +395,7 @@ impl Step {
         }
         let Environment { env, dir, image, network, selector, .. } = &self.environment;
         all.extend(self.services.iter().flat_map(Service::expressions));
+        all.extend(self.cache_names.values().flat_map(Template::expressions));
         all.extend(selector.iter().flat_map(Data::expressions));
         all.extend(self.artifacts().iter().flat_map(|path| path.pattern.expressions()));
         all.extend(env.values().chain(dir).chain(image).chain(network).flat_map(Template::expressions));

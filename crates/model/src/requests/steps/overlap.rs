@@ -9,11 +9,15 @@ use crate::{
 };
 
 /// Whether the work user needs the workspace neither beside this job, nor beside a container that may prolong its loan.
-pub(super) fn may_own(state: &State, live: &LiveRequest, job: JobPlace) -> bool {
-    let Some(frame) = live.terms.frame.as_ref().filter(|frame| frame.may_own(job)) else { return false };
+/// On an old host, the work user also needs it to deliver inputs and caches.
+pub(super) fn may_own(state: &State, live: &LiveRequest, job: JobPlace, is_old_host: bool) -> bool {
+    let Some(frame) = live.terms.frame.as_ref().filter(|frame| frame.may_own(job, is_old_host)) else {
+        return false;
+    };
     let around =
         live.terms.parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
-    frame.workspace == Workspace::Own || around.is_some_and(|(live, job)| may_own(state, live, job))
+    frame.workspace == Workspace::Own
+        || around.is_some_and(|(live, job)| may_own(state, live, job, is_old_host))
 }
 
 /// Who uses the workspace during a step.
@@ -24,9 +28,9 @@ enum WorkspaceUser {
 }
 
 impl Frame {
-    fn may_own(&self, job: JobPlace) -> bool {
+    fn may_own(&self, job: JobPlace, is_old_host: bool) -> bool {
         let users = Vec::from_iter(
-            self.steps.iter().map(|step| step.workspace_user(self.environment.image.is_some())),
+            self.steps.iter().map(|step| step.workspace_user(self.environment.image.is_some(), is_old_host)),
         );
         if let Shape::Each { items, parallel, .. } = &self.shape {
             return items.len() == 1 || *parallel == Some(1) || users == [Some(WorkspaceUser::Container)];
@@ -62,18 +66,21 @@ impl Frame {
 }
 
 impl Step {
-    fn workspace_user(&self, inherits_image: bool) -> Option<WorkspaceUser> {
+    fn workspace_user(&self, inherits_image: bool, is_old_host: bool) -> Option<WorkspaceUser> {
         let has_image = inherits_image || self.environment.image.is_some();
         let is_container = match &self.action {
             Action::Group { steps, has_workspace: false } => {
-                return steps.iter().filter_map(|step| step.workspace_user(has_image)).max();
+                return steps.iter().filter_map(|step| step.workspace_user(has_image, is_old_host)).max();
             }
             Action::Script(_) | Action::Program(_) => has_image,
             action if action.has_process() => self.called() == CONTAINER_JOB || action.is_build(),
             _ => return None,
         };
-        // The work user puts these into the workspace.
         let gets_files = !self.inputs().is_empty() || self.caches.values().any(|path| !path.starts_with('/'));
-        Some(if is_container && !gets_files { WorkspaceUser::Container } else { WorkspaceUser::WorkUser })
+        Some(if is_container && !(gets_files && is_old_host) {
+            WorkspaceUser::Container
+        } else {
+            WorkspaceUser::WorkUser
+        })
     }
 }

@@ -97,13 +97,14 @@ impl Frame {
         ))
     }
 
-    /// `None` unless the step or its workspace has a key of version 5, or a stored image.
+    /// `None` unless the step or its workspace has a key of version 5 or 6, or a stored image.
     fn demand(&self, step: &Step, scope: &Scope) -> Option<Demand> {
+        let needs_v6 = self.environment.umask.is_some() || step.v6_key().is_some();
         let mut demand = match self.workspace {
             Workspace::None | Workspace::IfAlive(_) => {
                 let is_new =
                     step.v5_key().is_some() || step.has_stored_image(self.environment.image.as_ref(), scope);
-                is_new.then(Demand::default)
+                (is_new || needs_v6).then(|| Demand { needs_v6, ..Demand::default() })
             }
             Workspace::Own | Workspace::Of(_) => self.workspace_demand.as_deref().cloned(),
         }?;
@@ -118,10 +119,14 @@ impl Frame {
     /// What all steps in the workspace of this frame need of its host.
     pub(super) fn find_workspace_demand(&self, scope: &Scope) -> Option<Demand> {
         let image = self.environment.image.as_ref();
-        if self.v5_key().is_none() && !self.steps.iter().any(|step| step.has_stored_image(image, scope)) {
+        let needs_v6 = self.v6_key().is_some();
+        if !needs_v6
+            && self.v5_key().is_none()
+            && !self.steps.iter().any(|step| step.has_stored_image(image, scope))
+        {
             return None;
         }
-        let (mut demand, mut left) = (Demand::default(), Vec::from_iter(&self.steps));
+        let (mut demand, mut left) = (Demand { needs_v6, ..Demand::default() }, Vec::from_iter(&self.steps));
         while let Some(step) = left.pop() {
             demand.has_grace |= step.has_grace();
             if let Some(resources) = &step.resources {

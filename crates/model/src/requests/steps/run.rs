@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    Action, COMPOSE_UP, Expression, PathPattern, Scope, ServiceRun, Step, StepError, Template, Work,
+    Action, COMPOSE_UP, CacheUser, Expression, PathPattern, Scope, ServiceRun, Step, StepError, Template,
+    Work,
     expression::budget::Budget,
     work::{outputs_read, sleep_args},
 };
@@ -36,6 +37,9 @@ pub struct StepRun {
     pub(super) workspace: Option<RequestId>,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub(super) owns_workspace: bool,
+    /// `None` without caches, and from a server of 0.4.0.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub cache_user: Option<CacheUser>,
 }
 
 /// The surroundings of a step's process, without secrets.
@@ -78,9 +82,9 @@ pub fn check_network(name: &str) -> Result<(), StepError> {
 impl StepRun {
     /// Takes the place of a try that must not run. Its machine gets nothing but the reason, and reports that.
     pub(crate) fn refused(name: Arc<str>, reason: &StepError) -> Self {
-        let (scope, files, workspace, owns_workspace) = Default::default();
+        let (scope, files, workspace, owns_workspace, cache_user) = Default::default();
         let step = Step::new(name, Action::Program(Vec::new()));
-        Self { step, skipped: Err(reason.to_string()), scope, files, workspace, owns_workspace }
+        Self { step, skipped: Err(reason.to_string()), scope, files, workspace, owns_workspace, cache_user }
     }
 
     /// # Errors
@@ -215,7 +219,7 @@ impl StepRun {
 
 impl Action {
     /// Whether it runs a program with the variables, the files and the workspace of its step.
-    pub(super) fn has_process(&self) -> bool {
+    pub fn has_process(&self) -> bool {
         match self {
             Self::Script(_) | Self::Program(_) => true,
             Self::Job { job_type, .. } if &**job_type == COMPOSE_UP => true,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{Expression, JobImage, Scope, StepError, Template};
-use crate::requests::spec::Wait;
+use crate::{machine::encoding::added, requests::spec::Wait};
 
 const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -21,6 +21,9 @@ pub struct Service {
     /// It is healthy once each of them has succeeded.
     pub checks: Vec<ServiceCheck>,
     pub start_timeout: Option<Wait>,
+    /// Its ports, by those on the step's `localhost` that lead to them. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub localhost_ports: BTreeMap<u16, u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +42,7 @@ pub struct ServiceRun {
     pub env: Vec<(String, String)>,
     pub checks: Vec<ServiceCheck>,
     pub start_timeout: Duration,
+    pub localhost_ports: BTreeMap<u16, u16>,
 }
 
 impl Service {
@@ -59,6 +63,7 @@ impl Service {
                 command: self.command.iter().map(text).collect::<Result<_, _>>()?,
                 env: env.collect::<Result<_, _>>()?,
                 checks: self.checks.clone(),
+                localhost_ports: self.localhost_ports.clone(),
                 start_timeout: self.start_timeout.as_ref().map_or(DEFAULT_START_TIMEOUT, Wait::duration),
             })
         };

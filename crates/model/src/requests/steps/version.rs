@@ -1,12 +1,17 @@
 //! The keys that need cluster version 5 or 6. Before it, the cluster refuses a file that has one. After it, no worker of
-//! 0.3.0 hosts a step or a workspace that has one, or a stored image.
+//! an earlier version hosts a step or a workspace that has one. A stored image counts as a key of version 5.
 
 use capstan_types::Image;
 
 use super::{Action, COMPOSE_FILES, Data, Expression, Frame, Scope, Step, Template};
 use crate::{
     machine::{state::State, versions},
-    requests::{build::graph::BuildError, job::CONTAINER_JOB, spec::Sequence, triggers::When},
+    requests::{
+        build::graph::BuildError,
+        job::CONTAINER_JOB,
+        spec::Sequence,
+        triggers::{TriggerSpec, When},
+    },
 };
 
 impl Sequence {
@@ -28,14 +33,19 @@ impl Sequence {
 
     fn v6_key(&self) -> Option<&'static str> {
         let steps = || self.frame.iter().flat_map(|frame| frame.all_steps());
-        let follows_problems = self
-            .options
-            .triggers
-            .iter()
-            .any(|it| matches!(&it.when, When::After { subject, .. } if subject.starts_with("problem/")));
+        let of_trigger = |trigger: &TriggerSpec| match &trigger.when {
+            When::After { subject, .. } => subject.starts_with("problem/").then_some("after: problem"),
+            When::Webhook { .. } => first_set([
+                ("paths", !trigger.paths.is_empty()),
+                ("event.name", trigger.references().any(|path| path[0] == "event")),
+            ]),
+            When::Cron { .. } => None,
+        };
         let mut keys = ["run", "atomic", "message", "hide_data", "replace_data"].into_iter();
         keys.find(|key| steps().any(|step| step.compose_arg(key).is_some()))
-            .or(follows_problems.then_some("after: problem"))
+            .or(self.options.supersede.map(|_| "supersede"))
+            .or_else(|| self.options.triggers.iter().find_map(of_trigger))
+            .or_else(|| self.frame.as_ref()?.v6_key())
     }
 }
 
@@ -48,6 +58,11 @@ impl Frame {
         };
         let expressions = self.all_steps().chain([&defaults]).flat_map(Step::expressions);
         expressions.flat_map(Expression::references).any(|path| path.starts_with(&["request", "project"]))
+    }
+
+    /// Only those that the hosts of its steps must know.
+    pub(crate) fn v6_key(&self) -> Option<&'static str> {
+        self.environment.umask.map(|_| "umask").or_else(|| self.all_steps().find_map(Step::v6_key))
     }
 
     pub(crate) fn v5_key(&self) -> Option<&'static str> {
@@ -78,6 +93,13 @@ impl Step {
         let inherited = self.environment.image.as_ref().or(default);
         self.image(default).and_then(known).is_some_and(|image| image.split('/').next() == Some(Image::STORE))
             || self.inner().iter().any(|inner| inner.has_stored_image(inherited, scope))
+    }
+
+    pub(super) fn v6_key(&self) -> Option<&'static str> {
+        first_set([
+            ("cache: ${{ … }}", !self.cache_names.is_empty()),
+            ("ports: LOCAL:PORT", self.services.iter().any(|service| !service.localhost_ports.is_empty())),
+        ])
     }
 
     /// Without those of inner steps.

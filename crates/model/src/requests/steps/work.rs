@@ -10,9 +10,9 @@ use capstan_types::cluster::is_loopback;
 use serde_json::json;
 
 use super::{
-    ARTIFACT, Action, COMPOSE_UP, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, ImageBuild,
-    Process, Scope, Shape, Step, StepError, StepRun, Template, Workspace, expression::budget::Budget,
-    overlap, placement, request_outputs,
+    ARTIFACT, Action, COMPOSE_UP, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope,
+    Shape, Step, StepError, StepRun, Template, Workspace, expression::budget::Budget, overlap, placement,
+    request_outputs,
 };
 use crate::{
     ids::RequestId,
@@ -23,6 +23,7 @@ use crate::{
         job::{CONTAINER_JOB, Job, is_child},
         json::{self, JsonMap, JsonText},
         request::LiveRequest,
+        run::children::FAMILY_JOBS_MAX,
         spec::Wait,
     },
 };
@@ -32,12 +33,12 @@ const READ_BYTES_MAX: usize = 1024 * 1024;
 
 /// A step whose turn has come.
 pub struct StepTry<'a> {
-    state: &'a State,
-    live: &'a LiveRequest,
+    pub(super) state: &'a State,
+    pub(super) live: &'a LiveRequest,
     /// The request with the args and the files.
-    base: &'a LiveRequest,
-    frame: &'a Frame,
-    job: JobPlace,
+    pub(super) base: &'a LiveRequest,
+    pub(super) frame: &'a Frame,
+    pub(super) job: JobPlace,
     pub step: &'a Step,
     /// Its own, and the defaults.
     pub environment: Environment,
@@ -151,7 +152,9 @@ impl<'a> StepTry<'a> {
         let frame = self.base.terms.frame.as_ref().filter(|_| has_files);
         let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
         let caches = self.caches();
-        let Step { name, action, outputs, services, transfers, resources, grace, .. } = self.step.clone();
+        let cache_user = self.cache_user().filter(|_| !caches.is_empty() && self.host_knows(versions::V6));
+        let Step { name, action, outputs, services, transfers, resources, grace, cache_names, .. } =
+            self.step.clone();
         let mut step = Step {
             condition,
             outputs,
@@ -160,6 +163,7 @@ impl<'a> StepTry<'a> {
             resources,
             grace,
             caches,
+            cache_names,
             environment: self.environment,
             ..Step::new(name, action)
         };
@@ -173,7 +177,7 @@ impl<'a> StepTry<'a> {
                 "it reads more than {READ_BYTES_MAX} bytes of outputs; pass files in a workspace"
             ));
         }
-        StepRun { step, skipped, scope, files, workspace, owns_workspace }
+        StepRun { step, skipped, scope, files, workspace, owns_workspace, cache_user }
     }
 
     /// [`Self::is_skipped`] for a worker, which should not get the values and secrets of a skipped step. Assignments
@@ -188,27 +192,18 @@ impl<'a> StepTry<'a> {
         scope.budget.has_sufficed().then_some(skipped)
     }
 
-    /// A worker of 0.3.0 does not know this field.
+    /// Whether the binary on its machine has this cluster version. Only workers get their tries from another binary.
+    fn host_knows(&self, version: u32) -> bool {
+        let worker = self.live.runs_on(self.job).and_then(|runner| self.state.workers.get(runner.node));
+        worker.is_none_or(|worker| worker.newest >= version)
+    }
+
     fn owns_workspace(&self) -> bool {
-        let worker = || self.state.workers.get(self.live.runs_on(self.job)?.node);
         (self.environment.image.is_some()
             || self.step.called() == CONTAINER_JOB
             || self.step.action.is_build())
-            && worker().is_none_or(|worker| worker.newest >= versions::V5)
-            && overlap::may_own(self.state, self.live, self.job)
-    }
-
-    /// Its caches, under names that no other request type or project has. A file that was not pushed may have any type, so it
-    /// shares them only with the files of the same user.
-    fn caches(&self) -> BTreeMap<Arc<str>, Arc<str>> {
-        let created = &self.base.created;
-        let user = self.frame.is_ad_hoc.then_some(&created.user);
-        let project = self.live.terms.project.as_deref().unwrap_or_default();
-        let full_name = |name| format!("{project}{}", json!([user, created.request_type, name])).into();
-        if self.step.action.is_build() {
-            return BTreeMap::from([(full_name(&self.step.name), ImageBuild::CACHE.into())]);
-        }
-        self.step.caches.iter().map(|(name, path)| (full_name(name), path.clone())).collect()
+            && self.host_knows(versions::V5)
+            && overlap::may_own(self.state, self.live, self.job, !self.host_knows(versions::V6))
     }
 
     fn alone(&self) -> Result<Work, StepError> {
@@ -217,6 +212,15 @@ impl<'a> StepTry<'a> {
 
     fn child(&self, shape: Shape, steps: Vec<Step>) -> Result<Work, StepError> {
         let is_group = matches!(shape, Shape::Steps | Shape::Finally);
+        // Apply would refuse it too, but only after thousands of items have each built their child.
+        let root = self.state.requests.get(&self.live.root());
+        let earlier = root.map_or(0, |root| root.total_jobs() + root.control.jobs_below);
+        let items = if let Shape::Each { items, .. } = &shape { items.len() } else { 0 };
+        if items > 0
+            && earlier as usize + items * least_jobs(&steps[0], &self.scope) > FAMILY_JOBS_MAX as usize
+        {
+            return Err(StepError::TooManyJobs);
+        }
         let workspace = match (self.frame.workspace, &self.step.action) {
             (_, Action::Group { has_workspace: true, .. }) if is_group => Workspace::Own,
             (Workspace::Own, _) if shape == Shape::Finally => Workspace::IfAlive(self.live.id()),
@@ -320,9 +324,37 @@ fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
     outputs
 }
 
+/// The jobs that a step is sure to need, as far as the lists inside it are known already.
+fn least_jobs(step: &Step, scope: &Scope) -> usize {
+    let count = |inner: &Step| match &inner.each {
+        _ if inner.condition.is_some() => 1,
+        Some(each) if each.is_everywhere || each.condition.is_some() => 1,
+        Some(each) => {
+            let mut scope = scope.clone();
+            scope.others.remove("item");
+            let has_default = each.items.expressions().into_iter().any(Expression::has_default);
+            let count =
+                items(&each.items, &scope).ok().filter(|_| !has_default).map_or(1, |items| items.len());
+            count.saturating_mul(least_jobs(inner, &scope)).max(1)
+        }
+        None => least_jobs(inner, scope),
+    };
+    let is_sure = step.condition.is_none();
+    step.inner()
+        .iter()
+        .filter(|_| is_sure)
+        .map(count)
+        .fold(1, usize::saturating_add)
+        .min(FAMILY_JOBS_MAX as usize)
+}
+
 /// The items of an `each`.
 pub(super) fn items(list: &Data, scope: &Scope) -> Result<Vec<JsonText>, StepError> {
-    let items = list.render(scope)?.elements().map_err(StepError::NotAList)?;
+    let mut items = list.render(scope)?.elements().map_err(StepError::NotAList)?;
+    // Splitting an empty string gives one, and a script would take `/srv/$item` for the whole directory.
+    if matches!(list, Data::Text(text) if text.expressions().any(Expression::splits)) {
+        items.retain(|item| item.to_text().is_none_or(|text| !text.trim().is_empty()));
+    }
     if items.len() > ITEMS_MAX {
         return Err(StepError::TooManyItems(items.len()));
     }

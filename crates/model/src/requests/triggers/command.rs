@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{IncidentReason, Missed, Pending, Trigger, When};
 use crate::{
     ids::RequestId,
-    machine::versions,
+    machine::{encoding::added, versions},
     requests::{command::CreateWithTerms, spec_store::SpecsId},
     time::Timestamp,
 };
@@ -52,6 +52,9 @@ pub struct Declared {
     pub when: When,
     /// The first due time of a schedule.
     pub next: Option<Timestamp>,
+    /// See [`Trigger::is_of_cluster`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_of_cluster: bool,
 }
 
 /// Starts the request of a trigger, or records why it does not start.
@@ -129,6 +132,7 @@ impl TriggerCommand {
     pub(crate) fn since(&self) -> u32 {
         match self {
             Self::NoteIncident { .. } => versions::V6,
+            Self::Declare { triggers, .. } if triggers.iter().any(|it| it.is_of_cluster) => versions::V6,
             Self::NoteDelivery { .. } => versions::V5,
             _ => versions::V4,
         }

@@ -99,6 +99,12 @@ impl<'a> End<'a> {
         }
     }
 
+    /// Continues the path of the triggers that led to a request, so that they cannot loop.
+    fn caused_by(self, request: Option<&LiveRequest>) -> Self {
+        let Some(origin) = request.and_then(|live| live.terms.origin.as_ref()) else { return self };
+        Self { earlier: origin.triggers.clone(), cascade: origin.cascade, ..self }
+    }
+
     fn of(state: &'a State, event: &'a Event) -> Option<Self> {
         let end = Self::new;
         Some(match event {
@@ -109,13 +115,6 @@ impl<'a> End<'a> {
                 }
                 Self {
                     request: Some(live),
-                    earlier: live
-                        .terms
-                        .origin
-                        .as_ref()
-                        .map(|origin| origin.triggers.clone())
-                        .unwrap_or_default(),
-                    cascade: live.terms.origin.as_ref().and_then(|origin| origin.cascade),
                     ..end(
                         "request",
                         &live.created.request_type,
@@ -123,12 +122,19 @@ impl<'a> End<'a> {
                         error.as_deref().unwrap_or_default(),
                     )
                 }
+                .caused_by(Some(live))
             }
-            Event::Lrp(LrpEvent::Updated(news)) => match &news.step {
-                UpdateStep::Complete => end("lrp", &news.guid, "UPDATED", ""),
-                UpdateStep::Failed { reason, .. } => end("lrp", &news.guid, "REVERTED", reason),
-                UpdateStep::Begun { .. } | UpdateStep::Waiting | UpdateStep::Promoted { .. } => return None,
-            },
+            Event::Lrp(LrpEvent::Updated(news)) => {
+                let request = state.lrps.rollout(news.guid.as_str()).and_then(|rollout| rollout.request);
+                match &news.step {
+                    UpdateStep::Complete => end("lrp", &news.guid, "UPDATED", ""),
+                    UpdateStep::Failed { reason, .. } => end("lrp", &news.guid, "REVERTED", reason),
+                    UpdateStep::Begun { .. } | UpdateStep::Waiting | UpdateStep::Promoted { .. } => {
+                        return None;
+                    }
+                }
+                .caused_by(request.and_then(|request| state.requests.get(&request)))
+            }
             Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. })
                 if after.crash_count > 0 && after.crash_count != before.crash_count =>
             {
@@ -196,6 +202,7 @@ impl<'a> End<'a> {
         let owner = |kind: ObjectKind| state.auth.policy().projects.owner(&kind.named(&*self.name));
         let project = match self.kind {
             "lrp" => owner(ObjectKind::Lrp),
+            "trigger" if state.triggers.get(&self.name).is_some_and(|trigger| trigger.is_of_cluster) => None,
             "trigger" => owner(ObjectKind::Trigger),
             "problem" => self
                 .name

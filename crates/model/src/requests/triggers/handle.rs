@@ -73,13 +73,14 @@ fn declare(state: &State, specs: SpecsId, declared: &[Declared]) -> Decision {
     let orphans = orphans.map(|(number, _)| TriggerEvent::Served(number));
     let mut events: Vec<Event> =
         removed.chain(orphans).chain([TriggerEvent::Declared { specs }]).map(Event::Trigger).collect();
-    for Declared { name, when, next } in declared.iter().cloned() {
+    for Declared { name, when, next, is_of_cluster } in declared.iter().cloned() {
         let trigger = match triggers.get(&name) {
-            Some(old) if old.when == when => continue,
-            Some(old) => Trigger { when, next, ..(**old).clone() },
+            Some(old) if old.when == when && old.is_of_cluster == is_of_cluster => continue,
+            Some(old) if old.when == when => Trigger { is_of_cluster, ..(**old).clone() },
+            Some(old) => Trigger { when, next, is_of_cluster, ..(**old).clone() },
             None => {
                 let (paused, last, missed, calls, deliveries) = Default::default();
-                Trigger { when, next, paused, last, missed, calls, deliveries }
+                Trigger { when, next, paused, last, missed, calls, deliveries, is_of_cluster }
             }
         };
         events.push(changed(&name, trigger));

@@ -64,6 +64,8 @@ pub struct TriggerSpec {
     pub args: Data,
     /// A webhook call for which this is false starts nothing.
     pub condition: Option<Expression>,
+    /// Nor does a push that changes none of these; empty for all files.
+    pub paths: Vec<crate::requests::steps::PathPattern>,
 }
 
 /// New variants go at the end.
@@ -113,6 +115,9 @@ pub struct Trigger {
     /// The last calls of a webhook, the newest first. Since version 5.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub deliveries: Vec<Delivery>,
+    /// Whether its spec belongs to no project, whatever its name. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_of_cluster: bool,
 }
 
 /// The newest request of a trigger. A schedule that must not overlap prefers one that still runs.

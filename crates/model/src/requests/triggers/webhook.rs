@@ -9,13 +9,15 @@ use crate::{
     ids::RequestId,
     requests::{
         json::{self, JsonText},
-        steps::{Expression, Scope},
+        steps::{Expression, Reference, Scope, Selection},
     },
     time::Timestamp,
 };
 
 /// The most calls that a webhook remembers.
 const DELIVERIES_MAX: usize = 10;
+/// GitHub lists no more commits of a push, and does not say so.
+const GITHUB_COMMITS: usize = 2_048;
 
 /// A call of a webhook, and its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,14 +51,54 @@ impl Trigger {
     }
 }
 
+/// The part of a push that GitHub, Gitea and GitLab have in common.
+#[derive(Deserialize)]
+struct Push {
+    commits: Vec<Commit>,
+    #[serde(alias = "total_commits_count")]
+    total_commits: Option<usize>,
+    forced: Option<bool>,
+}
+
+#[derive(Deserialize)]
+struct Commit {
+    added: Option<Vec<String>>,
+    modified: Option<Vec<String>>,
+    removed: Option<Vec<String>>,
+}
+
 impl TriggerSpec {
+    /// The values that its expressions name.
+    pub(crate) fn references(&self) -> impl Iterator<Item = Reference<'_>> {
+        self.args.expressions().into_iter().chain(&self.condition).flat_map(Expression::references)
+    }
+
     /// The scope for a call. It has only the fields that expressions name, because a push may list thousands of files.
-    pub fn scope_of_call(&self, body: JsonText) -> Scope {
-        let expressions = self.args.expressions().into_iter().chain(&self.condition);
-        let paths = expressions.flat_map(Expression::references);
+    pub fn scope_of_call(&self, body: JsonText, event: &str) -> Scope {
+        let paths = self.references().filter(|path| path[0] == "body");
         let names: Option<Vec<&str>> = paths.map(|path| path.get(1).copied()).collect();
         let fields =
             names.filter(|_| body.as_str().starts_with('{')).map(|names| json::picked(&body, &names));
-        Scope { others: [("body".into(), fields.unwrap_or(body))].into(), ..Scope::default() }
+        let event = JsonText::from(&serde_json::json!({ "name": event }));
+        Scope {
+            others: [("body".into(), fields.unwrap_or(body)), ("event".into(), event)].into(),
+            ..Scope::default()
+        }
+    }
+
+    /// False only if the body lists all changed files, and `paths` has none of them. A needless run is better than an
+    /// untested commit.
+    pub fn may_change_paths(&self, body: &JsonText) -> bool {
+        let push = (!self.paths.is_empty()).then(|| serde_json::from_str(body.as_str()).ok());
+        let Some(Push { commits, total_commits, forced }) = push.flatten() else { return true };
+        let is_whole = (1..GITHUB_COMMITS).contains(&commits.len())
+            && total_commits.is_none_or(|total| total <= commits.len())
+            && forced != Some(true);
+        let mut selection = Selection::new(&self.paths);
+        !is_whole
+            || commits.iter().any(|Commit { added, modified, removed }| {
+                let mut files = [added, modified, removed].into_iter().flatten().flatten().peekable();
+                files.peek().is_none() || files.any(|file| selection.select(file) == Some(true))
+            })
     }
 }

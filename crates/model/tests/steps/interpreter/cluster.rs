@@ -11,6 +11,7 @@ use capstan_model::{
     cluster::{labels::SetLabels, workers::WorkersCommand},
     ids::{JobId, NodeId, RequestId, TryNo},
     machine::command::Command,
+    machine::versions::V6,
     requests::{
         archive,
         build::preview,
@@ -57,7 +58,8 @@ impl Cluster {
             let set = SetLabels { node, name, is_reserved: None, values: BTreeMap::new() };
             world.apply(Command::Workers(WorkersCommand::SetLabels(Box::new(set)))).unwrap();
         }
-        world.push(&file.texts()).unwrap_or_else(|findings| panic!("{findings:?} in {:?}", file.texts()));
+        let texts = if version < V6 { file.texts() } else { file.texts_of_v6() };
+        world.push(&texts).unwrap_or_else(|findings| panic!("{findings:?} in {texts:?}"));
         let (tries, signals) = Default::default();
         Self { started_at: world.now(), world, request_type: file.name.clone(), tries, signals }
     }
@@ -202,7 +204,13 @@ fn environment(world: &World, running: &RunningTry<'_>, process: Process) -> BTr
     assert_eq!(id, running.live.root().to_string(), "a step sees the id of a child request");
     let selector = StepTry::of(world.state(), running.live, running.place).unwrap().environment.selector;
     let name = |image: String| MACHINES.into_iter().find(|name| image.contains(name)).map(str::to_owned);
-    let step = StepTry::of(world.state(), running.live, running.place).unwrap().into_run().step;
+    let run = StepTry::of(world.state(), running.live, running.place).unwrap().into_run();
+    if world.state().allows(V6) {
+        assert_eq!(run.step.environment.umask, Some(0o002));
+        assert!(services.iter().all(|service| service.localhost_ports == [(2, 1)].into()));
+        assert!(run.caches().unwrap().keys().all(|name| name.ends_with(r#","c-2"]"#)), "{:?}", run.caches());
+    }
+    let step = run.step;
     let resources = step.resources.unwrap_or_default();
     let limit = |limit: u32| (limit > 0).then(|| limit.to_string());
     let options = [

@@ -29,7 +29,7 @@ use crate::{
 const MESSAGE_CHARS_MAX: usize = 500;
 
 pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
-    let Approval { awaited, args, refused } = approval;
+    let Approval { awaited, args, refused, passed_by } = approval;
     let PendingApproval { request_id, request_type, user, job_id, name, try_no, message, .. } = awaited;
     let headline = html! {
         a href={ "/ui/requests/" (request_id) "?job=" (job_id) "#job" } { b { (name) } }
@@ -44,8 +44,15 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
             }
         }
     };
-    let awaited =
-        Awaited { request_id, request_type, job_id, name, try_no: *try_no, refused: refused.as_deref() };
+    let awaited = Awaited {
+        request_id,
+        request_type,
+        job_id,
+        name,
+        try_no: *try_no,
+        refused: refused.as_deref(),
+        passed_by: passed_by.as_deref(),
+    };
     html! {
         div id={ "a-" (request_id) "-" (job_id) } {
             (problem(Look::Asks, "needs approval", headline, None, awaited.buttons()))

@@ -73,6 +73,8 @@ pub struct Approval {
     pub args: String,
     /// Why the reader cannot decide; `None` if the reader can.
     pub refused: Option<String>,
+    /// The later run that has passed this approval.
+    pub passed_by: Option<String>,
 }
 
 /// An update that waits for a person, or has failed.

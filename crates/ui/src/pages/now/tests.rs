@@ -43,7 +43,7 @@ fn approval(job: usize, text: &str, refused: Option<&str>) -> Approval {
         since: at(900),
         deadline: Some(at(3_600)),
     };
-    Approval { awaited, args: text.to_owned(), refused: refused.map(str::to_owned) }
+    Approval { awaited, args: text.to_owned(), refused: refused.map(str::to_owned), passed_by: None }
 }
 
 fn lrp(guid: &str, unplaced: u32) -> ListedLrp {

@@ -187,7 +187,7 @@ fn facts(shown: &Shown, jobs: &str) -> Vec<Markup> {
     if let Some(retry) = request.retried_by.last() {
         facts.push(html! { "retried as " (other(retry)) });
     } else if let Some(later) = &request.superseded_by {
-        facts.push(html! { "succeeded later as " (other(later)) });
+        facts.push(html! { @if request.state == "FAIL" { "succeeded later as " } @else { "superseded by " } (other(later)) });
     }
     facts.push(html! { "id " code { (request.id) } " " (copy_link()) });
     facts

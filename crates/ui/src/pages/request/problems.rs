@@ -126,7 +126,16 @@ pub(super) fn decisions(shown: &Shown, awaited: &AwaitedApproval) -> Markup {
     let RequestDetail { id, kind, .. } = &shown.request;
     let AwaitedApproval { job_id, name, try_no, .. } = awaited;
     let refused = shown.may_start.as_deref();
-    Awaited { request_id: id, request_type: kind, job_id, name, try_no: *try_no, refused }.buttons()
+    Awaited {
+        request_id: id,
+        request_type: kind,
+        job_id,
+        name,
+        try_no: *try_no,
+        refused,
+        passed_by: shown.request.superseded_by.as_deref(),
+    }
+    .buttons()
 }
 
 fn failure(shown: &Shown, found: &Found<'_>, tries: &[&JobTry], address: &Address) -> Markup {

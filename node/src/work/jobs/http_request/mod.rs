@@ -91,7 +91,7 @@ impl JobType for HttpRequest {
 }
 
 fn parse(args: &JsonMap) -> Result<Stored, ArgError> {
-    let url = text_arg(args, "url")?;
+    let url = text_arg(args, "url")?.trim_end_matches(['\r', '\n']).to_owned();
     let parsed: Uri = url.parse().map_err(|error| ArgError::value("url", quoted(&url), error))?;
     if !matches!(parsed.scheme_str(), Some("http" | "https")) || parsed.host().is_none_or(str::is_empty) {
         return Err(ArgError::value("url", quoted(&url), "expected http://host/path or https://host/path"));
@@ -157,7 +157,8 @@ fn headers(args: &JsonMap) -> Result<BTreeMap<String, String>, ArgError> {
         Some(Value::Object(members)) => members
             .into_iter()
             .map(|(name, value)| match value {
-                Value::String(text) => Ok((name, text)),
+                // A secret from a file ends with a line ending.
+                Value::String(text) => Ok((name, text.trim_end_matches(['\r', '\n']).to_owned())),
                 Value::Number(_) | Value::Bool(_) => Ok((name, value.to_string())),
                 other => Err(ArgError::HeaderNotText(name, other)),
             })

@@ -22,7 +22,7 @@ const QUOTED_BYTES: u64 = 500;
 
 /// Repeats each check until it has succeeded once. The time limit begins when the container runs.
 pub(super) async fn wait(service: &ServiceLaunch) -> Result<(), ServiceError> {
-    let ServiceLaunch { container, checks, start_timeout } = service;
+    let ServiceLaunch { container, checks, start_timeout, .. } = service;
     // If it cannot start, the caller sees its exit.
     while run(container, &[]).await.is_err() {
         sleep(PAUSE).await;

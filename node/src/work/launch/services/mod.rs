@@ -9,6 +9,7 @@ mod container;
 mod health;
 
 use std::{
+    collections::BTreeMap,
     env, fs, io, mem,
     os::unix::process::ExitStatusExt,
     process::{ExitCode, ExitStatus},
@@ -18,7 +19,7 @@ use std::{
 use capstan_container::{
     PROGRAM, PrivateNetwork,
     image::{self, ImageError, LocalImage},
-    request::Launch,
+    request::{Forward, Launch},
 };
 use capstan_guardian::memory_file;
 use capstan_model::requests::steps::{ServiceCheck, ServiceRun};
@@ -50,6 +51,8 @@ pub struct ServiceLaunch {
     container: Launch,
     checks: Vec<ServiceCheck>,
     start_timeout: Duration,
+    #[serde(default)]
+    localhost_ports: BTreeMap<u16, u16>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -67,11 +70,11 @@ enum ServiceError {
 impl ServiceLaunch {
     /// `launch` has the settings of the node.
     pub(crate) fn new(mut launch: Launch, service: ServiceRun) -> Self {
-        let ServiceRun { command, env, checks, start_timeout, .. } = service;
+        let ServiceRun { command, env, checks, start_timeout, localhost_ports, .. } = service;
         launch.container.args = Some(command).filter(|command| !command.is_empty());
         // None of its data outlives it.
         launch.container.stop_signal = "SIGKILL".to_owned();
-        Self { container: Launch { env, ..launch }, checks, start_timeout }
+        Self { container: Launch { env, ..launch }, checks, start_timeout, localhost_ports }
     }
 
     /// The image stays on the machine while the result exists.
@@ -131,18 +134,31 @@ fn connect(
     let members = services.iter_mut().map(|service| &mut service.container);
     if let Some(container) = &mut job.container {
         let network = PrivateNetwork::create(file, members, container)?;
+        container.step.forwards = forwards(services);
         return Ok((network, LaunchRequest::Job(job)));
     }
     // It runs no program of its image, so any image will do.
     let mut holder =
         Launch { idle: true, name: NETWORK_HOLDER.into(), dir: dir.join(NETWORK_HOLDER), ..first.container };
     let network = PrivateNetwork::create(file, members, &mut holder)?;
+    holder.step.forwards = forwards(services);
     services.push(ServiceLaunch {
         container: holder.clone(),
         checks: Vec::new(),
         start_timeout: Duration::MAX,
+        localhost_ports: BTreeMap::new(),
     });
     Ok((network, LaunchRequest::JobInNetwork(job, Box::new(holder))))
+}
+
+/// The services must have their network.
+fn forwards(services: &[ServiceLaunch]) -> Vec<Forward> {
+    let doors =
+        services.iter().filter_map(|service| Some((service, service.container.network.as_ref()?.door?)));
+    let forwards = doors.flat_map(|(service, door)| {
+        service.localhost_ports.iter().map(move |(&local, &port)| Forward { local, door, port })
+    });
+    forwards.collect()
 }
 
 /// Runs the step once all services are healthy, and stops it if one of them exits.

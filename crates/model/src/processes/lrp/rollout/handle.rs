@@ -23,7 +23,7 @@ use crate::{
 /// A manifest that is equal to the wanted version creates no new one, and neither does one that is equal to
 /// the good version. So an update that is taken back touches no instance that still has the good version.
 pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Decision {
-    let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label } = apply;
+    let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label, request } = apply;
     if state.certificates.config().is_some() {
         routes::check(state, apply)?;
     }
@@ -41,7 +41,7 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     handle::check_definition(state, guid, definition, has)?;
     let mut draft = Draft::new(state, at);
     let mut change = changed(state, &mut draft, desired, *draw);
-    change.rollout.rules = *rules;
+    (change.rollout.rules, change.rollout.request) = (*rules, *request);
     let program = Program { definition: definition.clone(), health: health.clone() };
     let mut known = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
     let comparable = |it: Program| if state.allows(versions::V5) { it.with_sorted_env() } else { it };
@@ -73,7 +73,7 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
 }
 
 fn create(state: &State, at: Timestamp, apply: &Apply) -> Decision {
-    let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label } = apply;
+    let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label, request } = apply;
     if if_version.is_some() {
         return Err(Rejection::NoSuchLrp { guid: guid.clone() });
     }
@@ -81,7 +81,7 @@ fn create(state: &State, at: Timestamp, apply: &Apply) -> Decision {
     let desire = Desire { guid: guid.clone(), definition: definition.clone(), changeable, draw: *draw };
     let mut draft = handle::add(state, at, &desire)?;
     // `add_version` takes the next number, which is that of the first version.
-    let rollout = Rollout { newest: version::FIRST - 1, ..Rollout::new(*rules) };
+    let rollout = Rollout { newest: version::FIRST - 1, request: *request, ..Rollout::new(*rules) };
     let mut change =
         Change { draft: &mut draft, guid: &desire.guid, rollout, term: state.term(), draw: *draw };
     let program = Program { definition: desire.definition.clone(), health: health.clone() };

@@ -87,6 +87,9 @@ pub struct Rollout {
     /// Whether `good_hosts` has options that were in effect. Since version 6.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub good_hosts_have_options: bool,
+    /// The request whose job has applied the last manifest. Since version 6.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub request: Option<crate::ids::RequestId>,
 }
 
 /// New variants go at the end.
@@ -212,6 +215,7 @@ impl Rollout {
             healthy_max: 0,
             good_hosts: None,
             good_hosts_have_options: false,
+            request: None,
             has_lost_copy: false,
         }
     }

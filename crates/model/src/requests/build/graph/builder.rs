@@ -153,10 +153,11 @@ impl<D: FnMut() -> JobId> Builder<D> {
             .steps
             .as_ref()
             .map_or_else(|| record_args(sequence, given), |steps| Ok(steps.args.clone()))?;
-        let RequestOptions { limit, priority, .. } = &sequence.options;
+        let RequestOptions { limit, supersede, priority, .. } = &sequence.options;
         let value_of = |name: &str| self.args.iter().find(|arg| *arg.name == *name).map(|arg| &arg.value);
         self.limit =
             limit.as_ref().map(|limit| limit.resolve(value_of)).transpose().map_err(StepError::from)?;
+        self.limit.iter_mut().for_each(|limit| limit.supersede = *supersede);
         (self.timeout, self.priority) = (sequence.timeout.clone(), *priority);
         self.project.clone_from(&sequence.project);
         if self.steps.is_some() {

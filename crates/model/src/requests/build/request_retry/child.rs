@@ -7,7 +7,7 @@ use crate::requests::{
     build::{chain::JobPlace, graph::Built},
     job::{JobState, Mark},
     request::RequestState,
-    steps::{Frame, Shape, Workspace},
+    steps::{Frame, Shape},
     terms::{JobData, RequestPolicy},
 };
 
@@ -22,7 +22,7 @@ impl Finished {
             _ => return None,
         };
         match frame.shape {
-            _ if frame.workspace != Workspace::None => None,
+            _ if self.needs_its_workspace() => None,
             Shape::Finally => None,
             // With `continue_on_error`, its only step has failed and yet counts as complete.
             Shape::Single if self.detail.jobs.iter().any(|job| job.mark == Some(Mark::Failed)) => None,

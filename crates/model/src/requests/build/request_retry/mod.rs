@@ -240,11 +240,19 @@ impl Finished {
         let complete = places.filter(|(_, job)| job.state == JobState::Complete);
         let kept = complete.filter(|(place, job)| match self.terms.frame.as_deref() {
             // The files of a workspace are gone, and `finally` always runs again.
-            Some(frame) if frame.workspace != Workspace::None => place.0 == 0,
+            Some(_) if self.needs_its_workspace() => place.0 == 0,
             Some(frame) if frame.shape == Shape::Guarded => place.0 <= 1 && job.mark < Some(Mark::Stopped),
             _ => true,
         });
         Ok(kept.map(|(place, _)| place).collect())
+    }
+
+    /// Whether steps are left that need the files of earlier ones. Those of `finally` can do without, and must not cause
+    /// a second deployment.
+    fn needs_its_workspace(&self) -> bool {
+        let Some(frame) = self.terms.frame.as_deref() else { return false };
+        let is_complete = || self.detail.jobs[1].real_state() == JobState::Complete;
+        frame.workspace != Workspace::None && !(frame.shape == Shape::Guarded && is_complete())
     }
 
     fn kept_data(&self) -> Result<&JobData, Refused> {

@@ -92,6 +92,9 @@ pub(super) fn test(name: &str, value: &Value, args: &[Value], budget: &Budget) -
         ("none", []) => Ok(value.is_none()),
         ("eq" | "ne", [other]) => Ok(equal(value, other)? == (name == "eq")),
         ("in", [whole]) => contains(whole, value, budget),
+        ("startingwith" | "endingwith", [_]) if is_list(value) => Err(Fault::Invalid(format!(
+            "{name} got a list instead of a string; to filter a webhook by changed files, use 'paths'"
+        ))),
         ("startingwith" | "endingwith", [part]) => {
             Ok(!value.is_none() && ENGINE.empty_state().perform_test(name, &[value.clone(), part.clone()])?)
         }

@@ -153,6 +153,10 @@ impl Expression {
         code.split(|c| !is_in_word(c)).any(|word| matches!(word, "default" | "defined" | "undefined"))
     }
 
+    pub(super) fn splits(&self) -> bool {
+        without_strings(&self.0).split('|').skip(1).any(|rest| word(rest.trim_start()) == "split")
+    }
+
     /// # Errors
     /// See [`ExpressionError`].
     pub fn evaluate(&self, scope: &Scope) -> Result<JsonText, ExpressionError> {

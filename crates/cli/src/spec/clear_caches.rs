@@ -1,0 +1,32 @@
+//! `capstan spec clear-caches TYPE`.
+
+use capstan_client::{Precondition, ReadOptions, spin_cycle::RequestFilter};
+use capstan_model::requests::steps::cache_variable;
+
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+    options::{CallOptions, Output},
+    text::escape,
+};
+
+pub(super) async fn run(
+    request_type: String,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let client = options.client()?;
+    // The type of `capstan run FILE` is in no spec.
+    let runs = RequestFilter { kind: Some(request_type.clone()), ..RequestFilter::default() };
+    let is_known = client.request_list().await?.iter().any(|entry| entry.name == request_type)
+        || !client.requests(&runs, ReadOptions::default()).await?.is_empty();
+    let variable = cache_variable(&request_type).filter(|_| is_known).ok_or_else(|| {
+        Failure::new(Exit::NotFound, format!("there is no request type {request_type}"), "capstan request ls")
+    })?;
+    client.put_variable(&variable.to_string(), (console.now)().to_string(), Precondition::default()).await?;
+    match options.output {
+        Output::Json => console.json(&serde_json::json!({ "cleared": request_type }))?,
+        Output::Table => console.line(format!("cleared the caches of {}", escape::line(&request_type)))?,
+    }
+    Ok(())
+}

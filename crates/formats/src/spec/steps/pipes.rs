@@ -1,0 +1,81 @@
+//! Finds the pipelines in a script whose failure a shell without `pipefail` would hide. It only guesses at the syntax.
+
+/// These hardly fail.
+const HARMLESS_WRITERS: [&str; 3] = ["echo", "printf", "yes"];
+/// These fail without input, or end early, which `pipefail` would turn into a failure.
+const JUDGING_READERS: [&str; 2] = ["grep", "head"];
+
+pub(super) fn hides_failure(script: &str) -> bool {
+    let is_one_of =
+        |names: &[&str], command: &str| command.split_whitespace().take(2).any(|word| names.contains(&word));
+    let hides = |pipeline: &str| {
+        let Some((writers, reader)) = pipeline.rsplit_once('|') else { return false };
+        (!is_one_of(&JUDGING_READERS, reader) || reader.contains(" -v"))
+            && writers.split('|').any(|writer| !is_one_of(&HARMLESS_WRITERS, writer))
+    };
+    let code = code(script).replace("||", ";").replace("&&", ";").replace("|\n", "|");
+    !script.contains("pipefail") && code.split(['\n', ';', '(', '`']).any(hides)
+}
+
+/// Without strings, comments, here-documents and the patterns of `case`.
+fn code(script: &str) -> String {
+    let (mut code, mut quote, mut end_of_document) = (String::new(), None, None);
+    for line in script.lines() {
+        if let Some(end) = end_of_document {
+            end_of_document = Some(end).filter(|end| line.trim() != *end);
+            continue;
+        }
+        let (mut own, mut chars) = (String::new(), line.chars());
+        while let Some(c) = chars.next() {
+            match (quote, c) {
+                (None | Some('"'), '\\') => _ = chars.next(),
+                (None, '#') if own.chars().next_back().is_none_or(char::is_whitespace) => break,
+                (None, '"' | '\'') => quote = Some(c),
+                (None, _) => own.push(c),
+                (Some(open), _) => quote = quote.filter(|_| c != open),
+            }
+        }
+        let marker = line
+            .split_once("<<")
+            .filter(|_| own.contains("<<"))
+            .and_then(|(_, rest)| rest.split_whitespace().next());
+        end_of_document = marker.map(|marker| marker.trim_matches(['-', '"', '\'']));
+        for part in own.split(';') {
+            code += part
+                .split_once(')')
+                .filter(|(pattern, _)| !pattern.contains('('))
+                .map_or(part, |(_, rest)| rest);
+            code.push('\n');
+        }
+    }
+    code
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_command_that_may_fail_before_a_pipe_counts() {
+        for script in [
+            "false | tee log",
+            "make | grep -v noise",
+            "make 2>&1 |\n  tee log",
+            "echo a; x=$(dump|gzip)",
+            "echo a | sed x | sh",
+        ] {
+            assert!(hides_failure(script), "{script}");
+        }
+        for script in [
+            "set -o pipefail; false | tee log",
+            "a || b",
+            "echo 'a | b' \"c | d\" e\\|f # g | h",
+            "if echo a | cmp - b; then c; fi",
+            "ls | grep -q a",
+            "case $a in b|c) d ;; e | f) g ;; esac",
+            "cat <<'END'\na | b\nEND",
+        ] {
+            assert!(!hides_failure(script), "{script}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The names of caches, and the copies that a try may get (ADR 57).
+
+use std::{collections::BTreeMap, iter, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::{ImageBuild, Shape, StepError, StepRun, StepTry};
+use crate::{
+    ids::{RequestId, VariableName},
+    time::Timestamp,
+};
+
+/// The request for which a try takes its caches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CacheUser {
+    pub request: RequestId,
+    retry_of: Option<RequestId>,
+    /// No source of the request is older. A retry may use those of its original.
+    began_at: Timestamp,
+}
+
+impl CacheUser {
+    /// Tools such as make compare times. They would take the later results of another commit for those of this one.
+    pub fn may_take(&self, returned_by: Option<RequestId>, returned_at: Timestamp) -> bool {
+        returned_at < self.began_at
+            || returned_by.is_some_and(|by| by == self.request || Some(by) == self.retry_of)
+    }
+}
+
+/// The variable whose revision is part of the name of each cache of a request type. So writing it clears them on all
+/// machines, even on those that are down.
+pub fn cache_variable(request_type: &str) -> Option<VariableName> {
+    let name = request_type.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "_");
+    format!("{name}.capstan-caches").parse().ok()
+}
+
+impl StepTry<'_> {
+    /// Its caches, under names that no other request type, project or item has. A file that was not pushed may have any
+    /// type, so it shares them only with the files of the same user.
+    pub(super) fn caches(&self) -> BTreeMap<Arc<str>, Arc<str>> {
+        let created = &self.base.created;
+        let user = self.frame.is_ad_hoc.then_some(&created.user);
+        let project = self.live.terms.project.as_deref().unwrap_or_default();
+        let full_name = |name, items: &str| {
+            let cleared =
+                cache_variable(&created.request_type).and_then(|name| self.state.variables.get(&name));
+            let cleared = cleared.map(|variable| variable.revision.to_string()).unwrap_or_default();
+            format!("{project}{}{cleared}{items}", json!([user, created.request_type, name])).into()
+        };
+        if self.step.action.is_build() {
+            return BTreeMap::from([(full_name(&self.step.name, ""), ImageBuild::CACHE.into())]);
+        }
+        self.step.caches.iter().map(|(name, path)| (full_name(name, &self.items()), path.clone())).collect()
+    }
+
+    /// The items of all lists around the step.
+    fn items(&self) -> String {
+        let around = iter::successors(Some((self.live, self.job)), |(live, _)| {
+            let parent = live.terms.frame.as_ref()?.base.and(live.terms.parent)?;
+            Some((self.state.requests.get(&parent.request)?, parent.job))
+        });
+        let lists = around.filter_map(|(live, job)| {
+            live.terms.frame.as_ref().filter(|frame| matches!(frame.shape, Shape::Each { .. }))?.item(job)
+        });
+        lists.map(|item| format!("[{item}]")).collect()
+    }
+
+    pub(super) fn cache_user(&self) -> Option<CacheUser> {
+        let root = self.state.requests.get(&self.live.root())?;
+        let retry_of = root.terms.retry_of.as_ref().map(|retry_of| retry_of.request);
+        let started_at = root.progress.started_at.filter(|_| retry_of.is_none());
+        let began_at = started_at.unwrap_or_else(|| root.terms.scheduled_at(root.progress.created_at));
+        // The children of one request may build different commits.
+        let request = self.base.id();
+        Some(CacheUser { request, retry_of: retry_of.filter(|_| request == root.id()), began_at })
+    }
+}
+
+impl StepRun {
+    /// The path of each cache, by its full name.
+    ///
+    /// # Errors
+    /// The expression in a name fails.
+    pub fn caches(&self) -> Result<BTreeMap<Arc<str>, Arc<str>>, StepError> {
+        let evaluated = |(name, path): (&Arc<str>, &Arc<str>)| match self.step.cache_names.get(path) {
+            Some(own) => Ok((json!([name, own.render(&self.scope)?]).to_string().into(), path.clone())),
+            None => Ok((name.clone(), path.clone())),
+        };
+        self.step.caches.iter().map(evaluated).collect()
+    }
+}

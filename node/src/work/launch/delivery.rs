@@ -1,0 +1,68 @@
+//! Puts the inputs and the caches of a step into its directory.
+//!
+//! A container may own a workspace. Then a further process does this in the namespace of launchers, from which the
+//! launcher of the step could start no container.
+
+use std::{
+    path::{Path, PathBuf},
+    process::{Command, ExitCode, Stdio},
+    sync::Arc,
+};
+
+use capstan_container::{PROGRAM, enter_launcher_namespace, note_new_files};
+use capstan_guardian::memory_file;
+use serde::{Deserialize, Serialize};
+
+use super::{JobLaunch, LaunchRequest, StagedInput, artifacts, caches};
+use crate::work::helper::{self, Subcommand};
+
+#[derive(Serialize, Deserialize)]
+pub struct Delivery {
+    scratch: PathBuf,
+    top: PathBuf,
+    inputs: Vec<StagedInput>,
+    /// Relative paths. Their copies are in `scratch`.
+    caches: Vec<Arc<str>>,
+}
+
+pub(super) fn deliver(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(), String> {
+    let caches = caches::relative_paths(launch).cloned().collect();
+    let delivery =
+        Delivery { scratch: scratch.into(), top: top.into(), inputs: launch.inputs.clone(), caches };
+    if !launch.lends_workspace() || delivery.inputs.is_empty() && delivery.caches.is_empty() {
+        return delivery.run();
+    }
+    let request = memory_file::with(&helper::encode(&LaunchRequest::Delivery(delivery)));
+    let mut command = Command::new(PROGRAM);
+    command.args(Subcommand::Launch.args()).stderr(Stdio::inherit());
+    let output = request.and_then(|request| command.stdin(request).output());
+    let output = output.map_err(|error| format!("cannot deliver the inputs and caches: {error}"))?;
+    match String::from_utf8_lossy(&output.stdout) {
+        _ if output.status.success() => Ok(()),
+        reason if reason.is_empty() => {
+            Err(format!("cannot deliver the inputs and caches: {}", output.status))
+        }
+        reason => Err(reason.into_owned()),
+    }
+}
+
+impl Delivery {
+    /// Standard output gets the reason of a failure.
+    pub(super) fn main(&self) -> ExitCode {
+        let delivered =
+            enter_launcher_namespace().map_err(|error| error.to_string()).and_then(|()| self.run());
+        // A failure may leave new files too.
+        let noted = note_new_files(&self.top).map_err(|error| format!("cannot mark the workspace: {error}"));
+        delivered
+            .and(noted)
+            .inspect_err(|reason| print!("{reason}"))
+            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    }
+
+    fn run(&self) -> Result<(), String> {
+        artifacts::unpack(&self.inputs, &self.top).map_err(|error| error.to_string())?;
+        self.caches.iter().try_for_each(|path| {
+            caches::place(&self.scratch, &self.top, path).map_err(|error| error.to_string())
+        })
+    }
+}
