@@ -144,6 +144,7 @@ const OF_PIPELINES: &[&str] = &[
     "finally runs after a stop",
     "work of a higher priority overtakes older work",
     "a lock passes a waiter that cannot run",
+    "a newer request supersedes an older one",
     "a node loses the keys of its secrets",
     "a process gets a secret",
     "a certificate is renewed",

@@ -44,6 +44,7 @@ mod lost_nodes_have_no_lease;
 pub(crate) mod memberships;
 mod new_clusters_keep_data;
 mod newest_apply_wins;
+mod newest_request_wins;
 mod no_event_is_missed;
 mod nodes_return;
 mod nothing_before_its_version;
@@ -164,6 +165,7 @@ pub(crate) fn of_new_cluster() -> Vec<Box<dyn Invariant>> {
         Box::<children_follow_parents::ChildrenFollowParents>::default(),
         Box::<finally_runs_once::FinallyRunsOnce>::default(),
         Box::<locks_are_fair::LocksAreFair>::default(),
+        Box::new(newest_request_wins::NewestRequestWins),
         Box::<locks_exclude::LocksExclude>::default(),
     ];
     of_nodes.into_iter().chain(of_log()).collect()
@@ -237,6 +239,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<steps_match_reference::StepsMatchReference>::default(),
         Box::<steps_survive::StepsSurvive>::default(),
         Box::<locks_are_fair::LocksAreFair>::default(),
+        Box::new(newest_request_wins::NewestRequestWins),
         Box::<locks_exclude::LocksExclude>::default(),
         Box::<orders_are_sparing::OrdersAreSparing>::default(),
         Box::<orders_are_timely::OrdersAreTimely>::default(),

@@ -1,10 +1,11 @@
 //! Clients that start requests with locks, limits and priorities, in both formats, now or at a later time.
 //!
-//! The invariants are `locks_are_fair.rs` and `locks_exclude.rs`.
+//! The invariants are `locks_are_fair.rs`, `locks_exclude.rs` and `newest_request_wins.rs`.
 
 use std::time::Duration;
 
 use capstan_client::spin_cycle::UtcTime;
+use capstan_model::machine::versions::V6;
 use http::Method;
 use rand::RngExt;
 use serde_json::json;
@@ -44,6 +45,9 @@ steps:
 const STRANDED: &str =
     "{priority: 9, timeout: 20s, steps: {a: {run: [work], lock: mutex, where: {role: none}}}}";
 
+/// It needs cluster version 6, so it is in no push.
+const SUPERSEDING: &str = "{limit: {supersede: MODE}, steps: {a: {run: [work, '1500', '0'], retry: 1}}, finally: {b: [work, '200', '0']}}";
+
 pub(crate) fn files() -> Vec<(String, String)> {
     let of_priority = |priority: u8| {
         [("locked", SEQUENCE), ("limited", STEPS)].map(|(name, text)| {
@@ -77,6 +81,9 @@ pub(crate) async fn act(client: &mut PipelineClient) {
     let cmd = if rng.random_bool(0.8) { "work" } else { "moody" };
     let mut body = json!({ "type": kind, "args": { "cmd": cmd, "args": words } });
     if rng.random_bool(0.8) {
+        if name == "limited" && cmd == "moody" && client.state().allows(V6) {
+            return supersede(client, if words.ends_with("0 locked") { "waiting" } else { "running" }).await;
+        }
         return client.start("/api/v1/requests", &body).await;
     }
     let wait = Duration::from_millis(rng.random_range(0..8_000));
@@ -84,4 +91,12 @@ pub(crate) async fn act(client: &mut PipelineClient) {
     let call = Call::new(Method::POST, "/cluster/v1/requests/scheduled").with_body(body.to_string());
     // A node with a wrong clock may refuse the time.
     client.shared.calls.write(&mut client.rng, &call, &Bearer::Everybody).await;
+}
+
+async fn supersede(client: &mut PipelineClient, mode: &str) {
+    let path = format!("superseding-{mode}.yaml");
+    let run = json!({ "spec": path, "files": [{ "path": path, "text": SUPERSEDING.replace("MODE", mode) }] });
+    for _ in 0..3 {
+        client.start("/cluster/v1/runs", &run).await;
+    }
 }

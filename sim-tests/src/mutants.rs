@@ -408,6 +408,7 @@ const TABLE: &[Group] = &[
         ("lock-kept-by-retry", "A job holds its lock while it waits for its next try."),
         ("lock-waits-for-first", "A free lock waits for a job that no machine can run."),
         ("limit-leaks", "A stopped request never frees its place in the limit."),
+        ("supersede-ignored", "A new request leaves the older ones with its limit alone."),
     ]),
     // Secrets, and their keys
     (&[Area::Secrets], &[

@@ -1,0 +1,64 @@
+//! With `supersede`, a request is stopped for a newer one with its limit, and never for an older one.
+
+use capstan_invariants::verdicts::judged;
+use capstan_model::{
+    machine::state::State,
+    requests::{event::WorkflowEvent, placement::supersede::Supersede, request::LiveRequest},
+};
+
+use super::Invariant;
+use crate::oracle::Observation;
+
+pub(crate) struct NewestRequestWins;
+
+impl Invariant for NewestRequestWins {
+    fn name(&self) -> &'static str {
+        "a request supersedes the older ones with its limit, and no others"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Committed(committed) = observation else { return Ok(()) };
+        let (before, after) = (&committed.before, &committed.after);
+        for event in committed.workflow() {
+            if let WorkflowEvent::RequestSuperseded { request, by } = event
+                && let Some((old, new)) = before.requests.get(request).zip(after.requests.get(by))
+                && is_newer(old, new)
+            {
+                return Err(format!("index {}: the older {by} has superseded {request}", committed.index));
+            }
+        }
+        for new in contenders(after) {
+            let Some((limit, mode)) = new.terms.limit.as_ref().and_then(|it| Some((it, it.supersede?)))
+            else {
+                continue;
+            };
+            judged();
+            let is_left = |old: &&LiveRequest| {
+                // The `finally` of a request that has done its work goes on.
+                let works = mode == Supersede::Running && old.tally().complete <= 1;
+                let is_rival = old.terms.limit.as_ref().is_some_and(|own| own.name == limit.name);
+                is_rival && is_newer(new, old) && (works || old.progress.started_at.is_none())
+            };
+            if let Some(old) = contenders(after).find(is_left) {
+                return Err(format!(
+                    "index {}: {} has not superseded {}",
+                    committed.index,
+                    new.id(),
+                    old.id()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn contenders(state: &State) -> impl Iterator<Item = &LiveRequest> {
+    let all = state.requests.iter().map(|live| -> &LiveRequest { live });
+    all.filter(|live| live.progress.stopped_at.is_none() && !live.control.is_closing)
+}
+
+/// A retry has the age of its original, and a child that of its root.
+fn is_newer(one: &LiveRequest, other: &LiveRequest) -> bool {
+    let age = |live: &LiveRequest| live.terms.scheduled_at(live.progress.created_at);
+    one.terms.parent.is_none() && other.terms.parent.is_none() && age(one) > age(other)
+}
