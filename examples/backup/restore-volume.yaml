@@ -24,6 +24,7 @@ steps:
       fi
       chown "$(stat -c %u:%g .restoring/data)" .
       chmod "$(stat -c %a .restoring/data)" .
+      set -o pipefail
       find . -mindepth 1 -maxdepth 1 ! -name .restoring -print0 | xargs -0 rm -rf
       find .restoring/data -mindepth 1 -maxdepth 1 -print0 | xargs -0 -r mv -t .
       rmdir .restoring/data .restoring

@@ -8,12 +8,14 @@ use super::table::{PLACES, Table, checkout};
 use crate::harness::{program, without_settings};
 
 /// `online/run` runs these.
-const ONLINE_EXAMPLES: [&str; 7] = [
+const ONLINE_EXAMPLES: [&str; 9] = [
     "backup/backup-postgres.yaml",
     "backup/backup-volume.yaml",
     "backup/restic.yaml",
     "backup/restore-postgres.yaml",
     "backup/restore-volume.yaml",
+    "forge/build.yaml",
+    "forge/status.yaml",
     "guestbook/compose.yaml",
     "guestbook/deploy.yaml",
 ];

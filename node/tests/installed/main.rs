@@ -3,7 +3,7 @@
 //! * `table` reads the rows of `steps.yaml`, `manifests.yaml` and `examples.yaml`.
 //! * `keys` checks that no key and no example lacks a row. It is part of the quick set.
 //! * `files` is a web server for the rows.
-//! * `builds.sh` and `projects.sh` are the rows of these names.
+//! * `builds.sh`, `contract.sh` and `projects.sh` are the rows of these names.
 //! * `outage.sh` comes last, as the row `outage`, because it restarts all nodes.
 //! * `online/run` tests ingress, deployments and backups of data, on a cluster of its own.
 //! * `upgrade/run` is the check `script/test upgrade`.
@@ -80,7 +80,7 @@ fn lanes() -> impl Iterator<Item = Vec<Script>> {
         tables.iter().flat_map(|table| table.rows()).map(|row| Script::of_row(&row, place)).collect()
     };
     let places = PLACES.map(|place| scripts(&[Table::Manifests, Table::Steps], place));
-    let long = ["builds", "projects"].map(|name| vec![Script::of_file(name)]);
+    let long = ["builds", "contract", "projects"].map(|name| vec![Script::of_file(name)]);
     places.into_iter().chain([scripts(&[Table::Examples], PLACES[0])]).chain(long)
 }
 

@@ -52,6 +52,11 @@ developer capstan lrp rm mall-staging-side
 echo 'steps: {a: {image: busybox, run: "true", secrets: {A: a, B: b}}}' >secrets.yaml
 fails 'secret mall-staging/a, .*also missing: mall-staging/b' developer capstan run secrets.yaml
 
+# As a variable of the process that sends the request, this would make the C library quote the file.
+printf /etc/passwd | capstan secret put mall-staging/path
+echo 'steps: {a: {http: "http://localhost:1", secrets: {RESOLV_HOST_CONF: path}}}' >http.yaml
+fails 'refused' developer capstan run http.yaml | not grep root:
+
 # Only the narrowed token of the server, and only the builder, can refuse these.
 echo 'steps: {a: {apply: {name: mall-staging-x, image: busybox, secrets: {DB: mall/db}}}}' >apply.yaml
 fails 'a job may not do this .* may not use secret mall/db' developer capstan run apply.yaml

@@ -209,6 +209,102 @@ steps:
 #$ fails 'runs=xxxxx\.' start then=false
 #$ prints 'runs=x\.' start
 
+--- # cache-of-a-later-request
+args: {commit: }
+steps:
+  wait: {if: args.commit == 'slow', approve: Build?}
+  build: {cache: {objects: out}, run: 'echo "found=$(ls out)."; touch "out/$commit"'}
+#$ slow=$(detach "$ID" commit=slow)
+#$ await prints 'Build\?' capstan request show "$slow"
+#$ start commit=quick
+#$ capstan request approve "$slow" && capstan request wait "$slow"
+#$ prints 'found=\.' capstan request log "$slow"
+#$ prints 'found=slow\.' start commit=next
+
+--- # cache-names
+args: {branch: main}
+steps:
+  test:
+    each: [a, b]
+    parallel: 1
+    cache: {"of-${{ args.branch }}": kept}
+    run: printf "$item" >>kept/runs; echo "runs=$(cat kept/runs)."
+#$ prints 'runs=b\.' start
+#$ prints 'runs=bb\.' start
+#$ prints 'runs=b\.' start branch=other
+#$ fails 'no request type' capstan spec clear-caches "$ID-typo"
+#$ capstan spec clear-caches "$ID"
+#$ prints 'runs=b\.' start
+
+--- # umask
+umask: "002"
+steps:
+  show: touch file; stat -c 'mode %a' file
+#$ prints 'mode 664' start
+
+--- # links
+args: {keep: out}
+steps:
+  test:
+    run: mkdir -p out/run && echo ok >out/run/log && ln -s "$PWD/out/run" out/latest && ln -s run/log out/a.txt
+    artifacts: ["${{ args.keep }}"]
+  show: {inputs: [test], run: readlink out/latest; cat out/latest/log}
+#$ prints '\| \.\./out/run$' start
+#$ fails "'out/a.txt' leads through a link" start 'keep=out/*.txt'
+
+--- # linked-files
+workspace: true
+steps:
+  link: |
+    touch -d 2001-01-01 inner && ln inner twin
+    test $KIND = image || { echo x >../outer && ln ../outer linked; }
+  own: {image: web, run: "test -O inner -a inner -ef twin && { test ! -e linked || { chmod 600 linked && echo y >>linked; }; }"}
+  after: test $KIND = image || test "$(stat -c '%U %a %s' ../outer)" = 'capstan-work 640 2'
+#$ start
+
+--- # same-image
+workspace: true
+steps:
+  report: {image: busybox, run: echo new >input, artifacts: [input]}
+  stage: {image: busybox, run: "rm input; mkdir data; chown 1000:1000 data; touch tool; chmod 4755 tool; chmod 700 ."}
+  pack:
+    image: busybox
+    inputs: [report]
+    cache: {kept: kept}
+    run: umask 077; echo x >>kept/private; echo $(stat -c %u:%a data tool input) $(cat kept/private)
+  aside: {needs: [stage], image: busybox, run: chmod +x tool}
+#$ prints '1000:755 0:4755 0:644 x$' start
+#$ prints '0:644 x x$' start
+
+--- # plugin-after-an-image
+workspace: true
+steps:
+  group:
+    image: busybox
+    steps:
+      make: mkdir -m 700 private
+      use: {uses: shell-command, with: {cmd: touch, args: private/file}}
+#$ start
+
+--- # order-of-streams
+steps:
+  test: {each: ["3.10", "3.11"], run: 'echo "one $item"; sleep 1; echo two >&2; sleep 1; echo three'}
+  slow: echo so far; sleep 600
+#$ id=$(detach "$ID")
+#$ await prints 'so far' capstan request log "$id" slow
+#$ prints '^one 3.11 two three $' eval "capstan request log $id 'test[3.11]' --raw | tr '\n' ' '"
+#$ prints '^test\[3.10\] ' capstan request log "$id"
+#$ capstan request stop "$id"
+
+--- # supersede
+limit: {supersede: running}
+args: {seconds: 600}
+steps:
+  ship: sleep "$seconds"
+#$ old=$(detach "$ID")
+#$ start seconds=0
+#$ prints '^superseded +by ' capstan request show "$old"
+
 --- # build
 args: {then: "true"}
 workspace: true
@@ -540,14 +636,14 @@ steps:
         image: busybox
         env: {WORD: "${{ item }}"}
         command: [sh, -c, 'echo "$WORD" >/www/word; httpd -f -h /www']
-        ports: [80]
+        ports: ["81:80"]
         health: {command: [test, -e, /www/word]}
       mirror:
         image: busybox
         command: [sh, -c, 'httpd -h /www; until wget -O /word site/word; do sleep 0.1; done; mv /word /www; sleep 600']
         health: {http: /word, port: 80}
     run: |
-      test "$($GET site/word) $($GET mirror/word)" = "$item $item"
+      test "$($GET site/word) $($GET localhost:81/word) $($GET mirror/word)" = "$item $item $item"
       test "$($GET 10.0.0.1:8000/$ID/outside) $(cat "$CAPSTAN_SECRETS/key")" = "reached correct-horse"
       test $KIND = image || { test "$(id -un)" = capstan-work && grep -P '^CapEff:\t0+$' /proc/self/status; }
   # This network has an LRP with the name of the service, which listens on 8080.
@@ -598,12 +694,13 @@ args: {cause: }
 schedule: {cron: "@yearly", args: {cause: schedule}}
 triggers:
   minutely: {cron: "* * * * *", zone: Europe/Berlin, overlap: wait, late: 10m, args: {cause: cron}}
-  hook: {webhook: rows/password, if: body.wanted, args: {cause: "${{ body.cause }}"}}
+  hook: {webhook: rows/password, if: body.wanted, paths: [src], args: {cause: "${{ body.cause }}"}}
   next: {after: request/isolation-$MACHINE-$KIND, state: COMPLETE, args: {cause: after}}
 steps:
   say: echo "$cause"
 #$ hook() { get --insecure -H 'Authorization: Bearer correct-horse' -d "$1" "https://10.0.0.13:8641/cluster/v1/hooks/$ID/hook"; }
 #$ hook '{"wanted": false, "cause": "unwanted"}'
+#$ hook '{"wanted": true, "cause": "unwanted", "commits": [{"added": ["README"]}]}'
 #$ hook '{"wanted": true, "cause": "hook"}'
 #$ capstan trigger run "$ID/schedule"
 #$ for cause in schedule hook after cron; do await prints COMPLETE capstan request ls --type "$ID" --arg "cause=$cause"; done
