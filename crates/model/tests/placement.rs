@@ -119,7 +119,6 @@ enum Op {
         per_cell: Option<u32>,
         canaries: u32,
         stops_first: bool,
-        request: None,
     },
     Revert {
         lrp: u8,

@@ -22,11 +22,13 @@ found() {
   await prints 'stop me|FAIL' capstan request show "$id" >&2
   capstan request stop "$id" >&2 || true
   capstan request wait "$id" >&2 || true
-  capstan request log "$id" --raw | tee /dev/stderr | sed -n 's/^probe //p' | sort
+  capstan request log "$id" >&2
+  capstan request log "$id" --raw | sed -n 's/^probe //p' | sort
 }
 
 column=2
 for image in '' buildpack-deps:bookworm-scm builder; do
   found "$image" >found.txt
-  expected $((column++)) | diff - found.txt
+  expected "$column" | diff - found.txt
+  column=$((column + 1))
 done

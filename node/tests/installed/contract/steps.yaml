@@ -17,7 +17,9 @@ steps:
     probe directory 'test "$PWD" = /capstan/work' /capstan/work other
     probe stdin 'test -z "$(cat)"' empty open
     probe terminal 'test -t 0 || (: </dev/tty)' yes no
-    probe signals '! grep -E "^Sig(Ign|Blk):.*[1-9a-f].{0,7}$" /proc/self/status' default changed
+    # The C library keeps the signals from 32 on for itself.
+    probe ignored-signals 'grep -E "^SigIgn:.*[08]0000000$" /proc/self/status' none some
+    echo "probe blocked-signals=$(sed -n 's/^SigBlk:.*\(.\{8\}\)$/\1/p' /proc/self/status)"
     probe owns-files 'test -O . -a -O tool.sh && chmod 700 tool.sh' yes no
     probe home 'mkdir -p "$HOME/.cache/probe"' writable closed
     probe tmp 'rm "$(mktemp)"' writable closed
