@@ -92,8 +92,7 @@ pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<
         .map(|file| SpecFile { path: file.path.into(), text: file.text.into() })
         .collect();
     files.sort_by(|a, b| a.path.cmp(&b.path));
-    // A caller that names the version which it replaces has seen what it removes.
-    let may_be_empty = head.project().is_some() || head.headers.contains_key(http::header::IF_MATCH);
+    let may_be_empty = head.project().is_some() || crate::http::query::bare_flag(head.query, "allow_empty")?;
     let (files, specs) = match check(files, head.project().map(Arc::from), may_be_empty).await? {
         Ok(checked) => checked,
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),

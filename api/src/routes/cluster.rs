@@ -256,7 +256,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("write_specs")
         .writes()
         .takes(json::<SpecsPush>(), SPECS_BYTES_MAX)
-        .with(&[IF_SPECS, IF_ABSENT, IN_PROJECT])
+        .with(&[IF_SPECS, IF_ABSENT, IN_PROJECT, super::parameters::ALLOW_EMPTY])
         .with_headers(&[ETAG])
         .responses(&[(200, json::<SpecsPushed>()), (400, Json(refused_specs))])
         .refuses(&[412])

@@ -182,6 +182,9 @@ pub(super) const FORCE_ROLES: Parameter = query(
     "Accept a role that misses the name of a project by one typo",
 );
 
+pub(super) const ALLOW_EMPTY: Parameter =
+    query("allow_empty", Form::OneOf(&["", "true", "false"]), "Let a push without files remove all specs");
+
 pub(super) const PLAN: Parameter = query(
     "plan",
     Form::OneOf(&["", "true", "false"]),

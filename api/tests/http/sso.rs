@@ -257,7 +257,7 @@ async fn user_info_adds_only_missing_claims_of_the_same_subject() {
     sign_in(json!({}), merged(dev.clone(), &verified), 201).await;
     assert_eq!(world.tokens(), ["ci:ann reader"]);
 
-    world.call("PUT", "secrets/id", json!("word"), 201).await;
+    world.call("PUT", "secrets/id", json!("word"), 200).await;
     let changes = json!({ "client_secret": "id", "name_claim": "login" });
     world.call("PUT", "auth/issuers", json!({ "ci": merged(issuer(), &changes) }), 200).await;
     assert_says(&sign_in(json!({}), dev.clone(), 403).await, "invalid_client");

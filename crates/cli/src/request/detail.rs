@@ -44,7 +44,7 @@ pub(super) fn lines(request: &RequestDetail, kept: usize, now: UtcTime) -> Vec<S
         fact("retried", format!("as {retry}"));
     }
     if let Some(later) = request.superseded_by.as_ref().filter(|_| request.state != "FAIL") {
-        fact("superseded", format!("by {later}"));
+        fact("outdated", format!("superseded by {later}"));
     }
     for decision in &request.decisions {
         fact("decided", decided(decision, request, now));

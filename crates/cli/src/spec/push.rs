@@ -80,7 +80,11 @@ pub(super) async fn run(
     let files_changed = count(cluster::changes(&before, &files).len() as u64, "file");
     confirm::ask(&format!("Push this? {files_changed} changed."), push.consent, console)?;
     let files = files.into_iter().map(|(path, text)| SpecText { path, text }).collect();
-    let pushed = client.push_specs(&SpecsPush { files }, expected.as_deref()).await;
+    let pushed = if removes_all {
+        client.remove_specs(expected.as_deref()).await
+    } else {
+        client.push_specs(&SpecsPush { files }, expected.as_deref()).await
+    };
     cluster::show_pushed(&pushed.map_err(cluster::about_change)?, options.output, console)?;
     let renamed = linted.built().filter(|sequence| sequence.is_request && sequence.project.is_some());
     let names: Vec<&str> = renamed.map(|sequence| &*sequence.name).collect();

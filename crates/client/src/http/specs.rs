@@ -34,6 +34,13 @@ impl Client {
         self.call(&call).await?.json()
     }
 
+    /// Removes all specs, if `expected` is still the current version.
+    pub async fn remove_specs(&self, expected: Option<&str>) -> Result<SpecsPushed, CallError> {
+        let mut call = self.conditional(Method::PUT, PATH.to_owned(), expected)?;
+        call.query.push(("allow_empty", "true".to_owned()));
+        self.call(&call.with_json(&SpecsPush { files: Vec::new() })).await?.json()
+    }
+
     /// Makes the files of a stored version current again, if `expected` is still the current version.
     pub async fn revert_specs(&self, version: &str, expected: &str) -> Result<SpecsPushed, CallError> {
         let path = format!("{}/revert", path(version)?);

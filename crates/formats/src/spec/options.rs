@@ -43,7 +43,12 @@ impl Reader {
                 let fields = self.fields(tree, "limit", &["max", "by", "supersede"], &LIMIT_HABITS);
                 let modes = [("waiting", Supersede::Waiting), ("running", Supersede::Running)];
                 supersede = fields.get("supersede").and_then(|tree| self.choice(tree, "supersede", &modes));
-                self.lock_rule(request_type.clone(), &fields, &names)
+                let rule = self.lock_rule(request_type.clone(), &fields, &names);
+                if supersede == Some(Supersede::Running) && rule.as_ref().is_some_and(|rule| rule.max > 1) {
+                    let message = "with supersede: running only the newest request works, whatever 'max' is; remove it, or write supersede: waiting";
+                    self.note_rule(super::Level::Warning, Rule::P5, tree.at, message.to_owned());
+                }
+                rule
             }
             _ => Some(LockRule {
                 name: request_type.clone(),

@@ -151,6 +151,7 @@ fn cases() -> Vec<(Rule, String, &'static [&'static str])> {
         (P3, "steps: {x: {run: y, if: §a && b}}".into(), &["P3"]),
         (P4, "steps: {x: {run: y, needs: [§z]}}".into(), &["P4"]),
         (P5, "steps: {x: {run: y, lock: l}, z: {run: y, lock: §{name: l, max: 2}}}".into(), &["P5?"]),
+        (P5, "{limit: §{max: 2, supersede: running}, steps: {x: y}}".into(), &["P5?"]),
         (P6, "{schedule: §daily, steps: {x: y}}".into(), &["P6"]),
         (P7, "{files: [§nosuch], steps: {x: y}}".into(), &["P7"]),
         (P8, "steps:\n  x: §echo #1\n".into(), &["P8?"]),

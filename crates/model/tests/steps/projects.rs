@@ -116,7 +116,7 @@ fn refusals(file: &str, stdout: &str) -> [Option<String>; 2] {
     start(&mut world, "shop-staging-r", 1);
     let jobs = run(&mut world, stdout);
     for job in &jobs {
-        assert_eq!(job.project.as_deref() == Some(STAGING), job.job_type.starts_with("lrp/"), "{file}");
+        assert_eq!(job.project.as_deref(), Some(STAGING), "{file}");
         assert_eq!(job.base_images.is_some(), *job.job_type == *BUILD, "{file}");
     }
     [at_push, jobs.iter().find_map(refusal)]

@@ -8,7 +8,9 @@ use crate::{
         rows::{LoadError, RowReader},
         state::State,
     },
-    requests::{command::RequestArg, json::JsonMap, request::RequestState, view::RequestSummary},
+    requests::{
+        command::RequestArg, json::JsonMap, request::RequestState, terms::RequestPolicy, view::RequestSummary,
+    },
 };
 
 /// The bounds of each search, because a page asks about hundreds of failures. Beyond them a failure stays.
@@ -21,6 +23,7 @@ const REVISIONS: [&str; 6] = ["commit", "sha", "revision", "version", "tag", "im
 /// target. For one that waits for an approval, also a later run that has got more approvals.
 ///
 /// Any arg may name the target, as `host=db7` or `stage=production` do. So all must be equal, except [`REVISIONS`].
+/// A limit with `supersede` names the target itself.
 pub fn superseded_by(
     state: &State,
     rows: &dyn RowReader,
@@ -37,25 +40,38 @@ pub fn superseded_by(
         extras(state, rows, id)
             .map(|it| it.decisions.iter().filter(|(.., decision)| decision.approved).count())
     };
-    let Some(head) = created_head(rows, request.id)? else { return Ok(None) };
-    let given = head.args.iter().filter(|arg| arg.given && !is_revision(&arg.name));
+    let args = |id| match state.requests.get(&id) {
+        Some(live) => Ok(Some(live.created.args.to_vec())),
+        None => created_head(rows, id).map(|head| head.map(|head| head.args.to_vec())),
+    };
+    let (own, Some(own_args)) = (terms(state, rows, request.id)?, args(request.id)?) else { return Ok(None) };
+    let group = |of: &RequestPolicy| {
+        of.limit.clone().filter(|limit| limit.supersede.is_some()).map(|limit| limit.name)
+    };
+    // A retry still ships what its original would have.
+    let is_retry = is_awaiting && own.retry_of.is_some();
+    let since = if is_retry { own.scheduled_at(request.created_at) } else { request.created_at };
+    let given = own_args.iter().filter(|arg| arg.given && !is_revision(&arg.name) && group(&own).is_none());
     let filter = Filter {
         request_type: Some(request.request_type.to_string()),
         states: if is_awaiting { Vec::new() } else { vec![RequestState::Complete] },
-        since: Some(request.created_at),
+        since: Some(since),
         args: given.filter_map(|arg| Some((arg.name.to_string(), arg.value.to_text()?))).collect(),
         ..Filter::default()
     };
     let found = find(state, rows, &filter, Page { limit: Some(CANDIDATES), ..Page::default() }, ROWS)?;
     // A file that was not pushed may have any type.
-    let source = |id| {
-        terms(state, rows, id)
-            .map(|it| (it.project.clone(), it.frame.as_ref().is_some_and(|it| it.is_ad_hoc)))
+    let source = |of: &RequestPolicy| {
+        (of.project.clone(), of.frame.as_ref().is_some_and(|it| it.is_ad_hoc), group(of))
     };
-    for later in found.requests.iter().filter(|later| later.created_at > request.created_at) {
-        if source(later.id)? == source(request.id)?
-            && created_head(rows, later.id)?.is_some_and(|it| target(&it.args) == target(&head.args))
-            && (later.state == RequestState::Complete || approvals(later.id)? > approvals(request.id)?)
+    for later in found.requests.iter().filter(|later| later.created_at > since) {
+        let other = terms(state, rows, later.id)?;
+        if source(&other) == source(&own)
+            && (!is_awaiting || other.scheduled_at(later.created_at) > since)
+            && (group(&own).is_some()
+                || args(later.id)?.is_some_and(|args| target(&args) == target(&own_args)))
+            && (later.state == RequestState::Complete
+                || is_awaiting && approvals(later.id)? > approvals(request.id)?)
         {
             return Ok(Some(later.id));
         }
