@@ -243,14 +243,13 @@ steps:
 #$ prints 'mode 664' start
 
 --- # links
-args: {keep: out}
 steps:
   test:
-    run: mkdir -p out/run && echo ok >out/run/log && ln -s "$PWD/out/run" out/latest && ln -s run/log out/a.txt
-    artifacts: ["${{ args.keep }}"]
-  show: {inputs: [test], run: readlink out/latest; cat out/latest/log}
-#$ prints '\| \.\./out/run$' start
-#$ fails "'out/a.txt' leads through a link" start 'keep=out/*.txt'
+    run: mkdir -p out/run && echo ok >out/run/log && ln -s "$PWD/out/run" out/latest
+    artifacts: [out]
+  show: {inputs: [test], run: cat out/latest/log}
+  lone: {run: touch lib.so.1 && ln -s lib.so.1 lib.so, artifacts: ["*.so"]}
+#$ fails "job lone .*'lib.so' leads through a link" start
 
 --- # linked-files
 workspace: true
@@ -296,6 +295,14 @@ steps:
 #$ prints '^test\[3.10\] ' capstan request log "$id"
 #$ capstan request stop "$id"
 
+--- # old-approval
+args: {commit: }
+steps:
+  gate: {approve: Ship?}
+#$ old=$(detach "$ID" commit=a) new=$(detach "$ID" commit=b)
+#$ await capstan request approve "$new"
+#$ prints "warning: the later run $new" capstan request approve "$old"
+
 --- # supersede
 limit: {supersede: running}
 args: {seconds: 600}
@@ -303,7 +310,7 @@ steps:
   ship: sleep "$seconds"
 #$ old=$(detach "$ID")
 #$ start seconds=0
-#$ prints '^superseded +by ' capstan request show "$old"
+#$ prints '^outdated +superseded by ' capstan request show "$old"
 
 --- # build
 args: {then: "true"}

@@ -93,8 +93,10 @@ async fn the_output_of_a_job_is_followed_through_another_node() {
     assert_eq!(last, ["line 2", "note 2", "the end"]);
     shown.until("  stderr | note 2").await;
     let all = client.job_output(&id, &job, JobOutputQuery::default()).await;
-    let expected = ["try 1", "line 1", "line 2", "the end", "note 1", "note 2"];
-    assert_eq!(rest(&mut all.unwrap()).await, expected, "from the archive");
+    let mut all = rest(&mut all.unwrap()).await;
+    // Lines of two pipes that are written at the same moment may be read in either order.
+    all[3..].sort();
+    assert_eq!(all, ["try 1", "line 1", "note 1", "line 2", "note 2", "the end"], "after its end");
     cluster.end().await;
 }
 

@@ -1,5 +1,5 @@
 //! A retry of a finished request keeps the jobs that were complete, and runs the rest. With other args, each
-//! approval needs a new decision. The steps of a workspace and of `finally` always run again, and so do failed items.
+//! approval needs a new decision. The steps of an unfinished workspace and of `finally` always run again, and so do failed items.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,8 +58,8 @@ impl CompleteIsKept {
             WorkflowEvent::TryEnded(ended) if ended.then == AfterTry::Complete => {
                 let frame = self.claims.terms(request).frame.as_ref();
                 let runs_again = frame.is_some_and(|frame| match frame.shape {
-                    _ if frame.workspace != Workspace::None => ended.job.0 > 0,
                     Shape::Guarded => ended.job.0 > 1 || self.claims.real_end(ended) != AfterTry::Complete,
+                    _ if frame.workspace != Workspace::None => ended.job.0 > 0,
                     Shape::Each { .. } if ended.job.0 > 0 => {
                         frame.item(ended.job).is_none()
                             || frame.skips(ended.job)
