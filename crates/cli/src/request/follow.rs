@@ -10,7 +10,7 @@ use std::{
 };
 
 use capstan_client::{
-    CallError, Client, Consistency, JobOutputStream, ReadOptions,
+    Client, Consistency, JobOutputStream, ReadOptions,
     cluster::JobOutputLine,
     spin_cycle::{JobStatus, State},
 };
@@ -73,7 +73,7 @@ enum Progress {
 enum Next {
     Line(JobOutputLine),
     End,
-    Broken(CallError),
+    Broken,
 }
 
 struct Follower<'a> {
@@ -247,16 +247,12 @@ impl Follower<'_> {
                 self.is_log_old = true;
                 Ok(())
             }
-            // The caller waits for the result of the request, which another server can give.
-            Next::Broken(_) if self.log.is_run => {
+            // Another server can continue it.
+            Next::Broken => {
                 self.tries.remove(&followed.key);
                 self.is_log_old = true;
                 let name = escape::line(&followed.name);
                 self.note_wait(format!("reconnecting to the output of {name}"), console)
-            }
-            Next::Broken(error) => {
-                let next = format!("capstan request log {} --follow", self.log.id);
-                Err(Failure::from(error).suggesting(next))
             }
         }
     }
@@ -325,8 +321,10 @@ impl Follower<'_> {
                     self.steps.show(entry, &entries, console)?;
                 }
                 (_, None) => {
+                    let seen = self.seen.entry(key.clone()).or_default();
                     self.is_whole &=
-                        log::show(self.log, self.client, &self.steps, entry, self.output, console).await?;
+                        log::show(self.log, self.client, &self.steps, (entry, seen), self.output, console)
+                            .await?;
                 }
                 (Output::Table, Some(Progress::Read)) if self.log.is_run => {
                     self.steps.show(entry, &entries, console)?;
@@ -355,7 +353,7 @@ fn lines_of(
         Some(match opened.next().await {
             Ok(Some(line)) => (Next::Line(line), Some(opened)),
             Ok(None) => (Next::End, None),
-            Err(error) => (Next::Broken(error), None),
+            Err(_) => (Next::Broken, None),
         })
     };
     let batches = stream::unfold(Some(opened), next).ready_chunks(BATCH_LINES);

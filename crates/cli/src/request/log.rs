@@ -136,7 +136,8 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     }
     let mut is_whole = true;
     for entry in entries.iter().filter(|entry| !log.hides(entry)) {
-        is_whole &= show(&log, &client, &steps, entry, options.output, console).await?;
+        let unseen = (entry, &mut SeenLines::default());
+        is_whole &= show(&log, &client, &steps, unseen, options.output, console).await?;
     }
     for job in running {
         is_whole &= show_running(&log, &client, &steps, job, options.output, console).await?;
@@ -185,7 +186,7 @@ pub(super) async fn show(
     log: &Log,
     client: &Client,
     steps: &Steps,
-    entry: &JobLogEntry,
+    (entry, seen): (&JobLogEntry, &mut SeenLines),
     format: Output,
     console: &mut Console,
 ) -> Result<bool, Failure> {
@@ -201,7 +202,7 @@ pub(super) async fn show(
         }
         show_in(format, log, (&entry.job_id, &entry.name, entry.try_no), line, console)
     };
-    output::of_ended(log, client, entry, &mut SeenLines::default(), show).await?;
+    output::of_ended(log, client, entry, seen, show).await?;
     Ok(!note_loss(log, entry, console)? && is_whole)
 }
 

@@ -290,7 +290,7 @@ async fn log_follows_running_jobs_until_the_request_ends() {
         ok(LOG, ended.to_string()),
         ok(LIVE, running(1)),
         ok(LIVE, r#"{"jobs":[],"requests":{}}"#),
-        ok(OUTPUT, output + "\n"),
+        ok(OUTPUT, output.clone() + "\n"),
         ok(GET, request(3, 3)),
     ];
     let terminal = Terminal { out: true, ..Terminal::default() };
@@ -307,6 +307,13 @@ nap (cccc, sleep) try 2
 nap (cccc, sleep) try 2: COMPLETE, exit 0, 2.5 s
 ";
     assert_eq!((ran.out.as_str(), ran.err.as_str(), ran.exit), (expected, "", Exit::Done));
+
+    let mut broken = replies.clone();
+    broken[4] = ok(OUTPUT, line(None, "one") + "\n{\n");
+    broken.push(ok("GET /cluster/v1/requests/dc05ckj8di16o61bq710/jobs/cccc/output?try=2 ", output + "\n"));
+    let ran = run(&node(broken).await, &["request", "log", ID, "nap", "--follow", "--raw"]).await;
+    assert!(ran.out.ends_with("red\none\ntwo\n") && ran.exit == Exit::Done, "{}{}", ran.out, ran.err);
+    assert_eq!(ran.err, "reconnecting to the output of nap\n");
 
     let ran = run(&node(replies).await, &["request", "log", ID, "--follow", "-o", "json"]).await;
     let lines: Vec<serde_json::Value> =
