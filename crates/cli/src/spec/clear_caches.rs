@@ -1,7 +1,7 @@
 //! `capstan spec clear-caches TYPE`.
 
 use capstan_client::{Precondition, ReadOptions, spin_cycle::RequestFilter};
-use capstan_model::requests::steps::cache_variable;
+use capstan_model::requests::{spec::did_you_mean, steps::cache_variable};
 
 use crate::{
     console::Console,
@@ -18,10 +18,16 @@ pub(super) async fn run(
     let client = options.client()?;
     // The type of `capstan run FILE` is in no spec.
     let runs = RequestFilter { kind: Some(request_type.clone()), ..RequestFilter::default() };
-    let is_known = client.request_list().await?.iter().any(|entry| entry.name == request_type)
+    let types = client.request_list().await?;
+    let is_known = types.iter().any(|entry| entry.name == request_type)
         || !client.requests(&runs, ReadOptions::default()).await?.is_empty();
     let variable = cache_variable(&request_type).filter(|_| is_known).ok_or_else(|| {
-        Failure::new(Exit::NotFound, format!("there is no request type {request_type}"), "capstan request ls")
+        let hint = did_you_mean(&request_type, types.iter().map(|entry| entry.name.as_str()));
+        Failure::new(
+            Exit::NotFound,
+            format!("there is no request type {request_type}{hint}"),
+            "capstan request ls",
+        )
     })?;
     client.put_variable(&variable.to_string(), (console.now)().to_string(), Precondition::default()).await?;
     match options.output {

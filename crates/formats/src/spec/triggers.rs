@@ -129,6 +129,9 @@ fn paths(reader: &mut Reader, tree: &Tree) -> Vec<PathPattern> {
             PathPattern::try_from((value.trim_start_matches('!').to_owned(), value.starts_with('!')));
         let problem = match pattern {
             _ if value.contains(['{', '$']) => "cannot have braces, variables or expressions".to_owned(),
+            _ if ["!*", "!**", "!**/*", "!."].contains(&value.as_str()) => {
+                "excludes every file; list only the paths that should start a request".to_owned()
+            }
             Ok(pattern) => return Some(pattern),
             Err(PatternError::Leaves) => {
                 "must begin at the top of the repository, without '/' or '..'".to_owned()

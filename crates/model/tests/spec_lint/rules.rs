@@ -159,7 +159,7 @@ fn cases() -> Vec<(Rule, String, &'static [&'static str])> {
         (P8, "steps: {x: {run: y, cache: {python: §.venv}}}".into(), &["P8?"]),
         (P1, "{umask: §'777', limit: {supersede: §all}, steps: {x: y}}".into(), &["P1", "P1"]),
         (P1, "steps: {x: {run: y, services: {a: {image: i, ports: ['1:2', §'1:3', §'0:1']}}}}".into(), &["P1", "P1"]),
-        (P1, "{triggers: {t: {webhook: s, paths: [§/src, §'{a,b}']}}, steps: {x: y}}".into(), &["P1", "P1"]),
+        (P1, "{triggers: {t: {webhook: s, paths: [§/src, §'{a,b}', §'!**']}}, steps: {x: y}}".into(), &["P1"; 3]),
     ]
 }
 
