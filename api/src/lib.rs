@@ -30,9 +30,9 @@ mod ui;
 pub use self::{
     cluster::endpoints::TRAEFIK_NAME_BYTES_MAX,
     context::{
-        Parts,
+        ApiParts,
         access::{Access, Credentials},
-        auth::{permission::Permission, scoped::Scoped, secret::GeneratedToken},
+        auth::{permission::Permission, scoped::ProjectAccess, secret::GeneratedToken},
         endpoints::Tables,
         ports,
         specs_in_use::SpecsInUse,

@@ -15,7 +15,7 @@ use capstan_node::{
         spec_tools::NodeTools,
     },
     config::{Config, EXIT_CONFIG, ServerArgs, Start, UNITS_CONFIG, environment, secret_flags, telemetry},
-    server::{self, End, Supervision, shutdown::lost},
+    server::{self, ExitReason, Supervision, shutdown::lost},
     work::helper::Subcommand,
 };
 use clap::CommandFactory;
@@ -147,8 +147,8 @@ fn run_server(args: ServerArgs) -> ExitCode {
     }
     let log_lines = telemetry::start_log(&config.settings.log);
     match server::run(config, supervision, log_lines) {
-        Ok(End::Stopped | End::Removed) => ExitCode::SUCCESS,
-        Ok(End::Lost) => match lost::restart() {
+        Ok(ExitReason::Stopped | ExitReason::Removed) => ExitCode::SUCCESS,
+        Ok(ExitReason::Lost) => match lost::restart() {
             Ok(never) => match never {},
             Err(error) => report(&error, 1),
         },

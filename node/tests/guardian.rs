@@ -12,7 +12,8 @@ use capstan_model::{
     requests::{command::TryEnd, json::JsonText},
 };
 use capstan_node::work::executor::{
-    Executor, Limits, Outcome, OutputPlace, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey,
+    Executor, Limits, Outcome, OutputPlace, ProcessKey, ProcessStatus, StartOutcome, StartRefused, StartSpec,
+    TryKey,
 };
 use nix::sys::signal::Signal;
 use tokio::time::timeout;
@@ -338,10 +339,10 @@ async fn a_key_is_started_once() {
     let text = "touch file; echo run >> ../../runs; while ! [ -e ../../go ]; do sleep 0.01; done";
     world.start(script(1, text)).await;
     let again = world.executor.start(script(1, text)).await.unwrap();
-    assert!(matches!(again, Started::Before(Standing::Running)), "{again:?}");
+    assert!(matches!(again, StartOutcome::Before(ProcessStatus::Running)), "{again:?}");
     let listed = world.executor.register().await.unwrap();
     assert!(
-        matches!(&*listed, [one] if one.key == key(1).into() && matches!(one.standing, Standing::Running))
+        matches!(&*listed, [one] if one.key == key(1).into() && matches!(one.standing, ProcessStatus::Running))
     );
 
     // Running processes are not forgotten.
@@ -349,10 +350,10 @@ async fn a_key_is_started_once() {
     fs::write(world.file("go"), "").unwrap();
     let outcome = world.next_end().await;
     let again = world.executor.start(script(1, text)).await.unwrap();
-    let Started::Before(Standing::Ended(known)) = again else { panic!("{again:?}") };
+    let StartOutcome::Before(ProcessStatus::Ended(known)) = again else { panic!("{again:?}") };
     assert!(Arc::ptr_eq(&known, &outcome));
     let listed = world.executor.register().await.unwrap();
-    assert!(matches!(&listed[0].standing, Standing::Ended(known) if Arc::ptr_eq(known, &outcome)));
+    assert!(matches!(&listed[0].standing, ProcessStatus::Ended(known) if Arc::ptr_eq(known, &outcome)));
 
     let folder = world.file("jobs").join(ProcessKey::from(key(1)).to_string());
     assert!(folder.is_dir());

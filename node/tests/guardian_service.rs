@@ -15,7 +15,7 @@ use capstan_guardian::{
     client::InstanceRefused,
     output::Stream,
     protocol::{
-        End, Stage, StartAnswer, StartFailure, StartSpec, StartStep, ToGuardian, frame,
+        End, ProcessStage, StartFailure, StartResponse, StartSpec, StartStep, ToGuardian, frame,
         instance::{
             InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, KeptInstance, Output, OwnLines,
             ProcessPlacement, StepId,
@@ -159,7 +159,7 @@ async fn jobs_and_health_checks_end_with_their_node_and_instances_stay() {
     let node = service.node(1, true).await;
     let sleeps = |name| format!("(setsid sleep 1000 &); echo $$ > ../../{name}; sleep 1000");
     let started = node.client.start(job(1, &sleeps("job"))).unwrap().await.unwrap();
-    assert_eq!(started, StartAnswer::Started);
+    assert_eq!(started, StartResponse::Started);
     node.start(service.script(1, step(1), &sleeps("instance"))).await;
     node.start(service.script(2, None, &sleeps("check"))).await;
     let mut pids = Vec::new();
@@ -172,7 +172,7 @@ async fn jobs_and_health_checks_end_with_their_node_and_instances_stay() {
     // The next incarnation has a register of its own.
     let node = service.node(2, true).await;
     let started = node.client.start(job(1, "true")).unwrap().await.unwrap();
-    assert_eq!(started, StartAnswer::Started);
+    assert_eq!(started, StartResponse::Started);
     assert!(is_alive(pids[2]));
 }
 
@@ -256,8 +256,9 @@ async fn a_try_outlives_its_node_for_its_grace_period_and_starts_once() {
 
     service.replace_program(Path::new(PROGRAM));
     let node = service.node(2, false).await;
-    for (spec, stage) in specs.iter().zip([Stage::Ended, Stage::Running, Stage::Running]) {
-        assert_eq!(node.client.start(spec.clone()).unwrap().await.unwrap(), StartAnswer::Registered(stage));
+    for (spec, stage) in specs.iter().zip([ProcessStage::Ended, ProcessStage::Running, ProcessStage::Running])
+    {
+        assert_eq!(node.client.start(spec.clone()).unwrap().await.unwrap(), StartResponse::Registered(stage));
     }
     node.client.adopt(vec![specs[2].key]);
     until("the end of the try that is not adopted", || !is_alive(pids[1])).await;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use capstan_model::certificates::{Config, Source};
+use capstan_model::certificates::{CertificateOrigin, Config};
 use capstan_node::{
     net::tls::issuer::{CertificateOrder, Issuer, RealIssuer, check, check_own},
     os::clock::SystemClock,
@@ -41,9 +41,9 @@ fn order(host: &str, directory: &str, ca: &str, keys: &[u8]) -> CertificateOrder
         ..defaults
     };
     let source = if config.is_internal(host) {
-        Source::Internal
+        CertificateOrigin::Internal
     } else {
-        Source::Acme { directory: directory.into() }
+        CertificateOrigin::Acme { directory: directory.into() }
     };
     CertificateOrder {
         host: host.into(),

@@ -23,7 +23,7 @@ use capstan_model::{
 };
 use capstan_node::work::{
     executor::{Executor, Outcome},
-    jobs::{JobTypes, Run, RunInput, lrp::Surface, plugin::discover},
+    jobs::{JobTypes, Run, RunInput, lrp::ApiClientConfig, plugin::discover},
 };
 use serde_json::Value;
 use tokio::sync::watch;
@@ -366,12 +366,12 @@ async fn lrp(name: &str, object: &str, answer: &'static str) -> (Arc<Outcome>, S
     let address = url.trim_start_matches("http://").trim_end_matches("/path").to_owned();
     let credentials = (Some("u".to_owned()), Some("p".to_owned()));
     let mut types = JobTypes::built_in();
-    let surface = Surface {
+    let surface = ApiClientConfig {
         addresses: vec![address],
         token: None,
         username: credentials.0,
         password: credentials.1,
-        ..Surface::default()
+        ..ApiClientConfig::default()
     };
     let (_changes, surface) = watch::channel(surface);
     types.reach_lrps(surface);

@@ -19,7 +19,7 @@ use crate::{
     membership::{
         LogEnds,
         ballots::Ballots,
-        founding::{self, Founding},
+        founding::{self, Bootstrap},
         heartbeat::{Heartbeats, Reporter},
         known_peers::{KnownPeers, refresh},
         leadership, quorum_loss,
@@ -36,7 +36,7 @@ use crate::{
     read::{read_index::ReadIndexer, read_round::Rounds},
     recovery::heal,
     self_check,
-    storage::{self, Opened, Store, engine::Disk, last_leader, log::LogStore, snapshot_trigger},
+    storage::{self, OpenStorage, Store, engine::Disk, last_leader, log::LogStore, snapshot_trigger},
     tasks::Tasks,
     timing::{Timing, TimingError},
     type_config::Raft,
@@ -52,7 +52,7 @@ use crate::{
 pub use crate::storage::{OpenError, grouped};
 
 /// The parts of a node that the simulator replaces.
-pub struct Parts {
+pub struct NodeEnvironment {
     pub clock: Arc<dyn Clock>,
     pub entropy: Arc<dyn Entropy>,
     /// The data directory.
@@ -82,7 +82,7 @@ pub struct Options {
     pub seeds: Vec<String>,
 }
 
-pub struct Started {
+pub struct StartedCluster {
     /// For all layers above.
     pub handle: ClusterHandle,
     /// For the messages of other nodes.
@@ -115,7 +115,7 @@ impl StartError {
 }
 
 /// The parts of a node that its tasks, its handle and its service share.
-pub(crate) struct Shared {
+pub(crate) struct NodeCore {
     pub(crate) incarnation: Incarnation,
     pub(crate) disk: DiskId,
     pub(crate) key: KeyHash,
@@ -165,13 +165,16 @@ pub(crate) struct Shared {
 /// See [`StartError`].
 // Each crate that calls an `async fn` compiles it again, and with this one all of Raft.
 #[inline(never)]
-pub fn start(options: Options, parts: Parts) -> BoxFuture<'static, Result<Started, StartError>> {
+pub fn start(
+    options: Options,
+    parts: NodeEnvironment,
+) -> BoxFuture<'static, Result<StartedCluster, StartError>> {
     Box::pin(open_and_start(options, parts))
 }
 
-async fn open_and_start(options: Options, parts: Parts) -> Result<Started, StartError> {
+async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<StartedCluster, StartError> {
     options.timing.check()?;
-    let Opened { log, mut machine, store, .. } = heal::open(&options, &parts).await?;
+    let OpenStorage { log, mut machine, store, .. } = heal::open(&options, &parts).await?;
     let peers = KnownPeers::open(store.disk(), options.node, &options.peers)
         .map_err(storage::failed("read the list of peers"))?;
     let identity = store.identity().get();
@@ -204,7 +207,7 @@ async fn open_and_start(options: Options, parts: Parts) -> Result<Started, Start
     let (leadership_tx, leadership) = watch::channel(None);
     let (leader_tx, leader) = watch::channel(None);
     let senders = leadership::Senders { leadership: leadership_tx, leader: leader_tx };
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(NodeCore {
         incarnation,
         disk: identity.disk,
         key: options.key,
@@ -236,10 +239,15 @@ async fn open_and_start(options: Options, parts: Parts) -> Result<Started, Start
     });
     let handle = ClusterHandle { shared: Arc::clone(&shared) };
     start_tasks(&options, &parts, &shared, senders);
-    Ok(Started { handle, peers: Arc::new(Service { shared }) })
+    Ok(StartedCluster { handle, peers: Arc::new(Service { shared }) })
 }
 
-fn start_tasks(options: &Options, parts: &Parts, shared: &Arc<Shared>, senders: leadership::Senders) {
+fn start_tasks(
+    options: &Options,
+    parts: &NodeEnvironment,
+    shared: &Arc<NodeCore>,
+    senders: leadership::Senders,
+) {
     let transport = || Arc::clone(&parts.transport);
     let raft = || shared.raft.clone();
     let tasks = &shared.tasks;
@@ -304,7 +312,7 @@ fn start_tasks(options: &Options, parts: &Parts, shared: &Arc<Shared>, senders: 
         tasks.spawn("upgrades", upgrades::report(Arc::clone(shared), transport()));
         tasks.spawn("last leader", last_leader::keep(Arc::clone(shared)));
     }
-    let founding = Founding {
+    let founding = Bootstrap {
         node: options.node,
         voters: options.voters.clone(),
         raft: raft(),
@@ -315,7 +323,7 @@ fn start_tasks(options: &Options, parts: &Parts, shared: &Arc<Shared>, senders: 
     tasks.spawn("founding", founding.run());
 }
 
-impl Shared {
+impl NodeCore {
     /// Whether this node believes that it leads.
     pub(crate) fn leads(&self) -> bool {
         self.leadership.borrow().is_some()

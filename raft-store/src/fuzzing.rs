@@ -12,10 +12,10 @@ use openraft::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    peer::raft_wire::{self, Appended, Message},
+    peer::raft_wire::{self, AppendReply, Message},
     storage::{
         engine::Disk,
-        rows::{self, Applied},
+        rows::{self, AppliedPosition},
         snapshot::{Manifest, SnapshotFile, Snapshots},
     },
     type_config::{EntryData, LogId, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig, Vote},
@@ -55,7 +55,7 @@ pub fn manifest(value: &Bytes) -> bool {
 pub fn raft_messages(bytes: &[u8]) -> bool {
     [
         is_message::<AppendEntriesRequest<TypeConfig>>(bytes),
-        is_message::<Appended>(bytes),
+        is_message::<AppendReply>(bytes),
         is_message::<VoteRequest<TypeConfig>>(bytes),
         is_message::<VoteResponse<TypeConfig>>(bytes),
         is_message::<TransferLeaderRequest<TypeConfig>>(bytes),
@@ -77,8 +77,8 @@ pub fn sample_messages() -> Vec<(&'static str, Bytes)> {
     let meta = SnapshotMeta { last_log_id: Some(log_id()), last_membership: membership() };
     vec![
         ("append", raft_wire::encode(append)),
-        ("appended", raft_wire::encode(Appended::Success)),
-        ("appended-in-part", raft_wire::encode(Appended::PartialSuccess(Some(log_id().into())))),
+        ("appended", raft_wire::encode(AppendReply::Success)),
+        ("appended-in-part", raft_wire::encode(AppendReply::PartialSuccess(Some(log_id().into())))),
         ("vote", raft_wire::encode::<VoteRequest<TypeConfig>>(vote)),
         ("voted", raft_wire::encode(VoteResponse::<TypeConfig>::new(self::vote(), Some(log_id()), true))),
         (
@@ -91,7 +91,7 @@ pub fn sample_messages() -> Vec<(&'static str, Bytes)> {
 
 /// Examples of the log's and the state's own values, by name.
 pub fn sample_values() -> Vec<(&'static str, Bytes)> {
-    let applied = Applied { log_id: log_id(), log_flushed_upto: Some(299), checksum: 1 << 100 };
+    let applied = AppliedPosition { log_id: log_id(), log_flushed_upto: Some(299), checksum: 1 << 100 };
     let entries = ["blank", "normal", "membership"].into_iter().zip(sample_entries());
     let entries = entries.map(|(name, entry)| (name, rows::encode_entry(&entry)));
     let others = [

@@ -19,7 +19,7 @@ use capstan_model::{
 use tokio::{sync::watch, time::Instant};
 
 pub use self::measures::{APPLY_SECONDS, COMMIT_SECONDS};
-use crate::{cluster::Shared, write::changed_requests::RequestChanges};
+use crate::{cluster::NodeCore, write::changed_requests::RequestChanges};
 pub use crate::{
     membership::{ChangeError, heartbeat::SeenNode, leadership::LeadError},
     read::view::View,
@@ -36,12 +36,12 @@ const PROGRESS_DEADLINE: Duration = Duration::from_secs(10);
 /// A cheap handle to the replicated state. It works the same on the leader and on other nodes.
 #[derive(Clone)]
 pub struct ClusterHandle {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<NodeCore>,
 }
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedReply {
     /// The state machine's response, the same on every node.
     pub reply: Reply,
     /// The log index of its entry.
@@ -156,7 +156,7 @@ impl ClusterHandle {
         &self,
         command: Command,
         options: ProposeOptions,
-    ) -> Result<Committed, ProposeError> {
+    ) -> Result<CommittedReply, ProposeError> {
         let version = self.view().state().version();
         // `since` visits the whole command.
         if version < versions::NEWEST

@@ -37,15 +37,15 @@ thread_local! {
 
 /// While it exists, new tasks on this thread belong to a simulated node. See [`enter`].
 #[derive(Debug)]
-pub struct Entered {
+pub struct NodeGuard {
     before: u64,
 }
 
 /// Makes `node` (not 0) the owner of every task started on this thread until the guard is dropped.
 ///
 /// The caller must be polling that node's `LocalSet`.
-pub fn enter(node: u64) -> Entered {
-    Entered { before: CURRENT.replace(node) }
+pub fn enter(node: u64) -> NodeGuard {
+    NodeGuard { before: CURRENT.replace(node) }
 }
 
 /// The simulated node that is being polled; 0 in production.
@@ -58,7 +58,7 @@ pub fn seed_thread(seed: u64) {
     GENERATOR.set(Some(SmallRng::seed_from_u64(seed)));
 }
 
-impl Drop for Entered {
+impl Drop for NodeGuard {
     fn drop(&mut self) {
         CURRENT.set(self.before);
     }

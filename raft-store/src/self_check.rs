@@ -4,12 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use openraft::{async_runtime::WatchReceiver as _, errors::Fatal};
 
-use crate::{cluster::Shared, ports::FatalSink};
+use crate::{cluster::NodeCore, ports::FatalSink};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Refuses clients and hands leadership over while the disk is nearly full.
-pub(crate) async fn watch_disk(shared: Arc<Shared>) {
+pub(crate) async fn watch_disk(shared: Arc<NodeCore>) {
     loop {
         // Their snapshots take space.
         shared.outgoing.end_silent();
@@ -37,7 +37,7 @@ pub(crate) async fn watch_disk(shared: Arc<Shared>) {
 }
 
 /// Hands leadership over while the clock of this node is far from the median.
-pub(crate) async fn watch_clock(shared: Arc<Shared>) {
+pub(crate) async fn watch_clock(shared: Arc<NodeCore>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if !shared.heartbeats.clock_sane() {
@@ -47,7 +47,7 @@ pub(crate) async fn watch_clock(shared: Arc<Shared>) {
 }
 
 /// Stops the node when Raft has died.
-pub(crate) async fn watch_raft(shared: Arc<Shared>, fatal: Arc<dyn FatalSink>) {
+pub(crate) async fn watch_raft(shared: Arc<NodeCore>, fatal: Arc<dyn FatalSink>) {
     // When Raft ends, it puts the reason into its metrics and then drops all senders. The vote changes least often.
     let mut vote = shared.raft.watch_vote_progress();
     while vote.changed().await.is_ok() {}

@@ -3,7 +3,7 @@
 use capstan_model::ids::{ClusterId, NodeId};
 use openraft::{ServerState, async_runtime::WatchReceiver as _};
 
-use crate::cluster::Shared;
+use crate::cluster::NodeCore;
 
 /// A node that is at most this many entries behind counts as caught up.
 pub(crate) const CAUGHT_UP_WITHIN: u64 = 1_000;
@@ -104,7 +104,7 @@ impl Readiness {
     }
 }
 
-impl Shared {
+impl NodeCore {
     pub(crate) fn status(&self) -> RaftStatus {
         let quorum_acked_ms = self.quorum_age().map(|age| age.as_millis() as u64);
         let view = self.publisher.view();

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use capstan_backup::{Reader, verify};
+use capstan_backup::{BackupReader, verify};
 use capstan_model::{machine::state::State, time::Timestamp};
 use capstan_raft_store::{
     backup::{Backup, BackupFailure},
@@ -25,7 +25,7 @@ async fn received(mut backup: Backup) -> io::Result<Vec<u8>> {
 
 /// The revision of a variable in a backup.
 fn revision(file: &[u8], name: &str) -> Option<u64> {
-    let rows = Reader::new(file).expect("an intact file").map(|row| row.expect("an intact file"));
+    let rows = BackupReader::new(file).expect("an intact file").map(|row| row.expect("an intact file"));
     let state = State::load(rows).expect("the rows of a state");
     state.variables.get(&name.parse().expect("a valid name")).map(|variable| variable.revision)
 }

@@ -4,7 +4,7 @@ use capstan_model::machine::{
     apply::{apply, apply_blank},
     state::State,
 };
-use capstan_raft_store::entry_log::{Beginning, EntryReader, LoggedEntry};
+use capstan_raft_store::entry_log::{EntryReader, FileHeader, LoggedEntry};
 use capstan_testing::three_nodes::{Cluster, put};
 
 #[tokio::test]
@@ -14,7 +14,7 @@ async fn applied_entries_make_the_same_state_elsewhere() {
         put(cluster.node(2), &format!("v{number}"), 1_000).await.unwrap();
     }
     let node = cluster.node(1);
-    let beginning = Beginning { cluster: node.cluster_id().unwrap(), after: 0 };
+    let beginning = FileHeader { cluster: node.cluster_id().unwrap(), after: 0 };
     let (mut file, mut last) = (beginning.encode(), 0);
     let view = loop {
         let entries = node.applied_entries(last).await.unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use capstan_model::{
     ids::VariableName,
-    machine::command::{Command, Condition},
+    machine::command::{Command, WriteCondition},
     variables::VALUE_BYTES_MAX,
 };
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
@@ -37,7 +37,7 @@ fn name(number: u64) -> VariableName {
 }
 
 fn delete(number: u64) -> Command {
-    Command::DeleteVariable { name: name(number), condition: Condition::Any }
+    Command::DeleteVariable { name: name(number), condition: WriteCondition::Any }
 }
 
 /// Writes and deletes large variables, for as long as the run lasts.
@@ -53,7 +53,7 @@ pub(crate) async fn operate(world: World, seed: u64) {
             delete(number)
         } else {
             let value = vec![0; rng.random_range(VALUE_BYTES_MAX / 2..=VALUE_BYTES_MAX)].into();
-            Command::PutVariable { name: name(number), value, condition: Condition::Any }
+            Command::PutVariable { name: name(number), value, condition: WriteCondition::Any }
         };
         console::propose(&world, world.machines.net.any(&mut rng), command).await;
     }

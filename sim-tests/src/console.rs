@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use capstan_model::machine::command::Command;
-use capstan_raft_store::handle::{ClusterHandle, Committed, ProposeError, ProposeOptions};
+use capstan_raft_store::handle::{ClusterHandle, CommittedReply, ProposeError, ProposeOptions};
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
@@ -42,6 +42,6 @@ pub(crate) async fn propose(
     world: &World,
     node: Place,
     command: Command,
-) -> Option<Result<Committed, ProposeError>> {
+) -> Option<Result<CommittedReply, ProposeError>> {
     at(world, node, |handle| async move { handle.propose(command, ProposeOptions::client()).await }).await
 }

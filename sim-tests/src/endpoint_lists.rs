@@ -5,7 +5,7 @@ use capstan_client::cluster::{Endpoint, EndpointList};
 use capstan_model::{
     machine::state::State,
     processes::lrp::{
-        actual::{Actual, ActualKey, Phase},
+        actual::{ActualKey, ActualRecord, InstancePhase},
         guid::ProcessGuid,
     },
     sometimes,
@@ -49,7 +49,7 @@ fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<Strin
     let alone = state.lrps.groups_of(&guid).filter(|(_, group)| group.evacuating.is_none());
     let has_ports = state.lrps.desired(guid.as_str()).is_some_and(|it| !it.definition.ports.is_empty());
     let due = alone.filter(|(key, group)| {
-        let is_due = |actual: &Actual| {
+        let is_due = |actual: &ActualRecord| {
             actual.is_running()
                 && actual.stopping().is_none()
                 && (has_ports || !fixed_ports(actual).is_empty())
@@ -61,16 +61,16 @@ fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<Strin
 }
 
 /// Whether a healthy copy that need not stop has this endpoint.
-fn serves(actual: &Actual, endpoint: &Endpoint) -> bool {
-    let Phase::Running { net, stopping: None, .. } = &actual.phase else { return false };
+fn serves(actual: &ActualRecord, endpoint: &Endpoint) -> bool {
+    let InstancePhase::Running { net, stopping: None, .. } = &actual.phase else { return false };
     let mut ports =
         net.ports.iter().map(|port| (port.host_port, port.container_port)).chain(fixed_ports(actual));
     *net.address == *endpoint.address && ports.any(|port| port == (endpoint.port, endpoint.container_port))
 }
 
 /// The fixed TCP ports that lead from the address of its cell to a live process: the host's, and its own.
-fn fixed_ports(actual: &Actual) -> Vec<(u16, u16)> {
-    let is_live = matches!(&actual.phase, Phase::Running { net, .. } if !net.is_idle);
+fn fixed_ports(actual: &ActualRecord) -> Vec<(u16, u16)> {
+    let is_live = matches!(&actual.phase, InstancePhase::Running { net, .. } if !net.is_idle);
     let all = actual.bindings.iter().flat_map(|bindings| &bindings.ports);
     let open = all.filter(|fixed| is_live && !fixed.is_udp && fixed.address.is_none());
     open.map(|fixed| (fixed.host_port, fixed.port)).collect()
@@ -83,7 +83,7 @@ mod tests {
     use capstan_model::{
         ids::{Incarnation, NodeId},
         processes::lrp::{
-            actual::{InstanceKey, Needs, NetInfo, PortMapping, StopCause},
+            actual::{InstanceKey, NetInfo, PortMapping, ResourceNeeds, StopCause},
             tag::ModificationTag,
         },
         time::Timestamp,
@@ -96,10 +96,10 @@ mod tests {
         let cell = Incarnation { node: NodeId(1), boot: 1, nonce: 1 };
         let ports = vec![PortMapping { container_port: 8_080, host_port: 61_000 }];
         let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ports, ..NetInfo::default() });
-        let record = |stopping| Actual {
+        let record = |stopping| ActualRecord {
             domain: "apps".into(),
-            needs: Needs::default(),
-            phase: Phase::Running {
+            needs: ResourceNeeds::default(),
+            phase: InstancePhase::Running {
                 instance: InstanceKey { instance_guid: 1, cell },
                 net: Arc::clone(&net),
                 stopping,

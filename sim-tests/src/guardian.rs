@@ -25,7 +25,9 @@ use std::{
     time::Duration,
 };
 
-use capstan_guardian::{NODE_WAIT, kept_tries::KeptTries, lease::Lease, protocol::Cut, register::Register};
+use capstan_guardian::{
+    NODE_WAIT, kept_tries::KeptTries, lease::Lease, protocol::KillReason, register::Register,
+};
 use capstan_model::{mutant, sometimes};
 use capstan_node::work::executor::{BootTime, Outcome, ProcessKey};
 use capstan_raft_store::ports::Clock;
@@ -348,7 +350,7 @@ impl Guardian {
         for key in grace_over {
             let dies = now + self.rng.random_range(Duration::ZERO..HEED_MAX);
             if let Some(child) = self.register.running_mut(&key) {
-                child.kill(Cut::Killed, dies);
+                child.kill(KillReason::Killed, dies);
             }
         }
         let ended: Vec<ProcessKey> =

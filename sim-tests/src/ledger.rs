@@ -8,7 +8,7 @@ use std::{
 
 pub use capstan_invariants::{Committed, Sent};
 use capstan_model::machine::{
-    apply::{Applied, apply, apply_blank},
+    apply::{ApplyOutput, apply, apply_blank},
     command::Entry,
     rows::RowChange,
     state::State,
@@ -71,7 +71,7 @@ impl Ledger {
         let (commands, applied) = match content {
             Content::Blank => {
                 let rows = apply_blank(&mut self.state, index, at.term);
-                (vec![], Applied { rows, ..Applied::default() })
+                (vec![], ApplyOutput { rows, ..ApplyOutput::default() })
             }
             Content::Commands(bytes) => {
                 let entry: Entry = postcard::from_bytes(bytes).expect("what nodes apply can be decoded");
@@ -100,7 +100,7 @@ impl Ledger {
     }
 
     /// Applies an entry. Every node applies it too, and [`Self::applied`] compares the rows.
-    fn replay(&mut self, index: u64, entry: &Entry) -> Result<Applied, Broken> {
+    fn replay(&mut self, index: u64, entry: &Entry) -> Result<ApplyOutput, Broken> {
         let replay = catch_unwind(AssertUnwindSafe(|| apply(&mut self.state, index, entry)));
         replay.map_err(|_| {
             self.is_broken = true;

@@ -7,7 +7,7 @@
 use std::{cell::RefCell, collections::BTreeMap};
 
 use capstan_invariants::verdicts::Verdicts;
-use capstan_model::probes::{self, Blow, Probe};
+use capstan_model::probes::{self, FaultHook, Probe};
 use capstan_raft_store::runtime;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
@@ -173,7 +173,7 @@ impl Probe for RunProbe {
         fires
     }
 
-    fn passed(&mut self, name: &'static str) -> Option<Blow> {
+    fn passed(&mut self, name: &'static str) -> Option<FaultHook> {
         let (node, ambush) = sprung(name)?;
         count(name);
         Some(Box::new(move || (ambush.blow)(node)))

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
-    requests::triggers::{Overlap, When},
+    requests::triggers::{Overlap, TriggerSource},
     sometimes,
 };
 use http::{HeaderName, Method, StatusCode};
@@ -161,8 +161,8 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
         let state = client.state();
         let mut active = state.triggers.iter().filter(|(_, it)| it.next.is_some() && it.paused.is_none());
         let Some((name, trigger)) = active.next() else { return };
-        let waits =
-            matches!(trigger.when, When::Cron { overlap: Overlap::Wait, .. }) && trigger.running().is_some();
+        let waits = matches!(trigger.when, TriggerSource::Cron { overlap: Overlap::Wait, .. })
+            && trigger.running().is_some();
         if start.elapsed() > SERVED_WITHIN {
             let found = format!("healed at {healed_at}, and {name} is {trigger:?}");
             return client.shared.calls.oracle().violated("a healed cluster serves its schedules", found);

@@ -9,7 +9,7 @@ use crate::{
     http::{
         error::ApiError,
         query,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::audit::{to_wire, wanted},
@@ -18,7 +18,7 @@ use crate::{
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let (wanted, limit) = (wanted(head.query)?, query::limit(head.query, PAGE_MAX)?);
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();

@@ -6,7 +6,7 @@ use capstan_model::{
     auth::{AuthCommand, Credential, PolicyChange},
     machine::command::Command,
 };
-use capstan_raft_store::handle::{Committed, Consistency, View};
+use capstan_raft_store::handle::{CommittedReply, Consistency, View};
 use capstan_types::cluster::AuthChange;
 use http::StatusCode;
 
@@ -15,31 +15,31 @@ use crate::{
     http::{
         error::ApiError,
         json_body,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::auth::to_wire,
 };
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     Ok(status(&view, head))
 }
 
 /// Changes the members that the body has.
-pub(crate) async fn change(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn change(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let AuthChange { required, strict, admin_roles, confine_monitoring } = json_body::read(body)?;
     let admin_roles = admin_roles.map(|roles| roles.into_iter().map(Arc::from).collect());
     let command =
         AuthCommand::ChangePolicy(PolicyChange { required, strict, admin_roles, confine_monitoring });
     let options = auth::options(head, body)?;
-    let Committed { reply, index } = api.parts.cluster.propose(Command::Auth(command), options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(Command::Auth(command), options).await?;
     reply?;
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     Ok(status(&view, head))
 }
 
-fn status(view: &View, head: &Head<'_>) -> Response {
+fn status(view: &View, head: &RequestHead<'_>) -> Response {
     let token = match head.by.map(|by| by.credential) {
         Some(Credential::Token(id)) => Some(id.to_string()),
         Some(Credential::None | Credential::Receptor) | None => None,

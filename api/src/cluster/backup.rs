@@ -8,17 +8,17 @@ use capstan_raft_store::{backup::Backup, handle::Consistency};
 use tokio::sync::mpsc::Receiver;
 
 use crate::{
-    context::{Context, streams::Open},
+    context::{Context, streams::OpenStream},
     http::{
         error::{ApiError, InputError},
         query,
-        request::Head,
+        request::RequestHead,
         response::{self, Pieces, Response, StreamError, at_index},
     },
 };
 
 /// Responds with a whole backup, or breaks the connection.
-pub(crate) async fn save(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn save(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let consistency = consistency(head.query)?;
     let with_keys = !query::bare_flag(head.query, "without_keys")?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
@@ -34,7 +34,7 @@ fn consistency(query: &str) -> Result<Consistency, InputError> {
 }
 
 struct Reader {
-    open: Open,
+    open: OpenStream,
     pieces: Receiver<io::Result<Bytes>>,
 }
 

@@ -9,7 +9,7 @@ use crate::{
         error::{ApiError, InputError},
         headers, query,
         quote::excerpt,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops::{
@@ -20,7 +20,7 @@ use crate::{
 
 /// Includes silent and drained cells, and those whose nodes restart. Without `limit` the list is complete, as
 /// clients of older releases expect.
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let limit =
         if query::has(head.query, "limit") { query::limit(head.query, PAGE_MAX)? } else { usize::MAX };
     let view = read::view(&api.parts.cluster, head).await?;
@@ -35,7 +35,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
 }
 
 /// `id` may also be the name or the node id of the machine.
-pub(crate) async fn get(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let id = decode_segment(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();

@@ -21,12 +21,12 @@ use tokio_rustls::rustls::{
 
 use super::secrets;
 use crate::{
-    context::{Context, Visible, auth, ports::KeyError, read},
+    context::{Context, VisibleObjects, auth, ports::KeyError, read},
     http::{
         error::{ApiError, InputError},
         json_body,
         quote::quoted,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops::certificates::{ServedCertificates, host_certificates},
@@ -35,13 +35,13 @@ use crate::{
 /// The leader generates the internal CA within a second of the first configuration.
 const CA_AWAITED: Duration = Duration::from_secs(3);
 
-pub(crate) async fn config(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn config(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let config = view.state().certificates.config().cloned().map(IngressConfig::from);
     Ok(at_index(response::json(StatusCode::OK, &config), view.index()))
 }
 
-pub(crate) async fn enable(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn enable(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let config = read_config(body)?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     check_ui_host(view.state(), &config.ui_host)?;
@@ -54,15 +54,15 @@ pub(crate) async fn enable(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     commit(api, head, CertificateCommand::Configure { config, lost_keys }, body).await
 }
 
-pub(crate) async fn disable(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn disable(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let lost_keys = lost_keys(api, view.state()).await;
     commit(api, head, CertificateCommand::Configure { config: None, lost_keys }, b"").await
 }
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let (visible, mut list) = (Visible::objects(&view, head), host_certificates(view.state()));
+    let (visible, mut list) = (VisibleObjects::objects(&view, head), host_certificates(view.state()));
     list.retain(|certificate| visible.has(ObjectKind::HostName, &certificate.host));
     // Without its key, this server still knows the stored facts.
     if let Ok(served) = ServedCertificates::read(api, view.state()).await {
@@ -74,7 +74,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
-pub(crate) async fn retry(api: &Context, head: &Head<'_>, host: &str) -> Result<Response, ApiError> {
+pub(crate) async fn retry(api: &Context, head: &RequestHead<'_>, host: &str) -> Result<Response, ApiError> {
     let host = decode_segment(host)?.to_ascii_lowercase();
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     if !plan::hosts(view.state()).contains(&host) {
@@ -83,7 +83,7 @@ pub(crate) async fn retry(api: &Context, head: &Head<'_>, host: &str) -> Result<
     commit(api, head, CertificateCommand::Retry { host }, b"").await
 }
 
-pub(crate) async fn ca(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn ca(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     if read::view(cluster, head).await?.state().certificates.config().is_some() {
         _ = timeout(CA_AWAITED, read::until(cluster, |state| state.certificates.keys().is_some())).await;
@@ -165,7 +165,7 @@ async fn lost_keys(api: &Context, state: &State) -> Vec<KeyId> {
 
 async fn commit(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     command: CertificateCommand,
     body: &[u8],
 ) -> Result<Response, ApiError> {

@@ -7,28 +7,28 @@ use capstan_model::{
     machine::{command::Command, rejection::Rejection},
     processes::compose::{PutCompose, releases},
 };
-use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions};
+use capstan_raft_store::handle::{CommittedReply, Consistency, ProposeOptions};
 use capstan_types::cluster::ComposeList;
 use http::StatusCode;
 
 use crate::{
     context::{
         Context,
-        auth::{self, visible::Visible},
+        auth::{self, visible::VisibleObjects},
         busy, read,
     },
     http::{
         error::{ApiError, ArchiveError},
         json_body,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops::lrps::{apply::author, generate},
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let listed = busy::elsewhere(move || {
         let mut list = ComposeList::default();
         for project in releases::projects(view.state(), |name| visible.has(ObjectKind::Domain, name)) {
@@ -41,7 +41,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     Ok(listed.await.map_err(ArchiveError::from)?)
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     let (name, view) = (decode_segment(name)?.into_owned(), read::view(&api.parts.cluster, head).await?);
     let shown = busy::elsewhere(move || {
         let project = releases::project(view.state(), &name)?.detail();
@@ -52,7 +52,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Re
 
 pub(crate) async fn put(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -65,7 +65,7 @@ pub(crate) async fn put(
     auth::commands::check(api, head, &command, None).await?;
     // `compose down` writes the record too.
     let options = ProposeOptions { frees_space: true, ..auth::options(head, body)? };
-    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     reply?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }
@@ -74,7 +74,7 @@ pub(crate) async fn put(
 /// rollback completes it.
 pub(crate) async fn rollback(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -88,7 +88,7 @@ pub(crate) async fn rollback(
     }
     let mut last = view.index();
     for command in commands {
-        let Committed { reply, index } =
+        let CommittedReply { reply, index } =
             api.parts.cluster.propose(command, auth::options_for(head, None, None)).await?;
         reply?;
         last = index;

@@ -5,12 +5,12 @@ use capstan_types::cluster::ErrorBody;
 
 use crate::http::{
     error::ApiError,
-    request::Surface,
+    request::ApiFamily,
     response::{self, Response},
 };
 
-/// `surface` is [`Surface::Cluster`], or [`Surface::Live`] for the script of the web UI.
-pub(crate) fn response(error: &ApiError, surface: Surface, names: &MachineNames) -> Response {
+/// `surface` is [`ApiFamily::Cluster`], or [`ApiFamily::Live`] for the script of the web UI.
+pub(crate) fn response(error: &ApiError, surface: ApiFamily, names: &MachineNames) -> Response {
     error.render(surface, names, |status, code, message| {
         response::json(status, &ErrorBody { code: code.to_owned(), message })
     })

@@ -8,14 +8,14 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         query,
-        request::Head,
+        request::RequestHead,
         response::Response,
     },
     ops::events::{self, filter::EventFilter, shapes::to_wire},
 };
 
 /// Streams events, or lists past ones.
-pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     if wants_page(head.headers, head.query)? {
         past_events::list(api, head).await
     } else {
@@ -43,7 +43,7 @@ fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
     }
 }
 
-async fn stream(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+async fn stream(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let filter = EventFilter::of(api.parts.cluster.view().state(), head.query)?;
     events::stream(api, head, move |recorded| filter.matches(&recorded.event).then(|| to_wire(recorded))?)
         .await

@@ -18,14 +18,14 @@ use http::StatusCode;
 
 use crate::{
     context::{
-        Context, Visible, auth,
+        Context, VisibleObjects, auth,
         ports::{ExecError, SessionKey},
     },
     http::{
         error::{ApiError, InputError, lrps, requests},
         json_body,
         quote::excerpt,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
 };
@@ -34,7 +34,7 @@ use crate::{
 /// repeat after a lost response is harmless.
 pub(crate) async fn start(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -42,7 +42,9 @@ pub(crate) async fn start(
     check(&start)?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     if !view.state().allows(V4) {
-        return Err(InputError::Workflow(requests::Refusal::NeedsVersion { what: "exec".to_owned() }).into());
+        return Err(
+            InputError::Workflow(requests::RequestRefusal::NeedsVersion { what: "exec".to_owned() }).into()
+        );
     }
     let (key, instance) = choose(view.state(), &decode_segment(guid)?, start.index)?;
     let (node, index) = (instance.cell.node, key.index);
@@ -59,7 +61,7 @@ pub(crate) async fn start(
 
 pub(crate) async fn input(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     id: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -74,7 +76,7 @@ pub(crate) async fn input(
 
 pub(crate) async fn output(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     id: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -99,7 +101,7 @@ fn check(start: &ExecStart) -> Result<(), InputError> {
 
 /// The instance at an index. Without one, the lowest that is healthy, or else the lowest that is starting.
 fn choose(state: &State, name: &str, index: Option<u32>) -> Result<(ActualKey, InstanceKey), ApiError> {
-    let unknown = || lrps::Refusal::NoSuchLrp { guid: excerpt(name) };
+    let unknown = || lrps::LrpRefusal::NoSuchLrp { guid: excerpt(name) };
     let guid: ProcessGuid = name.parse().map_err(|_| unknown())?;
     let groups = state.lrps.groups_of(&guid).filter(|(key, _)| index.is_none_or(|index| index == key.index));
     let placed = groups.filter_map(|(key, group)| {
@@ -119,14 +121,14 @@ pub(super) fn session_id(node: NodeId, number: u128) -> String {
 }
 
 /// A malformed id is an unknown one.
-fn find(api: &Context, head: &Head<'_>, id: &str) -> Result<(NodeId, SessionKey), ExecError> {
+fn find(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<(NodeId, SessionKey), ExecError> {
     let parse = |(node, number): (&str, &str)| {
         Some((NodeId(node.parse().ok()?), u128::from_str_radix(number, 16).ok()?))
     };
     let (node, number) = id.split_once('-').and_then(parse).ok_or(ExecError::NoSession)?;
     let view = api.parts.cluster.view();
     // The session of a transfer has no owner, and its client chooses the number.
-    let visible = Visible::new(view.state(), &head.caller(), Operation::ExecInLrps);
+    let visible = VisibleObjects::new(view.state(), &head.caller(), Operation::ExecInLrps);
     let is_foreign = !visible.is_all()
         && view.state().volumes.iter().any(|(name, volume)| {
             volume.transfer.is_some_and(|transfer| transfer.number() == number)
@@ -138,6 +140,6 @@ fn find(api: &Context, head: &Head<'_>, id: &str) -> Result<(NodeId, SessionKey)
     Ok((node, SessionKey { number, caller: caller(head) }))
 }
 
-fn caller(head: &Head<'_>) -> Author {
+fn caller(head: &RequestHead<'_>) -> Author {
     head.by.map_or_else(Author::anonymous, |by| by.author(None))
 }

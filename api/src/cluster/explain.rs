@@ -6,19 +6,19 @@ use http::StatusCode;
 use crate::{
     context::{Context, read},
     http::{
-        error::{ApiError, InputError, lrps::Refusal},
+        error::{ApiError, InputError, lrps::LrpRefusal},
         query,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops::lrps::explain::{add_reports, explained},
 };
 
-pub(crate) async fn explain(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+pub(crate) async fn explain(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let (guid, only) = (decode_segment(guid)?, query::index(head.query)?);
     let view = read::view(&api.parts.cluster, head).await?;
     let found = guid.parse().ok().and_then(|guid| explained(view.state(), &guid));
-    let no_such_lrp = || InputError::from(Refusal::NoSuchLrp { guid: guid.into_owned() });
+    let no_such_lrp = || InputError::from(LrpRefusal::NoSuchLrp { guid: guid.into_owned() });
     let mut explanation = found.ok_or_else(no_such_lrp)?;
     let index = view.index();
     drop(view);

@@ -14,11 +14,11 @@ use capstan_types::cluster::ExportedRequest;
 use futures::FutureExt;
 
 use crate::{
-    context::{Context, Visible, archive, read, streams::Open},
+    context::{Context, VisibleObjects, archive, read, streams::OpenStream},
     http::{
         error::ApiError,
         query,
-        request::Head,
+        request::RequestHead,
         response::{self, Pieces, Response, StreamError, at_index},
     },
     ops::requests::{
@@ -32,21 +32,21 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The most requests of one look-up.
 const LOOK_UP_MAX: usize = 64;
 
-pub(crate) async fn export(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn export(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let RequestQuery { filter, page } = filters::read(head.query)?;
     let with_logs = query::flag(head.query, "logs")?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
     let next = filter.is_some().then_some(page);
-    let filter = Visible::requests(&view, head).narrow(filter.unwrap_or_default());
+    let filter = VisibleObjects::requests(&view, head).narrow(filter.unwrap_or_default());
     let reader = Reader { open, view, filter, with_logs };
     let pieces = Pieces::unfold((reader, next), |(reader, next)| reader.piece(next).boxed());
     Ok(at_index(response::in_pieces(response::LINES, pieces), index))
 }
 
 struct Reader {
-    open: Open,
+    open: OpenStream,
     view: View,
     filter: Filter,
     with_logs: bool,

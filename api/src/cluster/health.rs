@@ -12,14 +12,14 @@ use crate::{
 
 /// The response of a process that runs.
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct Alive {
+pub(crate) struct LivenessBody {
     /// `alive`.
     status: &'static str,
 }
 
 /// Whether a node should get calls.
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct Ready {
+pub(crate) struct ReadinessBody {
     ready: bool,
     /// All reasons in one string, or `ready`.
     message: String,
@@ -28,17 +28,17 @@ pub(crate) struct Ready {
 }
 
 pub(crate) fn alive() -> Response {
-    response::json(StatusCode::OK, &Alive { status: "alive" })
+    response::json(StatusCode::OK, &LivenessBody { status: "alive" })
 }
 
 /// 200, or 503 with the reasons.
 pub(crate) fn ready(api: &Context) -> Response {
     let reasons = not_ready(api);
     if reasons.is_empty() {
-        let body = Ready { ready: true, message: "ready".to_owned(), reasons };
+        let body = ReadinessBody { ready: true, message: "ready".to_owned(), reasons };
         return response::json(StatusCode::OK, &body);
     }
-    let body = Ready { ready: false, message: reasons.join("; "), reasons };
+    let body = ReadinessBody { ready: false, message: reasons.join("; "), reasons };
     let mut response = response::json(StatusCode::SERVICE_UNAVAILABLE, &body);
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
     response

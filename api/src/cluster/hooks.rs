@@ -15,7 +15,7 @@ use capstan_model::{
     requests::{
         json::JsonText,
         steps::{ExpressionError, Scope},
-        triggers::{Cause, Trigger, TriggerCommand, TriggerSpec, When},
+        triggers::{Cause, Trigger, TriggerCommand, TriggerSource, TriggerSpec},
     },
 };
 use capstan_raft_store::{
@@ -32,7 +32,7 @@ use crate::{
     http::{
         error::{ApiError, ArchiveError, InputError, SecretError},
         query,
-        request::{Head, Params},
+        request::{Params, RequestHead},
         response::{self, Response},
     },
 };
@@ -52,7 +52,7 @@ const EVENT_HEADERS: [&str; 4] = ["x-gitea-event", "x-github-event", "x-gitlab-e
 /// Anybody can call without a proof, so the cluster records one such call in this time.
 const UNPROVED_PERIOD: Duration = Duration::from_secs(5);
 
-enum Accepted {
+enum DeliveryOutcome {
     Started(RequestId),
     /// With the reason.
     Ignored(String),
@@ -60,7 +60,7 @@ enum Accepted {
 
 pub(crate) async fn call(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     path: Params<'_>,
     body: Bytes,
 ) -> Result<Response, ApiError> {
@@ -68,7 +68,7 @@ pub(crate) async fn call(
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let state = view.state();
     let trigger = state.triggers.get(&name).ok_or(InputError::HookRefused)?;
-    let When::Webhook { secret } = &trigger.when else { return Err(InputError::HookRefused.into()) };
+    let TriggerSource::Webhook { secret } = &trigger.when else { return Err(InputError::HookRefused.into()) };
     let flaw = match api.parts.secret_keys.reveal(state, secret).await {
         Ok(value) => {
             let (headers, body) = (head.headers.clone(), body.clone());
@@ -83,10 +83,10 @@ pub(crate) async fn call(
         return Err(InputError::HookRefused.into());
     }
     match accept(api, head, state, &name, body).await {
-        Ok(Accepted::Started(id)) => {
+        Ok(DeliveryOutcome::Started(id)) => {
             Ok(response::json(StatusCode::CREATED, &HookAccepted { id: Some(id.to_string()) }))
         }
-        Ok(Accepted::Ignored(reason)) => {
+        Ok(DeliveryOutcome::Ignored(reason)) => {
             note(api, &name, StatusCode::OK, &reason).await;
             Ok(response::json(StatusCode::OK, &HookAccepted { id: None }))
         }
@@ -104,13 +104,13 @@ pub(crate) async fn call(
 /// Serves a call with a valid proof.
 async fn accept(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     state: &State,
     trigger: &Arc<str>,
     body: Bytes,
-) -> Result<Accepted, ApiError> {
+) -> Result<DeliveryOutcome, ApiError> {
     if PINGS.iter().any(|(name, event)| header(head.headers, name) == Some(event)) {
-        return Ok(Accepted::Ignored("a ping".to_owned()));
+        return Ok(DeliveryOutcome::Ignored("a ping".to_owned()));
     }
     let spec = api.specs_in_use(state).await?.specs.trigger(trigger).cloned();
     let spec = spec.ok_or_else(|| Rejection::NoSuchTrigger { name: trigger.clone() })?;
@@ -121,7 +121,7 @@ async fn accept(
         .map_err(ArchiveError::Task)??
     {
         Ok(scope) => scope,
-        Err(reason) => return Ok(Accepted::Ignored(reason)),
+        Err(reason) => return Ok(DeliveryOutcome::Ignored(reason)),
     };
     let user = Arc::<str>::from(format!("trigger {trigger}"));
     let delivery = DELIVERY_HEADERS
@@ -142,7 +142,7 @@ async fn accept(
     let CommandOutput::RequestCreated { id, .. } = committed.reply? else {
         unreachable!("the reply to a creation has its id")
     };
-    Ok(Accepted::Started(id))
+    Ok(DeliveryOutcome::Started(id))
 }
 
 /// The scope of a call, or why its webhook ignores it.

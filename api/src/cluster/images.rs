@@ -8,7 +8,7 @@ use capstan_model::{
     blobs::{self, BlobCommand, BlobError, ImageId, NewImage, StoredImage, image_users},
     machine::{command::Command, rejection::Rejection, state::State},
 };
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use capstan_types::{
     cluster::{BlobUpload, ImageEntry, ImageList, ImagePush},
     spin_cycle::UtcTime,
@@ -17,18 +17,18 @@ use http::StatusCode;
 
 use super::refused;
 use crate::{
-    context::{Context, Visible, auth, busy, read},
+    context::{Context, VisibleObjects, auth, busy, read},
     http::{
         error::{ApiError, ArchiveError},
         json_body, query,
-        request::{Head, Params, decode_segment},
+        request::{Params, RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let listed = busy::elsewhere(move || {
         let (state, mut list) = (view.state(), ImageList::default());
         let (mut users, mut images) = (image_users::all(state), Vec::from_iter(state.blobs.images()));
@@ -44,13 +44,17 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     Ok(listed.await.map_err(ArchiveError::from)?)
 }
 
-pub(crate) async fn declare(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn declare(
+    api: &Context,
+    head: &RequestHead<'_>,
+    body: &[u8],
+) -> Result<Response, ApiError> {
     let push: ImagePush = json_body::read(body)?;
     let new = Arc::new(NewImage::of(&push).map_err(Rejection::from)?);
     let (cluster, command) =
         (&api.parts.cluster, Command::Blobs(BlobCommand::DeclareImage(Arc::clone(&new))));
     auth::commands::check(api, head, &command, None).await?;
-    let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
+    let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     if let Err(rejection) = reply {
         return Ok(refused(api, rejection, index));
     }
@@ -61,7 +65,7 @@ pub(crate) async fn declare(api: &Context, head: &Head<'_>, body: &[u8]) -> Resu
 
 pub(crate) async fn upload(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     [image, digest]: Params<'_>,
     chunk: Bytes,
 ) -> Result<Response, ApiError> {
@@ -79,9 +83,10 @@ pub(crate) async fn upload(
     Ok(response::json(StatusCode::OK, &next))
 }
 
-pub(crate) async fn remove(api: &Context, head: &Head<'_>, image: &str) -> Result<Response, ApiError> {
+pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, image: &str) -> Result<Response, ApiError> {
     let command = Command::Blobs(BlobCommand::RemoveImage(image_id(image)?));
-    let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
+    let CommittedReply { reply, index } =
+        api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
     Ok(match reply {
         Err(rejection) => refused(api, rejection, index),
         Ok(_) => at_index(response::empty(StatusCode::NO_CONTENT), index),

@@ -7,7 +7,7 @@ use crate::{
     http::{
         error::{ApiError, InputError, OutputError},
         query,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::{
@@ -16,14 +16,14 @@ use crate::{
     },
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let page = machines::list(view.state(), &MachineFilter::of(view.state(), head.query)?, limit);
     Ok(at_index(response::json(StatusCode::OK, &page), view.index()))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, node: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, node: &str) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let node = nodes::find(view.state(), node)?;
     let machine =
@@ -31,7 +31,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, node: &str) -> Result<Re
     Ok(at_index(response::json(StatusCode::OK, &machine), view.index()))
 }
 
-pub(crate) async fn disks(api: &Context, head: &Head<'_>, node: &str) -> Result<Response, ApiError> {
+pub(crate) async fn disks(api: &Context, head: &RequestHead<'_>, node: &str) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let node = nodes::find(view.state(), node)?;
     machines::to_wire(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;

@@ -42,12 +42,12 @@ use crate::{
     context::Context,
     http::{
         error::ApiError,
-        request::Surface,
+        request::ApiFamily,
         response::{Response, at_index},
     },
 };
 
 /// A refusal with the index of the state that refused. The node may have applied more since.
 fn refused(api: &Context, error: impl Into<ApiError>, index: u64) -> Response {
-    at_index(error::response(&error.into(), Surface::Cluster, &api.names()), index)
+    at_index(error::response(&error.into(), ApiFamily::Cluster, &api.names()), index)
 }

@@ -1,15 +1,15 @@
 //! `/cluster/v1/nodes`: the status of all nodes, and `POST …/{id}/drain`, `/undrain` and `/lead`.
 
 use capstan_model::machine::command::Command;
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use capstan_types::cluster::{NodeDrain, NodeLead};
 use http::StatusCode;
 
 use crate::{
     context::{Context, auth},
     http::{
-        error::{ApiError, InputError, members::Refusal},
-        request::Head,
+        error::{ApiError, InputError, members::MemberRefusal},
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::{
@@ -25,7 +25,7 @@ pub(crate) async fn list(api: &Context) -> Response {
 /// Drains or undrains a node. The node's work moves after the response.
 pub(crate) async fn drain(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     id: &str,
     draining: bool,
 ) -> Result<Response, ApiError> {
@@ -33,7 +33,8 @@ pub(crate) async fn drain(
     let left_volumes =
         if draining { left_by_drain(api.parts.cluster.view().state(), node) } else { Vec::new() };
     let command = if draining { Command::DrainNode { node } } else { Command::UndrainNode { node } };
-    let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
+    let CommittedReply { reply, index } =
+        api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
     reply?;
     let pinned = if draining { pinned_to(api.parts.cluster.view().state(), node) } else { Vec::new() };
     Ok(at_index(
@@ -48,7 +49,7 @@ pub(crate) async fn lead(api: &Context, id: &str) -> Result<Response, ApiError> 
     let view = cluster.read(Consistency::Linearizable).await?;
     let name = view.state().names().node(node);
     if view.state().is_worker(node) {
-        return Err(Refusal::NotFit { node: name, reason: "it is a worker".to_owned() }.into());
+        return Err(MemberRefusal::NotFit { node: name, reason: "it is a worker".to_owned() }.into());
     }
     if !view.state().nodes.contains_key(&node) {
         return Err(InputError::NoSuchNode { id: node.to_string() }.into());
@@ -57,7 +58,7 @@ pub(crate) async fn lead(api: &Context, id: &str) -> Result<Response, ApiError> 
         cluster
             .lead(node)
             .await
-            .map_err(|error| Refusal::NotFit { node: name, reason: error.to_string() })?;
+            .map_err(|error| MemberRefusal::NotFit { node: name, reason: error.to_string() })?;
     }
     Ok(response::json(StatusCode::ACCEPTED, &NodeLead { id: node.0 }))
 }

@@ -4,11 +4,11 @@ use capstan_model::history::EventPlace;
 use http::StatusCode;
 
 use crate::{
-    context::{Context, Visible, archive, read},
+    context::{Context, VisibleObjects, archive, read},
     http::{
         error::{ApiError, InputError},
         query,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::events::{
@@ -20,12 +20,12 @@ use crate::{
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
-pub(super) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(super) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let place = place(head.query)?;
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let (filter, index) = (EventFilter::of(view.state(), head.query)?, view.index());
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let page = archive::read(view, move |view| {
         select(view, &filter, place, limit, |event| is_visible(view, &visible, event))
     })

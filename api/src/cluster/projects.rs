@@ -8,7 +8,7 @@ use capstan_model::{
     machine::{command::Command, rejection::Rejection, state::State, versions::V5},
     requests::spec::Specs,
 };
-use capstan_raft_store::handle::{Committed, Consistency, ProposeError};
+use capstan_raft_store::handle::{CommittedReply, Consistency, ProposeError};
 use capstan_types::cluster::{
     ProjectCreate, ProjectEffect, ProjectEntry, ProjectHandover, ProjectList, ProjectUpdate,
 };
@@ -19,13 +19,13 @@ use crate::{
     http::{
         error::{ApiError, ArchiveError},
         json_body, query,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops,
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let (policy, caller, mut list) = (view.state().auth.policy(), head.caller(), ProjectList::default());
     for (name, project) in policy.projects.iter() {
@@ -40,14 +40,14 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let ProjectCreate { name, allow_host, hosts, .. } = json_body::read(body)?;
     change(api, head, body, &name, ProjectAction::Create { allow_host, hosts }).await
 }
 
 pub(crate) async fn update(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -56,13 +56,13 @@ pub(crate) async fn update(
     change(api, head, body, &decode_segment(name)?, action).await
 }
 
-pub(crate) async fn remove(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     change(api, head, b"", &decode_segment(name)?, ProjectAction::Remove).await
 }
 
 async fn change(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     body: &[u8],
     name: &str,
     action: ProjectAction,
@@ -84,7 +84,8 @@ async fn change(
     if is_plan {
         return Ok(at_index(response::json(StatusCode::OK, &effect?), index));
     }
-    let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, body)?).await?;
+    let CommittedReply { reply, index } =
+        api.parts.cluster.propose(command, auth::options(head, body)?).await?;
     reply?;
     // A repeat with the same idempotency key has no further effect.
     Ok(at_index(response::json(status, &effect.unwrap_or_default()), index))

@@ -1,7 +1,7 @@
 //! `/cluster/v1/release`: lets a restored cluster run work.
 
 use capstan_model::machine::command::Command;
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use capstan_types::cluster::ClusterRelease;
 use http::StatusCode;
 
@@ -9,15 +9,16 @@ use crate::{
     context::{Context, auth},
     http::{
         error::ApiError,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
 };
 
 /// Responds with the nodes that take work now, so that the caller notices if there are none.
-pub(crate) async fn release(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn release(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
-    let Committed { reply, index } = cluster.propose(Command::Release, auth::options(head, b"")?).await?;
+    let CommittedReply { reply, index } =
+        cluster.propose(Command::Release, auth::options(head, b"")?).await?;
     reply?;
     let view = cluster.read(Consistency::AtLeast(index)).await?;
     let available = view.state().nodes.iter().filter(|(_, record)| record.is_available());

@@ -20,11 +20,11 @@ use http::StatusCode;
 use tokio::time::Instant;
 
 use crate::{
-    context::{Context, Visible, auth, read},
+    context::{Context, VisibleObjects, auth, read},
     http::{
-        error::{ApiError, InputError, SecretError, requests::Refusal},
+        error::{ApiError, InputError, SecretError, requests::RequestRefusal},
         headers, query,
-        request::{Head, Params, decode_segment},
+        request::{Params, RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops::secrets,
@@ -36,17 +36,17 @@ const ATTEMPTS_MAX: usize = 8;
 const ROTATE_MAX: Duration = Duration::from_secs(2);
 const RESEALED_AT_ONCE: usize = 64;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let specs = api.specs_in_use(view.state()).await?.specs;
-    let list = secrets::list(view.state(), &specs, &Visible::objects(&view, head));
+    let list = secrets::list(view.state(), &specs, &VisibleObjects::objects(&view, head));
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
 /// The body is the value.
 pub(crate) async fn put(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     path: Params<'_>,
     value: &[u8],
 ) -> Result<Response, ApiError> {
@@ -99,7 +99,11 @@ pub(crate) async fn put(
     Err(Rejection::SecretsChanged.into())
 }
 
-pub(crate) async fn delete(api: &Context, head: &Head<'_>, path: Params<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn delete(
+    api: &Context,
+    head: &RequestHead<'_>,
+    path: Params<'_>,
+) -> Result<Response, ApiError> {
     let name = secret_name(path)?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let specs = api.specs_in_use(view.state()).await?.specs;
@@ -112,7 +116,7 @@ pub(crate) async fn delete(api: &Context, head: &Head<'_>, path: Params<'_>) -> 
 
 /// Makes a new key current, unless an earlier rotation is unfinished, and encrypts the secrets with it. Without
 /// any key for the old values, the new key still serves new ones.
-pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let started = Instant::now();
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let state = view.state();
@@ -149,7 +153,7 @@ pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, A
 /// The current key; `None` if it had to be replaced, so that the state is out of date.
 pub(super) async fn usable_key(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     state: &State,
 ) -> Result<Option<Key>, ApiError> {
     if let Some(current) = state.secrets.current_key()
@@ -164,9 +168,9 @@ pub(super) async fn usable_key(
     }
 }
 
-async fn use_new_key(api: &Context, head: &Head<'_>, state: &State) -> Result<Key, ApiError> {
+async fn use_new_key(api: &Context, head: &RequestHead<'_>, state: &State) -> Result<Key, ApiError> {
     if !state.allows(V4) {
-        return Err(InputError::from(Refusal::NeedsVersion { what: "a secret".to_owned() }).into());
+        return Err(InputError::from(RequestRefusal::NeedsVersion { what: "a secret".to_owned() }).into());
     }
     let key = api.parts.secret_keys.create().await.map_err(SecretError::from)?;
     let mut options = auth::options_for(head, None, None);
@@ -188,7 +192,7 @@ fn seal(api: &Context, key: &Key, (name, revision): (&SecretName, u64), value: &
 /// Returns the log index.
 async fn commit(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     command: SecretsCommand,
     idempotency: Option<Idempotency>,
 ) -> Result<u64, ApiError> {

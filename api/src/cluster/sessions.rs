@@ -4,12 +4,12 @@
 use capstan_model::{
     auth::{
         AuthCommand, Credential,
-        sign_in::{CreateCode, OpenSession, Origin},
+        sign_in::{CreateCode, OpenSession, SessionOrigin},
         token::TokenId,
     },
     machine::{command::Command, rejection::Rejection, state::State},
 };
-use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions};
+use capstan_raft_store::handle::{CommittedReply, Consistency, ProposeOptions};
 use capstan_types::{
     cluster::{SessionCode, SessionCreate, SessionCreated},
     spin_cycle::UtcTime,
@@ -24,7 +24,7 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         json_body,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
         times::utc,
     },
@@ -34,7 +34,7 @@ use crate::{
 ///
 /// # Errors
 /// [`InputError::NoSessionNeeded`] if the cluster requires no tokens.
-pub(crate) async fn create_code(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn create_code(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let is_required = api.parts.cluster.view().state().auth.policy().required;
     let Some(by) = token_of(head).filter(|_| is_required) else {
         return Err(InputError::NoSessionNeeded.into());
@@ -76,7 +76,7 @@ pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Response, ApiErro
 ///
 /// # Errors
 /// [`InputError::NoSession`] for an HTTP request without one.
-pub(crate) async fn end(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn end(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = api.parts.cluster.view();
     let session = token_of(head).filter(|id| {
         let auth = &view.state().auth;
@@ -84,12 +84,12 @@ pub(crate) async fn end(api: &Context, head: &Head<'_>) -> Result<Response, ApiE
     });
     let id = session.ok_or(InputError::NoSession)?;
     drop(view);
-    let Committed { reply, index } = propose(api, AuthCommand::RevokeToken { id }).await?;
+    let CommittedReply { reply, index } = propose(api, AuthCommand::RevokeToken { id }).await?;
     reply?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }
 
-fn token_of(head: &Head<'_>) -> Option<TokenId> {
+fn token_of(head: &RequestHead<'_>) -> Option<TokenId> {
     match head.by?.credential {
         Credential::Token(id) => Some(id),
         Credential::None | Credential::Receptor => None,
@@ -100,7 +100,7 @@ fn token_of(head: &Head<'_>) -> Option<TokenId> {
 fn known(state: &State, code: &str) -> Option<TokenId> {
     let (id, secret) = code.split_once('.')?;
     let token = state.auth.token(id.parse().ok()?)?;
-    let is_code = state.auth.origin(token.id).is_some_and(Origin::is_code);
+    let is_code = state.auth.origin(token.id).is_some_and(SessionOrigin::is_code);
     (is_code && token.hash.is(&secret::hash(secret))).then_some(token.id)
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn create_token(
     command: AuthCommand,
     id: TokenId,
 ) -> Result<(UtcTime, u64), ApiError> {
-    let Committed { reply, index } = propose(api, command).await?;
+    let CommittedReply { reply, index } = propose(api, command).await?;
     reply?;
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     let expires_at = view.state().auth.token(id).and_then(|token| token.expires_at);
@@ -119,6 +119,6 @@ pub(super) async fn create_token(
 }
 
 /// Proposes a command for the cluster itself, because it needs no role. The node has checked the caller.
-async fn propose(api: &Context, command: AuthCommand) -> Result<Committed, ApiError> {
+async fn propose(api: &Context, command: AuthCommand) -> Result<CommittedReply, ApiError> {
     Ok(api.parts.cluster.propose(Command::Auth(command), ProposeOptions::client()).await?)
 }

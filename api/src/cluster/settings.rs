@@ -5,7 +5,7 @@ use capstan_model::{
     cluster::settings::Setting,
     machine::{command::Command, state::State},
 };
-use capstan_raft_store::handle::Committed;
+use capstan_raft_store::handle::CommittedReply;
 use capstan_types::cluster::{SettingEntry, SettingList};
 use http::StatusCode;
 
@@ -14,7 +14,7 @@ use crate::{
     context::{Context, auth, read},
     http::{
         error::ApiError,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
 };
@@ -22,7 +22,7 @@ use crate::{
 /// The longest value, in bytes.
 pub(crate) const VALUE_BYTES_MAX: usize = 256;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let settings = SettingList { settings: entries(view.state()) };
     Ok(at_index(response::json(StatusCode::OK, &settings), view.index()))
@@ -31,14 +31,15 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
 /// The body is the value, as text.
 pub(crate) async fn put(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     name: &str,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let text = String::from_utf8_lossy(&body);
     let setting = Setting::parse(&decode_segment(name)?, text.trim())?;
     let options = auth::options(head, &body)?;
-    let Committed { reply, index } = api.parts.cluster.propose(Command::SetSetting(setting), options).await?;
+    let CommittedReply { reply, index } =
+        api.parts.cluster.propose(Command::SetSetting(setting), options).await?;
     Ok(match reply {
         Ok(_) => at_index(response::json(StatusCode::OK, &entry(&setting)), index),
         Err(rejection) => refused(api, rejection, index),

@@ -18,7 +18,7 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::{
-    handle::{Committed, ProposeOptions, View},
+    handle::{CommittedReply, ProposeOptions, View},
     runtime,
 };
 use capstan_types::cluster::{SpecText, SpecsContent, SpecsPush, SpecsPushed, SpecsRefused};
@@ -29,9 +29,9 @@ use super::refused;
 use crate::{
     context::{Context, auth, read, specs_in_use::SpecsInUse},
     http::{
-        error::{ApiError, ArchiveError, InputError, SpecsError, requests::Refusal},
+        error::{ApiError, ArchiveError, InputError, SpecsError, requests::RequestRefusal},
         headers, json_body,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::{
@@ -47,7 +47,7 @@ const TRIGGERS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The most times that a push is checked again, because that of another project came first.
 const RECHECKS: u32 = 20;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = view_of_list(api, head).await?;
     authorise(view.state(), head, Operation::Read)?;
     let store = &view.state().specs;
@@ -55,14 +55,14 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
-async fn view_of_list(api: &Context, head: &Head<'_>) -> Result<View, ApiError> {
+async fn view_of_list(api: &Context, head: &RequestHead<'_>) -> Result<View, ApiError> {
     if capstan_model::mutant!("specs-listed-stale") {
         return Ok(api.parts.cluster.view());
     }
     read::view(&api.parts.cluster, head).await
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, version: &str) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     authorise(view.state(), head, Operation::Read)?;
     let store = &view.state().specs;
@@ -79,7 +79,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result
 }
 
 /// Checks the files, and replaces the current ones.
-pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<Response, ApiError> {
+pub(crate) async fn push(api: &Context, head: &RequestHead<'_>, body: Bytes) -> Result<Response, ApiError> {
     authorise(api.parts.cluster.view().state(), head, Operation::WriteSpecs)?;
     let expected = headers::expected_specs(head.headers)?;
     let options = auth::options(head, &body)?;
@@ -100,7 +100,11 @@ pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<
     replace(api, head, PushSpecs { files, expected, ..PushSpecs::default() }, None, &specs, options).await
 }
 
-pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Result<Response, ApiError> {
+pub(crate) async fn revert(
+    api: &Context,
+    head: &RequestHead<'_>,
+    version: &str,
+) -> Result<Response, ApiError> {
     authorise(api.parts.cluster.view().state(), head, Operation::WriteSpecs)?;
     let expected = headers::expected_specs(head.headers)?;
     let options = auth::options(head, b"")?;
@@ -125,7 +129,7 @@ pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Res
     replace(api, head, PushSpecs { files, expected, ..PushSpecs::default() }, whole, &specs, options).await
 }
 
-fn authorise(state: &State, head: &Head<'_>, operation: Operation) -> Result<(), InputError> {
+fn authorise(state: &State, head: &RequestHead<'_>, operation: Operation) -> Result<(), InputError> {
     let files = head.project().map_or("* (without --project)".to_owned(), |project| format!("{project}/*"));
     let files = ObjectKind::SpecFile.named(files);
     Ok(authorise_in(state.auth.policy(), &head.caller(), operation, None, &files, head.project())?)
@@ -134,7 +138,7 @@ fn authorise(state: &State, head: &Head<'_>, operation: Operation) -> Result<(),
 /// Stores the files of `specs`. In a revert, `whole` is a version that has exactly these files.
 async fn replace(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     mut push: PushSpecs,
     whole: Option<SpecsId>,
     specs: &Specs,
@@ -165,7 +169,7 @@ async fn replace(
 
 async fn respond(
     api: &Context,
-    Committed { reply, index }: Committed,
+    CommittedReply { reply, index }: CommittedReply,
     has_triggers: bool,
 ) -> Result<Response, ApiError> {
     let reply = match reply {
@@ -214,9 +218,10 @@ async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
     }
     let Some(new) = specs.sequences().find(|sequence| sequence.is_beyond_spin_cycle()) else { return Ok(()) };
     if !api.parts.cluster.view().state().allows(V4) {
-        return Err(
-            InputError::from(Refusal::NeedsVersion { what: format!("the spec of {}", new.name) }).into()
-        );
+        return Err(InputError::from(RequestRefusal::NeedsVersion {
+            what: format!("the spec of {}", new.name),
+        })
+        .into());
     }
     for sequence in specs.sequences() {
         sequence.check_version(api.parts.cluster.view().state()).map_err(InputError::from)?;

@@ -5,19 +5,19 @@ use capstan_types::cluster::Diagnosis;
 use http::StatusCode;
 
 use crate::{
-    context::{Context, Visible},
+    context::{Context, VisibleObjects},
     http::{
-        request::Head,
+        request::RequestHead,
         response::{self, Response},
     },
     ops::{problems, status::seen},
 };
 
-pub(crate) fn status(api: &Context, head: &Head<'_>) -> Response {
+pub(crate) fn status(api: &Context, head: &RequestHead<'_>) -> Response {
     let mut status = seen(api);
     // Clients need the servers, the version and the platform. Problems may name the objects of any project.
     let view = api.parts.cluster.view();
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     if !visible.is_all() {
         status.alarms.clear();
         status.diagnosis = status.diagnosis.map(|all| Diagnosis {

@@ -10,7 +10,7 @@ use capstan_model::{
     },
     machine::{command::Command, rejection::Rejection, reply::CommandOutput},
 };
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use capstan_types::cluster::{TokenCreate, TokenCreated};
 use http::StatusCode;
 
@@ -23,7 +23,7 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         json_body, query,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
         times::utc,
     },
@@ -33,7 +33,7 @@ use crate::{
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let TokenCreate { name, roles, expires_in_seconds } = json_body::read(body)?;
     if !query::bare_flag(head.query, "force")? && roles.iter().any(|role| role.contains('@')) {
         check_spelling(
@@ -52,7 +52,7 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     };
     let command = Command::Auth(AuthCommand::CreateToken(Box::new(create)));
     let options = auth::options(head, body)?;
-    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     let CommandOutput::TokenCreated { id } = reply? else { unreachable!("a creation is answered as one") };
     if id != drawn.id {
         return Err(InputError::SecretShown { id }.into());
@@ -78,7 +78,7 @@ fn check_spelling(policy: &AuthPolicy, roles: &[String]) -> Result<(), Rejection
     Err(Rejection::InvalidAuth { what: "the token".to_owned(), reason })
 }
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let limit = query::limit(head.query, PAGE_MAX)?;
     let after = query::first(head.query, "after").map(|id| id.parse::<TokenId>()).transpose();
     let after = after.map_err(InputError::Name)?;
@@ -87,11 +87,11 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
-pub(crate) async fn revoke(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn revoke(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let id = decode_segment(id)?.parse().map_err(InputError::Name)?;
     let command = Command::Auth(AuthCommand::RevokeToken { id });
     let options = auth::options(head, b"")?;
-    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     reply?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }

@@ -12,7 +12,7 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::{
-    handle::{Committed, Consistency, ProposeOptions, View},
+    handle::{CommittedReply, Consistency, ProposeOptions, View},
     runtime,
 };
 use http::StatusCode;
@@ -20,11 +20,11 @@ use tokio::time::Instant;
 
 use super::requests;
 use crate::{
-    context::{Context, Visible, archive, auth, read},
+    context::{Context, VisibleObjects, archive, auth, read},
     http::{
         error::{ApiError, CreateError, InputError},
         headers,
-        request::{Head, Params, decode_segment},
+        request::{Params, RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops::{
@@ -36,23 +36,27 @@ use crate::{
 /// The due times of one trigger in a response.
 const TIMES: usize = 5;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
-    let visible = Visible::requests(&view, head);
+    let visible = VisibleObjects::requests(&view, head);
     let specs = if visible.is_all() { None } else { Some(api.specs_in_use(view.state()).await?.specs) };
     let list =
         archive::read(view, move |view| Ok(triggers::list(view.state(), specs.as_deref(), &visible))).await?;
     Ok(at_index(response::json(StatusCode::OK, &list), index))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, path: Params<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn get(
+    api: &Context,
+    head: &RequestHead<'_>,
+    path: Params<'_>,
+) -> Result<Response, ApiError> {
     show(&read::view(&api.parts.cluster, head).await?, &name(path)?)
 }
 
 pub(crate) async fn pause(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     path: Params<'_>,
     paused: bool,
 ) -> Result<Response, ApiError> {
@@ -67,13 +71,18 @@ pub(crate) async fn pause(
         }
     };
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
-    let Committed { reply, index } = api.parts.cluster.propose(Command::Trigger(command), options).await?;
+    let CommittedReply { reply, index } =
+        api.parts.cluster.propose(Command::Trigger(command), options).await?;
     reply?;
     show(&api.parts.cluster.read(Consistency::AtLeast(index)).await?, &trigger)
 }
 
 /// Starts the request with the trigger's args, also during a pause.
-pub(crate) async fn run(api: &Context, head: &Head<'_>, path: Params<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn run(
+    api: &Context,
+    head: &RequestHead<'_>,
+    path: Params<'_>,
+) -> Result<Response, ApiError> {
     let trigger = name(path)?;
     let (_, acl) = authorise(api, head, &trigger).await?;
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
@@ -89,7 +98,7 @@ pub(super) async fn fire(
     scope: &Scope,
     user: Arc<str>,
     options: ProposeOptions,
-) -> Result<Committed, ApiError> {
+) -> Result<CommittedReply, ApiError> {
     create::check_open(api).map_err(InputError::from)?;
     let id = create::generate_request_id(&*api.parts.clock, &*api.parts.entropy);
     let (started, mut rebuilds) = (Instant::now(), Rebuilds::default());
@@ -126,7 +135,7 @@ pub(super) fn name([request_type, trigger]: Params<'_>) -> Result<Arc<str>, Inpu
 /// Checks that the trigger exists, and that the caller may start its request.
 async fn authorise(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     trigger: &Arc<str>,
 ) -> Result<(View, Option<Acl>), ApiError> {
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;

@@ -5,17 +5,17 @@ use capstan_model::{
     ids::VariableName,
     machine::{command::Command, reply::CommandOutput},
 };
-use capstan_raft_store::handle::Committed;
+use capstan_raft_store::handle::CommittedReply;
 use capstan_types::cluster::VariablePut;
 use http::{StatusCode, header::ETAG};
 
 use super::refused;
 use crate::{
-    context::{Context, Visible, auth, read},
+    context::{Context, VisibleObjects, auth, read},
     http::{
         error::{ApiError, InputError},
         headers, query,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops::variables::page,
@@ -27,14 +27,14 @@ const PAGE_MAX: usize = 1_000;
 /// The body is the value.
 pub(crate) async fn put(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     name: &str,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let (name, condition) = (variable_name(name)?, headers::condition(head.headers)?);
     let options = auth::options(head, &body)?;
     let command = Command::PutVariable { name: name.clone(), value: body, condition };
-    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     let reply = match reply {
         Ok(reply) => reply,
         Err(rejection) => return Ok(refused(api, rejection, index)),
@@ -48,7 +48,7 @@ pub(crate) async fn put(
     Ok(at_index(response, index))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     let name = variable_name(name)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let Some(variable) = view.state().variables.get(&name) else {
@@ -60,24 +60,29 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Re
     Ok(at_index(response, view.index()))
 }
 
-pub(crate) async fn delete(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+pub(crate) async fn delete(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     let (name, condition) = (variable_name(name)?, headers::condition(head.headers)?);
     let options = auth::options(head, b"")?;
     let command = Command::DeleteVariable { name, condition };
-    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     Ok(match reply {
         Ok(_) => at_index(response::empty(StatusCode::NO_CONTENT), index),
         Err(rejection) => refused(api, rejection, index),
     })
 }
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let limit = query::limit(head.query, PAGE_MAX)?;
     let prefix = query::first(head.query, "prefix").unwrap_or_default();
     let after = query::first(head.query, "after");
     let view = read::view(&api.parts.cluster, head).await?;
-    let list =
-        page(&view.state().variables, &Visible::objects(&view, head), &prefix, after.as_deref(), limit);
+    let list = page(
+        &view.state().variables,
+        &VisibleObjects::objects(&view, head),
+        &prefix,
+        after.as_deref(),
+        limit,
+    );
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 

@@ -12,7 +12,7 @@ use capstan_model::{
         },
     },
 };
-use capstan_raft_store::handle::{Committed, Consistency, View};
+use capstan_raft_store::handle::{CommittedReply, Consistency, View};
 use capstan_types::cluster::{
     VolumeList, VolumeLocation, VolumeTransferKind, VolumeTransferStart, VolumeTransferStarted,
 };
@@ -20,20 +20,20 @@ use http::StatusCode;
 
 use super::{exec::session_id, refused};
 use crate::{
-    context::{Context, Visible, auth, busy, read},
+    context::{Context, VisibleObjects, auth, busy, read},
     http::{
         error::{ApiError, ArchiveError, InputError},
         json_body,
         quote::excerpt,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops::{nodes, volumes::to_wire},
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     // There may be thousands of volumes, and the users of each are searched among the work of its cell.
     let listed = busy::elsewhere(move || {
         let state = view.state();
@@ -44,14 +44,14 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     Ok(listed.await.map_err(ArchiveError::from)?)
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     let name = volume_name(name)?;
     Ok(entry(api, &read::view(&api.parts.cluster, head).await?, name))
 }
 
 pub(crate) async fn create(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -61,7 +61,7 @@ pub(crate) async fn create(
 
 pub(crate) async fn relocate(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -71,7 +71,7 @@ pub(crate) async fn relocate(
 
 pub(crate) async fn transfer(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -96,7 +96,7 @@ pub(crate) async fn transfer(
     let command = VolumeCommand::BeginTransfer { name: name.clone(), kind, ticket, is_for_host: for_host };
     let command = Command::Volume(command);
     auth::commands::check(api, head, &command, None).await?;
-    let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
+    let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     if let Err(rejection) = reply {
         return Ok(refused(api, rejection, index));
     }
@@ -112,20 +112,20 @@ pub(crate) async fn transfer(
     Ok(at_index(response::json(StatusCode::CREATED, &started), index))
 }
 
-pub(crate) async fn remove(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     propose(api, head, b"", VolumeCommand::Remove { name: volume_name(name)? }).await
 }
 
 /// Responds with the volume after the change, unless that is its removal.
 async fn propose(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     body: &[u8],
     command: VolumeCommand,
 ) -> Result<Response, ApiError> {
     let (name, is_removal) = (command.name().clone(), matches!(command, VolumeCommand::Remove { .. }));
     let cluster = &api.parts.cluster;
-    let Committed { reply, index } =
+    let CommittedReply { reply, index } =
         cluster.propose(Command::Volume(command), auth::options(head, body)?).await?;
     Ok(match reply {
         Err(rejection) => refused(api, rejection, index),

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::processes::lrp::endpoints::{Endpoints, Table};
+use capstan_model::processes::lrp::endpoints::{EndpointTable, Endpoints};
 use capstan_raft_store::{
     handle::{CLIENT_DEADLINE, ClusterHandle, Consistency, ReadError},
     runtime,
@@ -16,7 +16,7 @@ use tokio::{
 };
 
 /// Follows the lists of healthy endpoints. `None` until the node has caught up with the cluster.
-pub type Tables = watch::Receiver<Option<Arc<Table>>>;
+pub type Tables = watch::Receiver<Option<Arc<EndpointTable>>>;
 
 /// The pause after a read that found no leader.
 const RETRY_WAIT: Duration = Duration::from_millis(500);
@@ -26,17 +26,17 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// The table of this node. Its first reader starts the task that keeps it.
 #[derive(Default)]
-pub(crate) struct Kept(OnceLock<Followed>);
+pub(crate) struct EndpointCache(OnceLock<TableSubscription>);
 
 #[derive(Clone)]
-struct Followed {
+struct TableSubscription {
     tables: Tables,
     /// The log index of the state that the newest table shows; 0 before the first table. Most states change
     /// no list.
     index: watch::Receiver<u64>,
 }
 
-impl Kept {
+impl EndpointCache {
     pub(crate) fn tables(&self, cluster: &ClusterHandle) -> Tables {
         self.followed(cluster).tables
     }
@@ -47,7 +47,7 @@ impl Kept {
     /// # Errors
     /// As [`ClusterHandle::read`].
     pub(crate) async fn reach(&self, cluster: &ClusterHandle, after: u64) -> Result<Tables, ReadError> {
-        let Followed { tables, mut index } = self.followed(cluster);
+        let TableSubscription { tables, mut index } = self.followed(cluster);
         let wanted = after.max(cluster.view().index()).max(1);
         let reached = async { index.wait_for(|index| *index >= wanted).await.map(drop) };
         let reached = timeout(CLIENT_DEADLINE, reached).await;
@@ -60,12 +60,12 @@ impl Kept {
         }
     }
 
-    fn followed(&self, cluster: &ClusterHandle) -> Followed {
+    fn followed(&self, cluster: &ClusterHandle) -> TableSubscription {
         let start = || {
             let (newest, tables) = watch::channel(None);
             let (reached, index) = watch::channel(0);
             drop(runtime::spawn(follow(cluster.clone(), newest, reached)));
-            Followed { tables, index }
+            TableSubscription { tables, index }
         };
         self.0.get_or_init(start).clone()
     }
@@ -73,7 +73,7 @@ impl Kept {
 
 async fn follow(
     cluster: ClusterHandle,
-    newest: watch::Sender<Option<Arc<Table>>>,
+    newest: watch::Sender<Option<Arc<EndpointTable>>>,
     reached: watch::Sender<u64>,
 ) {
     if !has_caught_up(&cluster).await {
@@ -105,7 +105,7 @@ async fn follow(
         if has_changed {
             newest.send_replace(Some(Arc::new(endpoints.table().clone())));
         }
-        // This comes after the table, for `Kept::reach`.
+        // This comes after the table, for `EndpointCache::reach`.
         reached.send_replace(index);
         if has_changed {
             sleep(PAUSE).await;

@@ -7,7 +7,7 @@ use metrics::{Counter, Gauge, Histogram, Label};
 pub struct Metric {
     /// Counters end in `_total`; a unit comes last.
     pub name: &'static str,
-    pub kind: Kind,
+    pub kind: MetricKind,
     /// The names of the labels. A label has few and fixed values, because a node keeps each one as long as it
     /// runs.
     pub labels: &'static [&'static str],
@@ -17,7 +17,7 @@ pub struct Metric {
 
 /// The kinds of metrics that Prometheus knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricKind {
     /// Only grows.
     Counter,
     /// Goes up and down.
@@ -29,43 +29,43 @@ pub enum Kind {
 impl Metric {
     /// A number that only grows.
     pub const fn counter(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Self {
-        Self { name, kind: Kind::Counter, labels, help }
+        Self { name, kind: MetricKind::Counter, labels, help }
     }
 
     /// A number that goes up and down.
     pub const fn gauge(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Self {
-        Self { name, kind: Kind::Gauge, labels, help }
+        Self { name, kind: MetricKind::Gauge, labels, help }
     }
 
     /// Durations in seconds.
     pub const fn histogram(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Self {
-        Self { name, kind: Kind::Histogram, labels, help }
+        Self { name, kind: MetricKind::Histogram, labels, help }
     }
 
     /// The counter with these values of the labels, in the order of [`Self::labels`].
     pub fn as_counter(&self, values: &[&str]) -> Counter {
-        debug_assert_eq!(self.kind, Kind::Counter, "{}", self.name);
+        debug_assert_eq!(self.kind, MetricKind::Counter, "{}", self.name);
         metrics::counter!(self.name, self.labelled(values))
     }
 
     /// The gauge with these values of the labels.
     pub fn as_gauge(&self, values: &[&str]) -> Gauge {
-        debug_assert_eq!(self.kind, Kind::Gauge, "{}", self.name);
+        debug_assert_eq!(self.kind, MetricKind::Gauge, "{}", self.name);
         metrics::gauge!(self.name, self.labelled(values))
     }
 
     /// The histogram with these values of the labels.
     pub fn as_histogram(&self, values: &[&str]) -> Histogram {
-        debug_assert_eq!(self.kind, Kind::Histogram, "{}", self.name);
+        debug_assert_eq!(self.kind, MetricKind::Histogram, "{}", self.name);
         metrics::histogram!(self.name, self.labelled(values))
     }
 
     /// Sets the text of the line `# HELP`.
     pub fn describe(&self) {
         match self.kind {
-            Kind::Counter => metrics::describe_counter!(self.name, self.help),
-            Kind::Gauge => metrics::describe_gauge!(self.name, self.help),
-            Kind::Histogram => metrics::describe_histogram!(self.name, self.help),
+            MetricKind::Counter => metrics::describe_counter!(self.name, self.help),
+            MetricKind::Gauge => metrics::describe_gauge!(self.name, self.help),
+            MetricKind::Histogram => metrics::describe_histogram!(self.name, self.help),
         }
     }
 

@@ -24,7 +24,7 @@ use capstan_raft_store::{
 };
 use serde_json::Value;
 
-pub(crate) use self::auth::visible::Visible;
+pub(crate) use self::auth::visible::VisibleObjects;
 use crate::{
     context::{
         auth::rates::Rates,
@@ -34,14 +34,14 @@ use crate::{
             MetricsPage, NodeHealth, OtherNodes, Workflows,
         },
         proxy_polls::ProxyPolls,
-        specs_in_use::{SpecsInUse, Versioned},
-        streams::Streams,
+        specs_in_use::{SpecsInUse, VersionedSpecs},
+        streams::StreamRegistry,
     },
     http::error::ApiError,
 };
 
 /// The parts of a node that [`Api`](crate::Api) uses.
-pub struct Parts {
+pub struct ApiParts {
     pub cluster: ClusterHandle,
     /// The specs of this node, used until the cluster has its own.
     pub workflows: Arc<dyn Workflows>,
@@ -80,10 +80,10 @@ pub struct Parts {
 
 /// The parts of a node, and what its handlers share.
 pub(crate) struct Context {
-    pub(crate) parts: Parts,
-    pub(crate) streams: Streams,
+    pub(crate) parts: ApiParts,
+    pub(crate) streams: StreamRegistry,
     providers: providers::Providers,
-    pub(crate) endpoints: endpoints::Kept,
+    pub(crate) endpoints: endpoints::EndpointCache,
     pub(crate) plain_callers: PlainCallers,
     pub(crate) rates: Rates,
     pub(crate) buffers: crate::http::buffers::Buffers,
@@ -94,11 +94,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(parts: Parts) -> Self {
+    pub(crate) fn new(parts: ApiParts) -> Self {
         Self {
-            streams: Streams::new(parts.heartbeat_after),
+            streams: StreamRegistry::new(parts.heartbeat_after),
             providers: providers::Providers::default(),
-            endpoints: endpoints::Kept::default(),
+            endpoints: endpoints::EndpointCache::default(),
             plain_callers: PlainCallers::new(),
             rates: Rates::default(),
             buffers: Default::default(),
@@ -118,7 +118,7 @@ impl Context {
     ///
     /// # Errors
     /// As [`SpecsInUse::of`].
-    pub(crate) async fn specs_in_use(&self, state: &State) -> Result<Versioned, ApiError> {
+    pub(crate) async fn specs_in_use(&self, state: &State) -> Result<VersionedSpecs, ApiError> {
         self.specs.of(state, &*self.parts.workflows).await
     }
 }

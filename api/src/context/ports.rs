@@ -14,7 +14,7 @@ use capstan_model::{
     cluster::members::Authority,
     ids::{JobId, NodeId, RequestId, TryNo},
     requests::{
-        build::graph::{CreateCall, Created},
+        build::graph::{CreateCall, CreateResponse},
         spec::Specs,
     },
     secrets::SecretName,
@@ -60,7 +60,7 @@ pub trait Workflows: Send + Sync + 'static {
 pub trait JobTypes: Send + Sync + 'static {
     /// Runs at most 32 calls at a time, and responds to all of them in any order. The caller drops the future to
     /// end them early.
-    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>>;
+    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>>;
 }
 
 /// Reads the status of running jobs.

@@ -30,10 +30,10 @@ pub(crate) struct Provider {
 
 /// By [`Issuer::trust`].
 #[derive(Default)]
-pub(crate) struct Providers(Mutex<BTreeMap<[u8; 32], Arc<Mutex<Cached>>>>);
+pub(crate) struct Providers(Mutex<BTreeMap<[u8; 32], Arc<Mutex<ProviderCacheEntry>>>>);
 
 #[derive(Default)]
-struct Cached {
+struct ProviderCacheEntry {
     fetched: Option<(Instant, Arc<Provider>)>,
     failed: Option<(Instant, String)>,
     refetched_at: Option<Instant>,

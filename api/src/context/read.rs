@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::http::{
     error::{ApiError, InputError},
     headers, query,
-    request::Head,
+    request::RequestHead,
 };
 
 const CATCH_UP_MAX: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ pub(crate) struct Freshness {
 impl Freshness {
     /// # Errors
     /// [`InputError::Query`] and [`InputError::Header`].
-    pub(crate) fn of(head: &Head<'_>) -> Result<Self, InputError> {
+    pub(crate) fn of(head: &RequestHead<'_>) -> Result<Self, InputError> {
         let consistency = query::first(head.query, "consistency").map(|text| {
             text.parse::<ReadConsistency>()
                 .map_err(|()| query::refused("consistency", &text, "is neither linearizable nor stale"))
@@ -47,7 +47,7 @@ pub(crate) async fn newest_or_local(cluster: &ClusterHandle) -> View {
 ///
 /// # Errors
 /// Malformed parameters, or [`ApiError::Read`] when no such view is available in time.
-pub(crate) async fn view(cluster: &ClusterHandle, head: &Head<'_>) -> Result<View, ApiError> {
+pub(crate) async fn view(cluster: &ClusterHandle, head: &RequestHead<'_>) -> Result<View, ApiError> {
     let wanted = Freshness::of(head)?;
     let consistency =
         wanted.consistency.unwrap_or_else(|| cluster.view().state().settings.read_consistency());
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn only_two_consistencies_are_known() {
         let none = HeaderMap::new();
-        let of = |query| Freshness::of(&Head::new(&Method::GET, "/x", query, &none));
+        let of = |query| Freshness::of(&RequestHead::new(&Method::GET, "/x", query, &none));
         let cases = [
             ("", None),
             ("consistency=stale", Some(ReadConsistency::Stale)),

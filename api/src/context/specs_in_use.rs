@@ -22,7 +22,7 @@ use crate::{
 #[derive(Default)]
 pub struct SpecsInUse(Mutex<Option<(SpecsId, Arc<Specs>)>>);
 
-pub(crate) struct Versioned {
+pub(crate) struct VersionedSpecs {
     pub(crate) specs: Arc<Specs>,
     /// `None` for the specs of the node.
     pub(crate) version: Option<SpecsId>,
@@ -34,12 +34,12 @@ impl SpecsInUse {
     /// # Errors
     /// [`InputError::SpecsUnusable`] when this release finds errors that the node which accepted them did
     /// not.
-    pub(crate) async fn of(&self, state: &State, own: &dyn Workflows) -> Result<Versioned, ApiError> {
+    pub(crate) async fn of(&self, state: &State, own: &dyn Workflows) -> Result<VersionedSpecs, ApiError> {
         let Some(current) = state.specs.current() else {
-            return Ok(Versioned { specs: own.specs(), version: None });
+            return Ok(VersionedSpecs { specs: own.specs(), version: None });
         };
         match self.load(state, current).await {
-            Ok(specs) => Ok(Versioned { specs, version: Some(current.id) }),
+            Ok(specs) => Ok(VersionedSpecs { specs, version: Some(current.id) }),
             Err(SpecsError::Unread(error)) => Err(error.into()),
             Err(error) => Err(InputError::SpecsUnusable(error).into()),
         }

@@ -14,7 +14,7 @@ use tokio::{sync::watch, time::Instant};
 
 use crate::{
     context::{auth::permission, metric::Metric, ports::NodeHealth},
-    http::{error::InputError, request::Head, response::StreamError},
+    http::{error::InputError, request::RequestHead, response::StreamError},
 };
 
 const OPEN: Metric = Metric::gauge(
@@ -35,7 +35,7 @@ pub const SHARED_STREAMS_MAX: usize = 3_584;
 /// A caller with this many streams, or long polls, gets none from the reserve.
 pub const RESERVED_STREAMS_MAX: usize = 16;
 
-pub(crate) struct Streams {
+pub(crate) struct StreamRegistry {
     places: Places,
     stopping: watch::Sender<bool>,
     heartbeat_after: Duration,
@@ -43,7 +43,7 @@ pub(crate) struct Streams {
 }
 
 /// An open stream.
-pub(crate) struct Open {
+pub(crate) struct OpenStream {
     cluster: ClusterHandle,
     health: Arc<dyn NodeHealth>,
     stopping: watch::Receiver<bool>,
@@ -55,7 +55,7 @@ pub(crate) struct Open {
     /// The policy when the stream began, if the caller had a scoped role. Under another policy its objects may belong
     /// to another project, so an endless stream ends, and the client connects again.
     scoped_under: Option<Box<AuthPolicy>>,
-    _counted: Counted,
+    _counted: GaugeGuard,
     _place: StreamSlot,
 }
 
@@ -69,10 +69,10 @@ struct Holder {
 
 /// The numbers of open streams.
 #[derive(Clone, Default)]
-struct Places(Arc<Mutex<Taken>>);
+struct Places(Arc<Mutex<StreamCounts>>);
 
 #[derive(Default)]
-struct Taken {
+struct StreamCounts {
     all: usize,
     by_holder: BTreeMap<Holder, usize>,
 }
@@ -93,7 +93,7 @@ impl Places {
         Ok(StreamSlot(self.clone(), holder))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Taken> {
+    fn lock(&self) -> MutexGuard<'_, StreamCounts> {
         self.0.lock().expect("no holder of this lock panics")
     }
 }
@@ -109,22 +109,22 @@ impl Drop for StreamSlot {
 }
 
 /// Counts a stream until it is dropped.
-struct Counted(Gauge);
+struct GaugeGuard(Gauge);
 
-impl Counted {
+impl GaugeGuard {
     fn new(open: &Gauge) -> Self {
         open.increment(1);
         Self(open.clone())
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.decrement(1);
     }
 }
 
-impl Streams {
+impl StreamRegistry {
     pub(crate) fn new(heartbeat_after: Duration) -> Self {
         let open = OPEN.as_gauge(&[]);
         open.set(0);
@@ -142,18 +142,18 @@ impl Streams {
         &self,
         cluster: &ClusterHandle,
         health: &Arc<dyn NodeHealth>,
-        head: &Head<'_>,
-    ) -> Result<Open, InputError> {
+        head: &RequestHead<'_>,
+    ) -> Result<OpenStream, InputError> {
         let author = head.by.map_or_else(Author::anonymous, |by| by.author(None));
         let token = if let Credential::Token(id) = author.credential { Some(id) } else { None };
         let place =
             self.places.take(Holder { token, polls: head.path.starts_with("/cluster/v1/endpoints") })?;
         let (cluster, health) = (cluster.clone(), Arc::clone(health));
         let heartbeat_after = self.heartbeat_after;
-        let counted = Counted::new(&self.open);
+        let counted = GaugeGuard::new(&self.open);
         let view = cluster.view();
         let policy = view.state().auth.policy();
-        Ok(Open {
+        Ok(OpenStream {
             cluster,
             health,
             stopping: self.stopping.subscribe(),
@@ -167,7 +167,7 @@ impl Streams {
     }
 }
 
-impl Open {
+impl OpenStream {
     pub(crate) fn cluster(&self) -> &ClusterHandle {
         &self.cluster
     }

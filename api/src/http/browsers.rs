@@ -43,7 +43,7 @@ impl HostNames {
 
 /// Why a browser's call is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum BrowserRefusal {
     /// A page of another origin tries to change something.
     #[error(
         "a browser sent this for {page}, but only pages of {host} may change anything: use curl or the \
@@ -74,7 +74,7 @@ pub(crate) fn check<'n>(
     method: &Method,
     headers: &HeaderMap,
     open_to: impl FnOnce() -> Option<&'n HostNames>,
-) -> Result<(), Refusal> {
+) -> Result<(), BrowserRefusal> {
     if !is_browser(headers) {
         return Ok(());
     }
@@ -86,7 +86,7 @@ pub(crate) fn check<'n>(
         && !host.is_empty()
         && !names.has(&host)
     {
-        return Err(Refusal::UnknownHost { host: quote(&host) });
+        return Err(BrowserRefusal::UnknownHost { host: quote(&host) });
     }
     if matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return Ok(());
@@ -100,7 +100,7 @@ pub(crate) fn check<'n>(
             Some(origin) => format!("a page of {}", quote(origin)),
         };
         let host = if host.is_empty() { "this node".to_owned() } else { quote(&host) };
-        return Err(Refusal::OtherOrigin { page, host });
+        return Err(BrowserRefusal::OtherOrigin { page, host });
     }
     Ok(())
 }
@@ -178,8 +178,8 @@ mod tests {
         };
         match check(&method.parse().unwrap(), &headers.iter().map(header).collect(), || open_to) {
             Ok(()) => Passes,
-            Err(Refusal::OtherOrigin { .. }) => OtherOrigin,
-            Err(Refusal::UnknownHost { .. }) => UnknownHost,
+            Err(BrowserRefusal::OtherOrigin { .. }) => OtherOrigin,
+            Err(BrowserRefusal::UnknownHost { .. }) => UnknownHost,
         }
     }
 

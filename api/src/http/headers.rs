@@ -1,7 +1,7 @@
 //! Headers that Capstan defines, and conditions of writes.
 
 use capstan_model::{
-    machine::command::{Condition, Idempotency, IdempotencyScope},
+    machine::command::{Idempotency, IdempotencyScope, WriteCondition},
     requests::spec_store::SpecsId,
 };
 use capstan_types::{IDEMPOTENCY_HEADER, INDEX_HEADER};
@@ -11,7 +11,7 @@ use http::{
 };
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::http::{error::InputError, request::Head};
+use crate::http::{error::InputError, request::RequestHead};
 
 /// The log index of the state that a response shows. In an HTTP request, the least index to wait for.
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-capstan-index");
@@ -57,16 +57,16 @@ pub(crate) fn name_specs(headers: &mut HeaderMap, specs: Option<SpecsId>) {
 ///
 /// # Errors
 /// [`InputError::Header`] for any other form, and for both at once.
-pub(crate) fn condition(headers: &HeaderMap) -> Result<Condition, InputError> {
+pub(crate) fn condition(headers: &HeaderMap) -> Result<WriteCondition, InputError> {
     let matching = single(headers, &IF_MATCH, "If-Match")?;
     let none_matching = single(headers, &IF_NONE_MATCH, "If-None-Match")?;
     match (matching, none_matching) {
-        (None, None) => Ok(Condition::Any),
-        (None, Some("*")) => Ok(Condition::Absent),
+        (None, None) => Ok(WriteCondition::Any),
+        (None, Some("*")) => Ok(WriteCondition::Absent),
         (None, Some(_)) => {
             Err(refused("If-None-Match", "only * is supported, which means that the variable must not exist"))
         }
-        (Some(tag), None) => Ok(Condition::Revision(revision(tag)?)),
+        (Some(tag), None) => Ok(WriteCondition::Revision(revision(tag)?)),
         (Some(_), Some(_)) => Err(refused("If-Match", "it cannot be combined with If-None-Match")),
     }
 }
@@ -133,7 +133,7 @@ fn revision(tag: &str) -> Result<u64, InputError> {
 ///
 /// # Errors
 /// [`InputError::Header`] for a key that is empty, too long or not visible ASCII.
-pub(crate) fn idempotency(head: &Head<'_>, body: &[u8]) -> Result<Option<Idempotency>, InputError> {
+pub(crate) fn idempotency(head: &RequestHead<'_>, body: &[u8]) -> Result<Option<Idempotency>, InputError> {
     let Some(key) = single(head.headers, &IDEMPOTENCY_KEY, IDEMPOTENCY_HEADER)? else { return Ok(None) };
     let legal =
         (1..=IDEMPOTENCY_KEY_LEN_MAX).contains(&key.len()) && key.bytes().all(|b| b.is_ascii_graphic());
@@ -202,11 +202,11 @@ mod tests {
     #[test]
     fn conditions_are_revisions_or_absence() {
         let cases = [
-            (&[][..], Some(Condition::Any)),
-            (&[("if-match", "\"7\"")], Some(Condition::Revision(7))),
-            (&[("if-match", "\"abc\"")], Some(Condition::Revision(0))),
-            (&[("if-match", "\"+7\"")], Some(Condition::Revision(0))),
-            (&[("if-none-match", "*")], Some(Condition::Absent)),
+            (&[][..], Some(WriteCondition::Any)),
+            (&[("if-match", "\"7\"")], Some(WriteCondition::Revision(7))),
+            (&[("if-match", "\"abc\"")], Some(WriteCondition::Revision(0))),
+            (&[("if-match", "\"+7\"")], Some(WriteCondition::Revision(0))),
+            (&[("if-none-match", "*")], Some(WriteCondition::Absent)),
             (&[("if-match", "7")], None),
             (&[("if-match", "\"7\", \"8\"")], None),
             (&[("if-match", "W/\"7\"")], None),
@@ -249,7 +249,7 @@ mod tests {
         for (key, legal) in [("a", true), (&*longest, true), (&*too_long, false), ("", false), ("a b", false)]
         {
             let headers = headers(&[("idempotency-key", key)]);
-            let head = Head::new(&Method::PUT, "/x", "", &headers);
+            let head = RequestHead::new(&Method::PUT, "/x", "", &headers);
             assert_eq!(idempotency(&head, b"body").is_ok(), legal, "{key:?}");
         }
     }
@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn the_same_key_with_another_body_has_another_hash() {
         let headers = headers(&[("idempotency-key", "k")]);
-        let head = Head::new(&Method::PUT, "/x", "", &headers);
+        let head = RequestHead::new(&Method::PUT, "/x", "", &headers);
         let of = |body| idempotency(&head, body).unwrap().unwrap();
         assert_eq!(of(b"a"), of(b"a"));
         assert_eq!(of(b"a").scope, of(b"b").scope);

@@ -14,7 +14,7 @@ use http::{
 };
 use tokio::time::timeout;
 
-use crate::http::{encoding::Encoding, error::InputError, large_bodies::BodyLease, request::Head};
+use crate::http::{encoding::Encoding, error::InputError, large_bodies::BodyLease, request::RequestHead};
 
 /// The longest path with its query, in bytes.
 const URI_BYTES_MAX: usize = 8 * 1024;
@@ -27,7 +27,7 @@ const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// # Errors
 /// [`InputError::UriTooLong`].
-pub(crate) fn check_uri(head: &Head<'_>) -> Result<(), InputError> {
+pub(crate) fn check_uri(head: &RequestHead<'_>) -> Result<(), InputError> {
     if head.path.len() + head.query.len() > URI_BYTES_MAX {
         return Err(InputError::UriTooLong { bytes_max: URI_BYTES_MAX });
     }
@@ -124,7 +124,7 @@ pub(crate) struct InFlight {
 
 /// Counts an HTTP request until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Admitted<'a>(&'a AtomicUsize);
+pub(crate) struct AdmissionGuard<'a>(&'a AtomicUsize);
 
 impl InFlight {
     pub(crate) fn new(count_max: usize) -> Self {
@@ -133,8 +133,8 @@ impl InFlight {
 
     /// # Errors
     /// [`InputError::TooManyCalls`] at the bound.
-    pub(crate) fn admit(&self) -> Result<Admitted<'_>, InputError> {
-        let place = Admitted(&self.count);
+    pub(crate) fn admit(&self) -> Result<AdmissionGuard<'_>, InputError> {
+        let place = AdmissionGuard(&self.count);
         if self.count.fetch_add(1, Ordering::Relaxed) < self.count_max {
             return Ok(place);
         }
@@ -142,7 +142,7 @@ impl InFlight {
     }
 }
 
-impl Drop for Admitted<'_> {
+impl Drop for AdmissionGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 use crate::http::{error::InputError, quote::excerpt};
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Head<'a> {
+pub(crate) struct RequestHead<'a> {
     pub(crate) method: &'a Method,
     /// Without the query, as sent.
     pub(crate) path: &'a str,
@@ -24,7 +24,7 @@ pub(crate) struct Head<'a> {
     pub(crate) by: Option<&'a Identity>,
 }
 
-impl<'a> Head<'a> {
+impl<'a> RequestHead<'a> {
     /// An HTTP request whose caller is not identified yet.
     pub(crate) fn new(method: &'a Method, path: &'a str, query: &'a str, headers: &'a HeaderMap) -> Self {
         Self { method, path, query, headers, by: None }
@@ -43,7 +43,7 @@ impl<'a> Head<'a> {
 
 /// An HTTP request as its handler gets it.
 pub(crate) struct HttpRequest<'a> {
-    pub(crate) head: &'a Head<'a>,
+    pub(crate) head: &'a RequestHead<'a>,
     pub(crate) params: Params<'a>,
     /// Empty where its route takes none.
     pub(crate) body: Bytes,
@@ -54,7 +54,7 @@ pub(crate) type Params<'a> = [&'a str; 2];
 
 /// The three HTTP APIs and the web UI. Each has its own shapes, also for errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Surface {
+pub(crate) enum ApiFamily {
     /// `/api` and `/version`, as in Spin Cycle.
     SpinCycle,
     /// `/v1`, as in Diego's Receptor.
@@ -67,7 +67,7 @@ pub(crate) enum Surface {
     Live,
 }
 
-impl Surface {
+impl ApiFamily {
     /// The header `WWW-Authenticate` of a refusal. The web UI never offers Basic: a browser would keep the
     /// credentials, and send them for pages of other sites too.
     pub(crate) fn challenge(self) -> HeaderValue {
@@ -150,23 +150,23 @@ mod tests {
     #[test]
     fn each_prefix_has_its_surface() {
         for path in ["/api", "/api/", "/api/v1/nope", "/version"] {
-            assert_eq!(Surface::of(path), Surface::SpinCycle, "{path}");
+            assert_eq!(ApiFamily::of(path), ApiFamily::SpinCycle, "{path}");
         }
         for path in ["/v1", "/v1/", "/v1/nope", "/v1/version"] {
-            assert_eq!(Surface::of(path), Surface::Receptor, "{path}");
+            assert_eq!(ApiFamily::of(path), ApiFamily::Receptor, "{path}");
         }
         for path in ["/ui", "/ui/", "/ui/requests", "/ui/live/", "/ui/lives"] {
-            assert_eq!(Surface::of(path), Surface::Ui, "{path}");
+            assert_eq!(ApiFamily::of(path), ApiFamily::Ui, "{path}");
         }
-        assert_eq!(Surface::of("/ui/live"), Surface::Live);
+        assert_eq!(ApiFamily::of("/ui/live"), ApiFamily::Live);
         for path in ["/", "/uix", "/apix", "/cluster/v1/variables", "/version/", "//v1/cells", "/v1x", "*"] {
-            assert_eq!(Surface::of(path), Surface::Cluster, "{path}");
+            assert_eq!(ApiFamily::of(path), ApiFamily::Cluster, "{path}");
         }
     }
 
     #[test]
     fn the_web_ui_never_asks_for_a_password() {
-        for surface in [Surface::Ui, Surface::Live] {
+        for surface in [ApiFamily::Ui, ApiFamily::Live] {
             assert_eq!(surface.challenge(), "Bearer realm=\"capstan\"");
         }
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::{auth::Denied, blobs::BlobError};
+use capstan_model::{auth::Denial, blobs::BlobError};
 use futures::{
     Stream,
     stream::{self, BoxStream, StreamExt},
@@ -46,7 +46,7 @@ pub(crate) enum StreamError {
     EventsGone,
     /// The token was revoked, or lost its role.
     #[error(transparent)]
-    Denied(#[from] Denied),
+    Denied(#[from] Denial),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     #[error(transparent)]

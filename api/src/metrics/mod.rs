@@ -2,7 +2,7 @@
 
 pub(crate) mod calls;
 
-pub use crate::context::metric::{Kind, Metric};
+pub use crate::context::metric::{Metric, MetricKind};
 use crate::context::{plain_callers, streams};
 
 /// The metrics of this crate, by module.

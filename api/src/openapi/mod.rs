@@ -18,11 +18,11 @@ use self::schemas::Schemas;
 use crate::{
     context::auth::permission::Permission,
     http::{
-        request::Surface,
+        request::ApiFamily,
         response::{self, Response},
     },
     routes::{
-        Route, Work,
+        Route, RouteWork,
         parameters::{OF_READS, OF_WRITES, Parameter, ParameterLocation, SEGMENTS},
         routes,
     },
@@ -53,7 +53,7 @@ fn document() -> Value {
         let path = paths.entry(route.path).or_insert_with(|| json!({}));
         path[route.method.to_ascii_lowercase()] = operation(route, &mut schemas);
     }
-    let tags = [Surface::Cluster, Surface::SpinCycle, Surface::Receptor].map(|surface| {
+    let tags = [ApiFamily::Cluster, ApiFamily::SpinCycle, ApiFamily::Receptor].map(|surface| {
         let (name, description) = tag(surface);
         json!({ "name": name, "description": description })
     });
@@ -92,12 +92,12 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
 }
 
 /// The name and description of an API.
-fn tag(surface: Surface) -> (&'static str, &'static str) {
+fn tag(surface: ApiFamily) -> (&'static str, &'static str) {
     match surface {
         // The document has no call of the last two.
-        Surface::Cluster | Surface::Ui | Surface::Live => ("cluster", "Capstan's own API"),
-        Surface::SpinCycle => ("spin_cycle", "Requests, as in Spin Cycle 2.1.1"),
-        Surface::Receptor => ("receptor", "Long-running processes and tasks, as in Diego's Receptor"),
+        ApiFamily::Cluster | ApiFamily::Ui | ApiFamily::Live => ("cluster", "Capstan's own API"),
+        ApiFamily::SpinCycle => ("spin_cycle", "Requests, as in Spin Cycle 2.1.1"),
+        ApiFamily::Receptor => ("receptor", "Long-running processes and tasks, as in Diego's Receptor"),
     }
 }
 
@@ -105,7 +105,7 @@ fn tag(surface: Surface) -> (&'static str, &'static str) {
 fn security(route: &Route) -> Value {
     match (route.permission, route.surface()) {
         (Permission::Open, _) => json!([]),
-        (_, Surface::Receptor) => json!([{ "token": [] }, { "password": [] }, { "cookie": [] }, {}]),
+        (_, ApiFamily::Receptor) => json!([{ "token": [] }, { "password": [] }, { "cookie": [] }, {}]),
         _ => json!([{ "token": [] }, { "password": [] }, {}]),
     }
 }
@@ -123,9 +123,9 @@ fn parameters(route: &Route) -> Vec<Value> {
         })
     });
     let of_work: &[Parameter] = match route.work {
-        Work::Local | Work::Plain => &[],
-        Work::Read => OF_READS,
-        Work::Write => OF_WRITES,
+        RouteWork::Local | RouteWork::Plain => &[],
+        RouteWork::Read => OF_READS,
+        RouteWork::Write => OF_WRITES,
     };
     in_path.chain(of_work.iter().chain(route.parameters).map(parameter)).collect()
 }
@@ -181,10 +181,10 @@ fn refusals(route: &Route) -> Vec<u16> {
         statuses.push(401);
     }
     statuses.extend_from_slice(match route.work {
-        Work::Local => &[],
-        Work::Plain => &[429, 500, 503],
-        Work::Read => &[400, 429, 500, 503],
-        Work::Write => &[400, 413, 422, 429, 500, 503, 504, 507],
+        RouteWork::Local => &[],
+        RouteWork::Plain => &[429, 500, 503],
+        RouteWork::Read => &[400, 429, 500, 503],
+        RouteWork::Write => &[400, 413, 422, 429, 500, 503, 504, 507],
     });
     if route.segments().next().is_some() {
         statuses.extend([400, 404]);

@@ -7,7 +7,7 @@ use capstan_types::{
 use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
-use crate::{http::request::Surface, routes::Content};
+use crate::{http::request::ApiFamily, routes::Content};
 
 /// The place of the schemas of responses in the document.
 const ANSWERED: &str = "/components/schemas";
@@ -46,26 +46,26 @@ impl Schemas {
     }
 
     /// The content of a refusal, in the shapes of its API.
-    pub(super) fn refusal(&mut self, surface: Surface, status: u16) -> Value {
+    pub(super) fn refusal(&mut self, surface: ApiFamily, status: u16) -> Value {
         let schemas = &mut self.answered;
         match surface {
-            Surface::Cluster | Surface::Ui | Surface::Live => {
+            ApiFamily::Cluster | ApiFamily::Ui | ApiFamily::Live => {
                 json!({ "application/json": { "schema": schemas.subschema_for::<cluster::ErrorBody>() } })
             }
-            Surface::SpinCycle => {
+            ApiFamily::SpinCycle => {
                 let handlers = schemas.subschema_for::<HandlerError>();
                 let frameworks = schemas.subschema_for::<FrameworkError>();
                 json!({ "application/json": { "schema": { "anyOf": [handlers, frameworks] } } })
             }
             // The response to a missing instance is null, and that to an unknown path is plain text.
-            Surface::Receptor if status == 404 => {
+            ApiFamily::Receptor if status == 404 => {
                 let error = schemas.subschema_for::<receptor::ErrorBody>();
                 json!({
                     "application/json": { "schema": { "anyOf": [error, { "type": "null" }] } },
                     "text/plain": { "schema": { "type": "string" } },
                 })
             }
-            Surface::Receptor => {
+            ApiFamily::Receptor => {
                 json!({ "application/json": { "schema": schemas.subschema_for::<receptor::ErrorBody>() } })
             }
         }

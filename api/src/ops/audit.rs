@@ -2,7 +2,7 @@
 
 use capstan_model::auth::{
     Operation,
-    audit::{AuditFilter, Record},
+    audit::{AuditFilter, AuditRow},
 };
 use capstan_types::cluster::AuditRecord;
 
@@ -29,7 +29,7 @@ fn number(text: &str) -> Result<u64, InputError> {
     text.parse().map_err(|_| query::refused("after", text, "is not the number of a record"))
 }
 
-pub(crate) fn to_wire(record: Record) -> AuditRecord {
+pub(crate) fn to_wire(record: AuditRow) -> AuditRecord {
     AuditRecord {
         number: record.number,
         index: record.index,

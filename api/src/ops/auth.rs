@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::auth::{
     Auth, AuthPolicy, Caller,
-    sign_in::Origin,
+    sign_in::SessionOrigin,
     token::{Token, TokenId},
 };
 use capstan_types::cluster::{AuthStatus, CallerStatus, TokenEntry, TokenList};
@@ -26,7 +26,7 @@ pub(crate) fn to_wire(policy: &AuthPolicy, caller: &Caller, token: Option<String
 /// At most `limit` tokens and sessions after an id.
 pub(crate) fn page(auth: &Auth, after: Option<TokenId>, limit: usize) -> TokenList {
     // The list omits codes, which expire after a minute.
-    let is_code = |token: &&Token| auth.origin(token.id).is_some_and(Origin::is_code);
+    let is_code = |token: &&Token| auth.origin(token.id).is_some_and(SessionOrigin::is_code);
     let mut rest = auth.tokens_after(after).filter(|token| !is_code(token)).peekable();
     let tokens: Vec<_> = rest.by_ref().take(limit).map(|token| entry(auth, token)).collect();
     let next = rest.peek().and_then(|_| tokens.last()).map(|token: &TokenEntry| token.id.clone());

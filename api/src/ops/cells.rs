@@ -4,8 +4,8 @@ use capstan_model::{
     ids::NodeId,
     machine::state::State,
     processes::lrp::{
-        actual::{Actual, ActualKey, Presence},
-        cell::{Cell, Used},
+        actual::{ActualKey, ActualRecord, Presence},
+        cell::{Cell, UsedResources},
         convergence::outlasts_drain,
         isolation::Isolation,
         restart::Restart,
@@ -94,12 +94,17 @@ pub(crate) fn isolation(of: &Isolation) -> CellIsolation {
     CellIsolation { own_network: of.own_network, unlimited: unlimited.collect() }
 }
 
-fn taken(used: Used) -> CellCapacity {
+fn taken(used: UsedResources) -> CellCapacity {
     CellCapacity { memory_mb: used.memory_mb, disk_mb: used.disk_mb, containers: used.containers }
 }
 
 /// Shows an instance, without the resources that it uses.
-pub(crate) fn to_wire(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -> HostedInstance {
+pub(crate) fn to_wire(
+    state: &State,
+    key: &ActualKey,
+    presence: Presence,
+    actual: &ActualRecord,
+) -> HostedInstance {
     let evacuating = presence == Presence::Evacuating;
     let group = state.lrps.group(key).filter(|_| evacuating);
     let replacement = group.and_then(|group| group.get(Presence::Ordinary));

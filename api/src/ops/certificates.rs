@@ -7,7 +7,7 @@ use std::{
 
 use capstan_model::{
     certificates::{
-        CERTIFICATES_MAX, Issued, Source,
+        CERTIFICATES_MAX, CertificateOrigin, IssuedCertificate,
         choice::{self, Candidate},
         host_secret, plan,
     },
@@ -28,7 +28,7 @@ const OWN_NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
 const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----\n";
 
 /// A certificate for the proxies.
-pub(crate) struct Served {
+pub(crate) struct ProxyCertificate {
     /// The host that it is stored for.
     host: String,
     expires_at: Timestamp,
@@ -39,7 +39,7 @@ pub(crate) struct Served {
 
 /// The certificates of the routed hosts.
 pub(crate) struct ServedCertificates {
-    all: Vec<Served>,
+    all: Vec<ProxyCertificate>,
     /// See [`choice::choose`].
     by_host: BTreeMap<String, Vec<usize>>,
 }
@@ -49,7 +49,8 @@ impl ServedCertificates {
     pub(crate) async fn read(api: &Context, state: &State) -> Result<Self, SecretError> {
         let (hosts, mut all, mut candidates) = (plan::hosts(state), Vec::new(), Vec::new());
         for host in &hosts {
-            let Some(&Issued { ref source, expires_at, .. }) = state.certificates.issued(host) else {
+            let Some(&IssuedCertificate { ref source, expires_at, .. }) = state.certificates.issued(host)
+            else {
                 continue;
             };
             let pem = api.parts.secret_keys.decrypt(state, &host_secret(host)).await?;
@@ -58,14 +59,14 @@ impl ServedCertificates {
             let (chain, is_own) = (format!("{chain}{END_OF_CERTIFICATE}"), source.is_own());
             let names = is_own.then(|| names_in(&chain)).flatten().unwrap_or_else(|| [host.clone()].into());
             candidates.push(Candidate { host: host.clone(), names, expires_at, is_own });
-            all.push(Served { host: host.clone(), expires_at, chain, key: key.to_owned() });
+            all.push(ProxyCertificate { host: host.clone(), expires_at, chain, key: key.to_owned() });
         }
         let chosen = choice::choose(&hosts, &candidates, api.parts.clock.wall());
         Ok(Self { all, by_host: chosen.into_iter().map(|(host, it)| (host.to_owned(), it)).collect() })
     }
 
     /// Those that the proxies get.
-    pub(crate) fn chosen(&self) -> impl Iterator<Item = &Served> {
+    pub(crate) fn chosen(&self) -> impl Iterator<Item = &ProxyCertificate> {
         BTreeSet::from_iter(self.by_host.values().flatten()).into_iter().map(|index| &self.all[*index])
     }
 
@@ -98,9 +99,9 @@ pub(crate) fn status(state: &State, host: &str) -> Option<HostCertificate> {
     let mut status = HostCertificate::default();
     status.host = host.to_owned();
     status.issuer = match source {
-        Source::Acme { .. } => CertificateIssuer::Acme,
-        Source::Internal => CertificateIssuer::Internal,
-        Source::Own { .. } => CertificateIssuer::Own,
+        CertificateOrigin::Acme { .. } => CertificateIssuer::Acme,
+        CertificateOrigin::Internal => CertificateIssuer::Internal,
+        CertificateOrigin::Own { .. } => CertificateIssuer::Own,
     };
     status.expires_at = all.issued(host).map(|issued| utc(issued.expires_at));
     status.next_attempt_at =

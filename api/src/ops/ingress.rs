@@ -11,8 +11,8 @@ use capstan_model::{
     },
     machine::{state::State, versions::V6},
     processes::lrp::{
-        actual::{ActualKey, Phase},
-        desired::Desired,
+        actual::{ActualKey, InstancePhase},
+        desired::DesiredRecord,
     },
 };
 use capstan_types::{Image, cluster::IngressRoute};
@@ -20,14 +20,18 @@ use capstan_types::{Image, cluster::IngressRoute};
 use crate::context::Context;
 
 /// Without the ingress, Diego's routes are for another router.
-pub(crate) fn routes_of(state: &State, desired: &Desired) -> Vec<IngressRoute> {
+pub(crate) fn routes_of(state: &State, desired: &DesiredRecord) -> Vec<IngressRoute> {
     if state.certificates.config().is_none() && !desired.changeable.routes.contains_key(HOSTS) {
         return Vec::new();
     }
     routes::of(&state.lrps, desired).map(|route| to_wire(state, desired, route)).collect()
 }
 
-pub(crate) fn to_wire(state: &State, desired: &Desired, route: Result<Route, RouteError>) -> IngressRoute {
+pub(crate) fn to_wire(
+    state: &State,
+    desired: &DesiredRecord,
+    route: Result<Route, RouteError>,
+) -> IngressRoute {
     let mut shown = IngressRoute::default();
     shown.process_guid = desired.guid.to_string();
     match (route, state.certificates.config()) {
@@ -81,9 +85,9 @@ pub(crate) fn dead_proxies(state: &State) -> BTreeMap<String, String> {
         let group = state.lrps.group(&ActualKey::new(&proxy.guid, u32::try_from(node.0).ok()?));
         let is_stuck =
             group.and_then(|group| group.instance.as_ref()).is_none_or(|actual| match &actual.phase {
-                Phase::Crashed => true,
-                Phase::Unclaimed { placement_error } => !placement_error.is_empty(),
-                Phase::Claimed { .. } | Phase::Running { .. } => false,
+                InstancePhase::Crashed => true,
+                InstancePhase::Unclaimed { placement_error } => !placement_error.is_empty(),
+                InstancePhase::Claimed { .. } | InstancePhase::Running { .. } => false,
             });
         let is_dead = state.lrps.cell_on(node).map_or(record.lost, |cell| cell.silent || is_stuck);
         // The address of a worker has no port.

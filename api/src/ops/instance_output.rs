@@ -18,7 +18,7 @@ use capstan_model::{
 use capstan_raft_store::handle::View;
 use capstan_types::receptor as wire;
 
-pub(crate) use self::end::{End, end_of};
+pub(crate) use self::end::{OutputEnd, end_of};
 use crate::{
     context::{
         Context, archive,
@@ -92,7 +92,7 @@ pub(crate) async fn last_matches(
             (run.node, output.read(run.node, selection.clone()).await?)
         }
     };
-    let (mut lines, mut end) = (Vec::new(), End::After(tail));
+    let (mut lines, mut end) = (Vec::new(), OutputEnd::After(tail));
     loop {
         let is_end = end.cut(&mut page.lines, page.next);
         lines.extend(page.lines.iter().map(to_wire));

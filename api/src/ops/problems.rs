@@ -7,7 +7,7 @@ use capstan_model::{
     ids::NodeId,
     ingress::{PROXY, is_proxy, routes},
     machine::state::State,
-    processes::lrp::desired::Desired,
+    processes::lrp::desired::DesiredRecord,
     requests::triggers::{CLUSTER_PROBLEMS, IncidentReason, Problems},
     time::Timestamp,
 };
@@ -48,13 +48,13 @@ pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall:
 }
 
 /// The proxy, which lacks no instance once its machines are gone, and the other LRPs that lack one.
-fn suspects(state: &State) -> impl Iterator<Item = &Arc<Desired>> {
+fn suspects(state: &State) -> impl Iterator<Item = &Arc<DesiredRecord>> {
     let proxy = state.lrps.desired(PROXY).filter(|lrp| is_proxy(state, &lrp.guid));
     proxy.into_iter().chain(state.lrps.down_after(None).filter(|lrp| !is_proxy(state, &lrp.guid)))
 }
 
 /// The sites that need an LRP. All of them need the proxy.
-fn hosts(state: &State, desired: &Desired, is_visible: impl Fn(&str) -> bool) -> BTreeSet<String> {
+fn hosts(state: &State, desired: &DesiredRecord, is_visible: impl Fn(&str) -> bool) -> BTreeSet<String> {
     let of = |desired| routes::of(&state.lrps, desired).flatten().map(|route| route.site.to_string());
     if state.certificates.config().is_none() {
         BTreeSet::new()
@@ -69,7 +69,7 @@ fn hosts(state: &State, desired: &Desired, is_visible: impl Fn(&str) -> bool) ->
 /// An LRP that has never been healthy gets its time to start, but only once.
 fn outage(
     state: &State,
-    desired: &Desired,
+    desired: &DesiredRecord,
     is_visible: impl Fn(&str) -> bool,
     wall: Timestamp,
 ) -> Option<Outage> {
@@ -100,7 +100,7 @@ fn why_no_proxy(state: &State) -> String {
     }
 }
 
-fn incident_name(desired: &Desired) -> String {
+fn incident_name(desired: &DesiredRecord) -> String {
     format!("lrp/{}", desired.guid)
 }
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     auth::projects::ObjectKind,
-    certificates::{Source, plan},
+    certificates::{CertificateOrigin, plan},
     machine::state::State,
-    processes::lrp::desired::Desired,
+    processes::lrp::desired::DesiredRecord,
     requests::spec::{Sequence, Specs},
     secrets::SecretName,
 };
@@ -14,7 +14,7 @@ use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::{OutdatedInstances, SecretEntry, SecretList};
 
 use crate::{
-    context::{Context, Visible},
+    context::{Context, VisibleObjects},
     http::{
         error::{ApiError, InputError},
         times::utc,
@@ -24,11 +24,11 @@ use crate::{
 /// The most users that are named for one secret.
 const USERS_MAX: usize = 100;
 
-pub(crate) fn list(state: &State, specs: &Specs, visible: &Visible) -> SecretList {
+pub(crate) fn list(state: &State, specs: &Specs, visible: &VisibleObjects) -> SecretList {
     let (mut users, mut outdated) = (users(state, specs), outdated(state));
     // These do not prevent a removal, which returns them to another issuer.
     for host in plan::hosts(state) {
-        if let Some(Source::Own { secret, .. }) = plan::source(state, &host) {
+        if let Some(CertificateOrigin::Own { secret, .. }) = plan::source(state, &host) {
             let of_secret = users.entry(secret).or_default();
             of_secret.push(format!("host {host}"));
             of_secret.truncate(USERS_MAX);
@@ -70,7 +70,7 @@ pub(crate) fn users(state: &State, specs: &Specs) -> BTreeMap<SecretName, Vec<St
 }
 
 /// The secrets of the target version, of versions with instances, and of the one that a failed update returns to.
-fn secrets_of(state: &State, lrp: &Desired) -> BTreeSet<SecretName> {
+fn secrets_of(state: &State, lrp: &DesiredRecord) -> BTreeSet<SecretName> {
     let mut names: BTreeSet<SecretName> = lrp.definition.secret_refs().names().cloned().collect();
     let good = state.lrps.rollout(lrp.guid.as_str()).and_then(|rollout| rollout.good);
     for (number, version) in state.lrps.versions_of(&lrp.guid) {

@@ -6,17 +6,17 @@ use capstan_model::{
     machine::state::State,
     requests::{
         spec::Specs,
-        triggers::{self, Delivery, Trigger, When},
+        triggers::{self, Delivery, Trigger, TriggerSource},
     },
 };
 use capstan_types::cluster::{
     DueTime, HookDelivery, RequestPause, TriggerEntry, TriggerList, TriggerMiss, TriggerRun,
 };
 
-use crate::{context::Visible, http::times::utc};
+use crate::{context::VisibleObjects, http::times::utc};
 
 /// Each with its next time. Without usable specs, no trigger has a project.
-pub(crate) fn list(state: &State, specs: Option<&Specs>, visible: &Visible) -> TriggerList {
+pub(crate) fn list(state: &State, specs: Option<&Specs>, visible: &VisibleObjects) -> TriggerList {
     let shown = state.triggers.iter().filter(|(name, _)| {
         specs.map_or(visible.is_all(), |specs| visible.has_type(specs, triggers::request_type(name)))
     });
@@ -26,9 +26,9 @@ pub(crate) fn list(state: &State, specs: Option<&Specs>, visible: &Visible) -> T
 /// `times` is the number of due times.
 pub(crate) fn to_wire(state: &State, name: &str, trigger: &Trigger, times: usize) -> TriggerEntry {
     let (kind, when) = match &trigger.when {
-        When::Cron { cron, zone, .. } => ("cron", format!("{cron} {zone}")),
-        When::Webhook { .. } => ("webhook", format!("POST /cluster/v1/hooks/{name}")),
-        When::After { subject, states, .. } => {
+        TriggerSource::Cron { cron, zone, .. } => ("cron", format!("{cron} {zone}")),
+        TriggerSource::Webhook { .. } => ("webhook", format!("POST /cluster/v1/hooks/{name}")),
+        TriggerSource::After { subject, states, .. } => {
             ("after", format!("after {subject} {}", states.join(", ")).trim_end().to_owned())
         }
     };

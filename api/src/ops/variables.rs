@@ -7,12 +7,12 @@ use capstan_model::{
 };
 use capstan_types::cluster::{VariableEntry, VariableList};
 
-use crate::context::Visible;
+use crate::context::VisibleObjects;
 
 /// At most `limit` variables whose names begin with `prefix` and come after `after`.
 pub(crate) fn page(
     variables: &Variables,
-    visible: &Visible,
+    visible: &VisibleObjects,
     prefix: &str,
     after: Option<&str>,
     limit: usize,

@@ -7,7 +7,7 @@ use capstan_model::{
     ingress::is_proxy,
     machine::state::State,
     processes::{
-        lrp::{actual::Actual, cell::cell_id, guid::ProcessGuid},
+        lrp::{actual::ActualRecord, cell::cell_id, guid::ProcessGuid},
         volumes::{self, Users, Volume, VolumeName},
     },
 };
@@ -88,7 +88,7 @@ pub fn stranded_lrps(state: &State) -> BTreeMap<&ProcessGuid, String> {
 }
 
 /// `None` unless the record is pinned to a cell that takes no work. A node that only restarts does not count.
-pub(crate) fn why_stranded(state: &State, actual: &Actual) -> Option<String> {
+pub(crate) fn why_stranded(state: &State, actual: &ActualRecord) -> Option<String> {
     let node = volumes::pin(&state.volumes, actual.bindings.as_deref()?).ok()??;
     let why = match state.lrps.cell_on(node) {
         _ if state.is_gone(node) => "was removed",

@@ -13,22 +13,22 @@ use http::StatusCode;
 
 use super::{at_index, error, page::PageQuery, propose};
 use crate::{
-    context::{Context, Visible, read},
+    context::{Context, VisibleObjects, read},
     http::{
-        error::{ApiError, lrps::Refusal},
-        request::{Head, decode_segment},
+        error::{ApiError, lrps::LrpRefusal},
+        request::{RequestHead, decode_segment},
         response::{Response, empty},
     },
     ops::lrps::{generate, shapes},
     receptor::response,
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let wanted = PageQuery::of(head.query)?;
     let after = wanted.after.as_deref().map(page_key).transpose()?;
     let view = read::view(&api.parts.cluster, head).await?;
     let groups = view.state().lrps.groups_after(after.as_ref());
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let groups = groups.filter(|(key, _)| visible.has(ObjectKind::Lrp, key.guid.as_str()));
     let records = groups.filter_map(|(key, group)| {
         let (presence, actual) = group.resolved(wanted.domain())?;
@@ -38,7 +38,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
 }
 
 /// An unknown LRP has an empty list.
-pub(crate) async fn of_lrp(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+pub(crate) async fn of_lrp(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = decode_segment(guid)?.parse().ok();
     let view = read::view(&api.parts.cluster, head).await?;
     let groups = guid.iter().flat_map(|guid| view.state().lrps.groups_of(guid));
@@ -48,7 +48,7 @@ pub(crate) async fn of_lrp(api: &Context, head: &Head<'_>, guid: &str) -> Result
 
 pub(crate) async fn get(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     index: &str,
 ) -> Result<Response, ApiError> {
@@ -58,7 +58,7 @@ pub(crate) async fn get(
     let response = match found {
         Some(actual) => response::json(StatusCode::OK, &actual),
         None => {
-            let nothing = Refusal::NothingAtIndex { guid: path.guid, index: path.index };
+            let nothing = LrpRefusal::NothingAtIndex { guid: path.guid, index: path.index };
             error::response(&nothing.into(), &api.names())
         }
     };
@@ -68,13 +68,13 @@ pub(crate) async fn get(
 /// Stops the instance. A new one replaces it.
 pub(crate) async fn kill(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     index: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
     let InstancePath { guid, index, key } = InstancePath::of(guid, index)?;
-    let key = key.ok_or(Refusal::NothingToKill { guid, index })?;
+    let key = key.ok_or(LrpRefusal::NothingToKill { guid, index })?;
     let command = Command::Lrp(LrpCommand::Kill { key, draw: generate(&*api.parts.entropy) });
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await
 }
@@ -85,11 +85,11 @@ fn to_wire(key: &ActualKey, group: &Group) -> Option<ActualLrp> {
 }
 
 /// The value of `after`: a guid, a slash and an index.
-fn page_key(text: &str) -> Result<ActualKey, Refusal> {
+fn page_key(text: &str) -> Result<ActualKey, LrpRefusal> {
     let key = text
         .split_once('/')
         .and_then(|(guid, index)| Some(ActualKey::new(&guid.parse().ok()?, index.parse().ok()?)));
-    key.ok_or_else(|| Refusal::Request("after must be a guid, a slash and an index".to_owned()))
+    key.ok_or_else(|| LrpRefusal::Request("after must be a guid, a slash and an index".to_owned()))
 }
 
 /// The instance in a path.
@@ -104,7 +104,7 @@ impl InstancePath {
     /// # Errors
     /// Malformed segments.
     pub(super) fn of(guid: &str, index: &str) -> Result<Self, ApiError> {
-        let not_a_number = || Refusal::Request("index not a number".to_owned());
+        let not_a_number = || LrpRefusal::Request("index not a number".to_owned());
         let index: i64 = decode_segment(index)?.parse().map_err(|_| not_a_number())?;
         let guid = decode_segment(guid)?;
         let key = guid.parse().ok().zip(u32::try_from(index).ok());

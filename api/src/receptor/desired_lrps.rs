@@ -19,10 +19,10 @@ use http::{StatusCode, header::ETAG};
 
 use super::{at_index, error, go_json, page::PageQuery, placement_tags, propose, tag};
 use crate::{
-    context::{Context, Visible, read},
+    context::{Context, VisibleObjects, read},
     http::{
-        error::{ApiError, CreateError, InputError, lrps::Refusal},
-        request::{Head, decode_segment},
+        error::{ApiError, CreateError, InputError, lrps::LrpRefusal},
+        request::{RequestHead, decode_segment},
         response::{Response, empty},
     },
     ops::{
@@ -32,12 +32,12 @@ use crate::{
     receptor::response,
 };
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let mut lrp: DesiredLrpCreate = go_json::from_body(body)?;
     ops::nodes::resolve_cell(api, &mut lrp.cell).await?;
     placement_tags::add_to(lrp.everywhere.as_mut().unwrap_or(&mut lrp.selector), body)?;
     let ValidDesired { process_guid: guid, definition, changeable } =
-        validate::extended_desired(&lrp, &go_json::from_body(body)?).map_err(Refusal::Lrp)?;
+        validate::extended_desired(&lrp, &go_json::from_body(body)?).map_err(LrpRefusal::Lrp)?;
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
     let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required);
@@ -49,11 +49,11 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     proposed.map_err(|error| CreateError::locate(error, location))
 }
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let wanted = PageQuery::of(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let all = view.state().lrps.desired_after(wanted.after.as_deref());
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let all = all.filter(|desired| visible.has(ObjectKind::Lrp, desired.guid.as_str()));
     let mut of_domain = all.filter(|desired| wanted.includes(&desired.definition.domain)).peekable();
     // With an empty list, `compose down` would report success for the services of another project.
@@ -65,7 +65,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     Ok(at_index(page, view.index()))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = decode_segment(guid)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let response = match view.state().lrps.desired(&guid) {
@@ -82,11 +82,11 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Re
 /// Changes the members that the body has.
 pub(crate) async fn update(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    let update = validate::update(&go_json::from_body(body)?).map_err(Refusal::Lrp)?;
+    let update = validate::update(&go_json::from_body(body)?).map_err(LrpRefusal::Lrp)?;
     let guid = process_guid(guid)?;
     let if_tag = tag::wanted(head.headers)?;
     let update = UpdateDesired { guid, update, draw: generate(&*api.parts.entropy), if_tag };
@@ -97,7 +97,7 @@ pub(crate) async fn update(
 /// Removes an LRP. Its instances stop after the response.
 pub(crate) async fn remove(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -112,6 +112,6 @@ fn process_guid(segment: &str) -> Result<ProcessGuid, ApiError> {
     Ok(text.parse().map_err(|_| no_such_lrp(&text))?)
 }
 
-fn no_such_lrp(guid: &str) -> Refusal {
-    Refusal::NoSuchLrp { guid: guid.to_owned() }
+fn no_such_lrp(guid: &str) -> LrpRefusal {
+    LrpRefusal::NoSuchLrp { guid: guid.to_owned() }
 }

@@ -9,20 +9,20 @@ use http::StatusCode;
 
 use super::{at_index, max_age, propose};
 use crate::{
-    context::{Context, Visible, read},
+    context::{Context, VisibleObjects, read},
     http::{
         error::ApiError,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{Response, empty},
     },
     receptor::response,
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     // Log time stands still without writes, but domains still expire.
     let now = view.state().log_time().max(api.parts.clock.wall());
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let fresh = view.state().lrps.domains.fresh(now).map(|domain| &**domain);
     let fresh: Vec<&str> = fresh.filter(|domain| visible.has(ObjectKind::Domain, domain)).collect();
     Ok(at_index(response::json(StatusCode::OK, &fresh), view.index()))
@@ -30,7 +30,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
 
 pub(crate) async fn upsert(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     domain: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {

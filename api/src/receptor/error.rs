@@ -6,15 +6,15 @@ use http::StatusCode;
 use super::go_json::InvalidJson;
 use crate::{
     http::{
-        error::{ApiError, CreateError, InputError, lrps::Refusal},
-        request::Surface,
+        error::{ApiError, CreateError, InputError, lrps::LrpRefusal},
+        request::ApiFamily,
         response::Response,
     },
     receptor::response,
 };
 
 pub(crate) fn response(error: &ApiError, names: &MachineNames) -> Response {
-    error.render(Surface::Receptor, names, |status, _, message| write(error, status, message))
+    error.render(ApiFamily::Receptor, names, |status, _, message| write(error, status, message))
 }
 
 /// `message` is used for errors that Diego does not have.
@@ -22,7 +22,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
     match error {
         ApiError::Input(InputError::UnknownRoute) => response::no_route(),
         ApiError::Input(InputError::MethodNotAllowed { allow }) => response::method_not_allowed(allow),
-        ApiError::Input(InputError::Receptor(Refusal::NothingAtIndex { .. })) => {
+        ApiError::Input(InputError::Receptor(LrpRefusal::NothingAtIndex { .. })) => {
             response::json(status, &serde_json::Value::Null)
         }
         ApiError::Input(
@@ -37,8 +37,8 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
         }
         ApiError::Input(InputError::Receptor(refusal)) => {
             let message = match refusal {
-                Refusal::NoSuchLrp { guid } => format!("Desired LRP with guid '{guid}' not found"),
-                Refusal::NoSuchTask { guid } => format!("task with guid '{guid}' not found"),
+                LrpRefusal::NoSuchLrp { guid } => format!("Desired LRP with guid '{guid}' not found"),
+                LrpRefusal::NoSuchTask { guid } => format!("task with guid '{guid}' not found"),
                 _ => message,
             };
             response::error(status, name(refusal), message)
@@ -62,19 +62,19 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
     }
 }
 
-fn name(refusal: &Refusal) -> &'static str {
+fn name(refusal: &LrpRefusal) -> &'static str {
     match refusal {
-        Refusal::Json(_) => "InvalidJSON",
-        Refusal::Lrp(_) => "InvalidLRP",
-        Refusal::Task(_) => "InvalidTask",
-        Refusal::Request(_) => "InvalidRequest",
-        Refusal::NoSuchLrp { .. } => "DesiredLRPNotFound",
-        Refusal::NothingAtIndex { .. }
-        | Refusal::NothingToKill { .. }
-        | Refusal::NoSuchIndex { .. }
-        | Refusal::NothingOfVersion { .. } => "ActualLRPIndexNotFound",
-        Refusal::NoSuchTask { .. } => "TaskNotFound",
-        Refusal::Unauthorized => "Unauthorized",
+        LrpRefusal::Json(_) => "InvalidJSON",
+        LrpRefusal::Lrp(_) => "InvalidLRP",
+        LrpRefusal::Task(_) => "InvalidTask",
+        LrpRefusal::Request(_) => "InvalidRequest",
+        LrpRefusal::NoSuchLrp { .. } => "DesiredLRPNotFound",
+        LrpRefusal::NothingAtIndex { .. }
+        | LrpRefusal::NothingToKill { .. }
+        | LrpRefusal::NoSuchIndex { .. }
+        | LrpRefusal::NothingOfVersion { .. } => "ActualLRPIndexNotFound",
+        LrpRefusal::NoSuchTask { .. } => "TaskNotFound",
+        LrpRefusal::Unauthorized => "Unauthorized",
     }
 }
 
@@ -110,6 +110,6 @@ fn in_diegos_words(rejection: &Rejection) -> Option<(&'static str, String)> {
 
 impl From<InvalidJson> for ApiError {
     fn from(error: InvalidJson) -> Self {
-        Refusal::Json(error.to_string()).into()
+        LrpRefusal::Json(error.to_string()).into()
     }
 }

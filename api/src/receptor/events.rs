@@ -1,16 +1,16 @@
 //! `GET /v1/events`: the events of LRPs, as server-sent events.
 
-use capstan_model::history::{PublicEvent, Recorded};
+use capstan_model::history::{PublicEvent, RecordedEvent};
 
 use crate::{
     context::Context,
-    http::{error::ApiError, request::Head, response::Response},
+    http::{error::ApiError, request::RequestHead, response::Response},
     ops::events::{self, lrps::to_wire},
 };
 
 /// Streams only events of LRPs, because the Go client fails at other names.
-pub(crate) async fn stream(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
-    let show = |recorded: &Recorded| match &recorded.event {
+pub(crate) async fn stream(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
+    let show = |recorded: &RecordedEvent| match &recorded.event {
         PublicEvent::Lrp(event) => to_wire(event, None),
         _ => None,
     };

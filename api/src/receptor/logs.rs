@@ -18,22 +18,22 @@ use crate::{
         Context, archive, output_query,
         ports::{InstanceOutput, OutputFrom, OutputLine, OutputPage, OutputPlace, ReadOutput},
         read,
-        streams::{HEARTBEAT, LOOK_EVERY, Open},
+        streams::{HEARTBEAT, LOOK_EVERY, OpenStream},
     },
     http::{
-        error::{ApiError, OutputError, lrps::Refusal},
+        error::{ApiError, OutputError, lrps::LrpRefusal},
         headers,
-        request::Head,
+        request::RequestHead,
         response::{self, Pieces, Response, StreamError},
     },
-    ops::instance_output::{End, end_of, first_page, holder, of_version, to_wire},
+    ops::instance_output::{OutputEnd, end_of, first_page, holder, of_version, to_wire},
 };
 
 /// Responds with the selected lines. With `follow` the response continues until the index is gone or runs on
 /// another cell.
 pub(crate) async fn get(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     index: &str,
 ) -> Result<Response, ApiError> {
@@ -48,7 +48,7 @@ pub(crate) async fn get(
 
 async fn of_instance(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     index: &str,
     grep: Option<String>,
@@ -61,7 +61,7 @@ async fn of_instance(
     }
     let view = read::view(&api.parts.cluster, head).await?;
     let known = key.filter(|key| view.state().lrps.group(key).is_some());
-    let Some(key) = known else { return Err(Refusal::NoSuchIndex { guid, index }.into()) };
+    let Some(key) = known else { return Err(LrpRefusal::NoSuchIndex { guid, index }.into()) };
     let output = api.parts.output.clone();
     let mut selection =
         ReadOutput { key, from: wanted.from, stream: wanted.stream, grep, version: wanted.version };
@@ -71,7 +71,7 @@ async fn of_instance(
         Some(version) => {
             let key = selection.key.clone();
             let run = archive::read(view.clone(), move |view| of_version::find(view, &key, version)).await?;
-            let run = run.ok_or(Refusal::NothingOfVersion { guid, index, version })?;
+            let run = run.ok_or(LrpRefusal::NothingOfVersion { guid, index, version })?;
             selection.from = run.limit(selection.from);
             if let Some(end) = run.end {
                 let lines = of_version::read(&*output, run.node, end, selection).await?;
@@ -84,14 +84,14 @@ async fn of_instance(
         }
     };
     drop(view);
-    let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
+    let end = if wanted.follow { OutputEnd::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, selection, end };
     Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
 }
 
 /// Responds with the selected lines of a task, also after the cluster has removed the task. With `follow` the
 /// response continues until the task ends.
-pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let (guid, wanted) = (task_guid(guid)?, LogQuery::of(head.query)?);
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     if wanted.follow {
@@ -107,30 +107,32 @@ pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Resul
             // An earlier task with this guid may have written to the same files.
             selection.from = of_version::not_before(Some(task.created_at), selection.from);
             let Some(cell) = task.cell() else {
-                return Err(Refusal::Request(format!("task '{guid}' has not started on a cell")).into());
+                return Err(LrpRefusal::Request(format!("task '{guid}' has not started on a cell")).into());
             };
             (cell.node, output.read(cell.node, selection.clone()).await?)
         }
         None => match first_page(api, &view, &selection).await? {
-            (_, page) if !page.is_known => return Err(Refusal::NoSuchTask { guid: guid.to_string() }.into()),
+            (_, page) if !page.is_known => {
+                return Err(LrpRefusal::NoSuchTask { guid: guid.to_string() }.into());
+            }
             found => found,
         },
     };
     drop(view);
-    let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
+    let end = if wanted.follow { OutputEnd::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, selection, end };
     Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
 }
 
 struct Reader {
-    open: Open,
+    open: OpenStream,
     output: Arc<dyn InstanceOutput>,
     node: NodeId,
     selection: ReadOutput,
-    end: End,
+    end: OutputEnd,
 }
 
-enum Next {
+enum NextPage {
     Page(OutputPage),
     /// More lines exist after this place.
     From(OutputPlace),
@@ -139,7 +141,7 @@ enum Next {
     Nothing,
 }
 
-enum Waited {
+enum WaitOutcome {
     Page(OutputPage),
     HeartbeatDue,
     Ended,
@@ -147,27 +149,27 @@ enum Waited {
 
 impl Reader {
     fn pieces(self, first: OutputPage) -> Pieces {
-        Pieces::unfold((self, Next::Page(first)), |(reader, next)| reader.piece(next).boxed())
+        Pieces::unfold((self, NextPage::Page(first)), |(reader, next)| reader.piece(next).boxed())
     }
 
-    async fn piece(mut self, mut next: Next) -> Result<Option<(Bytes, (Self, Next))>, StreamError> {
+    async fn piece(mut self, mut next: NextPage) -> Result<Option<(Bytes, (Self, NextPage))>, StreamError> {
         loop {
             match next {
-                Next::Nothing => return Ok(None),
-                Next::From(place) => next = Next::Page(self.read(place).await?),
-                Next::After(place) => match self.wait(place).await? {
-                    Waited::Page(page) => next = Next::Page(page),
-                    Waited::HeartbeatDue => return Ok(Some((HEARTBEAT, (self, next)))),
-                    Waited::Ended => return Ok(None),
+                NextPage::Nothing => return Ok(None),
+                NextPage::From(place) => next = NextPage::Page(self.read(place).await?),
+                NextPage::After(place) => match self.wait(place).await? {
+                    WaitOutcome::Page(page) => next = NextPage::Page(page),
+                    WaitOutcome::HeartbeatDue => return Ok(Some((HEARTBEAT, (self, next)))),
+                    WaitOutcome::Ended => return Ok(None),
                 },
-                Next::Page(page) => {
+                NextPage::Page(page) => {
                     let OutputPage { mut lines, next: place, is_last, .. } = page;
                     let is_end = self.end.cut(&mut lines, place);
                     next = match (is_last, self.end) {
-                        _ if is_end => Next::Nothing,
-                        (false, _) => Next::From(place),
-                        (true, End::Open) => Next::After(place),
-                        (true, _) => Next::Nothing,
+                        _ if is_end => NextPage::Nothing,
+                        (false, _) => NextPage::From(place),
+                        (true, OutputEnd::Open) => NextPage::After(place),
+                        (true, _) => NextPage::Nothing,
                     };
                     if !lines.is_empty() {
                         return Ok(Some((encode(&lines), (self, next))));
@@ -183,7 +185,7 @@ impl Reader {
     }
 
     /// Waits for lines after `place`.
-    async fn wait(&mut self, place: OutputPlace) -> Result<Waited, StreamError> {
+    async fn wait(&mut self, place: OutputPlace) -> Result<WaitOutcome, StreamError> {
         let until = self.open.next_heartbeat();
         while Instant::now() < until {
             tokio::select! {
@@ -194,13 +196,13 @@ impl Reader {
             // This read comes after the check, so that it includes the last lines of an index that has ended.
             let page = self.read(place).await?;
             if page.next != place {
-                return Ok(Waited::Page(page));
+                return Ok(WaitOutcome::Page(page));
             }
             if !may_write_more {
-                return Ok(Waited::Ended);
+                return Ok(WaitOutcome::Ended);
             }
         }
-        Ok(Waited::HeartbeatDue)
+        Ok(WaitOutcome::HeartbeatDue)
     }
 
     /// Whether an instance of the index may still write on this node.

@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, header::CACHE_CONTROL};
 
-use crate::http::error::lrps::Refusal;
+use crate::http::error::lrps::LrpRefusal;
 
 const DIRECTIVE: &str = "max-age=";
 
@@ -11,19 +11,19 @@ const DIRECTIVE: &str = "max-age=";
 /// # Errors
 /// No line begins with `max-age=`, or the value is not a number of seconds below 2^32. Diego misreads
 /// negative and larger values.
-pub(super) fn of(headers: &HeaderMap) -> Result<Option<u64>, Refusal> {
+pub(super) fn of(headers: &HeaderMap) -> Result<Option<u64>, LrpRefusal> {
     let mut lines = headers.get_all(CACHE_CONTROL).iter().peekable();
     if lines.peek().is_none() {
         return Ok(None);
     }
     let lines = lines.map(|line| String::from_utf8_lossy(line.as_bytes()));
     let directive = lines.into_iter().find(|line| line.starts_with(DIRECTIVE));
-    let missing = || Refusal::Request("max-age directive missing from request".to_owned());
+    let missing = || LrpRefusal::Request("max-age directive missing from request".to_owned());
     let directive = directive.ok_or_else(missing)?;
     match directive[DIRECTIVE.len()..].parse::<i64>().map(u32::try_from) {
         Ok(Ok(0)) => Ok(None),
         Ok(Ok(secs)) => Ok(Some(secs.into())),
-        _ => Err(Refusal::Request(format!("invalid-max-age-directive: {directive}"))),
+        _ => Err(LrpRefusal::Request(format!("invalid-max-age-directive: {directive}"))),
     }
 }
 

@@ -27,7 +27,7 @@ use crate::{
     context::{Context, auth},
     http::{
         error::ApiError,
-        request::Head,
+        request::RequestHead,
         response::{Response, at_index},
     },
 };
@@ -35,7 +35,7 @@ use crate::{
 /// Proposes a client's command. Responds with `done`, or with the refusal and the log index that refused.
 async fn propose(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     body: &[u8],
     command: Command,
     done: Response,

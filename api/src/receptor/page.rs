@@ -7,7 +7,7 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 
 use crate::{
-    http::{error::lrps::Refusal, query, response::Response},
+    http::{error::lrps::LrpRefusal, query, response::Response},
     receptor::response,
 };
 
@@ -24,11 +24,11 @@ pub(super) struct PageQuery<'a> {
 impl<'a> PageQuery<'a> {
     /// # Errors
     /// A limit that is not a whole number above zero.
-    pub(super) fn of(query: &'a str) -> Result<Self, Refusal> {
+    pub(super) fn of(query: &'a str) -> Result<Self, LrpRefusal> {
         let given = |name| query::first(query, name).filter(|value| !value.is_empty());
         let limit = given("limit").map(|text| {
             let limit = text.parse().ok().filter(|limit| *limit > 0 && !text.starts_with('+'));
-            limit.ok_or_else(|| Refusal::Request("limit must be a whole number above zero".to_owned()))
+            limit.ok_or_else(|| LrpRefusal::Request("limit must be a whole number above zero".to_owned()))
         });
         Ok(Self { domain: given("domain"), after: given("after"), limit: limit.transpose()? })
     }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use super::go_json;
 use crate::http::{
-    error::{ApiError, lrps::Refusal},
+    error::{ApiError, lrps::LrpRefusal},
     quote::{excerpt, quoted},
 };
 
@@ -13,15 +13,15 @@ use crate::http::{
 pub(super) fn add_to(selector: &mut Selector, body: &[u8]) -> Result<(), ApiError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
-    struct Tagged {
+    struct PlacementTagsField {
         placement_tags: Vec<String>,
     }
-    for tag in go_json::from_body::<Tagged>(body)?.placement_tags {
+    for tag in go_json::from_body::<PlacementTagsField>(body)?.placement_tags {
         let (key, value) = tag.split_once('=').unwrap_or((&tag, "true"));
         if *selector.0.entry(key.to_owned()).or_insert_with(|| vec![value.to_owned()]) != [value] {
             let key = quoted(&excerpt(key));
             let message = format!("placement_tags gives the label {key} a second value: a cell has only one");
-            return Err(Refusal::Request(message).into());
+            return Err(LrpRefusal::Request(message).into());
         }
     }
     Ok(())

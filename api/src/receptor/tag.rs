@@ -3,7 +3,7 @@
 use capstan_model::processes::lrp::tag::ModificationTag;
 use http::{HeaderMap, HeaderValue, header::IF_MATCH};
 
-use crate::{http::error::lrps::Refusal, ops::lrps::tag::uuid};
+use crate::{http::error::lrps::LrpRefusal, ops::lrps::tag::uuid};
 
 /// The entity tag of a modification tag: `"<epoch>/<index>"`.
 pub(crate) fn etag(tag: ModificationTag) -> HeaderValue {
@@ -12,7 +12,7 @@ pub(crate) fn etag(tag: ModificationTag) -> HeaderValue {
 }
 
 /// The condition of a write: `If-Match: "<epoch>/<index>"`. `*` matches any.
-pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<ModificationTag>, Refusal> {
+pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<ModificationTag>, LrpRefusal> {
     let mut values = headers.get_all(IF_MATCH).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if value == "*" && values.next().is_none() {
@@ -20,7 +20,9 @@ pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<ModificationTag>, Ref
     }
     let tag = value.to_str().ok().filter(|_| values.next().is_none()).and_then(parsed);
     tag.map(Some).ok_or_else(|| {
-        Refusal::Request("If-Match must be one entity tag, as a GET of the desired LRP shows it".to_owned())
+        LrpRefusal::Request(
+            "If-Match must be one entity tag, as a GET of the desired LRP shows it".to_owned(),
+        )
     })
 }
 

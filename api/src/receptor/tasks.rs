@@ -18,11 +18,11 @@ use http::StatusCode;
 
 use super::{at_index, error, go_json, placement_tags, propose};
 use crate::{
-    context::{Context, Visible, read},
+    context::{Context, VisibleObjects, read},
     http::{
-        error::{ApiError, CreateError, lrps::Refusal},
+        error::{ApiError, CreateError, lrps::LrpRefusal},
         query,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{Response, empty},
     },
     ops::{
@@ -32,12 +32,12 @@ use crate::{
     receptor::response,
 };
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let mut task: TaskCreate = go_json::from_body(body)?;
     ops::nodes::resolve_cell(api, &mut task.cell).await?;
     placement_tags::add_to(&mut task.selector, body)?;
     let (guid, definition) =
-        validate::extended_task(&task, &go_json::from_body(body)?).map_err(Refusal::Task)?;
+        validate::extended_task(&task, &go_json::from_body(body)?).map_err(LrpRefusal::Task)?;
     let location = format!("/v1/tasks/{guid}");
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
@@ -48,17 +48,17 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     proposed.map_err(|error| CreateError::locate(error, location))
 }
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let domain = query::first(head.query, "domain").filter(|domain| !domain.is_empty());
     let view = read::view(&api.parts.cluster, head).await?;
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let all = view.state().tasks.iter().filter(|task| visible.has(ObjectKind::Task, task.guid.as_str()));
     let wanted = all.filter(|task| domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain));
     let shown: Vec<_> = wanted.map(|task| shapes::task(task)).collect();
     Ok(at_index(response::json(StatusCode::OK, &shown), view.index()))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = decode_segment(guid)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let response = match view.state().tasks.get(&guid) {
@@ -70,7 +70,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Re
 
 pub(crate) async fn cancel(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -81,7 +81,7 @@ pub(crate) async fn cancel(
 /// Removes a finished task.
 pub(crate) async fn delete(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -95,6 +95,6 @@ pub(super) fn task_guid(segment: &str) -> Result<Guid, ApiError> {
     Ok(text.parse().map_err(|_| no_such_task(&text))?)
 }
 
-fn no_such_task(guid: &str) -> Refusal {
-    Refusal::NoSuchTask { guid: guid.to_owned() }
+fn no_such_task(guid: &str) -> LrpRefusal {
+    LrpRefusal::NoSuchTask { guid: guid.to_owned() }
 }

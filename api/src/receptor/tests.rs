@@ -3,9 +3,12 @@ use std::sync::Arc;
 use capstan_model::{
     ids::{Incarnation, NodeId},
     processes::lrp::{
-        actual::{Actual, ActualKey, InstanceKey, Needs, NetInfo, Phase, PortMapping, Presence},
+        actual::{
+            ActualKey, ActualRecord, InstanceKey, InstancePhase, NetInfo, PortMapping, Presence,
+            ResourceNeeds,
+        },
         cell::{Capacity, Cell, RootfsProviders},
-        desired::Desired,
+        desired::DesiredRecord,
         isolation::Isolation,
         tag::ModificationTag,
         validate,
@@ -29,7 +32,7 @@ fn json(shown: &impl Serialize) -> String {
 /// The response about an LRP that was created with this body.
 fn desired_with(body: &str) -> String {
     let valid = validate::desired(&from_body(body.as_bytes()).unwrap()).unwrap();
-    json(&desired(&Desired {
+    json(&desired(&DesiredRecord {
         guid: valid.process_guid,
         definition: Arc::new(valid.definition),
         changeable: valid.changeable,
@@ -37,10 +40,10 @@ fn desired_with(body: &str) -> String {
     }))
 }
 
-fn record(phase: Phase) -> Actual {
-    Actual {
+fn record(phase: InstancePhase) -> ActualRecord {
+    ActualRecord {
         domain: "apps".into(),
-        needs: Needs::default(),
+        needs: ResourceNeeds::default(),
         phase,
         crash_count: 2,
         crash_reason: "".into(),
@@ -55,7 +58,7 @@ fn record(phase: Phase) -> Actual {
     }
 }
 
-fn shown(presence: Presence, record: &Actual) -> String {
+fn shown(presence: Presence, record: &ActualRecord) -> String {
     json(&actual(&ActualKey::new(&"p1".parse().unwrap(), 4), presence, record))
 }
 
@@ -119,12 +122,12 @@ fn a_running_record_has_its_cell_address_and_ports() {
     let instance = InstanceKey { instance_guid: 0xabc, cell };
     let port = PortMapping { container_port: 8080, host_port: 61_001 };
     let net = NetInfo { address: "10.0.0.1".into(), ports: vec![port], ..NetInfo::default() };
-    let running = record(Phase::Running { instance, net: Arc::new(net), stopping: None });
+    let running = record(InstancePhase::Running { instance, net: Arc::new(net), stopping: None });
     let expected = format!(
         r#"{{"process_guid":"p1","instance_guid":"00000000-0000-0000-0000-000000000abc","cell_id":"cell-7","domain":"apps","index":4,"address":"10.0.0.1","ports":[{{"container_port":8080,"host_port":61001}}],"state":"RUNNING","crash_count":2,"since":1795184892022392276,"evacuating":true,{TAG_SHOWN}}}"#
     );
     assert_eq!(shown(Presence::Evacuating, &running), expected);
-    let claimed = shown(Presence::Ordinary, &record(Phase::Claimed { instance, stopping: None }));
+    let claimed = shown(Presence::Ordinary, &record(InstancePhase::Claimed { instance, stopping: None }));
     assert!(claimed.contains(
         r#""cell_id":"cell-7","domain":"apps","index":4,"address":"","ports":null,"state":"CLAIMED""#
     ));
@@ -132,12 +135,13 @@ fn a_running_record_has_its_cell_address_and_ports() {
 
 #[test]
 fn a_waiting_record_has_the_reason() {
-    let unclaimed = record(Phase::Unclaimed { placement_error: "insufficient resources".into() });
+    let unclaimed = record(InstancePhase::Unclaimed { placement_error: "insufficient resources".into() });
     let expected = format!(
         r#"{{"process_guid":"p1","instance_guid":"","cell_id":"","domain":"apps","index":4,"address":"","ports":null,"state":"UNCLAIMED","crash_count":2,"placement_error":"insufficient resources","since":1795184892022392276,"evacuating":false,{TAG_SHOWN}}}"#
     );
     assert_eq!(shown(Presence::Ordinary, &unclaimed), expected);
-    let crashed = Actual { crash_reason: "Exited with status 1".into(), ..record(Phase::Crashed) };
+    let crashed =
+        ActualRecord { crash_reason: "Exited with status 1".into(), ..record(InstancePhase::Crashed) };
     let crashed = shown(Presence::Ordinary, &crashed);
     assert!(
         crashed

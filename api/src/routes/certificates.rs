@@ -8,7 +8,7 @@ use capstan_types::cluster::{HostCertificate, IngressConfig};
 
 use super::{
     Content::{Empty, Text},
-    Route, Scoped, delete, get, json, post, put,
+    ProjectAccess, Route, delete, get, json, post, put,
 };
 use crate::{
     cluster::certificates,
@@ -23,7 +23,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("read_lrp")
         .reads()
         .responses(&[(200, json::<Option<IngressConfig>>())])
-        .scoped(Scoped::Shared)
+        .scoped(ProjectAccess::Shared)
         .by(serve!(|api, call| certificates::config(api, call.head).await)),
     put(
         "set_ingress_config",
@@ -52,7 +52,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_lrp")
     .reads()
     .responses(&[(200, json::<Vec<HostCertificate>>())])
-    .scoped(Scoped::Filtered)
+    .scoped(ProjectAccess::Filtered)
     .by(serve!(|api, call| certificates::list(api, call.head).await)),
     post(
         "retry_certificate",
@@ -63,14 +63,14 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("write_lrp")
     .writes()
     .responses(&[(204, Empty)])
-    .scoped(Scoped::Path(ObjectKind::HostName))
+    .scoped(ProjectAccess::Path(ObjectKind::HostName))
     .by(serve!(|api, call| certificates::retry(api, call.head, call.params[0]).await)),
     get("get_ingress_ca", "/cluster/v1/ingress/ca", Granted(Read), "Show the CA of internal hosts, in PEM")
         .counted_as("read_lrp")
         .reads()
         .responses(&[(200, json::<String>())])
         .refuses(&[404])
-        .scoped(Scoped::Shared)
+        .scoped(ProjectAccess::Shared)
         .by(serve!(|api, call| certificates::ca(api, call.head).await)),
     get("acme_challenge", "/.well-known/acme-challenge/{challenge}", Open, "Respond to a challenge of ACME")
         .local()

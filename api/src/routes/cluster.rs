@@ -28,7 +28,7 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 
 use super::{
     Content::{self, Bytes, Empty, EventsOrJson, Json, Lines, Text},
-    Route, Scoped, delete, get, json,
+    ProjectAccess, Route, delete, get, json,
     parameters::{
         AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, FILTERED, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS,
         IN_PROJECT, LIMIT, LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS, OF_EVENTS, OF_EXPLANATIONS,
@@ -66,11 +66,11 @@ pub(super) const SPECS_BYTES_MAX: usize = 2 * VERSION_BYTES_MAX;
 pub(super) const ROUTES: &[Route] = &[
     get("health", "/health", Open, "Check that the process responds")
         .local()
-        .responses(&[(200, json::<health::Alive>())])
+        .responses(&[(200, json::<health::LivenessBody>())])
         .by(serve!(|_, _| Ok(health::alive()))),
     get("ready", "/ready", Open, "Check whether this node is ready for calls")
         .local()
-        .responses(&[(200, json::<health::Ready>()), (503, json::<health::Ready>())])
+        .responses(&[(200, json::<health::ReadinessBody>()), (503, json::<health::ReadinessBody>())])
         .by(serve!(|api, _| Ok(health::ready(api)))),
     get("metrics", "/metrics", Granted(Metrics), "Show the metrics of this node for Prometheus")
         .local()
@@ -84,14 +84,14 @@ pub(super) const ROUTES: &[Route] = &[
     get("cluster_status", "/cluster/v1/status", Granted(Read), "Show the cluster as this node sees it")
         .local()
         .responses(&[(200, json::<ClusterStatus>())])
-        .scoped(Scoped::Shared)
+        .scoped(ProjectAccess::Shared)
         .by(serve!(|api, call| Ok(status::status(api, call.head)))),
     // Variables.
     get("list_variables", "/cluster/v1/variables", Granted(Read), "List variables by name, without values")
         .reads()
         .with(&[PREFIX, AFTER, LIMIT])
         .responses(&[(200, json::<VariableList>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| variables::list(api, call.head).await)),
     put("put_variable", "/cluster/v1/variables/{name}", Granted(WriteVariables), "Write a variable")
         .writes()
@@ -100,20 +100,20 @@ pub(super) const ROUTES: &[Route] = &[
         .with_headers(&[ETAG])
         .responses(&[(200, json::<VariablePut>()), (201, json::<VariablePut>())])
         .refuses(&[412])
-        .scoped(Scoped::Path(ObjectKind::Variable))
+        .scoped(ProjectAccess::Path(ObjectKind::Variable))
         .by(serve!(|api, call| variables::put(api, call.head, call.params[0], call.body).await)),
     get("get_variable", "/cluster/v1/variables/{name}", Granted(Read), "Read a variable")
         .reads()
         .with_headers(&[ETAG])
         .responses(&[(200, Bytes)])
-        .scoped(Scoped::Path(ObjectKind::Variable))
+        .scoped(ProjectAccess::Path(ObjectKind::Variable))
         .by(serve!(|api, call| variables::get(api, call.head, call.params[0]).await)),
     delete("delete_variable", "/cluster/v1/variables/{name}", Granted(WriteVariables), "Remove a variable")
         .writes()
         .with(&[IF_REVISION])
         .responses(&[(204, Empty)])
         .refuses(&[412])
-        .scoped(Scoped::Path(ObjectKind::Variable))
+        .scoped(ProjectAccess::Path(ObjectKind::Variable))
         .by(serve!(|api, call| variables::delete(api, call.head, call.params[0]).await)),
     // Settings of the cluster.
     get("list_settings", "/cluster/v1/settings", Granted(Read), "List the cluster's settings")
@@ -137,7 +137,7 @@ pub(super) const ROUTES: &[Route] = &[
         .takes(json::<CreateRequest>(), REQUEST_BYTES_MAX)
         .with(&[DRY_RUN])
         .responses(&[(200, json::<RequestPlan>())])
-        .scoped(Scoped::Checked)
+        .scoped(ProjectAccess::Checked)
         .by(serve!(|api, call| requests::dry_run::dry_run(api, call.head, &call.body).await)),
     get(
         "export_requests",
@@ -148,13 +148,13 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(OF_EXPORTS)
     .responses(&[(200, Lines(SchemaGenerator::subschema_for::<ExportedRequest>))])
-    .scoped(Scoped::Filtered)
+    .scoped(ProjectAccess::Filtered)
     .by(serve!(|api, call| export::export(api, call.head).await)),
     get("show_request", "/cluster/v1/requests/{request_id}", Granted(ReadRequests), "Show a request in full")
         .counted_as("read_request")
         .reads()
         .responses(&[(200, json::<RequestDetail>())])
-        .scoped(Scoped::Path(ObjectKind::Request))
+        .scoped(ProjectAccess::Path(ObjectKind::Request))
         .by(serve!(|api, call| requests::get(api, call.head, call.params[0], ops::requests::detail).await)),
     get(
         "outline_request",
@@ -165,7 +165,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_request")
     .reads()
     .responses(&[(200, json::<RequestOutline>())])
-    .scoped(Scoped::Path(ObjectKind::Request))
+    .scoped(ProjectAccess::Path(ObjectKind::Request))
     .by(serve!(|api, call| requests::get(api, call.head, call.params[0], outline::outline).await)),
     get(
         "list_tries",
@@ -176,7 +176,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_request")
     .reads()
     .responses(&[(200, json::<Vec<JobTry>>())])
-    .scoped(Scoped::Path(ObjectKind::Request))
+    .scoped(ProjectAccess::Path(ObjectKind::Request))
     .by(serve!(|api, call| requests::get(api, call.head, call.params[0], tries::tries).await)),
     post(
         "retry_request",
@@ -190,7 +190,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with_headers(&[LOCATION])
     .responses(&[(200, json::<RequestPlan>()), (201, json::<RequestDetail>())])
     .refuses(&[409])
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| requests::retry::retry(api, call.head, call.params[0], &call.body).await)),
     steer(put(
         "pause_request",
@@ -198,7 +198,7 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Stop),
         "Pause a request: start no more of its jobs",
     ))
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| requests::pause::pause(api, call.head, call.params[0], true).await)),
     steer(put(
         "resume_request",
@@ -206,7 +206,7 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Stop),
         "Resume a paused request",
     ))
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| requests::pause::pause(api, call.head, call.params[0], false).await)),
     steer(post(
         "approve_job",
@@ -215,7 +215,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Approve a job that waits for a decision",
     ))
     .may_take(json::<Decide>(), DECISION_BYTES_MAX)
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| requests::approval::decide(api, call.head, call.params, true, &call.body).await)),
     steer(post(
         "reject_job",
@@ -224,7 +224,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Reject a job that waits for a decision",
     ))
     .may_take(json::<Decide>(), DECISION_BYTES_MAX)
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| requests::approval::decide(api, call.head, call.params, false, &call.body).await)),
     get(
         "get_job_output",
@@ -237,7 +237,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with(OF_JOB_OUTPUT)
     .with_headers(&[FILTERED])
     .responses(&[(200, Lines(SchemaGenerator::subschema_for::<JobOutputLine>))])
-    .scoped(Scoped::Path(ObjectKind::Request))
+    .scoped(ProjectAccess::Path(ObjectKind::Request))
     .by(serve!(|api, call| requests::output::get(api, call.head, call.params).await)),
     get(
         "list_approvals",
@@ -249,7 +249,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(&[AFTER, LIMIT])
     .responses(&[(200, json::<ApprovalList>())])
-    .scoped(Scoped::Filtered)
+    .scoped(ProjectAccess::Filtered)
     .by(serve!(|api, call| approvals::list(api, call.head).await)),
     // Request specs.
     put("push_specs", "/cluster/v1/specs", Granted(WriteSpecs), "Replace the request specs")
@@ -260,14 +260,14 @@ pub(super) const ROUTES: &[Route] = &[
         .with_headers(&[ETAG])
         .responses(&[(200, json::<SpecsPushed>()), (400, Json(refused_specs))])
         .refuses(&[412])
-        .scoped(Scoped::Checked)
+        .scoped(ProjectAccess::Checked)
         .by(serve!(|api, call| specs::push(api, call.head, call.body).await)),
     get("list_specs", "/cluster/v1/specs", Granted(Read), "List the versions of the request specs")
         .counted_as("read_specs")
         .reads()
         .with(&[IN_PROJECT])
         .responses(&[(200, json::<SpecsList>())])
-        .scoped(Scoped::Checked)
+        .scoped(ProjectAccess::Checked)
         .by(serve!(|api, call| specs::list(api, call.head).await)),
     get("get_specs", "/cluster/v1/specs/{version}", Granted(Read), "Read a version of the request specs")
         .counted_as("read_specs")
@@ -275,7 +275,7 @@ pub(super) const ROUTES: &[Route] = &[
         .with(&[IN_PROJECT])
         .with_headers(&[ETAG])
         .responses(&[(200, json::<SpecsContent>())])
-        .scoped(Scoped::Checked)
+        .scoped(ProjectAccess::Checked)
         .by(serve!(|api, call| specs::get(api, call.head, call.params[0]).await)),
     post(
         "revert_specs",
@@ -289,7 +289,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with_headers(&[ETAG])
     .responses(&[(200, json::<SpecsPushed>())])
     .refuses(&[412])
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| specs::revert(api, call.head, call.params[0]).await)),
     // Events, nodes, cells and LRPs.
     get("follow_events", "/cluster/v1/events", Granted(Read), "Follow events, or list past ones as JSON")
@@ -298,7 +298,7 @@ pub(super) const ROUTES: &[Route] = &[
         .with(OF_EVENTS)
         .responses(&[(200, EventsOrJson(event, SchemaGenerator::subschema_for::<EventPage>))])
         .refuses(&[410])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| events::get(api, call.head).await)),
     get("list_nodes", "/cluster/v1/nodes", Granted(Read), "Show the cluster as each of its servers sees it")
         .responses(&[(200, json::<Vec<NodeView>>())])
@@ -391,13 +391,13 @@ pub(super) const ROUTES: &[Route] = &[
         .reads()
         .with(OF_MACHINES)
         .responses(&[(200, json::<MachineList>())])
-        .scoped(Scoped::Shared)
+        .scoped(ProjectAccess::Shared)
         .by(serve!(|api, call| machines::list(api, call.head).await)),
     get("get_machine", "/cluster/v1/machines/{machine}", Granted(Read), "Show a server or a worker")
         .counted_as("list_machines")
         .reads()
         .responses(&[(200, json::<Machine>())])
-        .scoped(Scoped::Shared)
+        .scoped(ProjectAccess::Shared)
         .by(serve!(|api, call| machines::get(api, call.head, call.params[0]).await)),
     get(
         "get_machine_disks",
@@ -425,7 +425,7 @@ pub(super) const ROUTES: &[Route] = &[
         .with(OF_CELLS)
         .with_headers(&[NEXT])
         .responses(&[(200, json::<Vec<CellStatus>>())])
-        .scoped(Scoped::Shared)
+        .scoped(ProjectAccess::Shared)
         .by(serve!(|api, call| cells::list(api, call.head).await)),
     get(
         "get_cell_status",
@@ -442,13 +442,13 @@ pub(super) const ROUTES: &[Route] = &[
         .with(OF_SUMMARIES)
         .with_headers(&[NEXT])
         .responses(&[(200, json::<Vec<LrpSummary>>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| lrps::list(api, call.head).await)),
     get("list_updates", "/cluster/v1/updates", Granted(Read), "List the updates of LRPs that need a person")
         .counted_as("read_lrp")
         .reads()
         .responses(&[(200, json::<OpenUpdateList>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| lrps::updates::list(api, call.head).await)),
     get(
         "explain_lrp",
@@ -460,7 +460,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(OF_EXPLANATIONS)
     .responses(&[(200, json::<LrpExplanation>())])
-    .scoped(Scoped::Path(ObjectKind::Lrp))
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| explain::explain(api, call.head, call.params[0]).await)),
     get(
         "get_instance_usage",
@@ -472,7 +472,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(OF_USAGE)
     .responses(&[(200, json::<UsageHistory>())])
-    .scoped(Scoped::Path(ObjectKind::Lrp))
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| usage::of_instance(api, call.head, call.params[0]).await)),
     get(
         "get_lrp_output",
@@ -484,7 +484,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(OF_LRP_OUTPUT)
     .responses(&[(200, Lines(SchemaGenerator::subschema_for::<LrpOutputRecord>))])
-    .scoped(Scoped::Path(ObjectKind::Lrp))
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| lrps::output::get(api, call.head, call.params[0]).await)),
     // Backups and support.
     get("get_backup", "/cluster/v1/backup", Granted(Administer), "Take a backup of the cluster")
@@ -517,7 +517,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("local")
         .reads()
         .responses(&[(200, json::<AuthStatus>())])
-        .scoped(Scoped::Shared)
+        .scoped(ProjectAccess::Shared)
         .by(serve!(|api, call| auth::get(api, call.head).await)),
     patch(
         "change_auth",
@@ -560,7 +560,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("sign_in")
     .responses(&[(201, json::<SessionCode>())])
     .refuses(&[409, 504, 507])
-    .scoped(Scoped::Shared)
+    .scoped(ProjectAccess::Shared)
     .by(serve!(|api, call| sessions::create_code(api, call.head).await)),
     post("create_session", "/cluster/v1/auth/sessions", Open, "Exchange a code for the session of a browser")
         .counted_as("sign_in")
@@ -572,7 +572,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("sign_in")
         .responses(&[(204, Empty)])
         .refuses(&[404, 409, 504, 507])
-        .scoped(Scoped::Shared)
+        .scoped(ProjectAccess::Shared)
         .by(serve!(|api, call| sessions::end(api, call.head).await)),
     get("list_audit", "/cluster/v1/audit", Granted(Administer), "List the audit log, newest record first")
         .counted_as("manage_auth")

@@ -9,7 +9,7 @@ use capstan_model::{
 };
 use capstan_types::cluster::{ComposeList, ComposeProject, ComposeRecord, ComposeRollback};
 
-use super::{Content::Empty, Route, Scoped, get, json, parameters::FOR_REQUEST, post, put};
+use super::{Content::Empty, ProjectAccess, Route, get, json, parameters::FOR_REQUEST, post, put};
 use crate::{cluster::compose, context::auth::permission::Permission::Granted};
 
 const ONE: &str = "/cluster/v1/compose/{project}";
@@ -21,7 +21,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("list_lrps")
         .reads()
         .responses(&[(200, json::<ComposeList>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| compose::list(api, call.head).await)),
     get(
         "get_compose_project",
@@ -32,7 +32,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_lrp")
     .reads()
     .responses(&[(200, json::<ComposeProject>())])
-    .scoped(Scoped::Path(ObjectKind::Domain))
+    .scoped(ProjectAccess::Path(ObjectKind::Domain))
     .by(serve!(|api, call| compose::get(api, call.head, call.params[0]).await)),
     put(
         "put_compose_record",
@@ -46,7 +46,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with(&[FOR_REQUEST])
     .responses(&[(204, Empty)])
     .refuses(&[409, 412])
-    .scoped(Scoped::Path(ObjectKind::Domain))
+    .scoped(ProjectAccess::Path(ObjectKind::Domain))
     .by(serve!(|api, call| compose::put(api, call.head, call.params[0], &call.body).await)),
     post(
         "roll_back_compose_project",
@@ -60,6 +60,6 @@ pub(super) const ROUTES: &[Route] = &[
     .with(&[FOR_REQUEST])
     .responses(&[(202, Empty)])
     .refuses(&[409, 412])
-    .scoped(Scoped::Path(ObjectKind::Domain))
+    .scoped(ProjectAccess::Path(ObjectKind::Domain))
     .by(serve!(|api, call| compose::rollback(api, call.head, call.params[0], &call.body).await)),
 ];

@@ -3,7 +3,7 @@
 use capstan_model::auth::{Operation::Endpoints, projects::ObjectKind};
 use capstan_types::cluster::{EndpointList, EndpointLists};
 
-use super::{Content::Json, Route, Scoped, get, parameters::OF_ENDPOINTS};
+use super::{Content::Json, ProjectAccess, Route, get, parameters::OF_ENDPOINTS};
 use crate::{
     cluster::endpoints::{self, any_format},
     context::auth::permission::Permission::Granted,
@@ -21,7 +21,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with(OF_ENDPOINTS)
     .responses(&[(200, Json(any_format::<EndpointLists>))])
     .refuses(&[429, 503])
-    .scoped(Scoped::Filtered)
+    .scoped(ProjectAccess::Filtered)
     .by(serve!(|api, call| endpoints::list(api, call.head).await)),
     get(
         "get_endpoints",
@@ -34,6 +34,6 @@ pub(super) const ROUTES: &[Route] = &[
     .with(OF_ENDPOINTS)
     .responses(&[(200, Json(any_format::<EndpointList>))])
     .refuses(&[429, 503])
-    .scoped(Scoped::Path(ObjectKind::Endpoint))
+    .scoped(ProjectAccess::Path(ObjectKind::Endpoint))
     .by(serve!(|api, call| endpoints::get(api, call.head, call.params[0]).await)),
 ];

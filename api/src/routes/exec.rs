@@ -5,7 +5,7 @@ use capstan_types::cluster::{
     EXEC_BYTES_MAX, ExecAccepted, ExecInput, ExecOutput, ExecRead, ExecStart, ExecStarted,
 };
 
-use super::{Route, Scoped, json, post};
+use super::{ProjectAccess, Route, json, post};
 use crate::{cluster::exec, context::auth::permission::Permission::Granted};
 
 /// The largest body with a command, in bytes.
@@ -22,7 +22,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<ExecStart>(), COMMAND_BYTES_MAX)
     .responses(&[(201, json::<ExecStarted>())])
     .refuses(&[409, 503, 504])
-    .scoped(Scoped::Path(ObjectKind::Lrp))
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| exec::start(api, call.head, call.params[0], &call.body).await)),
     post(
         "write_exec_input",
@@ -35,7 +35,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<ExecInput>(), 2 * EXEC_BYTES_MAX)
     .responses(&[(200, json::<ExecAccepted>())])
     .refuses(&[409, 503])
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| exec::input(api, call.head, call.params[0], &call.body).await)),
     post(
         "read_exec_output",
@@ -47,6 +47,6 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<ExecRead>(), 1024)
     .responses(&[(200, json::<ExecOutput>())])
     .refuses(&[409, 503])
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| exec::output(api, call.head, call.params[0], &call.body).await)),
 ];

@@ -8,11 +8,11 @@ use std::{cmp::Reverse, convert::Infallible, sync::Arc};
 use http::{HeaderValue, Method};
 use warp::{Filter, Rejection, filters::BoxedFilter, path::FullPath};
 
-use super::{Route, Work, all};
-use crate::http::{error::InputError, request::Surface};
+use super::{Route, RouteWork, all};
+use crate::http::{error::InputError, request::ApiFamily};
 
 /// The route of an HTTP request, with the parameters in its path.
-pub(crate) struct Found {
+pub(crate) struct RouteMatch {
     pub(crate) route: &'static Route,
     /// As sent. Unused ones are empty.
     pub(crate) params: [String; 2],
@@ -20,12 +20,12 @@ pub(crate) struct Found {
 
 /// The errors are [`InputError::UnknownRoute`] and [`InputError::MethodNotAllowed`]. They are no rejections,
 /// because they get the checks of any other request. Boxed, because every filter moves this value.
-pub(crate) type Matched = Result<Found, Box<InputError>>;
+pub(crate) type RoutingResult = Result<RouteMatch, Box<InputError>>;
 
-type Matcher = BoxedFilter<(Matched,)>;
+type Matcher = BoxedFilter<(RoutingResult,)>;
 
 /// Matches every HTTP request.
-pub(crate) fn filter() -> impl Filter<Extract = (Matched,), Error = Infallible> + Clone {
+pub(crate) fn filter() -> impl Filter<Extract = (RoutingResult,), Error = Infallible> + Clone {
     let unknown = warp::any().map(|| Err(Box::new(InputError::UnknownRoute)));
     tree(&all().collect::<Vec<_>>(), 0).or(unknown).unify()
 }
@@ -33,11 +33,11 @@ pub(crate) fn filter() -> impl Filter<Extract = (Matched,), Error = Infallible> 
 /// Matches the rest of a path. The routes share their first `depth` segments.
 fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
     let next = |route: &Route| match route.path.split_terminator('/').nth(depth + 1) {
-        Some(segment) if segment.starts_with('{') => Next::Parameter,
-        Some(segment) => Next::Fixed(segment),
-        None => Next::End,
+        Some(segment) if segment.starts_with('{') => NextSegment::Parameter,
+        Some(segment) => NextSegment::Fixed(segment),
+        None => NextSegment::End,
     };
-    let mut branches: Vec<(Next, Vec<&'static Route>)> = Vec::new();
+    let mut branches: Vec<(NextSegment, Vec<&'static Route>)> = Vec::new();
     for route in routes {
         match branches.iter_mut().find(|(segment, _)| *segment == next(route)) {
             Some((_, routes)) => routes.push(route),
@@ -46,22 +46,22 @@ fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
     }
     // A fixed segment takes precedence over a parameter. Monitoring is rare, so routes with work come first.
     branches.sort_by_key(|(segment, routes)| match segment {
-        Next::Fixed(_) => (0, Reverse(routes.iter().any(|route| route.work != Work::Local))),
-        Next::Parameter => (1, Reverse(false)),
-        Next::End => (2, Reverse(false)),
+        NextSegment::Fixed(_) => (0, Reverse(routes.iter().any(|route| route.work != RouteWork::Local))),
+        NextSegment::Parameter => (1, Reverse(false)),
+        NextSegment::End => (2, Reverse(false)),
     });
     let matcher = branches.into_iter().rev().fold(None, |others, (segment, routes)| {
         Some(match segment {
-            Next::Fixed(name) => or_else(warp::path(name).and(tree(&routes, depth + 1)), others),
-            Next::Parameter => or_else(parameter(&routes, depth), others),
-            Next::End => or_else(end(routes), others),
+            NextSegment::Fixed(name) => or_else(warp::path(name).and(tree(&routes, depth + 1)), others),
+            NextSegment::Parameter => or_else(parameter(&routes, depth), others),
+            NextSegment::End => or_else(end(routes), others),
         })
     });
     matcher.expect("a branch has routes")
 }
 
 #[derive(PartialEq, Eq)]
-enum Next {
+enum NextSegment {
     Fixed(&'static str),
     Parameter,
     End,
@@ -69,7 +69,7 @@ enum Next {
 
 fn or_else<F>(first: F, others: Option<Matcher>) -> Matcher
 where
-    F: Filter<Extract = (Matched,), Error = Rejection> + Send + Sync + 'static,
+    F: Filter<Extract = (RoutingResult,), Error = Rejection> + Send + Sync + 'static,
 {
     match others {
         Some(others) => first.or(others).unify().boxed(),
@@ -81,10 +81,10 @@ where
 fn parameter(
     routes: &[&'static Route],
     depth: usize,
-) -> impl Filter<Extract = (Matched,), Error = Rejection> + use<> {
+) -> impl Filter<Extract = (RoutingResult,), Error = Rejection> + use<> {
     let at = routes[0].path.split('/').take(depth + 1).filter(|segment| segment.starts_with('{')).count();
-    let is_receptor = routes[0].surface() == Surface::Receptor;
-    warp::path::param().and(tree(routes, depth + 1)).map(move |param: String, matched: Matched| {
+    let is_receptor = routes[0].surface() == ApiFamily::Receptor;
+    warp::path::param().and(tree(routes, depth + 1)).map(move |param: String, matched: RoutingResult| {
         // Diego's router decodes parameters before it matches them, and none may have a slash.
         if is_receptor && has_slash(&param) {
             return Err(Box::new(InputError::UnknownRoute));
@@ -96,7 +96,7 @@ fn parameter(
 }
 
 /// Matches the end of a path, and the method.
-fn end(routes: Vec<&'static Route>) -> impl Filter<Extract = (Matched,), Error = Rejection> + Clone {
+fn end(routes: Vec<&'static Route>) -> impl Filter<Extract = (RoutingResult,), Error = Rejection> + Clone {
     let surface = routes[0].surface();
     let routes = Arc::<[_]>::from(routes);
     warp::path::end().and(warp::path::full()).and(warp::method()).map(
@@ -105,10 +105,10 @@ fn end(routes: Vec<&'static Route>) -> impl Filter<Extract = (Matched,), Error =
             let is_slashed = path.as_str().ends_with('/');
             let of_path = || routes.iter().copied().filter(|route| route.path.ends_with('/') == is_slashed);
             // Spin Cycle knows no HEAD.
-            let is_head = method == Method::HEAD && surface != Surface::SpinCycle;
+            let is_head = method == Method::HEAD && surface != ApiFamily::SpinCycle;
             let method = if is_head { "GET" } else { method.as_str() };
             match of_path().find(|route| route.method == method) {
-                Some(route) => Ok(Found { route, params: Default::default() }),
+                Some(route) => Ok(RouteMatch { route, params: Default::default() }),
                 None if of_path().next().is_none() => Err(Box::new(InputError::UnknownRoute)),
                 None => Err(Box::new(InputError::MethodNotAllowed { allow: allow(of_path(), surface) })),
             }
@@ -121,9 +121,9 @@ fn has_slash(param: &str) -> bool {
 }
 
 /// The methods of a path, as the router of its surface lists them.
-fn allow(routes: impl Iterator<Item = &'static Route>, surface: Surface) -> HeaderValue {
+fn allow(routes: impl Iterator<Item = &'static Route>, surface: ApiFamily) -> HeaderValue {
     let shown = |route: &Route| match route.method {
-        "GET" if surface == Surface::Receptor => "HEAD, GET",
+        "GET" if surface == ApiFamily::Receptor => "HEAD, GET",
         method => method,
     };
     let methods: Vec<&str> = routes.map(shown).collect();

@@ -6,7 +6,7 @@ use capstan_model::auth::{
 };
 use capstan_types::cluster::{BlobUpload, ImageEntry, ImageList, ImagePush};
 
-use super::{Content, Route, Scoped, delete, get, json, parameters::CHUNK_OFFSET, post, put};
+use super::{Content, ProjectAccess, Route, delete, get, json, parameters::CHUNK_OFFSET, post, put};
 use crate::{
     cluster::images, context::auth::permission::Permission::Granted, http::limits::REQUEST_BYTES_MAX,
 };
@@ -16,7 +16,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("read_lrp")
         .reads()
         .responses(&[(200, json::<ImageList>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| images::list(api, call.head).await)),
     post(
         "push_image",
@@ -28,7 +28,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<ImagePush>(), REQUEST_BYTES_MAX)
     .responses(&[(200, json::<ImageEntry>())])
     .refuses(&[409])
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| images::declare(api, call.head, &call.body).await)),
     put(
         "upload_image_blob",
@@ -41,7 +41,7 @@ pub(super) const ROUTES: &[Route] = &[
     .may_take(Content::Bytes, REQUEST_BYTES_MAX)
     .responses(&[(200, json::<BlobUpload>())])
     .refuses(&[409, 503, 507])
-    .scoped(Scoped::Path(ObjectKind::Image))
+    .scoped(ProjectAccess::Path(ObjectKind::Image))
     .by(serve!(|api, call| images::upload(api, call.head, call.params, call.body).await)),
     delete(
         "remove_image",
@@ -53,6 +53,6 @@ pub(super) const ROUTES: &[Route] = &[
     .writes()
     .responses(&[(204, Content::Empty)])
     .refuses(&[409])
-    .scoped(Scoped::Path(ObjectKind::Image))
+    .scoped(ProjectAccess::Path(ObjectKind::Image))
     .by(serve!(|api, call| images::remove(api, call.head, call.params[0]).await)),
 ];

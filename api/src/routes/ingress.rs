@@ -4,7 +4,7 @@ use capstan_model::auth::Operation::{Ingress, Read};
 use capstan_types::cluster::IngressRoute;
 use serde_json::{Map, Value};
 
-use super::{Route, Scoped, get, json, parameters::PROXY_INDEX};
+use super::{ProjectAccess, Route, get, json, parameters::PROXY_INDEX};
 use crate::{cluster::ingress, context::auth::permission::Permission::Granted};
 
 pub(super) const ROUTES: &[Route] = &[
@@ -24,6 +24,6 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("read_lrp")
         .reads()
         .responses(&[(200, json::<Vec<IngressRoute>>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| ingress::list_routes(api, call.head).await)),
 ];

@@ -49,17 +49,17 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-pub(crate) use self::filter::{Found, Matched, filter};
+pub(crate) use self::filter::{RouteMatch, RoutingResult, filter};
 use self::parameters::{Parameter, SEGMENTS};
 use crate::{
     context::{
         Context,
-        auth::{permission::Permission, scoped::Scoped},
+        auth::{permission::Permission, scoped::ProjectAccess},
     },
     http::{
         error::{ApiError, InputError},
         limits::REQUEST_BYTES_MAX,
-        request::{HttpRequest, Surface},
+        request::{ApiFamily, HttpRequest},
         response::Response,
     },
     ui::Ui,
@@ -85,7 +85,7 @@ pub struct Route {
     /// A name in braces stands for one segment, which is never empty.
     pub path: &'static str,
     pub permission: Permission,
-    pub scoped: Scoped,
+    pub scoped: ProjectAccess,
     /// One sentence without a full stop.
     pub description: &'static str,
     /// Unique; generated clients name their methods after it.
@@ -93,7 +93,7 @@ pub struct Route {
     pub(crate) handler: Handler,
     /// The label `operation` of the call's metrics.
     pub(crate) counted_as: &'static str,
-    pub(crate) work: Work,
+    pub(crate) work: RouteWork,
     pub(crate) body: Option<Body>,
     /// The parameters in the query and in headers, in addition to those of its `work`.
     pub(crate) parameters: &'static [Parameter],
@@ -106,7 +106,7 @@ pub struct Route {
 
 /// The kind of work that an HTTP request causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Work {
+pub(crate) enum RouteWork {
     /// None: the node responds from memory, even when it is overloaded.
     Local,
     /// Work that counts towards the limit of calls.
@@ -205,12 +205,12 @@ impl Route {
             method,
             path,
             permission,
-            scoped: Scoped::Denied,
+            scoped: ProjectAccess::Denied,
             description,
             id,
             handler: serve!(|_, _| Err(InputError::JobRunnerOnly.into())),
             counted_as: id,
-            work: Work::Plain,
+            work: RouteWork::Plain,
             body: None,
             parameters: &[],
             headers: &[],
@@ -229,20 +229,20 @@ impl Route {
     }
 
     /// Opens the route to scoped roles. It then needs a case in the test `scoped_routes`.
-    const fn scoped(self, scoped: Scoped) -> Self {
+    const fn scoped(self, scoped: ProjectAccess) -> Self {
         Self { scoped, ..self }
     }
 
     const fn local(self) -> Self {
-        Self { work: Work::Local, counted_as: "local", ..self }
+        Self { work: RouteWork::Local, counted_as: "local", ..self }
     }
 
     const fn reads(self) -> Self {
-        Self { work: Work::Read, ..self }
+        Self { work: RouteWork::Read, ..self }
     }
 
     const fn writes(self) -> Self {
-        Self { work: Work::Write, ..self }
+        Self { work: RouteWork::Write, ..self }
     }
 
     const fn takes(self, content: Content, bytes_max: usize) -> Self {
@@ -269,14 +269,14 @@ impl Route {
         Self { refusals, ..self }
     }
 
-    pub(crate) fn surface(&self) -> Surface {
-        Surface::of(self.path)
+    pub(crate) fn surface(&self) -> ApiFamily {
+        ApiFamily::of(self.path)
     }
 
     /// The largest body in bytes; `None` if the node ignores a body.
     pub(crate) fn body_bytes_max(&self) -> Option<usize> {
         // The Go client of Diego sends a body with every call, and keeps the connection only if it is read.
-        let of_any = || (self.surface() == Surface::Receptor).then_some(REQUEST_BYTES_MAX);
+        let of_any = || (self.surface() == ApiFamily::Receptor).then_some(REQUEST_BYTES_MAX);
         self.body.map(|body| body.bytes_max).or_else(of_any)
     }
 

@@ -14,7 +14,7 @@ use capstan_types::cluster::{
 
 use super::{
     Content::{Bytes, Empty, Json},
-    Route, Scoped,
+    ProjectAccess, Route,
     cluster::{SPECS_BYTES_MAX, refused_specs, steer},
     delete, get, json,
     parameters::{IF_CHANGED, IN_PROJECT, LOCATION},
@@ -41,7 +41,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<RunFile>(), SPECS_BYTES_MAX)
     .with(&[IN_PROJECT])
     .responses(&[(201, json::<RequestDetail>()), (400, Json(refused_specs))])
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| run::run(api, call.head, &call.body).await)),
     start(post(
         "schedule_request",
@@ -50,7 +50,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Start a request at a later time",
     ))
     .takes(json::<ScheduleRequest>(), REQUEST_BYTES_MAX)
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| scheduled::create(api, call.head, &call.body).await)),
     get(
         "list_artifacts",
@@ -61,7 +61,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_request")
     .reads()
     .responses(&[(200, json::<Vec<ArtifactEntry>>())])
-    .scoped(Scoped::Path(ObjectKind::Request))
+    .scoped(ProjectAccess::Path(ObjectKind::Request))
     .by(serve!(|api, call| requests::get(api, call.head, call.params[0], artifacts).await)),
     get(
         "get_artifact",
@@ -73,7 +73,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .responses(&[(200, Bytes)])
     .refuses(&[410])
-    .scoped(Scoped::Path(ObjectKind::Request))
+    .scoped(ProjectAccess::Path(ObjectKind::Request))
     .by(serve!(|api, call| artifact::download(api, call.head, call.params).await)),
     steer(put(
         "force_stop_request",
@@ -81,14 +81,14 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Stop),
         "Stop a request, also the steps of its `finally`",
     ))
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| pause::force_stop(api, call.head, call.params[0]).await)),
     // Triggers.
     get("list_triggers", "/cluster/v1/triggers", Granted(ReadRequests), "List the triggers")
         .counted_as("triggers")
         .reads()
         .responses(&[(200, json::<TriggerList>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| triggers::list(api, call.head).await)),
     get(
         "show_trigger",
@@ -99,7 +99,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("triggers")
     .reads()
     .responses(&[(200, json::<TriggerEntry>())])
-    .scoped(Scoped::Path(ObjectKind::Trigger))
+    .scoped(ProjectAccess::Path(ObjectKind::Trigger))
     .by(serve!(|api, call| triggers::get(api, call.head, call.params).await)),
     start(post(
         "run_trigger",
@@ -107,7 +107,7 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Start),
         "Start the request of a trigger now",
     ))
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| triggers::run(api, call.head, call.params).await)),
     change_trigger(post(
         "pause_trigger",
@@ -115,7 +115,7 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Start),
         "Pause a trigger",
     ))
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| triggers::pause(api, call.head, call.params, true).await)),
     change_trigger(post(
         "resume_trigger",
@@ -123,7 +123,7 @@ pub(super) const ROUTES: &[Route] = &[
         BySpec(Start),
         "Resume a paused trigger",
     ))
-    .scoped(Scoped::Checked)
+    .scoped(ProjectAccess::Checked)
     .by(serve!(|api, call| triggers::pause(api, call.head, call.params, false).await)),
     // Open, because the caller proves that it knows the secret of the webhook instead.
     post(
@@ -143,7 +143,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("secrets")
         .reads()
         .responses(&[(200, json::<SecretList>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| secrets::list(api, call.head).await)),
     put_secret(put("put_secret", "/cluster/v1/secrets/{secret}", Granted(WriteSecrets), "Set a secret")),
     put_secret(put(
@@ -195,7 +195,7 @@ const fn put_secret(route: Route) -> Route {
         .with(&[IF_CHANGED])
         .responses(RESPONSES)
         .refuses(&[409]);
-    route.scoped(Scoped::Path(ObjectKind::Secret)).by(serve!(|api, call| secrets::put(
+    route.scoped(ProjectAccess::Path(ObjectKind::Secret)).by(serve!(|api, call| secrets::put(
         api,
         call.head,
         call.params,
@@ -206,7 +206,7 @@ const fn put_secret(route: Route) -> Route {
 
 const fn delete_secret(route: Route) -> Route {
     let route = route.counted_as("secrets").writes().responses(&[(204, Empty)]).refuses(&[409]);
-    route.scoped(Scoped::Path(ObjectKind::Secret)).by(serve!(|api, call| secrets::delete(
+    route.scoped(ProjectAccess::Path(ObjectKind::Secret)).by(serve!(|api, call| secrets::delete(
         api,
         call.head,
         call.params

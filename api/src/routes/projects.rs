@@ -3,7 +3,7 @@
 use capstan_model::auth::Operation::{Administer, Read};
 use capstan_types::cluster::{ProjectCreate, ProjectEffect, ProjectList, ProjectUpdate};
 
-use super::{Route, Scoped, delete, get, json, parameters::PLAN, patch, post};
+use super::{ProjectAccess, Route, delete, get, json, parameters::PLAN, patch, post};
 use crate::{cluster::projects, context::auth::permission::Permission::Granted};
 
 const ALL: &str = "/cluster/v1/projects";
@@ -14,7 +14,7 @@ const PROJECT_BYTES_MAX: usize = 32 * 1024;
 pub(super) const ROUTES: &[Route] = &[
     get("list_projects", ALL, Granted(Read), "List projects")
         .counted_as("manage_auth")
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .reads()
         .responses(&[(200, json::<ProjectList>())])
         .by(serve!(|api, call| projects::list(api, call.head).await)),

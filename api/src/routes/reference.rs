@@ -4,7 +4,7 @@ use std::{fmt::Write as _, io::Write as _};
 
 use goldenfile::Mint;
 
-use super::{APIS, Permission, Route, Scoped, ui};
+use super::{APIS, Permission, ProjectAccess, Route, ui};
 
 const HEAD: &str = "\
 # Routes
@@ -53,7 +53,7 @@ fn the_reference_of_routes_is_current() {
 
 fn row(route: &Route) -> String {
     let Route { method, path, description, permission, counted_as, .. } = route;
-    let scoped = if *permission == Permission::Open { Scoped::Shared } else { route.scoped };
+    let scoped = if *permission == Permission::Open { ProjectAccess::Shared } else { route.scoped };
     let body = route.body.map(|body| size(body.bytes_max)).unwrap_or_default();
     format!("| `{method} {path}` | {description} | {permission} | {scoped} | {body} | `{counted_as}` |\n")
 }

@@ -11,7 +11,7 @@ use capstan_types::spin_cycle::{
 
 use super::{
     Content::{Empty, Text},
-    Route, Scoped, get, json,
+    ProjectAccess, Route, get, json,
     parameters::{LOCATION, NEXT, OF_REQUESTS, OF_RUNNING, PRETTY, SPECS},
     post, put,
 };
@@ -25,7 +25,7 @@ pub(super) const ROUTES: &[Route] = &[
     get("spin_cycle_version", "/version", Known, "Show the compatible version of Spin Cycle")
         .local()
         .responses(&[(200, Text)])
-        .scoped(Scoped::Shared)
+        .scoped(ProjectAccess::Shared)
         .by(serve!(|_, _| Ok(spin_cycle::version()))),
     post("create_request", "/api/v1/requests", BySpec(Start), "Start a request")
         .writes()
@@ -34,14 +34,14 @@ pub(super) const ROUTES: &[Route] = &[
         .with_headers(&[LOCATION, SPECS])
         .responses(&[(201, json::<Request>())])
         .refuses(&[409])
-        .scoped(Scoped::Checked)
+        .scoped(ProjectAccess::Checked)
         .by(serve!(|api, call| create::create(api, call.head, &call.body).await)),
     get("list_requests", "/api/v1/requests", Granted(ReadRequests), "List requests, newest first")
         .reads()
         .with(OF_REQUESTS)
         .with_headers(&[NEXT])
         .responses(&[(200, json::<Vec<Request>>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| list::list(api, call.head).await)),
     get(
         "get_request",
@@ -54,7 +54,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with(PRETTY)
     .with_headers(&[SPECS])
     .responses(&[(200, json::<Request>())])
-    .scoped(Scoped::Path(ObjectKind::Request))
+    .scoped(ProjectAccess::Path(ObjectKind::Request))
     .by(serve!(|api, call| requests::get(api, call.head, call.params[0]).await)),
     get(
         "get_job_chain",
@@ -66,7 +66,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(PRETTY)
     .responses(&[(200, json::<JobChain>())])
-    .scoped(Scoped::Path(ObjectKind::Request))
+    .scoped(ProjectAccess::Path(ObjectKind::Request))
     .by(serve!(|api, call| requests::job_chain(api, call.head, call.params[0]).await)),
     get(
         "get_log",
@@ -78,7 +78,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(PRETTY)
     .responses(&[(200, json::<Vec<JobLogEntry>>())])
-    .scoped(Scoped::Path(ObjectKind::Request))
+    .scoped(ProjectAccess::Path(ObjectKind::Request))
     .by(serve!(|api, call| log::of_request(api, call.head, call.params[0]).await)),
     get(
         "get_job_log",
@@ -90,13 +90,13 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(PRETTY)
     .responses(&[(200, json::<JobLogEntry>())])
-    .scoped(Scoped::Path(ObjectKind::Request))
+    .scoped(ProjectAccess::Path(ObjectKind::Request))
     .by(serve!(|api, call| log::of_job(api, call.head, call.params[0], call.params[1]).await)),
     put("stop_request", "/api/v1/requests/{request_id}/stop", BySpec(Stop), "Stop a request")
         .writes()
         .responses(&[(200, Empty)])
         .refuses(&[409])
-        .scoped(Scoped::Checked)
+        .scoped(ProjectAccess::Checked)
         .by(serve!(|api, call| stop::stop(api, call.head, call.params[0]).await)),
     put(
         "start_request",
@@ -117,14 +117,14 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("local")
     .with(PRETTY)
     .responses(&[(200, json::<Vec<RequestListEntry>>())])
-    .scoped(Scoped::Filtered)
+    .scoped(ProjectAccess::Filtered)
     .by(serve!(|api, call| request_list::list(api, call.head).await)),
     get("list_running", "/api/v1/status/running", Granted(ReadRequests), "List the running jobs")
         .counted_as("read_request")
         .reads()
         .with(OF_RUNNING)
         .responses(&[(200, json::<RunningStatus>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| running::running(api, call.head).await)),
     // Only Spin Cycle's separate Job Runner used the other calls.
     gone(put("finish_request", "/api/v1/requests/{request_id}/finish", Granted(ReadRequests), GONE)),

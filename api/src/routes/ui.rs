@@ -1,6 +1,6 @@
 //! The web UI, for people with a browser.
 
-use super::{Route, Scoped, get};
+use super::{ProjectAccess, Route, get};
 use crate::{
     context::auth::permission::Permission::{Known, Open},
     ui,
@@ -22,13 +22,13 @@ pub(super) const ROUTES: &[Route] = &[
     page("show_page", "/ui/{page}", "Show a page"),
     page("show_object", "/ui/{page}/{object}", "Show the page of one object"),
     get("follow_page", "/ui/live", Known, "Stream the changes of an open page")
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(ui, |pages, call| ui::follow(pages, call.head).await)),
 ];
 
 const fn page(id: &'static str, path: &'static str, description: &'static str) -> Route {
     get(id, path, Known, description)
         .counted_as("show_page")
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(ui, |pages, call| ui::show(pages, call.head).await))
 }

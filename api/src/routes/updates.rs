@@ -10,7 +10,7 @@ use capstan_types::{
 };
 
 use super::{
-    Content, Route, Scoped, get, json,
+    Content, ProjectAccess, Route, get, json,
     parameters::{ETAG, FOR_JOB, FOR_REQUEST, IF_VERSION, LIMIT, PLAN, Parameter},
     post, put,
 };
@@ -38,7 +38,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with_headers(&[ETAG])
     .responses(&[(200, json::<LrpPlan>()), (202, json::<LrpApplied>())])
     .refuses(&[409, 412, 422])
-    .scoped(Scoped::Path(ObjectKind::Lrp))
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| changes::apply(api, call.head, call.params[0], &call.body).await)),
     get(
         "list_lrp_versions",
@@ -51,7 +51,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with(&[LIMIT])
     .with_headers(&[ETAG])
     .responses(&[(200, json::<LrpVersions>())])
-    .scoped(Scoped::Path(ObjectKind::Lrp))
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| versions::list(api, call.head, call.params[0]).await)),
     update(post(
         "promote_lrp",
@@ -59,7 +59,7 @@ pub(super) const ROUTES: &[Route] = &[
         Granted(WriteLrps),
         "Continue the update of an LRP after its canaries",
     ))
-    .scoped(Scoped::Path(ObjectKind::Lrp))
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| changes::promote(api, call.head, call.params[0]).await)),
     update(post(
         "revert_lrp",
@@ -68,7 +68,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Return an LRP to an earlier version",
     ))
     .may_take(json::<LrpRevert>(), REVERT_BYTES_MAX)
-    .scoped(Scoped::Path(ObjectKind::Lrp))
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| changes::revert(api, call.head, call.params[0], &call.body).await)),
     update(post(
         "restart_lrp",
@@ -76,7 +76,7 @@ pub(super) const ROUTES: &[Route] = &[
         Granted(WriteLrps),
         "Do a rolling restart of an LRP",
     ))
-    .scoped(Scoped::Path(ObjectKind::Lrp))
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
     .by(serve!(|api, call| changes::restart(api, call.head, call.params[0]).await)),
     post(
         "rebalance",

@@ -8,7 +8,7 @@ use capstan_types::cluster::{
     VolumeEntry, VolumeList, VolumeLocation, VolumeTransferStart, VolumeTransferStarted,
 };
 
-use super::{Content::Empty, Route, Scoped, delete, get, json, post, put};
+use super::{Content::Empty, ProjectAccess, Route, delete, get, json, post, put};
 use crate::{cluster::volumes, context::auth::permission::Permission::Granted};
 
 /// The largest body that names a cell, in bytes.
@@ -19,13 +19,13 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("read_lrp")
         .reads()
         .responses(&[(200, json::<VolumeList>())])
-        .scoped(Scoped::Filtered)
+        .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| volumes::list(api, call.head).await)),
     get("get_volume", "/cluster/v1/volumes/{volume}", Granted(Read), "Show a volume")
         .counted_as("read_lrp")
         .reads()
         .responses(&[(200, json::<VolumeEntry>())])
-        .scoped(Scoped::Path(ObjectKind::Volume))
+        .scoped(ProjectAccess::Path(ObjectKind::Volume))
         .by(serve!(|api, call| volumes::get(api, call.head, call.params[0]).await)),
     put(
         "create_volume",
@@ -38,7 +38,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<VolumeLocation>(), LOCATION_BYTES_MAX)
     .responses(&[(200, json::<VolumeEntry>())])
     .refuses(&[409])
-    .scoped(Scoped::Path(ObjectKind::Volume))
+    .scoped(ProjectAccess::Path(ObjectKind::Volume))
     .by(serve!(|api, call| volumes::create(api, call.head, call.params[0], &call.body).await)),
     post(
         "move_volume",
@@ -63,7 +63,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<VolumeTransferStart>(), LOCATION_BYTES_MAX)
     .responses(&[(201, json::<VolumeTransferStarted>())])
     .refuses(&[409])
-    .scoped(Scoped::Path(ObjectKind::Volume))
+    .scoped(ProjectAccess::Path(ObjectKind::Volume))
     .by(serve!(|api, call| volumes::transfer(api, call.head, call.params[0], &call.body).await)),
     delete(
         "remove_volume",
@@ -75,6 +75,6 @@ pub(super) const ROUTES: &[Route] = &[
     .writes()
     .responses(&[(202, Empty)])
     .refuses(&[409])
-    .scoped(Scoped::Path(ObjectKind::Volume))
+    .scoped(ProjectAccess::Path(ObjectKind::Volume))
     .by(serve!(|api, call| volumes::remove(api, call.head, call.params[0]).await)),
 ];

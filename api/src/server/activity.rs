@@ -38,7 +38,7 @@ const REST_WITH_HEAD_MAX: u64 = 4 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Phase {
+pub(super) enum ConnectionPhase {
     /// Between calls, and before the first one.
     Idle,
     Head,
@@ -68,36 +68,42 @@ impl Activity {
     pub(super) fn new() -> Self {
         Self {
             opened: Instant::now(),
-            phase: AtomicU8::new(Phase::Idle as u8),
+            phase: AtomicU8::new(ConnectionPhase::Idle as u8),
             since: AtomicU64::new(0),
             rest_bytes: AtomicU64::new(0),
             is_open_ended: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn enter(&self, phase: Phase) {
+    pub(super) fn enter(&self, phase: ConnectionPhase) {
         self.phase.store(phase as u8, Ordering::Relaxed);
         // `Serving` has no time limit.
-        if phase != Phase::Serving {
+        if phase != ConnectionPhase::Serving {
             self.touch();
         }
     }
 
-    pub(super) fn phase(&self) -> Phase {
-        let phases =
-            [Phase::Idle, Phase::Head, Phase::Serving, Phase::Answering, Phase::Streaming, Phase::Closing];
+    pub(super) fn phase(&self) -> ConnectionPhase {
+        let phases = [
+            ConnectionPhase::Idle,
+            ConnectionPhase::Head,
+            ConnectionPhase::Serving,
+            ConnectionPhase::Answering,
+            ConnectionPhase::Streaming,
+            ConnectionPhase::Closing,
+        ];
         phases[usize::from(self.phase.load(Ordering::Relaxed))]
     }
 
     /// Whether the client has exceeded the limit of this phase.
     pub(super) fn is_overdue(&self) -> bool {
         let limit = match self.phase() {
-            Phase::Idle => IDLE_MAX,
-            Phase::Head => HEAD_MAX,
-            Phase::Serving => return false,
+            ConnectionPhase::Idle => IDLE_MAX,
+            ConnectionPhase::Head => HEAD_MAX,
+            ConnectionPhase::Serving => return false,
             // Streams send heartbeats more often.
-            Phase::Answering | Phase::Streaming => STALL_MAX,
-            Phase::Closing => REST_OF_BODY_MAX,
+            ConnectionPhase::Answering | ConnectionPhase::Streaming => STALL_MAX,
+            ConnectionPhase::Closing => REST_OF_BODY_MAX,
         };
         self.opened.elapsed() >= Duration::from_millis(self.since.load(Ordering::Relaxed)) + limit
     }
@@ -122,20 +128,20 @@ impl Activity {
     }
 
     fn note_read(&self) {
-        if self.phase() == Phase::Idle {
-            self.enter(Phase::Head);
+        if self.phase() == ConnectionPhase::Idle {
+            self.enter(ConnectionPhase::Head);
         }
     }
 
     fn note_written(&self) {
-        if matches!(self.phase(), Phase::Answering | Phase::Streaming) {
+        if matches!(self.phase(), ConnectionPhase::Answering | ConnectionPhase::Streaming) {
             self.touch();
         }
     }
 
     fn note_flushed(&self) {
-        if self.phase() == Phase::Answering {
-            self.enter(Phase::Idle);
+        if self.phase() == ConnectionPhase::Answering {
+            self.enter(ConnectionPhase::Idle);
         }
     }
 }
@@ -242,13 +248,13 @@ impl<S: AsyncRead + AsyncWrite + ResetOnClose + Unpin> AsyncWrite for WatchedStr
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.activity.phase() != Phase::Closing {
+        if self.activity.phase() != ConnectionPhase::Closing {
             self.keep_breaks_visible();
             ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
             if !self.activity.has_rest() {
                 return Poll::Ready(Ok(()));
             }
-            self.activity.enter(Phase::Closing);
+            self.activity.enter(ConnectionPhase::Closing);
         }
         self.poll_drop_rest(cx)
     }
@@ -289,7 +295,7 @@ impl<B: Body> WatchedBody<B> {
     /// The body of a response. Until it is dropped, the connection is streaming. `open_ended`: the end of the
     /// connection marks the end of the body.
     pub(super) fn streamed(body: B, activity: Arc<Activity>, open_ended: bool) -> Self {
-        activity.enter(Phase::Streaming);
+        activity.enter(ConnectionPhase::Streaming);
         activity.is_open_ended.store(open_ended, Ordering::Relaxed);
         Self { body, sender: Sender::Node, has_ended: false, activity }
     }
@@ -331,7 +337,7 @@ impl<B: Body> Drop for WatchedBody<B> {
                     self.activity.is_open_ended.store(false, Ordering::Relaxed);
                 }
                 // The last bytes are still to be flushed.
-                self.activity.enter(Phase::Answering);
+                self.activity.enter(ConnectionPhase::Answering);
             }
         }
     }
@@ -375,10 +381,10 @@ mod tests {
         let (ours, mut theirs) = duplex(1);
         let activity = Arc::new(Activity::new());
         let mut stream = WatchedStream::new(ours, Arc::clone(&activity));
-        activity.enter(Phase::Serving);
+        activity.enter(ConnectionPhase::Serving);
         advance(Duration::from_secs(3_600)).await;
         assert!(!activity.is_overdue(), "serving is bounded elsewhere");
-        activity.enter(Phase::Answering);
+        activity.enter(ConnectionPhase::Answering);
         for _ in 0..3 {
             advance(STALL_MAX - Duration::from_secs(1)).await;
             stream.write_all(b"x").await.unwrap();
@@ -388,7 +394,7 @@ mod tests {
         advance(STALL_MAX).await;
         assert!(activity.is_overdue());
         stream.flush().await.unwrap();
-        assert_eq!(activity.phase(), Phase::Idle, "the answer is out");
+        assert_eq!(activity.phase(), ConnectionPhase::Idle, "the answer is out");
         assert!(!activity.is_overdue());
     }
 
@@ -402,7 +408,7 @@ mod tests {
             stream.write_all(b"x").await.unwrap();
             stream.flush().await.unwrap();
             theirs.read_u8().await.unwrap();
-            assert_eq!(activity.phase(), Phase::Streaming, "more is to come");
+            assert_eq!(activity.phase(), ConnectionPhase::Streaming, "more is to come");
             advance(STALL_MAX - Duration::from_secs(1)).await;
             assert!(!activity.is_overdue());
         }
@@ -410,6 +416,6 @@ mod tests {
         assert!(activity.is_overdue());
         drop(body);
         stream.flush().await.unwrap();
-        assert_eq!(activity.phase(), Phase::Idle, "the connection may be used again");
+        assert_eq!(activity.phase(), ConnectionPhase::Idle, "the connection may be used again");
     }
 }

@@ -33,8 +33,8 @@ use tokio::{
 use tokio_rustls::rustls::ServerConfig;
 
 use self::{
-    activity::{Activity, CHECK_EVERY, Phase, ResetOnClose, WatchedBody, WatchedStream},
-    opening::Opened,
+    activity::{Activity, CHECK_EVERY, ConnectionPhase, ResetOnClose, WatchedBody, WatchedStream},
+    opening::ClientStream,
 };
 use crate::Api;
 
@@ -131,11 +131,11 @@ async fn connection(
         _ = stop.wait_for(|stop| *stop) => return,
     };
     match opened {
-        Ok(Opened::Plain(stream)) => {
+        Ok(ClientStream::Plain(stream)) => {
             let exposed_at = opening::is_exposed(client.ip()).then_some(called);
             serve_calls(stream, &api, client, exposed_at, stop).await;
         }
-        Ok(Opened::Tls(stream)) => serve_calls(*stream, &api, client, None, stop).await,
+        Ok(ClientStream::Tls(stream)) => serve_calls(*stream, &api, client, None, stop).await,
         Err(error) => tracing::debug!(%client, %error, "a connection ended before its first call"),
     }
 }
@@ -153,7 +153,7 @@ async fn serve_calls<S>(
     let activity = Arc::new(Activity::new());
     let io = TokioIo::new(WatchedStream::new(stream, Arc::clone(&activity)));
     let service = service_fn(|request: Request<Incoming>| {
-        activity.enter(Phase::Serving);
+        activity.enter(ConnectionPhase::Serving);
         // HTTP/1.0 has no chunks, so the end of the connection is the end of the response.
         let has_chunks = request.version() != Version::HTTP_10 || *request.method() == Method::HEAD;
         let request = request.map(|body| WatchedBody::received(body, Arc::clone(&activity)));
@@ -174,7 +174,7 @@ async fn serve_calls<S>(
             }
             Ok::<_, Infallible>(response.map(|body| match body.size_hint().exact() {
                 Some(_) => {
-                    activity.enter(Phase::Answering);
+                    activity.enter(ConnectionPhase::Answering);
                     Either::Left(body)
                 }
                 None => Either::Right(WatchedBody::streamed(body, Arc::clone(activity), !has_chunks)),
@@ -198,13 +198,13 @@ async fn serve_calls<S>(
             }
             _ = stop.wait_for(|stop| *stop), if !stopping => {
                 stopping = true;
-                if activity.phase() == Phase::Idle {
+                if activity.phase() == ConnectionPhase::Idle {
                     activity.forget_rest();
                 }
                 connection.as_mut().graceful_shutdown();
             }
             _ = check.tick() => {
-                if activity.is_overdue() || stopping && activity.phase() == Phase::Closing {
+                if activity.is_overdue() || stopping && activity.phase() == ConnectionPhase::Closing {
                     tracing::debug!(phase = ?activity.phase(), "a slow connection was closed");
                     return;
                 }

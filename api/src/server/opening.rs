@@ -18,7 +18,7 @@ use super::{
 /// The first byte of TLS. No call in plain HTTP begins with it.
 const HANDSHAKE: u8 = 0x16;
 
-pub(super) enum Opened {
+pub(super) enum ClientStream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }
@@ -28,17 +28,17 @@ pub(super) enum Opened {
 ///
 /// # Errors
 /// The client was silent, too slow, or shares no version of TLS with this node.
-pub(super) async fn open(stream: TcpStream, configs: Option<&TlsConfigs>) -> io::Result<Opened> {
-    let Some(configs) = configs else { return Ok(Opened::Plain(stream)) };
+pub(super) async fn open(stream: TcpStream, configs: Option<&TlsConfigs>) -> io::Result<ClientStream> {
+    let Some(configs) = configs else { return Ok(ClientStream::Plain(stream)) };
     let mut first = [0];
     timeout(IDLE_MAX, stream.peek(&mut first)).await??;
     let config = configs.borrow().clone();
     match config {
         Some(config) if first == [HANDSHAKE] => {
             let accepted = timeout(HEAD_MAX, TlsAcceptor::from(config).accept(stream)).await??;
-            Ok(Opened::Tls(Box::new(accepted)))
+            Ok(ClientStream::Tls(Box::new(accepted)))
         }
-        _ => Ok(Opened::Plain(stream)),
+        _ => Ok(ClientStream::Plain(stream)),
     }
 }
 

@@ -23,10 +23,10 @@ use warp::{Filter, filters::BoxedFilter, path::FullPath};
 
 use self::pipeline::Pipeline;
 use crate::{
-    context::{Context, Parts, access::Access, endpoints::Tables},
+    context::{ApiParts, Context, access::Access, endpoints::Tables},
     http::{
         browsers::HostNames,
-        request::Head,
+        request::RequestHead,
         request_id::{self, RequestIds},
         response_body::{self, ResponseBody},
     },
@@ -50,12 +50,12 @@ struct CallerName(Arc<str>);
 
 impl Api {
     /// An API with the default access rules. Install the recorder of metrics first.
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(parts: ApiParts) -> Self {
         Self::guarded(parts, Access::default(), HostNames::default())
     }
 
     /// As [`Api::new`], with access rules for `/v1`, and with the host names that browsers may use.
-    pub fn guarded(parts: Parts, access: Access, names: HostNames) -> Self {
+    pub fn guarded(parts: ApiParts, access: Access, names: HostNames) -> Self {
         let request_ids = Arc::new(RequestIds::new(parts.cluster.incarnation()));
         let context = Arc::new(Context::new(parts));
         let filter = filter(Arc::new(Pipeline::new(Arc::clone(&context), access, names)));
@@ -164,7 +164,7 @@ fn filter(pipeline: Arc<Pipeline>) -> BoxedFilter<(warp::reply::Response,)> {
         let pipeline = Arc::clone(&pipeline);
         // In a box, because warp moves this future several times, and it is large.
         async move {
-            let head = Head::new(&method, path.as_str(), &query, &headers);
+            let head = RequestHead::new(&method, path.as_str(), &query, &headers);
             response_body::for_warp(pipeline.serve(matched, &head, body).await)
         }
         .boxed()

@@ -21,23 +21,23 @@ use crate::{
         auth::{
             self,
             permission::{self, Permission},
-            scoped::{Scoped, check_path},
+            scoped::{ProjectAccess, check_path},
         },
         read,
     },
     http::{
         browsers::{self, HostNames},
-        error::{ApiError, InputError, lrps::Refusal},
+        error::{ApiError, InputError, lrps::LrpRefusal},
         headers,
         large_bodies::{LARGE_CALLS_MAX, LARGE_OPEN_CALLS_MAX, LargeBodies},
         limits::{self, InFlight},
-        request::{Head, HttpRequest, Identity, Surface},
+        request::{ApiFamily, HttpRequest, Identity, RequestHead},
         request_id,
         response::Response,
     },
     metrics::calls::{self, CallMetrics},
     receptor,
-    routes::{Found, Handlers, Matched, Work},
+    routes::{Handlers, RouteMatch, RouteWork, RoutingResult},
     spin_cycle,
     ui::{self, Ui},
 };
@@ -71,13 +71,18 @@ impl Pipeline {
         &self.handlers.context.parts.cluster
     }
 
-    pub(super) async fn serve<S, B, E>(&self, matched: Matched, head: &Head<'_>, body: S) -> Response
+    pub(super) async fn serve<S, B, E>(
+        &self,
+        matched: RoutingResult,
+        head: &RequestHead<'_>,
+        body: S,
+    ) -> Response
     where
         S: Stream<Item = Result<B, E>>,
         B: Buf,
     {
         let started = Instant::now();
-        let surface = Surface::of(head.path);
+        let surface = ApiFamily::of(head.path);
         let found = limits::check_uri(head).and_then(|()| matched.map_err(|error| *error));
         let operation = found.as_ref().map_or(calls::UNKNOWN, |found| found.route.counted_as);
         let mut caller = None;
@@ -98,10 +103,10 @@ impl Pipeline {
         }
         let mut response =
             outcome.unwrap_or_else(|e| error_response(&e, surface, &self.handlers.context.names()));
-        if surface == Surface::Receptor {
+        if surface == ApiFamily::Receptor {
             self.access.share(head, &mut response);
         }
-        if matches!(surface, Surface::Ui | Surface::Live) {
+        if matches!(surface, ApiFamily::Ui | ApiFamily::Live) {
             ui::guard(&mut response);
         }
         // A browser would respond to a challenge to Basic with a prompt, keep the password, and send it for pages
@@ -109,11 +114,11 @@ impl Pipeline {
         if browsers::is_of_page(head.headers)
             && let Entry::Occupied(mut challenge) = response.headers_mut().entry(WWW_AUTHENTICATE)
         {
-            challenge.insert(Surface::Ui.challenge());
+            challenge.insert(ApiFamily::Ui.challenge());
         }
         let index = || HeaderValue::from(self.cluster().view().index());
         response.headers_mut().entry(headers::INDEX).or_insert_with(index);
-        if surface == Surface::SpinCycle {
+        if surface == ApiFamily::SpinCycle {
             response
                 .headers_mut()
                 .insert(headers::SPINCYCLE_VERSION, HeaderValue::from_static(spin_cycle::VERSION));
@@ -126,13 +131,13 @@ impl Pipeline {
     }
 
     /// Responds to a browser's preflight.
-    fn preflight(&self, surface: Surface, head: &Head<'_>) -> Option<Response> {
-        if surface == Surface::Receptor { self.access.preflight(head) } else { None }
+    fn preflight(&self, surface: ApiFamily, head: &RequestHead<'_>) -> Option<Response> {
+        if surface == ApiFamily::Receptor { self.access.preflight(head) } else { None }
     }
 
     /// Refuses calls that a browser may have sent for a page of another site, unless such pages are allowed.
-    fn check_browser(&self, surface: Surface, head: &Head<'_>) -> Result<(), InputError> {
-        let is_receptor = surface == Surface::Receptor;
+    fn check_browser(&self, surface: ApiFamily, head: &RequestHead<'_>) -> Result<(), InputError> {
+        let is_receptor = surface == ApiFamily::Receptor;
         if is_receptor && self.access.cors {
             return Ok(());
         }
@@ -147,9 +152,9 @@ impl Pipeline {
     /// Identifies the caller, checks the permission, and runs the handler. `caller` gets the caller's name.
     async fn serve_known<S, B, E>(
         &self,
-        surface: Surface,
-        found: Result<Found, InputError>,
-        head: &Head<'_>,
+        surface: ApiFamily,
+        found: Result<RouteMatch, InputError>,
+        head: &RequestHead<'_>,
         body: S,
         caller: &mut Option<Arc<str>>,
     ) -> Result<Response, ApiError>
@@ -160,18 +165,18 @@ impl Pipeline {
         // As in Diego, unknown paths under `/v1` need no credentials. Other unknown paths do.
         let permission = match &found {
             Ok(found) => found.route.permission,
-            Err(_) if surface == Surface::Receptor => Permission::Open,
+            Err(_) if surface == ApiFamily::Receptor => Permission::Open,
             Err(_) => Permission::Known,
         };
         if permission == Permission::Open {
             return self.serve_found(found?, head, body).await;
         }
-        let scoped = found.as_ref().map_or(Scoped::Shared, |found| found.route.scoped);
+        let scoped = found.as_ref().map_or(ProjectAccess::Shared, |found| found.route.scoped);
         let checked = self.check_caller(&self.cluster().view(), surface, permission, scoped, head);
         let identity = match checked {
             // This node may not have applied a new token or role, so the newest state decides.
             Err(error) if error.may_be_out_of_date() && found.is_ok() => {
-                let newest = if found.as_ref().is_ok_and(|found| found.route.work == Work::Local) {
+                let newest = if found.as_ref().is_ok_and(|found| found.route.work == RouteWork::Local) {
                     read::newest_or_local(self.cluster()).await
                 } else {
                     self.cluster().read(Consistency::Linearizable).await?
@@ -187,7 +192,7 @@ impl Pipeline {
             }
         })?;
         *caller = Some(Arc::clone(&identity.caller.name));
-        let head = Head { by: Some(&identity), ..*head };
+        let head = RequestHead { by: Some(&identity), ..*head };
         self.serve_found(found?, &head, body).await
     }
 
@@ -195,30 +200,35 @@ impl Pipeline {
     fn check_caller(
         &self,
         view: &View,
-        surface: Surface,
+        surface: ApiFamily,
         permission: Permission,
-        scoped: Scoped,
-        head: &Head<'_>,
+        scoped: ProjectAccess,
+        head: &RequestHead<'_>,
     ) -> Result<Identity, ApiError> {
         let identity = auth::identify(view.state(), &self.access, surface, head)?;
         let is_anonymous = identity.credential == Credential::None;
-        if surface == Surface::Receptor && self.access.is_guarded() && is_anonymous {
-            return Err(Refusal::Unauthorized.into());
+        if surface == ApiFamily::Receptor && self.access.is_guarded() && is_anonymous {
+            return Err(LrpRefusal::Unauthorized.into());
         }
         permission::check(view.state(), &identity.caller, permission, scoped)?;
         Ok(identity)
     }
 
-    async fn serve_found<S, B, E>(&self, found: Found, head: &Head<'_>, body: S) -> Result<Response, ApiError>
+    async fn serve_found<S, B, E>(
+        &self,
+        found: RouteMatch,
+        head: &RequestHead<'_>,
+        body: S,
+    ) -> Result<Response, ApiError>
     where
         S: Stream<Item = Result<B, E>>,
         B: Buf,
     {
-        let Found { route, params } = found;
+        let RouteMatch { route, params } = found;
         let params = params.each_ref().map(String::as_str);
         // An overloaded node must still answer calls about its health and status.
-        let _admitted = if route.work == Work::Local { None } else { Some(self.calls.admit()?) };
-        if let (Scoped::Path(kind), Permission::Granted(operation), Some(by)) =
+        let _admitted = if route.work == RouteWork::Local { None } else { Some(self.calls.admit()?) };
+        if let (ProjectAccess::Path(kind), Permission::Granted(operation), Some(by)) =
             (route.scoped, route.permission, head.by)
             && self.cluster().view().state().auth.policy().has_scoped_role(&by.caller)
         {
@@ -237,7 +247,7 @@ impl Pipeline {
         }
         let mut response = (route.handler)(&self.handlers, HttpRequest { head, params, body }).await;
         // The result of a write must reach its caller.
-        if head.method.is_safe() && route.work != Work::Local {
+        if head.method.is_safe() && route.work != RouteWork::Local {
             response = response.and_then(|response| {
                 let (parts, body) = response.into_parts();
                 let body = self.handlers.context.buffers.count(|| head.caller().name, body);
@@ -252,12 +262,12 @@ impl Pipeline {
 }
 
 /// Renders an error in the shapes of its API.
-fn error_response(error: &ApiError, surface: Surface, names: &MachineNames) -> Response {
+fn error_response(error: &ApiError, surface: ApiFamily, names: &MachineNames) -> Response {
     match surface {
-        Surface::Cluster | Surface::Live => cluster::error::response(error, surface, names),
-        Surface::SpinCycle => spin_cycle::error::response(error, names),
-        Surface::Receptor => receptor::error::response(error, names),
-        Surface::Ui => ui::error::response(error, names),
+        ApiFamily::Cluster | ApiFamily::Live => cluster::error::response(error, surface, names),
+        ApiFamily::SpinCycle => spin_cycle::error::response(error, names),
+        ApiFamily::Receptor => receptor::error::response(error, names),
+        ApiFamily::Ui => ui::error::response(error, names),
     }
 }
 

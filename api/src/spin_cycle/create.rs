@@ -1,7 +1,7 @@
 //! `POST /api/v1/requests`: creates a request.
 
 use capstan_model::machine::reply::CommandOutput;
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use http::{HeaderValue, StatusCode, header::LOCATION};
 
 use super::{archive, json};
@@ -10,7 +10,7 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         headers,
-        request::Head,
+        request::RequestHead,
         response::{Response, at_index},
     },
     ops::{
@@ -22,11 +22,11 @@ use crate::{
     },
 };
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     ops::requests::create::check_open(api).map_err(InputError::from)?;
     let (kind, args) = type_and_args(head, body)?;
     let idempotency = headers::idempotency(head, body)?;
-    let (drawn, Committed { reply, index }) =
+    let (drawn, CommittedReply { reply, index }) =
         build_and_store(api, head, (&kind, &args), None, idempotency).await?;
     // A repeat with the same idempotency key gets the request that the first call created.
     let CommandOutput::RequestCreated { id, .. } = reply? else {
@@ -37,7 +37,7 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     let found = archive::request(view.clone(), id).await?;
     let detail = found.ok_or_else(|| InputError::NoSuchRequest { id: id.to_string() })?;
     let body = shapes::created(&detail, &view.state().nodes);
-    let mut response = json::response(StatusCode::CREATED, &body, json::Layout::of(head));
+    let mut response = json::response(StatusCode::CREATED, &body, json::JsonLayout::of(head));
     let location = HeaderValue::try_from(location(id)).expect("a path of ids is legal in a header");
     response.headers_mut().insert(LOCATION, location);
     headers::name_specs(response.headers_mut(), detail.created.specs);

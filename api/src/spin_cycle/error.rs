@@ -7,12 +7,12 @@ use http::StatusCode;
 use super::json;
 use crate::http::{
     error::{ApiError, InputError},
-    request::Surface,
+    request::ApiFamily,
     response::Response,
 };
 
 pub(crate) fn response(error: &ApiError, names: &MachineNames) -> Response {
-    error.render(Surface::SpinCycle, names, |status, _, message| write(error, status, message))
+    error.render(ApiFamily::SpinCycle, names, |status, _, message| write(error, status, message))
 }
 
 /// Spin Cycle has one shape for errors of its framework, and another for errors of its handlers.
@@ -99,10 +99,10 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
         return framework(status, Some(&message));
     }
     let body = HandlerError { message, request_id: String::new(), http_status: status.as_u16() };
-    json::response(status, &body, json::Layout::Compact)
+    json::response(status, &body, json::JsonLayout::Compact)
 }
 
 fn framework(status: StatusCode, message: Option<&str>) -> Response {
     let body = FrameworkError { message: message.unwrap_or_default().to_owned() };
-    json::response(status, &body, json::Layout::Compact)
+    json::response(status, &body, json::JsonLayout::Compact)
 }

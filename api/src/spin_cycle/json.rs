@@ -6,19 +6,19 @@ use serde::Serialize;
 use crate::http::{
     go_escape::escape,
     query,
-    request::Head,
+    request::RequestHead,
     response::{self, Response},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Layout {
+pub(crate) enum JsonLayout {
     Compact,
     /// For `?pretty`: indented by two blanks.
     Pretty,
 }
 
-impl Layout {
-    pub(crate) fn of(head: &Head<'_>) -> Self {
+impl JsonLayout {
+    pub(crate) fn of(head: &RequestHead<'_>) -> Self {
         if query::has(head.query, "pretty") { Self::Pretty } else { Self::Compact }
     }
 
@@ -40,14 +40,14 @@ impl Layout {
 }
 
 /// A response in JSON that ends in a newline.
-pub(crate) fn response(status: StatusCode, body: &impl Serialize, layout: Layout) -> Response {
+pub(crate) fn response(status: StatusCode, body: &impl Serialize, layout: JsonLayout) -> Response {
     response::with_body(status, response::JSON, encode(body, layout))
 }
 
-fn encode(body: &impl Serialize, layout: Layout) -> Vec<u8> {
+fn encode(body: &impl Serialize, layout: JsonLayout) -> Vec<u8> {
     let encoded = match layout {
-        Layout::Compact => serde_json::to_vec(body),
-        Layout::Pretty => serde_json::to_vec_pretty(body),
+        JsonLayout::Compact => serde_json::to_vec(body),
+        JsonLayout::Pretty => serde_json::to_vec_pretty(body),
     };
     let mut text = escape(encoded.expect("wire types are plain data with text keys"));
     text.push(b'\n');
@@ -68,14 +68,17 @@ mod tests {
             (json!({"<": 1}), r#"{"\u003c":1}"#),
         ];
         for (value, expected) in cases {
-            assert_eq!(String::from_utf8(encode(&value, Layout::Compact)).unwrap(), format!("{expected}\n"));
+            assert_eq!(
+                String::from_utf8(encode(&value, JsonLayout::Compact)).unwrap(),
+                format!("{expected}\n")
+            );
         }
     }
 
     #[test]
     fn a_list_made_of_parts_is_as_the_whole_would_be() {
         let elements = [json!({"a": [1]}), json!("<"), json!([])];
-        for layout in [Layout::Compact, Layout::Pretty] {
+        for layout in [JsonLayout::Compact, JsonLayout::Pretty] {
             let (begin, between, end) = layout.of_lists();
             let parts =
                 elements.chunks(2).map(|part| String::from_utf8(layout.encode_elements(part)).unwrap());
@@ -86,7 +89,7 @@ mod tests {
 
     #[test]
     fn pretty_is_indented_by_two_blanks() {
-        let text = encode(&json!({"a": [1], "b": []}), Layout::Pretty);
+        let text = encode(&json!({"a": [1], "b": []}), JsonLayout::Pretty);
         assert_eq!(String::from_utf8(text).unwrap(), "{\n  \"a\": [\n    1\n  ],\n  \"b\": []\n}\n");
     }
 }

@@ -15,13 +15,13 @@ use capstan_raft_store::handle::View;
 use futures::FutureExt;
 use http::HeaderValue;
 
-use super::{archive, json::Layout, requests};
+use super::{archive, json::JsonLayout, requests};
 use crate::{
-    context::{Context, Visible, read, streams::Open},
+    context::{Context, VisibleObjects, read, streams::OpenStream},
     http::{
         error::{ApiError, ArchiveError},
         headers,
-        request::Head,
+        request::RequestHead,
         response::{self, Pieces, Response, StreamError, at_index},
     },
     ops::requests::{filters, shapes},
@@ -29,11 +29,11 @@ use crate::{
 
 const PIECE_REQUESTS: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let filters::RequestQuery { filter, page } = filters::read(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let Some(filter) = filter else { return Ok(whole(head, &view, &[])) };
-    let filter = Visible::requests(&view, head).narrow(filter);
+    let filter = VisibleObjects::requests(&view, head).narrow(filter);
     let limit = page.limit.map_or(PIECE_REQUESTS, |limit| limit.min(PIECE_REQUESTS));
     let found = find(&view, &filter, Page { limit: Some(limit), ..page }).await?;
     let Some(last) = found.last().filter(|_| found.len() == limit) else {
@@ -47,7 +47,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     }
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     let left = page.limit.map(|limit| limit - found.len());
-    Ok(Reader { open, view, filter, layout: Layout::of(head), left }.response(found))
+    Ok(Reader { open, view, filter, layout: JsonLayout::of(head), left }.response(found))
 }
 
 /// Reads a page in steps, so that the work ends soon after the caller is gone.
@@ -63,7 +63,7 @@ async fn find(view: &View, filter: &Filter, page: Page) -> Result<Vec<RequestSum
     Ok(requests)
 }
 
-fn whole(head: &Head<'_>, view: &View, found: &[RequestSummary]) -> Response {
+fn whole(head: &RequestHead<'_>, view: &View, found: &[RequestSummary]) -> Response {
     let nodes = &view.state().nodes;
     let body: Vec<_> = found.iter().map(|summary| shapes::summary(summary, nodes)).collect();
     requests::response(head, view, &body)
@@ -74,15 +74,15 @@ fn to_wire(place: ArchiveCursor) -> HeaderValue {
 }
 
 struct Reader {
-    open: Open,
+    open: OpenStream,
     view: View,
     filter: Filter,
-    layout: Layout,
+    layout: JsonLayout,
     /// The most requests that may still follow; `None` is unlimited.
     left: Option<usize>,
 }
 
-enum Next {
+enum NextBatch {
     First(Vec<RequestSummary>),
     After(ArchiveCursor),
     Nothing,
@@ -91,17 +91,17 @@ enum Next {
 impl Reader {
     fn response(self, first: Vec<RequestSummary>) -> Response {
         let index = self.view.index();
-        let state = (self, Next::First(first));
+        let state = (self, NextBatch::First(first));
         let pieces = Pieces::unfold(state, |(reader, next)| reader.piece(next).boxed());
         at_index(response::in_pieces(response::JSON, pieces), index)
     }
 
-    async fn piece(mut self, next: Next) -> Result<Option<(Bytes, (Self, Next))>, StreamError> {
+    async fn piece(mut self, next: NextBatch) -> Result<Option<(Bytes, (Self, NextBatch))>, StreamError> {
         let (begin, between, end) = self.layout.of_lists();
         let (found, before) = match next {
-            Next::Nothing => return Ok(None),
-            Next::First(found) => (found, begin),
-            Next::After(place) => (self.read_after(place).await?, between),
+            NextBatch::Nothing => return Ok(None),
+            NextBatch::First(found) => (found, begin),
+            NextBatch::After(place) => (self.read_after(place).await?, between),
         };
         let mut piece = Vec::new();
         if !found.is_empty() {
@@ -111,10 +111,12 @@ impl Reader {
             piece.extend(self.layout.encode_elements(&shown));
         }
         let next = match found.last() {
-            Some(last) if found.len() == PIECE_REQUESTS && self.left != Some(0) => Next::After(last.place()),
+            Some(last) if found.len() == PIECE_REQUESTS && self.left != Some(0) => {
+                NextBatch::After(last.place())
+            }
             _ => {
                 piece.extend_from_slice(end.as_bytes());
-                Next::Nothing
+                NextBatch::Nothing
             }
         };
         Ok(Some((piece.into(), (self, next))))

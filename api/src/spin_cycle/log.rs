@@ -8,14 +8,18 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         quote::excerpt,
-        request::{Head, no_such_request, request_id},
+        request::{RequestHead, no_such_request, request_id},
         response::Response,
     },
     ops::requests::shapes,
 };
 
 /// The logs of all finished tries, by job and then by try.
-pub(crate) async fn of_request(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn of_request(
+    api: &Context,
+    head: &RequestHead<'_>,
+    id: &str,
+) -> Result<Response, ApiError> {
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let found = archive::read(view.clone(), move |view| {
@@ -31,7 +35,7 @@ pub(crate) async fn of_request(api: &Context, head: &Head<'_>, id: &str) -> Resu
 /// The log of a job's last finished try.
 pub(crate) async fn of_job(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     id: &str,
     job: &str,
 ) -> Result<Response, ApiError> {

@@ -10,13 +10,13 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         headers,
-        request::{Head, no_such_request, request_id},
+        request::{RequestHead, no_such_request, request_id},
         response::{Response, at_index},
     },
     ops::requests::shapes,
 };
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let (view, detail) = look(api, head, id).await?;
     Ok(match detail {
         Some(detail) => {
@@ -28,7 +28,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, id: &str) -> Result<Resp
     })
 }
 
-pub(crate) async fn job_chain(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn job_chain(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let (view, detail) = look(api, head, id).await?;
     Ok(match detail {
         Some(detail) => response(head, &view, &shapes::chain(&detail)),
@@ -37,17 +37,21 @@ pub(crate) async fn job_chain(api: &Context, head: &Head<'_>, id: &str) -> Resul
 }
 
 /// Always refused: the cluster starts requests by itself.
-pub(crate) async fn start(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn start(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let (view, detail) = look(api, head, id).await?;
     let Some(detail) = detail else { return Ok(missing(&view, id)) };
     Err(InputError::NotStartable { state: detail.summary.state.name() }.into())
 }
 
-pub(super) fn response(head: &Head<'_>, view: &View, body: &impl serde::Serialize) -> Response {
-    at_index(json::response(StatusCode::OK, body, json::Layout::of(head)), view.index())
+pub(super) fn response(head: &RequestHead<'_>, view: &View, body: &impl serde::Serialize) -> Response {
+    at_index(json::response(StatusCode::OK, body, json::JsonLayout::of(head)), view.index())
 }
 
-async fn look(api: &Context, head: &Head<'_>, id: &str) -> Result<(View, Option<RequestDetail>), ApiError> {
+async fn look(
+    api: &Context,
+    head: &RequestHead<'_>,
+    id: &str,
+) -> Result<(View, Option<RequestDetail>), ApiError> {
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let detail = archive::request(view.clone(), request).await?;

@@ -10,8 +10,8 @@ use capstan_model::{
     machine::state::State,
     requests::{
         build::chain::{JobPlace, JobSpec},
-        job::{Job, Phase, is_child},
-        placement::parts::Needs,
+        job::{Job, JobPhase, is_child},
+        placement::parts::HostNeeds,
         request::{LiveRequest, RequestState},
     },
 };
@@ -19,8 +19,8 @@ use capstan_types::spin_cycle::{JobStatus, RunningStatus};
 
 use super::requests;
 use crate::{
-    context::{Context, Visible, read},
-    http::{error::ApiError, query, request::Head, response::Response, times::unix_nanos},
+    context::{Context, VisibleObjects, read},
+    http::{error::ApiError, query, request::RequestHead, response::Response, times::unix_nanos},
     ops::{machines, requests::shapes},
 };
 
@@ -28,12 +28,12 @@ use crate::{
 type Statuses = BTreeMap<(RequestId, JobId), String>;
 
 /// Why no machine can host the jobs with some needs. Many jobs share them, and finding a reason scans all machines.
-struct Unmatched<'a> {
+struct UnmatchedReasons<'a> {
     state: &'a State,
-    reasons: BTreeMap<&'a Needs, Option<String>>,
+    reasons: BTreeMap<&'a HostNeeds, Option<String>>,
 }
 
-impl<'a> Unmatched<'a> {
+impl<'a> UnmatchedReasons<'a> {
     /// The status of a job that no available machine can host, or whose machine is away.
     fn status(&mut self, live: &'a LiveRequest, place: JobPlace) -> Option<String> {
         let state = self.state;
@@ -45,11 +45,11 @@ impl<'a> Unmatched<'a> {
     }
 }
 
-pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn running(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let only = query::first(head.query, "requestId").filter(|id| !id.is_empty());
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
-    let visible = Visible::requests(&view, head);
+    let visible = VisibleObjects::requests(&view, head);
     let wanted: Vec<&LiveRequest> = state
         .requests
         .in_state(RequestState::Running)
@@ -58,7 +58,7 @@ pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Response, 
         .collect();
     let statuses = statuses(api, &wanted, only.is_some() && wanted.len() == 1).await;
     let mut status = RunningStatus { jobs: Vec::new(), requests: BTreeMap::new() };
-    let mut unmatched = Unmatched { state, reasons: BTreeMap::new() };
+    let mut unmatched = UnmatchedReasons { state, reasons: BTreeMap::new() };
     for live in wanted {
         let jobs = live.chain().places().zip(live.jobs());
         let shown = jobs.filter(|(_, (spec, job))| job.phase.is_active() && !is_child(&spec.job_type));
@@ -95,11 +95,13 @@ fn job_status(
 ) -> JobStatus {
     let begun = live.progress.started_at.unwrap_or(live.progress.created_at);
     let (started_at, status) = match job.phase {
-        Phase::Running { since } => (since, statuses.get(&(live.id(), spec.id)).map_or("", String::as_str)),
-        Phase::Overdue { since } => (since, "(out of time, being stopped)"),
-        Phase::Awaiting { since } => (since, "(waiting for approval)"),
+        JobPhase::Running { since } => {
+            (since, statuses.get(&(live.id(), spec.id)).map_or("", String::as_str))
+        }
+        JobPhase::Overdue { since } => (since, "(out of time, being stopped)"),
+        JobPhase::Awaiting { since } => (since, "(waiting for approval)"),
         _ if live.control.paused.is_some() => (begun, "(paused)"),
-        Phase::RetryWait { .. } => (begun, "(retry sleep) "),
+        JobPhase::RetryWait { .. } => (begun, "(retry sleep) "),
         _ if live.terms.lock(place).is_some() => (begun, "(waiting for a lock)"),
         _ => (begun, "(waiting for a slot)"),
     };

@@ -7,7 +7,7 @@ use capstan_model::{
     machine::{command::Command, rejection::Rejection, reply::CommandOutput},
     requests::command::StopRequest,
 };
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use http::StatusCode;
 use tokio::time::{Instant, timeout_at};
 
@@ -17,7 +17,7 @@ use crate::{
     http::{
         error::ApiError,
         headers,
-        request::{Head, no_such_request, request_id},
+        request::{RequestHead, no_such_request, request_id},
         response::{self, Response},
     },
 };
@@ -26,12 +26,12 @@ use crate::{
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Stops a request. A finished one stays as it is.
-pub(crate) async fn stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn stop(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let respond_by = Instant::now() + STOP_WAIT_MAX;
     let (cluster, request) = (&api.parts.cluster, request_id(id)?);
     let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
-    let Committed { mut reply, index } =
+    let CommittedReply { mut reply, index } =
         cluster.propose(Command::StopRequest(StopRequest { request, force: false }), options).await?;
     if capstan_model::mutant!("stop-of-ended-refused") {
         reply = Ok(reply?);

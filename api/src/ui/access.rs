@@ -13,7 +13,7 @@ use capstan_ui::{
     pages::access::{self as ui, Access, Audit, NewToken, ROWS_MAX, Records, Right, Tokens, View as Screen},
 };
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     context::archive,
     http::{
@@ -25,7 +25,7 @@ use crate::{
 
 /// # Errors
 /// Failed reads, and [`InputError::Name`] for an `after` that is not the id of a token.
-pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let refused = reading.missing_role(Operation::Administer, None, None);
     let view = match (&*text(reading, "view"), &refused) {
         ("tokens", None) => Screen::Tokens(Ok(tokens(reading)?)),
@@ -39,11 +39,11 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     Ok(ui::page(&Access { status, rights, refused, view, now: reading.now }))
 }
 
-fn text(reading: &Reading, name: &str) -> String {
+fn text(reading: &PageInput, name: &str) -> String {
     query::first(&reading.query, name).map(Cow::into_owned).unwrap_or_default()
 }
 
-fn right(reading: &Reading, operation: Operation) -> Right {
+fn right(reading: &PageInput, operation: Operation) -> Right {
     // The specs of most requests have no ACL.
     let acl = Acl::default();
     let refused = reading.missing_role(operation, Some(&acl), None);
@@ -52,7 +52,7 @@ fn right(reading: &Reading, operation: Operation) -> Right {
     Right { operation: operation.name().to_owned(), refused, projects }
 }
 
-fn tokens(reading: &Reading) -> Result<Tokens, InputError> {
+fn tokens(reading: &PageInput) -> Result<Tokens, InputError> {
     let after = text(reading, "after");
     let is_later = !after.is_empty();
     let after = is_later.then(|| after.parse::<TokenId>()).transpose().map_err(InputError::Name)?;
@@ -69,7 +69,7 @@ fn tokens(reading: &Reading) -> Result<Tokens, InputError> {
     })
 }
 
-async fn audit(reading: &Reading) -> Result<Audit, ApiError> {
+async fn audit(reading: &PageInput) -> Result<Audit, ApiError> {
     let (caller, operation) = (text(reading, "caller"), text(reading, "operation"));
     let found = match wanted(&reading.query) {
         Ok((wanted, first)) => {

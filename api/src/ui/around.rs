@@ -13,12 +13,12 @@ use capstan_types::{
     spin_cycle::UtcTime,
 };
 use capstan_ui::{
-    document::{Around, navigation},
+    document::{PageContext, navigation},
     pages::cluster::behind,
 };
 use tokio::time::Instant;
 
-use super::{Reading, Ui, pages::Screen};
+use super::{PageInput, Ui, pages::Screen};
 use crate::{context::Context, http::times::utc, ops::nodes};
 
 /// The time between two looks at all nodes, while a browser has a page open.
@@ -26,7 +26,7 @@ const FINDINGS_EVERY: Duration = Duration::from_secs(10);
 
 /// The facts that change while a page is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Condition {
+pub(super) struct ClusterCondition {
     /// `None` while this node has a leader.
     leaderless_since: Option<UtcTime>,
     /// The committed entries that this node has not applied; 0 while they are few.
@@ -57,7 +57,7 @@ impl Watch {
         }))
     }
 
-    pub(super) fn condition(&self, api: &Context) -> Condition {
+    pub(super) fn condition(&self, api: &Context) -> ClusterCondition {
         let cluster = &api.parts.cluster;
         let status = cluster.status();
         let behind = behind(status.committed, status.applied);
@@ -67,7 +67,7 @@ impl Watch {
             None => Some(lease_end(api)),
             since => since,
         };
-        Condition { leaderless_since: seen.leaderless_since, behind, findings: seen.lasting }
+        ClusterCondition { leaderless_since: seen.leaderless_since, behind, findings: seen.lasting }
     }
 
     /// Looks for problems in the background, if that is due.
@@ -98,14 +98,14 @@ impl Watch {
 }
 
 /// The facts that the document shows around a page.
-pub(super) fn around(reading: &Reading, condition: Condition, version: String) -> Around {
+pub(super) fn around(reading: &PageInput, condition: ClusterCondition, version: String) -> PageContext {
     let state = reading.view.state();
-    let Condition { leaderless_since, behind, findings } = condition;
+    let ClusterCondition { leaderless_since, behind, findings } = condition;
     let caller = &reading.caller.name;
     let is_denied = |address: &&str| {
         Screen::at(address.trim_start_matches("/ui/")).is_ok_and(|screen| screen.admit(reading).is_err())
     };
-    Around {
+    PageContext {
         version,
         user: (!caller.is_empty()).then(|| caller.to_string()),
         node: state.names().node(reading.api.parts.cluster.node_id()),
@@ -124,7 +124,7 @@ pub(super) fn around(reading: &Reading, condition: Condition, version: String) -
 }
 
 /// The other nodes, with the addresses that a browser can open.
-pub(super) fn others(reading: &Reading, state: &State) -> Vec<(u64, String)> {
+pub(super) fn others(reading: &PageInput, state: &State) -> Vec<(u64, String)> {
     let own = reading.api.parts.cluster.node_id();
     let others = state.nodes.iter().filter(|(id, _)| **id != own && !state.is_gone(**id));
     let address = |address: &str| {

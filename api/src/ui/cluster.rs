@@ -10,7 +10,7 @@ use capstan_model::{
     ids::{Incarnation, NodeId},
     machine::state::State,
     placement::auction::{Item, after_drain},
-    processes::lrp::actual::{Actual, ActualKey, Phase, Presence},
+    processes::lrp::actual::{ActualKey, ActualRecord, InstancePhase, Presence},
 };
 use capstan_types::{
     cluster::{ClusterStatus, MachineList},
@@ -20,13 +20,13 @@ use capstan_ui::{
     page::Page,
     pages::cluster::{
         self as ui, Cluster,
-        drain::{Drain, NAMED_MAX, Staying},
+        drain::{Drain, NAMED_MAX, StuckInstance},
         machines::{Machines, ROWS_MAX},
     },
 };
 use futures::future::join;
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     http::{error::ApiError, query},
     ops::{
@@ -37,7 +37,7 @@ use crate::{
     },
 };
 
-pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let planned = query::first(&reading.query, "drain").filter(|id| !id.is_empty());
     let planned = planned.map(|id| nodes::find(state, &id)).transpose()?;
@@ -91,7 +91,7 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
         match place {
             Ok(cell) => *moves.entry(cell).or_default() += 1,
             Err(reason) => {
-                staying.push(Staying { process_guid: key.guid.to_string(), index: key.index, reason });
+                staying.push(StuckInstance { process_guid: key.guid.to_string(), index: key.index, reason });
             }
         }
     }
@@ -150,15 +150,19 @@ fn present_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, Planned
 }
 
 /// The place of the record that replaces an instance of the cell `from`, unless that is the instance itself.
-fn place_of(state: &State, replacement: &Actual, from: Incarnation) -> PlannedCell {
+fn place_of(state: &State, replacement: &ActualRecord, from: Incarnation) -> PlannedCell {
     match &replacement.phase {
-        Phase::Claimed { instance, .. } | Phase::Running { instance, .. } if instance.cell != from => {
+        InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. }
+            if instance.cell != from =>
+        {
             Ok(named(state, instance.cell))
         }
-        Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+        InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             Err(placement_error.to_string())
         }
-        Phase::Crashed => Err("its replacement crashes".to_owned()),
-        Phase::Claimed { .. } | Phase::Running { .. } | Phase::Unclaimed { .. } => Ok(String::new()),
+        InstancePhase::Crashed => Err("its replacement crashes".to_owned()),
+        InstancePhase::Claimed { .. } | InstancePhase::Running { .. } | InstancePhase::Unclaimed { .. } => {
+            Ok(String::new())
+        }
     }
 }

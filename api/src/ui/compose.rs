@@ -16,7 +16,7 @@ use capstan_ui::{
 };
 use futures::future::join_all;
 
-use super::{Reading, named, tasks};
+use super::{PageInput, named, tasks};
 use crate::{
     context::ports::{OutputFrom, ReadOutput},
     http::error::ApiError,
@@ -26,12 +26,12 @@ use crate::{
 /// A page reads the output of so many tasks.
 const TASKS_SHOWN: usize = 16;
 
-pub(super) fn list(reading: &Reading) -> Page {
+pub(super) fn list(reading: &PageInput) -> Page {
     let all = releases::projects(reading.view.state(), |name| reading.objects.has(ObjectKind::Domain, name));
     ui::list(&named::select(reading, all.iter().map(releases::Project::summary), |project| &project.name))
 }
 
-pub(super) async fn one(reading: &Reading, name: &str) -> Result<Page, ApiError> {
+pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let project = releases::project(state, name).map_err(Rejection::from)?.detail();
     let lrps = || {
@@ -61,7 +61,7 @@ pub(super) async fn one(reading: &Reading, name: &str) -> Result<Page, ApiError>
     Ok(ui::page(&ComposeDetail { project, urls, volumes, tasks, refused }))
 }
 
-async fn output(reading: &Reading, project: &str, service: &str, task: &ComposeTask) -> TaskOutput {
+async fn output(reading: &PageInput, project: &str, service: &str, task: &ComposeTask) -> TaskOutput {
     let guid = capstan_model::processes::compose::guid_of(project, service);
     let since = task.output_since.and_then(|at| at.unix_nanos().try_into().ok()).map(Timestamp);
     let read = async {

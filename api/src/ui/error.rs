@@ -7,12 +7,12 @@ use http::StatusCode;
 use super::html;
 use crate::http::{
     error::{ApiError, InputError},
-    request::Surface,
+    request::ApiFamily,
     response::Response,
 };
 
 pub(crate) fn response(error: &ApiError, names: &MachineNames) -> Response {
-    error.render(Surface::Ui, names, |status, _, message| write(error, status, &message))
+    error.render(ApiFamily::Ui, names, |status, _, message| write(error, status, &message))
 }
 
 /// The response to an HTTP request that was refused before its page was read. It has no data of the cluster.

@@ -17,13 +17,13 @@ use capstan_raft_store::handle::View;
 use capstan_types::{cluster::PastEvent, input::when, spin_cycle::UtcTime};
 use capstan_ui::{
     page::Page,
-    pages::events::{self as ui, Args, Events, Filters, Found, PagePosition, ROWS_MAX, Types},
+    pages::events::{self as ui, Args, EventResults, Events, Filters, PagePosition, ROWS_MAX, Types},
 };
 
 use self::steps::Steps;
-use super::{Reading, listed::Remembered};
+use super::{PageInput, listed::RequestCache};
 use crate::{
-    context::{Visible, archive},
+    context::{VisibleObjects, archive},
     http::{
         error::{ApiError, InputError},
         query,
@@ -37,7 +37,7 @@ use crate::{
 
 /// # Errors
 /// Failed reads. The page itself explains a wrong filter.
-pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let query = &*reading.query;
     let text = |name: &str| query::first(query, name).map(Cow::into_owned).unwrap_or_default();
     let kinds: Vec<_> =
@@ -82,7 +82,12 @@ impl EventsQuery {
         Ok(Self { filter, start: Start::read(query, now)? })
     }
 
-    fn find(&self, remembered: &Remembered, view: &View, visible: &Visible) -> Result<Found, LoadError> {
+    fn find(
+        &self,
+        remembered: &RequestCache,
+        view: &View,
+        visible: &VisibleObjects,
+    ) -> Result<EventResults, LoadError> {
         let steps = Steps::new(view);
         let find = |place, limit| {
             select(view, &self.filter, place, limit, |event| {
@@ -106,7 +111,7 @@ impl EventsQuery {
         };
         steps.name_elements(&mut page.events);
         let (types, args) = (types(view, &page.events)?, args(remembered, view, &page.events)?);
-        Ok(Found { place, page, types, args })
+        Ok(EventResults { place, page, types, args })
     }
 }
 
@@ -135,7 +140,7 @@ pub(super) fn types(view: &View, events: &[PastEvent]) -> Result<Types, LoadErro
 }
 
 /// The args of the requests that were created, changed or ended.
-fn args(remembered: &Remembered, view: &View, events: &[PastEvent]) -> Result<Args, LoadError> {
+fn args(remembered: &RequestCache, view: &View, events: &[PastEvent]) -> Result<Args, LoadError> {
     let own = events.iter().filter(|event| event.event.starts_with("request_"));
     let listed = remembered.list(view, &requests(view, own)?)?.into_iter();
     Ok(listed.map(|listed| (listed.request.id, listed.args)).collect())

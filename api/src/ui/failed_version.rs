@@ -6,14 +6,14 @@
 use std::time::Duration;
 
 use capstan_model::{
-    processes::lrp::{actual::ActualKey, desired::Desired},
+    processes::lrp::{actual::ActualKey, desired::DesiredRecord},
     time::Timestamp,
 };
 use capstan_types::cluster::LrpUpdate;
 use capstan_ui::pages::crash::{self, SEARCHED_LINES};
 use tokio::time::timeout;
 
-use super::{Reading, recent::Recent};
+use super::{PageInput, recent::Recent};
 use crate::{http::times::timestamp, ops::instance_output};
 
 /// The longest wait for the lines. Their cell may be unreachable.
@@ -34,7 +34,7 @@ struct LastLines {
 }
 
 /// Empty without a failure, and if the lines cannot be read.
-pub(super) async fn last_lines(reading: &Reading, desired: &Desired, update: &LrpUpdate) -> String {
+pub(super) async fn last_lines(reading: &PageInput, desired: &DesiredRecord, update: &LrpUpdate) -> String {
     let Some(failed) = &update.failed else { return String::new() };
     let Some(index) = failed.index(desired.guid.as_str()) else { return String::new() };
     let (now, failed_at) = (timestamp(reading.now), timestamp(failed.at));

@@ -23,7 +23,7 @@ use capstan_types::{cluster::RequestOutline, words::service_output::is_in_summar
 use capstan_ui::pages::{
     crash::FailedDeploy,
     request::first_failed,
-    requests::{FailedJob, Failure, JobCounts, ListedRequest},
+    requests::{FailedJob, JobCounts, ListedRequest, RequestFailure},
     text::{readable, shortened},
 };
 
@@ -41,7 +41,7 @@ const LINES_MAX: usize = 3;
 
 /// The first requests that match a filter.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct RequestMatches {
     pub(crate) requests: Vec<RequestSummary>,
     /// How far the search came, if matches are so rare that it ended early.
     pub(crate) searched_to: Option<ArchiveCursor>,
@@ -53,8 +53,8 @@ pub(crate) fn find(
     filter: &Filter,
     after: Option<ArchiveCursor>,
     limit: usize,
-) -> Result<Found, LoadError> {
-    let mut found = Found::default();
+) -> Result<RequestMatches, LoadError> {
+    let mut found = RequestMatches::default();
     let mut rest = Some(Page { after, offset: 0, limit: Some(limit) });
     for _ in 0..STEPS_MAX {
         let Some(page) = rest else { break };
@@ -68,21 +68,21 @@ pub(crate) fn find(
 
 /// The facts that the node remembers about requests.
 #[derive(Default)]
-pub(crate) struct Remembered {
+pub(crate) struct RequestCache {
     /// Of live requests: whether an author wrote the job at each place of the chain.
     written: Recent<RequestId, Box<[bool]>>,
-    ended: Recent<RequestId, Ended>,
+    ended: Recent<RequestId, FinishedFacts>,
 }
 
 /// The facts about a finished request that its summary does not have.
 #[derive(Default)]
-struct Ended {
+struct FinishedFacts {
     args: String,
     jobs: JobCounts,
-    failure: Option<Failure>,
+    failure: Option<RequestFailure>,
 }
 
-impl Remembered {
+impl RequestCache {
     /// The requests with all that a list shows of them.
     pub(crate) fn list(
         &self,
@@ -132,12 +132,12 @@ impl Remembered {
     }
 }
 
-fn read_ended(view: &View, id: RequestId) -> Result<Option<Ended>, LoadError> {
+fn read_ended(view: &View, id: RequestId) -> Result<Option<FinishedFacts>, LoadError> {
     let Some(detail) = archive::finished_request(view, id)? else { return Ok(None) };
     let outline = Outline::of(&detail.created.chain);
     let steps = steps(view, id)?;
     let has_failed = detail.summary.state == RequestState::Failed;
-    Ok(Some(Ended {
+    Ok(Some(FinishedFacts {
         args: about(detail.summary.title.as_deref(), &detail.created.args),
         jobs: match &steps {
             Some(steps) => count_steps(steps),
@@ -202,7 +202,7 @@ fn failure(
     detail: &RequestDetail,
     outline: &Outline,
     steps: Option<&RequestOutline>,
-) -> Result<Failure, LoadError> {
+) -> Result<RequestFailure, LoadError> {
     let (id, chain) = (detail.summary.id, &detail.created.chain);
     // Jobs of the author come first. One that Capstan added fails only if it would pass on too much data.
     let first_in = |state: JobState| {
@@ -235,7 +235,7 @@ fn failure(
     });
     let output = log.as_ref().map(last_lines).unwrap_or_default();
     let deploy = log.as_ref().and_then(|log| FailedDeploy::find(log.stdout.text().lines()));
-    Ok(Failure { job: step.or(job), reason, output, deploy })
+    Ok(RequestFailure { job: step.or(job), reason, output, deploy })
 }
 
 /// Why a try failed, in one line.

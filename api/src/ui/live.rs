@@ -11,15 +11,15 @@ use tokio::{
 
 use super::{
     Ui,
-    open_pages::{Address, OpenPage, Shown},
+    open_pages::{Address, BrowserContent, OpenPage},
 };
 use crate::{
-    context::streams::Open,
+    context::streams::OpenStream,
     http::{
         browsers,
         error::{ApiError, InputError},
         query,
-        request::Head,
+        request::RequestHead,
         response::{self, Pieces, Response, StreamError},
     },
     ui::pages::Screen,
@@ -35,11 +35,11 @@ const PAGES: &str = "/ui/";
 /// A browser that shows a page.
 struct Follower {
     ui: Arc<Ui>,
-    open: Open,
+    open: OpenStream,
     page: Arc<OpenPage>,
     _counted: Arc<()>,
     applied: watch::Receiver<u64>,
-    shown: Shown,
+    shown: BrowserContent,
     /// The earliest time of the next look for changes.
     looks_at: Instant,
     /// The time of the next heartbeat.
@@ -52,7 +52,7 @@ struct Follower {
 /// # Errors
 /// [`InputError::TooManyStreams`], [`InputError::TooManyPages`], [`InputError::Draining`], and
 /// [`InputError::Query`] for an address that belongs to no page.
-pub(crate) async fn follow(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn follow(ui: &Arc<Ui>, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let api = &ui.api;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?.of_requests();
     open.may_begin_stale()?;
@@ -64,7 +64,7 @@ pub(crate) async fn follow(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Response, Ap
         ui: Arc::clone(ui),
         page,
         _counted: ui.open_pages.count_reader(),
-        shown: Shown::named(&version),
+        shown: BrowserContent::named(&version),
         looks_at: Instant::now(),
         beat_at: open.next_heartbeat(),
         open,
@@ -73,7 +73,7 @@ pub(crate) async fn follow(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Response, Ap
 }
 
 /// The page that an HTTP request names.
-fn page(head: &Head<'_>) -> Result<(Address, Screen), InputError> {
+fn page(head: &RequestHead<'_>) -> Result<(Address, Screen), InputError> {
     let given = query::first(head.query, "page").unwrap_or_default();
     let refused = || query::refused("page", &given, "is not the address of a page, such as /ui/requests");
     let (path, query) = given.split_once('?').unwrap_or((&*given, ""));

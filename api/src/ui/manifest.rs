@@ -6,15 +6,15 @@ use capstan_ui::{
     pages::manifest::{self as ui, VersionManifest},
 };
 
-use super::Reading;
+use super::PageInput;
 use crate::http::{
-    error::{ApiError, lrps::Refusal},
+    error::{ApiError, lrps::LrpRefusal},
     query,
 };
 
-pub(super) fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError> {
+pub(super) fn page(reading: &PageInput, guid: &str) -> Result<Page, ApiError> {
     let state = reading.view.state();
-    let desired = state.lrps.desired(guid).ok_or_else(|| Refusal::NoSuchLrp { guid: guid.to_owned() })?;
+    let desired = state.lrps.desired(guid).ok_or_else(|| LrpRefusal::NoSuchLrp { guid: guid.to_owned() })?;
     let target = state.lrps.rollout(guid).map_or(version::FIRST, |rollout| rollout.wanted);
     let kept: Vec<u32> = state.lrps.versions_of(&desired.guid).map(|(number, _)| number).collect();
     let given = query::first(&reading.query, "manifest").unwrap_or_default();

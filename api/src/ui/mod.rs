@@ -1,6 +1,6 @@
 //! The web UI under `/ui/`: reads the data of a page, and serves it as HTML.
 //!
-//! Each screen has a module with a function that reads a [`Reading`] and returns a `capstan_ui::page::Page`.
+//! Each screen has a module with a function that reads a [`PageInput`] and returns a `capstan_ui::page::Page`.
 //! The same function makes the first response and every later version of an open page.
 //!
 //! * `pages` is the table of pages. `around` has the facts about this node that all pages show.
@@ -46,7 +46,7 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 use capstan_types::spin_cycle::UtcTime;
-use capstan_ui::{assets, changes::Sent, document, page::Page, pages::problem};
+use capstan_ui::{assets, changes::SentPage, document, page::Page, pages::problem};
 use http::{
     HeaderValue, StatusCode,
     header::{ACCEPT, CACHE_CONTROL, LOCATION},
@@ -57,18 +57,18 @@ use self::{
     around::{Watch, around},
     failed_version::FailedVersions,
     hosts::Hosts,
-    listed::Remembered,
+    listed::RequestCache,
     open_pages::OpenPages,
     pages::Screen,
-    process::{Pasts, Tails},
+    process::{HistoryCache, Tails},
 };
 pub(crate) use self::{csp::guard, live::follow};
 use crate::{
-    context::{Context, Visible, read},
+    context::{Context, VisibleObjects, read},
     http::{
         browsers,
         error::{ApiError, InputError},
-        request::{Head, Surface},
+        request::{ApiFamily, RequestHead},
         response::{Response, at_index, empty, with_body},
         times::utc,
     },
@@ -86,9 +86,9 @@ pub(crate) struct Ui {
     api: Arc<Context>,
     open_pages: OpenPages,
     watch: Watch,
-    listed: Remembered,
+    listed: RequestCache,
     failed_versions: FailedVersions,
-    pasts: Pasts,
+    pasts: HistoryCache,
     tails: Tails,
     hosts: Hosts,
 }
@@ -100,9 +100,9 @@ impl Ui {
             api,
             open_pages,
             watch,
-            listed: Remembered::default(),
+            listed: RequestCache::default(),
             failed_versions: FailedVersions::default(),
-            pasts: Pasts::default(),
+            pasts: HistoryCache::default(),
             tails: Tails::default(),
             hosts: Hosts::default(),
         }
@@ -110,15 +110,15 @@ impl Ui {
 }
 
 /// The input of a screen.
-pub(crate) struct Reading {
+pub(crate) struct PageInput {
     pub(crate) api: Arc<Context>,
     pub(crate) ui: Arc<Ui>,
     /// The state to show. A page reads nothing newer.
     pub(crate) view: View,
     pub(crate) caller: Caller,
-    /// See [`Visible::objects`].
-    pub(crate) objects: Visible,
-    pub(crate) requests: Visible,
+    /// See [`VisibleObjects::objects`].
+    pub(crate) objects: VisibleObjects,
+    pub(crate) requests: VisibleObjects,
     /// The query of the page's address, as sent.
     pub(crate) query: String,
     /// Whether the user asked for the page. A page of another site can make a browser load any address. Such
@@ -128,12 +128,12 @@ pub(crate) struct Reading {
     pub(crate) now: UtcTime,
 }
 
-impl Reading {
+impl PageInput {
     fn new(ui: Arc<Ui>, view: View, caller: Caller, query: String, is_asked: bool) -> Self {
         let api = Arc::clone(&ui.api);
         let now = utc(Timestamp(api.parts.clock.wall().as_secs() * 1_000_000_000));
         let [objects, requests] = [Operation::Read, Operation::ReadRequests]
-            .map(|operation| Visible::new(view.state(), &caller, operation));
+            .map(|operation| VisibleObjects::new(view.state(), &caller, operation));
         Self { api, ui, view, caller, objects, requests, query, is_asked, now }
     }
 }
@@ -143,19 +143,19 @@ impl Reading {
 /// # Errors
 /// [`InputError::UnknownRoute`], and those of reads. An error of the page itself is shown inside the
 /// document, which follows the page until the error is gone.
-pub(crate) async fn show(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn show(ui: &Arc<Ui>, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let screen = Screen::at(head.path.strip_prefix("/ui/").unwrap_or_default())?;
     let view = view(&ui.api, head).await?;
     let index = view.index();
     let is_asked = browsers::is_asked(head.headers);
-    let reading = Reading::new(Arc::clone(ui), view, head.caller(), head.query.to_owned(), is_asked);
+    let reading = PageInput::new(Arc::clone(ui), view, head.caller(), head.query.to_owned(), is_asked);
     let shown = |page: &Page| {
         let condition = ui.watch.condition(&ui.api);
-        document::document(page, &around(&reading, condition, Sent::of(page).version()))
+        document::document(page, &around(&reading, condition, SentPage::of(page).version()))
     };
     let response = match pages::read(&reading, &screen).await {
         Ok(page) => html(StatusCode::OK, shown(&page)),
-        Err(error) => error.render(Surface::Ui, &ui.api.names(), |status, _, message| {
+        Err(error) => error.render(ApiFamily::Ui, &ui.api.names(), |status, _, message| {
             let page = problem::page(status.as_u16(), &message);
             html(status, shown(&Page { section: screen.section(), ..page }))
         }),
@@ -164,7 +164,7 @@ pub(crate) async fn show(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Response, ApiE
 }
 
 /// The same state as other reads get. Without a leader, it is the state of this node, and the page says so.
-async fn view(api: &Context, head: &Head<'_>) -> Result<View, ApiError> {
+async fn view(api: &Context, head: &RequestHead<'_>) -> Result<View, ApiError> {
     let cluster = &api.parts.cluster;
     if cluster.is_acknowledged()
         && let Ok(read) = timeout(CONFIRMED_WITHIN, read::view(cluster, head)).await
@@ -176,7 +176,7 @@ async fn view(api: &Context, head: &Head<'_>) -> Result<View, ApiError> {
 }
 
 /// Redirects browsers from `/` to the pages. For other callers, `/` does not exist.
-pub(crate) fn enter(head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) fn enter(head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let mut accepted = head.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     if accepted.any(|types| types.contains("text/html")) {
         Ok(home())

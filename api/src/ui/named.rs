@@ -7,56 +7,56 @@ use capstan_model::{
 use capstan_ui::{
     page::Page,
     pages::{
-        named::{Named, ROWS_MAX},
+        named::{NameMatches, ROWS_MAX},
         secrets,
         triggers::{self, ListedTrigger},
         volumes,
     },
 };
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     context::auth::{requests::acl_of, visible::project_of_type},
     http::{error::ApiError, query},
     ops,
 };
 
-pub(super) async fn triggers(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn triggers(reading: &PageInput) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let specs = reading.api.specs_in_use(state).await?.specs;
     let all = state.triggers.iter().filter(|(name, _)| reading.requests.has_type(&specs, request_type(name)));
-    let Named { name, first, more } = select(reading, all, |(name, _)| name);
+    let NameMatches { name, first, more } = select(reading, all, |(name, _)| name);
     let listed = first.into_iter().map(|(name, trigger)| {
         let entry = ops::triggers::to_wire(state, name, trigger, 1);
         let acl = acl_of(&specs, &entry.request, state.auth.policy());
         let project = project_of_type(&specs, &entry.request);
         ListedTrigger { entry, refused: reading.missing_role(Operation::Start, acl.as_ref(), project) }
     });
-    Ok(triggers::page(&Named { name, first: listed.collect(), more }, reading.now))
+    Ok(triggers::page(&NameMatches { name, first: listed.collect(), more }, reading.now))
 }
 
-pub(super) async fn secrets(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn secrets(reading: &PageInput) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let specs = reading.api.specs_in_use(state).await?.specs;
     let all = ops::secrets::list(state, &specs, &reading.objects).secrets;
     Ok(secrets::page(&select(reading, all.into_iter(), |secret| &secret.name)))
 }
 
-pub(super) fn volumes(reading: &Reading) -> Page {
+pub(super) fn volumes(reading: &PageInput) -> Page {
     let state = reading.view.state();
     let all = state.volumes.iter().filter(|(name, _)| reading.objects.has(ObjectKind::Volume, name.as_str()));
-    let Named { name, first, more } = select(reading, all, |(name, _)| name.as_str());
+    let NameMatches { name, first, more } = select(reading, all, |(name, _)| name.as_str());
     let shown = first.into_iter().map(|(name, volume)| ops::volumes::to_wire(state, name, volume));
-    volumes::page(&Named { name, first: shown.collect(), more })
+    volumes::page(&NameMatches { name, first: shown.collect(), more })
 }
 
 pub(super) fn select<T>(
-    reading: &Reading,
+    reading: &PageInput,
     all: impl Iterator<Item = T>,
     name_of: impl Fn(&T) -> &str,
-) -> Named<T> {
+) -> NameMatches<T> {
     let name = query::first(&reading.query, "name").unwrap_or_default().trim().to_owned();
     let mut found = all.filter(|object| name_of(object).contains(&name)).fuse();
     let (first, more) = (found.by_ref().take(ROWS_MAX).collect(), found.count());
-    Named { name, first, more }
+    NameMatches { name, first, more }
 }

@@ -24,7 +24,7 @@ use capstan_ui::{
 };
 use futures::future::join5;
 
-use super::{Reading, around::others, events::types, listed::Remembered};
+use super::{PageInput, around::others, events::types, listed::RequestCache};
 use crate::{
     context::archive,
     http::error::{ApiError, InputError},
@@ -34,7 +34,7 @@ use crate::{
 /// The events on the page.
 const EVENTS_MAX: usize = 10;
 
-pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput, id: &str) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let node = nodes::find(state, id)?;
     let machine = machines::to_wire(state, node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
@@ -64,7 +64,7 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
 }
 
 /// The view of a server, and the best status of all servers; `None` for a worker.
-async fn server(reading: &Reading, node: NodeId) -> Option<(NodeView, ClusterStatus)> {
+async fn server(reading: &PageInput, node: NodeId) -> Option<(NodeView, ClusterStatus)> {
     if reading.view.state().is_worker(node) {
         return None;
     }
@@ -75,7 +75,7 @@ async fn server(reading: &Reading, node: NodeId) -> Option<(NodeView, ClusterSta
 }
 
 /// The cell of the node; `None` if it has none.
-async fn cell(reading: &Reading, node: NodeId) -> Option<CellDetail> {
+async fn cell(reading: &PageInput, node: NodeId) -> Option<CellDetail> {
     let state = reading.view.state();
     let cell = state.lrps.cell_on(node)?;
     Some(cells::detail(&reading.api, state, node, cell).await)
@@ -90,7 +90,7 @@ struct Work {
 
 impl Work {
     fn read(
-        remembered: &Remembered,
+        remembered: &RequestCache,
         view: &View,
         node: NodeId,
         incarnation: Option<Incarnation>,

@@ -29,19 +29,19 @@ use capstan_types::{
 use capstan_ui::{
     page::Page,
     pages::{
-        now::{self as ui, Approval, Counted, Day, Hour, ListedLrp, ListedUpdate, Now, SHOWN_MAX},
+        now::{self as ui, Approval, CountedList, Day, Hour, ListedLrp, ListedUpdate, Now, SHOWN_MAX},
         requests::ListedRequest,
     },
 };
 use futures::future::{join, join_all};
 
 use super::{
-    Reading, failed_version,
-    listed::{self, Found, Remembered, find},
+    PageInput, failed_version,
+    listed::{self, RequestCache, RequestMatches, find},
     request::{acl, format_of},
 };
 use crate::{
-    context::{Visible, archive},
+    context::{VisibleObjects, archive},
     http::{
         error::ApiError,
         query,
@@ -62,14 +62,14 @@ const OUTPUTS_MAX: usize = 10;
 
 /// The parts of the page about requests.
 struct OfRequests {
-    failed: Counted<ListedRequest>,
+    failed: CountedList<ListedRequest>,
     /// Of the failed requests on the page, in their order.
     terms: Vec<Arc<RequestPolicy>>,
-    running: Counted<ListedRequest>,
+    running: CountedList<ListedRequest>,
     day: Day,
 }
 
-pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let since = query::first(&reading.query, "since").map_or_else(|| SINCE.to_owned(), Cow::into_owned);
     let failed_since = match when::parse(&since) {
         Ok(when) => timestamp(when.from(reading.now)),
@@ -105,9 +105,9 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         denied_retries,
         may_start: reading.may_start_any(specs),
         since,
-        lrps: Counted::of(lrps, has_more_lrps),
+        lrps: CountedList::of(lrps, has_more_lrps),
         findings: found.findings,
-        triggers: Counted::of(found.triggers, false),
+        triggers: CountedList::of(found.triggers, false),
         running,
         day,
         now: reading.now,
@@ -115,7 +115,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
 }
 
 /// The problems that the doctor finds now.
-async fn findings(reading: &Reading) -> Vec<Finding> {
+async fn findings(reading: &PageInput) -> Vec<Finding> {
     if !reading.objects.is_all() {
         let is_visible = |guid: &str| reading.objects.has(ObjectKind::Lrp, guid);
         return ops::problems::sites_down(reading.view.state(), is_visible, timestamp(reading.now))
@@ -136,9 +136,9 @@ fn listed_lrp(state: &State, summary: LrpSummary) -> Option<ListedLrp> {
 
 /// Adds the last output of the newest failures.
 async fn open_updates(
-    reading: &Reading,
+    reading: &PageInput,
     open: Vec<(OpenUpdate, Option<LrpSummary>)>,
-) -> Counted<ListedUpdate> {
+) -> CountedList<ListedUpdate> {
     let state = reading.view.state();
     let open: Vec<_> = open
         .into_iter()
@@ -163,11 +163,11 @@ async fn open_updates(
             reading.owner(ObjectKind::Lrp, desired.guid.as_str()),
         ),
     });
-    Counted::of(listed.collect(), has_more)
+    CountedList::of(listed.collect(), has_more)
 }
 
 /// The approvals of all requests, and the cursor behind those on the page.
-fn approvals(reading: &Reading, specs: Option<&Specs>) -> (Counted<Approval>, Option<String>) {
+fn approvals(reading: &PageInput, specs: Option<&Specs>) -> (CountedList<Approval>, Option<String>) {
     let state = reading.view.state();
     let after = query::first(&reading.query, "approvals");
     let page = approvals::pending(state, &reading.requests, after.as_deref(), SHOWN_MAX);
@@ -194,10 +194,13 @@ fn approvals(reading: &Reading, specs: Option<&Specs>) -> (Counted<Approval>, Op
     });
     let first: Vec<Approval> = first.collect();
     let count = first.len() + rest.approvals.len();
-    (Counted { first, count, has_more: rest.next.is_some() }, page.next)
+    (CountedList { first, count, has_more: rest.next.is_some() }, page.next)
 }
 
-fn with_later_runs(view: &View, mut approvals: Counted<Approval>) -> Result<Counted<Approval>, LoadError> {
+fn with_later_runs(
+    view: &View,
+    mut approvals: CountedList<Approval>,
+) -> Result<CountedList<Approval>, LoadError> {
     for approval in &mut approvals.first {
         let live = approval.awaited.request_id.parse().ok().and_then(|id| view.state().requests.get(&id));
         let later = live.map(|live| model::superseded_by(view.state(), view, &live.summary())).transpose()?;
@@ -207,9 +210,9 @@ fn with_later_runs(view: &View, mut approvals: Counted<Approval>) -> Result<Coun
 }
 
 fn of_requests(
-    remembered: &Remembered,
+    remembered: &RequestCache,
     view: &View,
-    visible: &Visible,
+    visible: &VisibleObjects,
     failed_since: Timestamp,
     now: Timestamp,
 ) -> Result<OfRequests, LoadError> {
@@ -241,12 +244,16 @@ fn of_requests(
     let terms = open.iter().take(SHOWN_MAX).map(|request| model::terms(view.state(), view, request.id));
     Ok(OfRequests {
         terms: terms.collect::<Result<_, _>>()?,
-        failed: Counted {
+        failed: CountedList {
             first: remembered.list(view, &open[..open.len().min(SHOWN_MAX)])?,
             count: open.len(),
             has_more: is_cut(&failed),
         },
-        running: Counted { first: remembered.list(view, &oldest)?, count: roots().count(), has_more: false },
+        running: CountedList {
+            first: remembered.list(view, &oldest)?,
+            count: roots().count(),
+            has_more: false,
+        },
         day: day(view, visible, from, &failed, &stopped)?,
     })
 }
@@ -256,7 +263,7 @@ fn nanos(time: Duration) -> u64 {
 }
 
 /// Whether there may be more than were found.
-fn is_cut(found: &Found) -> bool {
+fn is_cut(found: &RequestMatches) -> bool {
     found.requests.len() == COUNTED_MAX || found.searched_to.is_some()
 }
 
@@ -264,10 +271,10 @@ fn is_cut(found: &Found) -> bool {
 /// the totals need no search. Only failed and stopped requests are read.
 fn day(
     view: &View,
-    visible: &Visible,
+    visible: &VisibleObjects,
     from: Timestamp,
-    failed: &Found,
-    stopped: &Found,
+    failed: &RequestMatches,
+    stopped: &RequestMatches,
 ) -> Result<Day, LoadError> {
     let archive = view.state().archive;
     let mut hours = Vec::with_capacity(HOURS);

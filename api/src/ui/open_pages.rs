@@ -11,15 +11,15 @@ use std::{
 
 use bytes::Bytes;
 use capstan_model::{auth::Caller, machine::state::State, mutant, sometimes};
-use capstan_ui::{changes::Sent, page::Page};
+use capstan_ui::{changes::SentPage, page::Page};
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    Reading, Ui,
-    around::{Condition, around},
+    PageInput, Ui,
+    around::{ClusterCondition, around},
     error,
-    pace::Pace,
+    pace::RenderThrottle,
     pages::{self, Screen},
 };
 use crate::{
@@ -47,7 +47,7 @@ pub(crate) struct OpenPages {
     pages: Mutex<BTreeMap<Key, Weak<OpenPage>>>,
     /// Every reader has a clone.
     readers: Arc<()>,
-    pace: Pace,
+    pace: RenderThrottle,
 }
 
 /// The path of a page, without `/ui/` before it, and its query. Both are as sent.
@@ -55,7 +55,7 @@ pub(crate) struct OpenPages {
 pub(super) struct Address {
     pub(super) path: String,
     pub(super) query: String,
-    /// See [`Reading::is_asked`].
+    /// See [`PageInput::is_asked`].
     pub(super) is_asked: bool,
 }
 
@@ -64,11 +64,11 @@ pub(super) struct OpenPage {
     screen: Screen,
     address: Address,
     caller: Caller,
-    newest: tokio::sync::Mutex<Option<Newest>>,
+    newest: tokio::sync::Mutex<Option<NewestVersion>>,
 }
 
 /// The newest version, and the facts that decide whether it is still current.
-struct Newest {
+struct NewestVersion {
     version: Arc<Version>,
     /// The newest state with the same data of this page.
     state: State,
@@ -76,7 +76,7 @@ struct Newest {
     refreshes_at: Option<Instant>,
     /// The CPU time that the rendering took.
     cost: Duration,
-    condition: Condition,
+    condition: ClusterCondition,
     /// The line that shows the condition.
     notices: Bytes,
 }
@@ -84,14 +84,14 @@ struct Newest {
 /// One version of a page.
 pub(super) struct Version {
     page: Page,
-    sent: Arc<Sent>,
+    sent: Arc<SentPage>,
     name: String,
     /// The line that turns the version with this name into this one.
     change: Option<(String, Bytes)>,
 }
 
 /// The newest content of an open page.
-pub(super) struct Look {
+pub(super) struct PageUpdate {
     pub(super) version: Arc<Version>,
     /// The line with the condition of this node.
     pub(super) notices: Bytes,
@@ -101,17 +101,17 @@ pub(super) struct Look {
 
 /// The content that a browser shows.
 #[derive(Default)]
-pub(super) struct Shown {
+pub(super) struct BrowserContent {
     /// The name of the version; empty if it is unknown.
     version: String,
     /// `None` if only the browser knows the content.
-    sent: Option<Arc<Sent>>,
+    sent: Option<Arc<SentPage>>,
     notices: Bytes,
 }
 
 impl OpenPages {
     pub(crate) fn new() -> Self {
-        Self { pages: Mutex::default(), readers: Arc::default(), pace: Pace::new() }
+        Self { pages: Mutex::default(), readers: Arc::default(), pace: RenderThrottle::new() }
     }
 
     /// Counts a reader until the result is dropped.
@@ -166,7 +166,7 @@ impl OpenPages {
 impl OpenPage {
     /// The newest version, with all data that this node has at the time of the call. May wait until a new
     /// version is allowed.
-    pub(super) async fn look(&self, ui: &Arc<Ui>) -> Look {
+    pub(super) async fn look(&self, ui: &Arc<Ui>) -> PageUpdate {
         let called_at = Instant::now();
         let mut newest = self.newest.lock().await;
         if let Some(known) = &mut *newest {
@@ -188,7 +188,7 @@ impl OpenPage {
         let page = read.unwrap_or_else(|error| error::page(&error, &state.names()));
         let version = Version::after((*newest).as_ref().map(|newest| &newest.version), page);
         let condition = ui.watch.condition(&ui.api);
-        let known = newest.insert(Newest {
+        let known = newest.insert(NewestVersion {
             notices: notices(&reading, condition, &version),
             version,
             state,
@@ -201,24 +201,24 @@ impl OpenPage {
     }
 
     /// The newest version, with the present condition of this node.
-    fn shown(&self, newest: &mut Newest, ui: &Arc<Ui>) -> Look {
+    fn shown(&self, newest: &mut NewestVersion, ui: &Arc<Ui>) -> PageUpdate {
         let condition = ui.watch.condition(&ui.api);
         if condition != newest.condition {
             newest.condition = condition;
             newest.notices = notices(&self.reading(ui), condition, &newest.version);
         }
-        let Newest { version, notices, refreshes_at, .. } = newest;
-        Look { version: Arc::clone(version), notices: notices.clone(), refreshes_at: *refreshes_at }
+        let NewestVersion { version, notices, refreshes_at, .. } = newest;
+        PageUpdate { version: Arc::clone(version), notices: notices.clone(), refreshes_at: *refreshes_at }
     }
 
-    fn reading(&self, ui: &Arc<Ui>) -> Reading {
+    fn reading(&self, ui: &Arc<Ui>) -> PageInput {
         let Address { query, is_asked, .. } = &self.address;
         let (view, caller) = (ui.api.parts.cluster.view(), self.caller.clone());
-        Reading::new(Arc::clone(ui), view, caller, query.clone(), *is_asked)
+        PageInput::new(Arc::clone(ui), view, caller, query.clone(), *is_asked)
     }
 }
 
-impl Newest {
+impl NewestVersion {
     /// Whether the page would look the same now. Notes the newer state, so that the old one can be freed.
     fn is_current(&mut self, screen: &Screen, api: &Context) -> bool {
         if self.refreshes_at.is_some_and(|at| at <= Instant::now()) {
@@ -239,7 +239,7 @@ impl Newest {
 impl Version {
     /// The version with this content. It is `before` if nothing in it differs.
     fn after(before: Option<&Arc<Self>>, page: Page) -> Arc<Self> {
-        let sent = Arc::new(Sent::of(&page));
+        let sent = Arc::new(SentPage::of(&page));
         let change = match before {
             Some(before) => match before.sent.steps_to(&page) {
                 Some(steps) => Some((before.name.clone(), line(&steps))),
@@ -252,14 +252,14 @@ impl Version {
     }
 }
 
-impl Shown {
+impl BrowserContent {
     /// The version that a browser names.
     pub(super) fn named(version: &str) -> Self {
         Self { version: version.to_owned(), ..Self::default() }
     }
 
     /// The lines that a browser needs to show the same as `look`. Records that the browser has them.
-    pub(super) fn follow(&mut self, look: &Look) -> Vec<u8> {
+    pub(super) fn follow(&mut self, look: &PageUpdate) -> Vec<u8> {
         let mut lines = self.change_to(&look.version).map(Vec::from).unwrap_or_default();
         if self.notices != look.notices {
             lines.extend_from_slice(&look.notices);
@@ -278,7 +278,7 @@ impl Shown {
             }
             // The browser was too slow to get the versions in between.
             (_, Some(sent)) => sent.steps_to(&newest.page).map(|steps| line(&steps)),
-            (_, None) => Some(line(&Sent::whole(&newest.page))),
+            (_, None) => Some(line(&SentPage::whole(&newest.page))),
         };
         self.version = newest.name.clone();
         self.sent = Some(Arc::clone(&newest.sent));
@@ -286,7 +286,7 @@ impl Shown {
     }
 }
 
-fn notices(reading: &Reading, condition: Condition, version: &Version) -> Bytes {
+fn notices(reading: &PageInput, condition: ClusterCondition, version: &Version) -> Bytes {
     line(&around(reading, condition, version.name.clone()).state())
 }
 

@@ -16,9 +16,9 @@ const SHARE: u32 = 40;
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 
 /// The time from which the next version may be rendered.
-pub(super) struct Pace(Mutex<Instant>);
+pub(super) struct RenderThrottle(Mutex<Instant>);
 
-impl Pace {
+impl RenderThrottle {
     pub(super) fn new() -> Self {
         Self(Mutex::new(Instant::now()))
     }
@@ -42,7 +42,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_costly_page_delays_the_next_one() {
-        let (pace, started) = (Pace::new(), Instant::now());
+        let (pace, started) = (RenderThrottle::new(), Instant::now());
         pace.turn(Duration::from_millis(5), 2).await;
         assert_eq!(started.elapsed(), Duration::ZERO, "nothing was rendered before");
         pace.turn(Duration::ZERO, 2).await;
@@ -52,7 +52,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn every_page_gets_a_turn_in_time() {
         const OPEN: usize = 100;
-        let (pace, started) = (Pace::new(), Instant::now());
+        let (pace, started) = (RenderThrottle::new(), Instant::now());
         join_all((0..OPEN).map(|_| pace.turn(Duration::from_secs(1), OPEN))).await;
         assert!(started.elapsed() <= TURN_WITHIN, "{:?}", started.elapsed());
     }

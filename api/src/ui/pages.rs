@@ -4,7 +4,7 @@ use std::{ptr, time::Duration};
 
 use capstan_model::{
     auth::{
-        Denied, Operation, authorise,
+        Denial, Operation, authorise,
         projects::{ObjectKind, authorise_somewhere},
     },
     ids::RequestId,
@@ -14,7 +14,7 @@ use capstan_model::{
 use capstan_ui::page::{Page, Section};
 
 use super::{
-    Reading, access, cluster, compose, events, manifest, named, node, now, process, processes, request,
+    PageInput, access, cluster, compose, events, manifest, named, node, now, process, processes, request,
     requests, specs, start, tasks, variables,
 };
 use crate::{
@@ -138,7 +138,7 @@ impl Screen {
     }
 
     /// Checks the roles of the reader. The pages that accept scoped roles filter their lists.
-    pub(super) fn admit(&self, reading: &Reading) -> Result<(), Denied> {
+    pub(super) fn admit(&self, reading: &PageInput) -> Result<(), Denial> {
         let (policy, caller) = (reading.policy(), &reading.caller);
         match self {
             Self::Cluster | Self::Node(_) | Self::Specs => authorise(policy, caller, self.needs(), None),
@@ -248,7 +248,7 @@ fn live_request<'a>(state: &'a State, id: &str) -> Option<&'a LiveRequest> {
 ///
 /// # Errors
 /// [`InputError::Denied`] if its reader lacks the role, and those of the page.
-pub(super) async fn read(reading: &Reading, screen: &Screen) -> Result<Page, ApiError> {
+pub(super) async fn read(reading: &PageInput, screen: &Screen) -> Result<Page, ApiError> {
     screen.admit(reading).map_err(InputError::from)?;
     let object = match screen {
         Screen::Request(id) => Some((ObjectKind::Request, id)),

@@ -11,7 +11,7 @@ use capstan_model::{
     machine::{state::State, versions::UPDATES},
     placement::auction::work::AGAIN_AFTER,
     processes::lrp::{
-        actual::{Actual, ActualKey},
+        actual::{ActualKey, ActualRecord},
         cell::parse_cell_id,
         crash,
         guid::ProcessGuid,
@@ -23,16 +23,18 @@ use capstan_ui::{
     page::Page,
     pages::{
         crash::{self as evidence, SEARCHED_LINES},
-        process::{self as ui, Crashing, InstanceStep, Past, Process, VERSIONS_MAX, Version},
+        process::{
+            self as ui, CrashingInstance, InstanceHistory, InstanceStep, Process, VERSIONS_MAX, Version,
+        },
     },
 };
 use futures::future::{join_all, join4, try_join};
 
-use super::{Reading, failed_version};
+use super::{PageInput, failed_version};
 use crate::{
     context::busy,
     http::{
-        error::{ApiError, ArchiveError, InputError, lrps::Refusal},
+        error::{ApiError, ArchiveError, InputError, lrps::LrpRefusal},
         query,
         times::timestamp,
     },
@@ -43,14 +45,14 @@ use crate::{
     },
 };
 
-pub(crate) use self::{output::Tails, past::Pasts};
+pub(crate) use self::{output::Tails, past::HistoryCache};
 
 /// The most instances whose last lines are on the page because they crash again and again.
 const CRASHING_MAX: usize = 3;
 
-pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput, guid: &str) -> Result<Page, ApiError> {
     let state = reading.view.state();
-    let no_such_lrp = || InputError::from(Refusal::NoSuchLrp { guid: guid.to_owned() });
+    let no_such_lrp = || InputError::from(LrpRefusal::NoSuchLrp { guid: guid.to_owned() });
     let guid: ProcessGuid = guid.parse().map_err(|_| no_such_lrp())?;
     let mut explanation = explain::explained(state, &guid).ok_or_else(no_such_lrp)?;
     let first = explanation.records.first().map_or(0, |record| record.index);
@@ -94,7 +96,11 @@ pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError
 }
 
 /// The nodes whose cells the page may name.
-fn named_nodes(explanation: &LrpExplanation, indices: &Range<u32>, past: &Past) -> BTreeSet<NodeId> {
+fn named_nodes(
+    explanation: &LrpExplanation,
+    indices: &Range<u32>,
+    past: &InstanceHistory,
+) -> BTreeSet<NodeId> {
     let records = explanation.records.iter().filter(|record| indices.contains(&record.index));
     let verdicts = explanation.one_more.iter().flat_map(|one_more| &one_more.cells);
     let cells = records
@@ -109,7 +115,7 @@ fn named_nodes(explanation: &LrpExplanation, indices: &Range<u32>, past: &Past) 
 }
 
 /// The newest versions with their differences; none if no manifest was applied yet.
-async fn versions(reading: &Reading, guid: &ProcessGuid) -> Result<Vec<Version>, ArchiveError> {
+async fn versions(reading: &PageInput, guid: &ProcessGuid) -> Result<Vec<Version>, ArchiveError> {
     if reading.view.state().lrps.rollout(guid.as_str()).is_none() {
         return Ok(Vec::new());
     }
@@ -123,7 +129,7 @@ async fn versions(reading: &Reading, guid: &ProcessGuid) -> Result<Vec<Version>,
 
 /// The indices that crash again and again.
 fn crashing(state: &State, guid: &ProcessGuid, now: Timestamp) -> Vec<u32> {
-    let is_crashing = |actual: &Actual| {
+    let is_crashing = |actual: &ActualRecord| {
         let has_recovered = actual.is_running() && now.since(actual.since) > crash::FORGOTTEN_AFTER;
         actual.crash_count >= crash::WAITS_FROM && !has_recovered
     };
@@ -133,12 +139,15 @@ fn crashing(state: &State, guid: &ProcessGuid, now: Timestamp) -> Vec<u32> {
 }
 
 /// The first of these instances with the end of their outputs.
-async fn last_lines(reading: &Reading, guid: &ProcessGuid, indices: &[u32]) -> Vec<Crashing> {
+async fn last_lines(reading: &PageInput, guid: &ProcessGuid, indices: &[u32]) -> Vec<CrashingInstance> {
     let read = indices.iter().take(CRASHING_MAX).map(|index| async move {
         let read = output::newest(reading, guid, *index..index + 1, None, SEARCHED_LINES).await;
         // The panel with the output shows the reason for missing lines.
         let (lines, _) = read.unwrap_or_default();
-        Crashing { index: *index, last_lines: evidence::last_lines(lines.iter().map(|line| &line.line)) }
+        CrashingInstance {
+            index: *index,
+            last_lines: evidence::last_lines(lines.iter().map(|line| &line.line)),
+        }
     });
     join_all(read).await
 }

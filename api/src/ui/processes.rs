@@ -9,7 +9,7 @@ use capstan_ui::{
     pages::processes::{self as ui, Details, Filter, Processes, ROWS_MAX},
 };
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     http::{error::ApiError, query, times::timestamp},
     ops::{
@@ -25,7 +25,7 @@ const STEP: usize = 200;
 /// The most steps of one page. If a domain has few processes among many, its page may not be full.
 const STEPS_MAX: usize = 50;
 
-pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let filter = filter(&reading.query)?;
     let is_first = filter.after.is_none();
@@ -69,7 +69,7 @@ fn details(state: &State, guid: &str) -> Option<(String, Details)> {
 }
 
 /// The running and the wanted instances of all processes that the reader sees.
-fn instances(reading: &Reading) -> (u64, u64) {
+fn instances(reading: &PageInput) -> (u64, u64) {
     let state = reading.view.state();
     if reading.objects.is_all() {
         let counts = state.lrps.counts();
@@ -86,7 +86,7 @@ pub(super) fn filter(query: &str) -> Result<Filter, ApiError> {
 }
 
 /// The first processes that a filter selects, and the guid after which the others begin.
-fn find(reading: &Reading, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, Option<String>) {
+fn find(reading: &PageInput, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, Option<String>) {
     let (state, now) = (reading.view.state(), timestamp(reading.now));
     let (mut found, mut after) = (Vec::new(), filter.after.clone());
     for _ in 0..STEPS_MAX {

@@ -21,14 +21,15 @@ use capstan_types::{
 use capstan_ui::{
     page::Page,
     pages::request::{
-        self as ui, Address, END_LINES_MAX, Gone, LINES_MAX, Shown, SpecFormat, View as Screen,
+        self as ui, Address, END_LINES_MAX, LINES_MAX, RemovedRequest, RequestView, SpecFormat,
+        View as Screen,
     },
 };
 use futures::future::join_all;
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     context::{archive, auth::requests::acl_of},
     http::{error::ApiError, query},
@@ -49,10 +50,11 @@ const STOPS_MAX: usize = 1_000;
 
 /// # Errors
 /// Failed reads. A request that does not exist has a page of its own.
-pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput, id: &str) -> Result<Page, ApiError> {
     let Ok(request) = id.parse::<RequestId>() else {
         let (created_at, request_type) = (None, None);
-        let gone = Gone { id: id.to_owned(), created_at, kept_days: 0, is_old: false, request_type };
+        let gone =
+            RemovedRequest { id: id.to_owned(), created_at, kept_days: 0, is_old: false, request_type };
         return Ok(ui::gone(&gone));
     };
     let address = Address::read(query::parameters(&reading.query));
@@ -68,7 +70,7 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
         outputs.of_job(&rows.tries, &address),
         outputs.all(&rows.tries, &address),
     );
-    let shown = Shown {
+    let shown = RequestView {
         request: rows.detail,
         format: rows.format,
         args: rows.args,
@@ -100,7 +102,7 @@ pub(super) fn format_of(terms: &RequestPolicy) -> SpecFormat {
 
 /// The ACL that decides about changes of a request. Without specs, only admins may make them.
 pub(super) fn acl(
-    reading: &Reading,
+    reading: &PageInput,
     specs: Option<&Specs>,
     request_type: &str,
     format: SpecFormat,
@@ -197,7 +199,7 @@ fn stopped_by(view: &View, request: RequestId) -> Result<Option<String>, LoadErr
 }
 
 /// The reports of running jobs, by job.
-async fn statuses(reading: &Reading, request: RequestId) -> BTreeMap<String, String> {
+async fn statuses(reading: &PageInput, request: RequestId) -> BTreeMap<String, String> {
     let requests = &reading.view.state().requests;
     let nodes = machines::called_for(&Vec::from_iter(requests.family(request)));
     if nodes.is_empty() {
@@ -219,7 +221,7 @@ type Lines = Result<Vec<JobOutputLine>, String>;
 /// Reads the output of jobs.
 #[derive(Clone, Copy)]
 struct Outputs<'a> {
-    reading: &'a Reading,
+    reading: &'a PageInput,
     request: RequestId,
 }
 
@@ -253,20 +255,20 @@ impl Outputs<'_> {
 
     async fn search(self, job: &str, try_no: Option<u32>) -> Result<Vec<JobOutputLine>, ApiError> {
         let Ok(job) = job.parse::<JobId>() else { return Ok(Vec::new()) };
-        let Reading { api, view, query, .. } = self.reading;
+        let PageInput { api, view, query, .. } = self.reading;
         first_lines(api, view, self.request, job, try_no.map(TryNo), LineFilter::of(query)?, LINES_MAX).await
     }
 
     async fn read(self, job: &str, try_no: Option<u32>, lines_max: usize) -> Lines {
         let Ok(job) = job.parse::<JobId>() else { return Ok(Vec::new()) };
-        let Reading { api, view, .. } = self.reading;
+        let PageInput { api, view, .. } = self.reading;
         let lines = last_lines(api, view, self.request, job, try_no.map(TryNo), lines_max).await;
         lines.map_err(|error| error.message(&api.names()))
     }
 }
 
 /// The page of a request that the cluster does not have. Its id says when it was created.
-async fn gone(reading: &Reading, request: RequestId) -> Result<Page, ApiError> {
+async fn gone(reading: &PageInput, request: RequestId) -> Result<Page, ApiError> {
     let [a, b, c, d, ..] = request.0;
     let created_at = UtcTime::from_unix_nanos(u64::from(u32::from_be_bytes([a, b, c, d])) * 1_000_000_000);
     let kept = reading.view.state().settings.archive_age_max();
@@ -274,7 +276,7 @@ async fn gone(reading: &Reading, request: RequestId) -> Result<Page, ApiError> {
     let newest = move |view: &View| past(view, &events_of(request), EventPlace::Newest, EVENTS_MAX);
     let events = archive::read(reading.view.clone(), newest).await?.events;
     let request_type = events.iter().find_map(|event| event.data.get("type")?.as_str().map(str::to_owned));
-    Ok(ui::gone(&Gone {
+    Ok(ui::gone(&RemovedRequest {
         id: request.to_string(),
         created_at: Some(created_at),
         kept_days: kept.as_secs() / (24 * 3_600),

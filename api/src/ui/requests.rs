@@ -22,16 +22,16 @@ use capstan_types::{
 };
 use capstan_ui::{
     page::Page,
-    pages::requests::{self as ui, FoundNames, List, NAMES_MAX, NameKind, ROWS_MAX, Requests, Startable},
+    pages::requests::{self as ui, FoundNames, List, NAMES_MAX, NameKind, ROWS_MAX, Requests, StartableType},
 };
 
 use super::{
-    Reading,
-    listed::{self, Remembered},
+    PageInput,
+    listed::{self, RequestCache},
 };
 use crate::{
     context::{
-        Visible, archive,
+        VisibleObjects, archive,
         auth::{requests::acl_of, visible::project_of_type},
     },
     http::{
@@ -62,7 +62,7 @@ struct Part {
     after: Option<ArchiveCursor>,
 }
 
-pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     if query::has(&reading.query, "start") {
         return startable(reading).await;
     }
@@ -84,7 +84,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
 }
 
 /// The processes, machines and tasks whose names contain a word, in any case. The shortest names come first.
-fn names(reading: &Reading, word: &str) -> FoundNames {
+fn names(reading: &PageInput, word: &str) -> FoundNames {
     if word.is_empty() || word.contains(':') {
         return FoundNames::default();
     }
@@ -110,12 +110,12 @@ fn names(reading: &Reading, word: &str) -> FoundNames {
     }
 }
 
-async fn startable(reading: &Reading) -> Result<Page, ApiError> {
+async fn startable(reading: &PageInput) -> Result<Page, ApiError> {
     let specs = reading.api.specs_in_use(reading.view.state()).await?.specs;
     let startable = ops::requests::types::entries(&specs, &reading.requests).into_iter().map(|entry| {
         let acl = acl_of(&specs, &entry.name, reading.view.state().auth.policy());
         let project = project_of_type(&specs, &entry.name);
-        Startable { entry, refused: reading.refusal(Operation::Start, acl.as_ref(), project) }
+        StartableType { entry, refused: reading.refusal(Operation::Start, acl.as_ref(), project) }
     });
     Ok(ui::start_page(&startable.collect::<Vec<_>>()))
 }
@@ -156,9 +156,9 @@ impl RequestSearch {
 }
 
 fn list(
-    remembered: &Remembered,
+    remembered: &RequestCache,
     view: &View,
-    visible: &Visible,
+    visible: &VisibleObjects,
     wanted: RequestSearch,
     part: Part,
 ) -> Result<List, LoadError> {

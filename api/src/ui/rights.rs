@@ -9,10 +9,10 @@ use capstan_model::{
     requests::spec::Specs,
 };
 
-use super::Reading;
+use super::PageInput;
 use crate::context::auth::requests::check;
 
-impl Reading {
+impl PageInput {
     pub(super) fn policy(&self) -> &AuthPolicy {
         self.view.state().auth.policy()
     }

@@ -17,7 +17,7 @@ use capstan_ui::{
     pages::specs::{self as ui, ChangedFile, Difference, RequestType, SpecFile, Specs, Version, VersionFile},
 };
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     context::busy,
     http::{
@@ -29,7 +29,7 @@ use crate::{
 
 /// # Errors
 /// The address names a version or a file that is not kept.
-pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let store = &reading.view.state().specs;
     let given = |name: &str| query::first(&reading.query, name).filter(|text| !text.is_empty());
     if let (Some(from), Some(to)) = (given("from"), given("to")) {
@@ -51,7 +51,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     Ok(ui::file_page(&SpecFile { version, path, text, from }))
 }
 
-async fn all(reading: &Reading) -> Specs {
+async fn all(reading: &PageInput) -> Specs {
     let state = reading.view.state();
     let in_use = reading.api.specs_in_use(state).await;
     let findings = match &in_use {
@@ -70,7 +70,7 @@ async fn all(reading: &Reading) -> Specs {
     Specs { list: versions(&state.specs), requests, findings }
 }
 
-fn one(reading: &Reading, record: &VersionRecord, find: String) -> Version {
+fn one(reading: &PageInput, record: &VersionRecord, find: String) -> Version {
     let (store, wanted) = (&reading.view.state().specs, find.to_lowercase());
     let files = record.files.iter().filter(|file| file.path.to_lowercase().contains(&wanted));
     Version {
@@ -82,7 +82,7 @@ fn one(reading: &Reading, record: &VersionRecord, find: String) -> Version {
     }
 }
 
-fn difference(reading: &Reading, from: &VersionRecord, to: &VersionRecord) -> Difference {
+fn difference(reading: &PageInput, from: &VersionRecord, to: &VersionRecord) -> Difference {
     let store = &reading.view.state().specs;
     let files = changed(store, from, to);
     // The button would leave out these changes.

@@ -18,18 +18,18 @@ use capstan_ui::{
     page::Page,
     pages::request::{
         Address,
-        start::{self, Accepted, Form, FormArg, Plan},
+        start::{self, ArgConstraints, Form, FormArg, PlanPreview},
     },
 };
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     context::{
         archive,
         auth::{requests::acl_of, visible::project_of_type},
-        specs_in_use::Versioned,
+        specs_in_use::VersionedSpecs,
     },
     http::{
         error::{ApiError, InputError},
@@ -43,7 +43,7 @@ use crate::{
 
 /// # Errors
 /// Unusable specs, and failed reads.
-pub(super) async fn page(reading: &Reading, request_type: &str) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput, request_type: &str) -> Result<Page, ApiError> {
     let in_use = reading.api.specs_in_use(reading.view.state()).await?;
     let mut offered = ops::requests::types::entries(&in_use.specs, &reading.requests);
     let Some(at) = offered.iter().position(|entry| entry.name == request_type) else {
@@ -89,7 +89,7 @@ pub(super) async fn page(reading: &Reading, request_type: &str) -> Result<Page, 
 }
 
 /// The args that the caller of a request gave. The map is empty for an unknown request.
-async fn args_of(reading: &Reading, request: RequestId) -> Result<Map<String, Value>, ApiError> {
+async fn args_of(reading: &PageInput, request: RequestId) -> Result<Map<String, Value>, ApiError> {
     let visible = reading.requests.clone();
     let read = move |view: &View| {
         Ok(model::request(view.state(), view, request)?.filter(|_| visible.has_request(view, request)))
@@ -101,16 +101,19 @@ async fn args_of(reading: &Reading, request: RequestId) -> Result<Map<String, Va
 
 /// Builds the request as a start would, and stores nothing.
 async fn plan(
-    reading: &Reading,
-    in_use: Versioned,
+    reading: &PageInput,
+    in_use: VersionedSpecs,
     request_type: &str,
     args: &Map<String, Value>,
-) -> Result<Plan, InputError> {
+) -> Result<PlanPreview, InputError> {
     let args: JsonMap =
         args.iter().map(|(name, value)| (Arc::from(name.as_str()), JsonText::from(value))).collect();
     let built = build_in_time(&reading.api.parts, in_use, (request_type, &args), Instant::now()).await?;
     let of_job = |spec: &JobSpec| (spec.id.to_string(), shapes::values(&spec.args));
-    Ok(Plan { outline: outline_of_plan(&built), jobs: built.chain.jobs().iter().map(of_job).collect() })
+    Ok(PlanPreview {
+        outline: outline_of_plan(&built),
+        jobs: built.chain.jobs().iter().map(of_job).collect(),
+    })
 }
 
 /// Whether a spec repeats steps for the elements of an arg, itself or in a sequence that it calls.
@@ -119,9 +122,9 @@ fn is_list(sequence: &Sequence, arg: &str) -> bool {
 }
 
 /// `None` in Spin Cycle's format, whose args accept any value.
-fn accepted(sequence: &Sequence, arg: &str) -> Option<Accepted> {
+fn accepted(sequence: &Sequence, arg: &str) -> Option<ArgConstraints> {
     let rules = sequence.args.iter().find(|declared| *declared.name == *arg)?.rules.as_ref()?;
-    Some(Accepted {
+    Some(ArgConstraints {
         is_boolean: rules.value_type == ArgType::Boolean,
         choices: rules.choices.iter().map(ToString::to_string).collect(),
         pattern: rules.pattern.as_deref().map(str::to_owned),

@@ -6,7 +6,7 @@ use capstan_model::{
     machine::state::State,
     processes::{
         lrp::{actual::ActualKey, guid::Guid},
-        task::{Phase, Task},
+        task::{Task, TaskPhase},
     },
     time::Timestamp,
 };
@@ -16,14 +16,14 @@ use capstan_ui::{
     pages::tasks::{self as ui, ListedTask, ROWS_MAX, TaskDetail, Tasks},
 };
 
-use super::{Reading, processes::filter};
+use super::{PageInput, processes::filter};
 use crate::{
     context::{
         Context,
         ports::{OutputFrom, ReadOutput},
     },
     http::{
-        error::{ApiError, OutputError, lrps::Refusal},
+        error::{ApiError, OutputError, lrps::LrpRefusal},
         times::utc,
     },
     ops::{
@@ -35,11 +35,11 @@ use crate::{
 /// The most lines of output on the page of a task.
 const LINES_MAX: usize = 200;
 
-pub(super) fn list(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) fn list(reading: &PageInput) -> Result<Page, ApiError> {
     let (state, filter) = (reading.view.state(), filter(&reading.query)?);
     let is_wanted = |task: &Task| {
         let has_problem =
-            task.phase == Phase::Pending || task.completed().is_some_and(|end| end.outcome.failed);
+            task.phase == TaskPhase::Pending || task.completed().is_some_and(|end| end.outcome.failed);
         filter.after.as_deref().is_none_or(|after| task.guid.as_str() > after)
             && filter.domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain)
             && (has_problem || !filter.only_problems)
@@ -52,9 +52,9 @@ pub(super) fn list(reading: &Reading) -> Result<Page, ApiError> {
     Ok(ui::page(&Tasks { filter, list, has_more, now: reading.now }))
 }
 
-pub(super) async fn one(reading: &Reading, guid: &str) -> Result<Page, ApiError> {
+pub(super) async fn one(reading: &PageInput, guid: &str) -> Result<Page, ApiError> {
     let state = reading.view.state();
-    let no_such_task = || Refusal::NoSuchTask { guid: guid.to_owned() };
+    let no_such_task = || LrpRefusal::NoSuchTask { guid: guid.to_owned() };
     let parsed: Guid = guid.parse().map_err(|_| no_such_task())?;
     let (task, key) = (state.tasks.get(guid), ActualKey::new(&parsed, ReadOutput::TASK_INDEX));
     let output = match task.map(|task| (task, task.cell())) {
@@ -107,10 +107,10 @@ fn listed(state: &State, task: &Task) -> ListedTask {
         guid: task.guid.to_string(),
         domain: task.definition.domain.to_string(),
         state: match task.phase {
-            Phase::Pending => TaskState::Pending,
-            Phase::Running { .. } => TaskState::Running,
-            Phase::Completed(_) => TaskState::Completed,
-            Phase::Resolving(_) => TaskState::Resolving,
+            TaskPhase::Pending => TaskState::Pending,
+            TaskPhase::Running { .. } => TaskState::Running,
+            TaskPhase::Completed(_) => TaskState::Completed,
+            TaskPhase::Resolving(_) => TaskState::Resolving,
         },
         node: task.cell().map(|cell| cell.node.0),
         node_name: task.cell().and_then(|cell| machines::name(state, cell.node)),

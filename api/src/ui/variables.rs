@@ -18,7 +18,7 @@ use capstan_ui::{
     pages::variables::{self as ui, ROWS_MAX, Variable, Variables},
 };
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     context::{archive, auth::scoped::check_object},
     http::{error::ApiError, query},
@@ -31,14 +31,14 @@ use crate::{
 /// The most changes on the page of a variable.
 const CHANGES_MAX: usize = 10;
 
-pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
+pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let variables = &reading.view.state().variables;
     let text = |name: &str| query::first(&reading.query, name).map(Cow::into_owned).unwrap_or_default();
     let name = text("name").trim().to_owned();
     let refused =
         reading.missing_role(Operation::WriteVariables, None, reading.owner(ObjectKind::Variable, &name));
     if !name.is_empty() {
-        let Reading { api, view, caller, .. } = reading;
+        let PageInput { api, view, caller, .. } = reading;
         check_object(api, view, caller, Operation::Read, ObjectKind::Variable, &name).await?;
         let (entry, changes) = match name.parse::<VariableName>() {
             Ok(name) => {

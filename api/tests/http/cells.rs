@@ -15,7 +15,7 @@ use capstan_model::{
             isolation::{Isolation, Limit, Unlimited},
         },
         task::{
-            Outcome,
+            TaskResult,
             command::{PlaceTasks, TaskCommand, TaskPlacement},
         },
     },
@@ -126,8 +126,8 @@ fn about_task(
             let placements = vec![TaskPlacement { guid, updated_at, cell }];
             return Ok(TaskCommand::Place(Box::new(PlaceTasks { placements, failures: vec![] })));
         }
-        "done" => Outcome { result: text.into(), ..Outcome::default() },
-        _ => Outcome { failed: true, failure_reason: text.into(), result: "".into() },
+        "done" => TaskResult { result: text.into(), ..TaskResult::default() },
+        _ => TaskResult { failed: true, failure_reason: text.into(), result: "".into() },
     };
     Ok(TaskCommand::Ended { guid, cell, outcome, created_at: None })
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use capstan_api::{
-    Api, Parts,
+    Api, ApiParts,
     ports::{ImageTags, OtherNodes, OutputStream, ResolveError, RpcError},
 };
 use capstan_model::{
@@ -14,7 +14,7 @@ use capstan_model::{
         versions::{V4, V6},
     },
     processes::lrp::{
-        actual::{Door, InstanceKey, NetInfo},
+        actual::{InstanceKey, NetInfo, TunnelPort},
         command::{AuctionResults, LrpCommand, Placement},
     },
 };
@@ -71,7 +71,7 @@ impl Cluster {
         node.raise_to(V4).await;
         let registry = Arc::new(Registry(Mutex::new(Ok(digest("a")))));
         let (image_tags, other_nodes) = (Arc::clone(&registry) as _, Arc::new(Pulling));
-        let api = Api::new(Parts { image_tags, other_nodes, ..parts(&node.cluster) });
+        let api = Api::new(ApiParts { image_tags, other_nodes, ..parts(&node.cluster) });
         Self { node, api, registry }
     }
 
@@ -221,7 +221,7 @@ async fn a_starting_instance_shows_its_pull_and_no_reader_sees_its_ticket() {
     let page = cluster.get("/ui/processes/db").await.to_string();
     assert!(page.contains("3 of 9 layers") && page.contains("/ui/volumes?name=data"), "{page}");
 
-    let door = Some(Door { port: 61_001, ticket: [0xab; 16] });
+    let door = Some(TunnelPort { port: 61_001, ticket: [0xab; 16] });
     let net = Arc::new(NetInfo { address: "10.0.0.2".into(), door, ..NetInfo::default() });
     cluster
         .propose(Command::Lrp(LrpCommand::Running { key: key("db/0").unwrap(), instance: INSTANCE, net }))

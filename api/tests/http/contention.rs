@@ -10,7 +10,7 @@ use capstan_api::ports::JobTypes;
 use capstan_model::{
     machine::command::Command,
     requests::{
-        build::graph::{CreateCall, CreateOutput, Created},
+        build::graph::{CreateCall, CreateOutput, CreateResponse},
         spec_store::{PushSpecs, SpecFile, SpecsId},
     },
 };
@@ -74,9 +74,10 @@ impl Pushing {
 }
 
 impl JobTypes for Pushing {
-    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>> {
-        let created =
-            calls.into_iter().map(|call| Created { job: call.job, result: Ok(CreateOutput::default()) });
+    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>> {
+        let created = calls
+            .into_iter()
+            .map(|call| CreateResponse { job: call.job, result: Ok(CreateOutput::default()) });
         let created = created.collect();
         let left = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         if left.is_err() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use capstan_api::{
-    Api, Parts,
+    Api, ApiParts,
     ports::{ImageTags, ResolveError},
 };
 use capstan_model::{
@@ -51,7 +51,7 @@ async fn call(api: &Api, method: &str, path: &str, body: Value, status: u16) -> 
 async fn start() -> (TestNode, Api) {
     let node = TestNode::start().await;
     node.raise_to(V5).await;
-    let api = Api::new(Parts { image_tags: Arc::new(Registry), ..parts(&node.cluster) });
+    let api = Api::new(ApiParts { image_tags: Arc::new(Registry), ..parts(&node.cluster) });
     (node, api)
 }
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use capstan_api::{
-    Api, Parts,
+    Api, ApiParts,
     ports::{InstanceUsage, MeasuredInstance, OutputStream, ReadOutput},
 };
 use capstan_model::{
@@ -24,7 +24,7 @@ use capstan_model::{
             command::{AuctionResults, LrpCommand, Placement},
         },
         task::{
-            Outcome,
+            TaskResult,
             command::{PlaceTasks, TaskCommand, TaskPlacement},
         },
     },
@@ -70,7 +70,7 @@ impl Cluster {
         let (node, asked) = (TestNode::start().await, Arc::new(Asked::default()));
         node.raise_to(versions::V4).await;
         let (instance_usage, output) = (Arc::clone(&asked) as _, Arc::new(node.output.clone()));
-        let api = Api::new(Parts { instance_usage, output, ..parts(&node.cluster) });
+        let api = Api::new(ApiParts { instance_usage, output, ..parts(&node.cluster) });
         let this = Self { node, api, asked };
         for (role, nodes) in [("web", 2..LAST), ("db", LAST..LAST + 1)] {
             let (id, hash) = (InvitationId(nodes.start.to_be_bytes()), SecretHash([0; 32]));
@@ -232,7 +232,7 @@ async fn the_output_of_a_removed_task_is_found_on_its_worker() {
         OutputStream::Stdout,
         "done",
     );
-    let ended = TaskCommand::Ended { guid, cell, outcome: Outcome::default(), created_at: None };
+    let ended = TaskCommand::Ended { guid, cell, outcome: TaskResult::default(), created_at: None };
     cluster.propose(Command::Task(ended)).await;
     cluster.call("DELETE", "/v1/tasks/t", "", 200).await;
 

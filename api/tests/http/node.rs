@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_api::{
-    Access, Api, HEARTBEAT_AFTER, HostNames, Parts,
+    Access, Api, ApiParts, HEARTBEAT_AFTER, HostNames,
     ports::{
         InstanceUsage, JobTypes, LiveStatus, MeasuredInstance, MetricsPage, NodeHealth, RpcError, TryStatus,
     },
@@ -27,7 +27,7 @@ use capstan_model::{
         versions,
     },
     requests::{
-        build::graph::{CreateCall, CreateError, CreateOutput, Created},
+        build::graph::{CreateCall, CreateError, CreateOutput, CreateResponse},
         json::JsonText,
         spec::Specs,
     },
@@ -142,7 +142,7 @@ impl TestNode {
         let handle = alone::start(disk, Arc::new(HostClock(Instant::now())), &["approval", "sleep"]).await;
         let draining = Arc::new(AtomicBool::new(false));
         let output = TestOutput::default();
-        let parts = Parts { heartbeat_after, ..parts_over(&handle, &draining, &output) };
+        let parts = ApiParts { heartbeat_after, ..parts_over(&handle, &draining, &output) };
         let api = Api::guarded(parts, access, HostNames::default());
         Self { api, cluster: handle, draining, output, _data: data }
     }
@@ -154,18 +154,18 @@ pub(crate) fn surface(cluster: &ClusterHandle) -> Api {
 }
 
 /// The parts of [`surface`], for tests that replace some.
-pub(crate) fn parts(cluster: &ClusterHandle) -> Parts {
+pub(crate) fn parts(cluster: &ClusterHandle) -> ApiParts {
     parts_over(cluster, &Arc::default(), &TestOutput::default())
 }
 
 /// As [`surface`], with other job types.
 pub(crate) fn surface_with(cluster: &ClusterHandle, job_types: Arc<dyn JobTypes>) -> Api {
-    Api::new(Parts { job_types, ..parts(cluster) })
+    Api::new(ApiParts { job_types, ..parts(cluster) })
 }
 
 /// The store, and stand-ins for the rest of a node.
-fn parts_over(cluster: &ClusterHandle, draining: &Arc<AtomicBool>, output: &TestOutput) -> Parts {
-    Parts {
+fn parts_over(cluster: &ClusterHandle, draining: &Arc<AtomicBool>, output: &TestOutput) -> ApiParts {
+    ApiParts {
         workflows: Arc::new(FixedSpecs(Arc::new(specs()))),
         job_types: Arc::new(TestTypes),
         live_status: Arc::new(Talkative(cluster.clone())),
@@ -250,12 +250,12 @@ impl Clock for StoppedClock {
 struct TestTypes;
 
 impl JobTypes for TestTypes {
-    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>> {
+    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>> {
         if calls.iter().any(|call| &*call.job_type == "slow") {
             return Box::pin(future::pending());
         }
         let created =
-            calls.iter().map(|call| Created { job: call.job, result: create_sleep(call) }).collect();
+            calls.iter().map(|call| CreateResponse { job: call.job, result: create_sleep(call) }).collect();
         Box::pin(future::ready(created))
     }
 }

@@ -22,7 +22,7 @@ use std::{
 
 use bytes::Bytes;
 use capstan_api::{
-    Api, Parts, Permission, Route, Scoped, all_routes,
+    Api, ApiParts, Permission, ProjectAccess, Route, all_routes,
     ports::{
         ExecAccepted, ExecError, ExecInput, ExecOutput, ExecResult, ExecSessions, ExecStart, SessionKey,
     },
@@ -31,7 +31,7 @@ use capstan_model::{
     auth::Author,
     ids::NodeId,
     machine::{command::Command, state::State, versions::NEWEST},
-    requests::triggers::{Declared, TriggerCommand, When},
+    requests::triggers::{DeclaredTrigger, TriggerCommand, TriggerSource},
 };
 use capstan_raft_store::handle::ProposeOptions;
 use futures::{StreamExt, future};
@@ -51,7 +51,7 @@ async fn no_route_crosses_projects() {
     let node = TestNode::start().await;
     node.raise_to(NEWEST).await;
     let clock = Arc::new(HostClock(Instant::now()));
-    let api = Api::new(Parts { exec: Arc::new(AnySession), clock, ..parts(&node.cluster) });
+    let api = Api::new(ApiParts { exec: Arc::new(AnySession), clock, ..parts(&node.cluster) });
     let root = token(&api, "", &["admin".to_owned()]).await;
     assert_eq!(call(&api, &root, r#"PATCH /cluster/v1/auth {"required":true}"#).await.status, 200);
     let (owner, stranger) = (member(&api, &root, "shop").await, member(&api, &root, "shop-staging").await);
@@ -114,7 +114,7 @@ async fn no_route_crosses_projects() {
 
     for route in all_routes().filter(|route| route.permission != Permission::Open) {
         let example = format!("{} {}", route.method, route.example_path());
-        if route.scoped != Scoped::Denied {
+        if route.scoped != ProjectAccess::Denied {
             faults.extend(
                 (!covered.contains(&(route.method, route.path))).then(|| format!("{example} has no case")),
             );
@@ -159,8 +159,8 @@ async fn member(api: &Api, root: &str, project: &str) -> String {
 /// Stands in for the scheduler.
 async fn declare(node: &TestNode, trigger: &str) {
     let Some(specs) = node.cluster.view().state().specs.current_id() else { return };
-    let when = When::Webhook { secret: "shop/till".parse().unwrap() };
-    let triggers = vec![Declared { name: trigger.into(), when, next: None, is_of_cluster: false }];
+    let when = TriggerSource::Webhook { secret: "shop/till".parse().unwrap() };
+    let triggers = vec![DeclaredTrigger { name: trigger.into(), when, next: None, is_of_cluster: false }];
     let declare = Command::Trigger(TriggerCommand::Declare { specs, triggers });
     node.cluster.propose(declare, ProposeOptions::progress()).await.unwrap().reply.unwrap();
 }

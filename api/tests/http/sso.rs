@@ -8,7 +8,7 @@ use std::{
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use capstan_api::{Api, Parts};
+use capstan_api::{Api, ApiParts};
 use capstan_model::{auth::exchange::CALLER_TOKENS_MAX, machine::versions::V6};
 use capstan_testing::provider::{FAR_FUTURE, FakeProvider, URL, id_token, sign};
 use http::Request;
@@ -48,7 +48,7 @@ impl World {
     async fn start() -> Self {
         let (node, provider) = (TestNode::start().await, Arc::new(FakeProvider::default()));
         node.raise_to(V6).await;
-        let api = Api::new(Parts { providers: Arc::clone(&provider) as _, ..parts(&node.cluster) });
+        let api = Api::new(ApiParts { providers: Arc::clone(&provider) as _, ..parts(&node.cluster) });
         let world = Self { node, api, provider };
         world.call("PUT", "auth/issuers", json!({ "ci": issuer() }), 200).await;
         world

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use capstan_model::{
     machine::{command::Command, versions},
-    requests::triggers::{Declared, TriggerCommand, When},
+    requests::triggers::{DeclaredTrigger, TriggerCommand, TriggerSource},
 };
 use capstan_raft_store::handle::ProposeOptions;
 use http::{
@@ -105,8 +105,9 @@ steps: {wait: {sleep: 1s}}
 
     // This node has no scheduler, which would declare the trigger.
     let specs = node.cluster.view().state().specs.current_id().unwrap();
-    let when = When::Webhook { secret: "hook".parse().unwrap() };
-    let triggers = vec![Declared { name: "ship/github".into(), when, next: None, is_of_cluster: false }];
+    let when = TriggerSource::Webhook { secret: "hook".parse().unwrap() };
+    let triggers =
+        vec![DeclaredTrigger { name: "ship/github".into(), when, next: None, is_of_cluster: false }];
     let declare = Command::Trigger(TriggerCommand::Declare { specs, triggers });
     node.cluster.propose(declare, ProposeOptions::progress()).await.unwrap().reply.unwrap();
     let pause = "/cluster/v1/triggers/ship/github/pause";

@@ -36,8 +36,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    read::Reader,
-    verify::{Verified, verify},
+    read::BackupReader,
+    verify::{VerifiedBackup, verify},
     write::Writer,
 };
 

@@ -6,7 +6,7 @@ use capstan_model::{mutant, secrets::Key};
 use crate::{
     BackupError, FIRST_LINE, Header, Row, Summary,
     frame::{FrameReader, KEYS, LAST, ROWS},
-    rows::{Tally, take},
+    rows::{RowDigest, take},
 };
 
 /// The first line without its format.
@@ -31,20 +31,20 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 /// Reads a backup, row by row, in the order of the keys. After an error it returns no more rows.
 ///
 /// Each returned row is intact. Only the end of the iteration shows whether rows are missing.
-pub struct Reader<R> {
+pub struct BackupReader<R> {
     header: Header,
     keys: Vec<Key>,
     frames: FrameReader<BufReader<R>>,
     /// The part of the stream after the last row that was returned.
     stream: BytesMut,
-    tally: Tally,
+    tally: RowDigest,
     last_key: Vec<u8>,
     /// The content of the last frame, once it was read.
     summary: Option<Summary>,
     has_failed: bool,
 }
 
-impl<R: Read> Reader<R> {
+impl<R: Read> BackupReader<R> {
     /// Reads the header and the first frame, whose checksum covers the header.
     pub fn new(input: R) -> Result<Self, BackupError> {
         let mut input = BufReader::new(input);
@@ -73,7 +73,7 @@ impl<R: Read> Reader<R> {
             keys: Vec::new(),
             frames: FrameReader::new(input, &lines)?,
             stream: BytesMut::new(),
-            tally: Tally::default(),
+            tally: RowDigest::default(),
             last_key: Vec::new(),
             summary: None,
             has_failed: false,
@@ -166,7 +166,7 @@ impl<R: Read> Reader<R> {
     }
 }
 
-impl<R: Read> Iterator for Reader<R> {
+impl<R: Read> Iterator for BackupReader<R> {
     type Item = Result<Row, BackupError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -29,19 +29,19 @@ pub(crate) fn take(stream: &mut BytesMut) -> Option<Row> {
 }
 
 /// Counts and hashes the rows of a file. Writer and reader compare the results.
-pub(crate) struct Tally {
+pub(crate) struct RowDigest {
     /// The number of rows by the first byte of their keys.
     rows: [u64; 256],
     hasher: Xxh3,
 }
 
-impl Default for Tally {
+impl Default for RowDigest {
     fn default() -> Self {
         Self { rows: [0; 256], hasher: Xxh3::default() }
     }
 }
 
-impl Tally {
+impl RowDigest {
     pub(crate) fn count(&mut self, key: &[u8]) {
         self.rows[usize::from(key.first().copied().unwrap_or_default())] += 1;
     }

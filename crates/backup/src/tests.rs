@@ -7,7 +7,9 @@ use capstan_model::{
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId},
     machine::{
         apply::apply,
-        command::{Command, Condition, Entry, Idempotency, IdempotencyScope, NodeJoined, Sealed},
+        command::{
+            Command, EncodedCommand, Entry, Idempotency, IdempotencyScope, NodeJoined, WriteCondition,
+        },
         rows::{Key, RowChange, RowSink, Table, row_hash},
         state::State,
         versions,
@@ -43,14 +45,15 @@ fn sample() -> (Header, Rows) {
     let put = |number| Command::PutVariable {
         name: format!("v{number}").parse().unwrap(),
         value: noise(number, 3_000).into(),
-        condition: Condition::Any,
+        condition: WriteCondition::Any,
     };
     let first = [Command::FoundCluster { cluster: ClusterId(0xc1) }, Command::NodeJoined(joined)];
     let commands = first.into_iter().chain((0..VARIABLES).map(put));
     let scope =
         IdempotencyScope { caller: "ann".into(), method: "PUT".into(), path: "/".into(), key: "k".into() };
     let call = |seq| (seq == LAST_COMMAND).then(|| Idempotency { scope: scope.clone(), body_hash: 1 });
-    let seal = |(seq, command)| Sealed::new(CommandId { incarnation, seq }, call(seq), command).unwrap();
+    let seal =
+        |(seq, command)| EncodedCommand::new(CommandId { incarnation, seq }, call(seq), command).unwrap();
     let entry = Entry::V1 {
         time: Timestamp(1_000_000_000),
         settled: vec![],
@@ -114,7 +117,7 @@ fn an_intact_backup_is_accepted_with_all_its_rows() {
     assert_eq!(verified.summary.rows[&(Table::Idempotency as u8)], 1);
     assert_eq!(verified.summary.rows.values().sum::<u64>(), rows.len() as u64);
 
-    let mut reader = Reader::new(&file[..]).unwrap();
+    let mut reader = BackupReader::new(&file[..]).unwrap();
     let read: Rows = reader.by_ref().map(Result::unwrap).collect();
     assert_eq!(read, rows);
     assert_eq!(reader.finish().unwrap(), verified.summary);
@@ -130,7 +133,7 @@ fn a_backup_has_the_keys_that_it_was_given() {
         writer.keys(&keys).unwrap();
         rows.iter().for_each(|(key, value)| writer.row(key, value).unwrap());
         let written = writer.finish().unwrap();
-        assert_eq!(Reader::new(&written[..]).unwrap().keys(), keys);
+        assert_eq!(BackupReader::new(&written[..]).unwrap().keys(), keys);
         assert_eq!(verify(&written[..]).unwrap().header, header);
         assert_eq!(written == file(&header, &rows), keys.is_empty(), "only keys change the format");
     }
@@ -183,7 +186,7 @@ fn a_backup_that_ends_between_two_frames_is_incomplete() {
         let refused = verify(&file[..end]);
         assert!(matches!(refused, Err(BackupError::Incomplete { .. })), "{end}: {refused:?}");
     }
-    let last = Reader::new(&file[..file.len() - 1]).unwrap().finish().unwrap_err();
+    let last = BackupReader::new(&file[..file.len() - 1]).unwrap().finish().unwrap_err();
     assert_eq!(last.to_string(), format!("it is incomplete: it ends after {} rows", rows.len()));
 }
 
@@ -263,7 +266,7 @@ fn rows_out_of_order_are_refused() {
         writer.row(key, b"").unwrap();
     }
     let file = writer.finish().unwrap();
-    let refused = Reader::new(&file[..]).unwrap().finish().unwrap_err();
+    let refused = BackupReader::new(&file[..]).unwrap().finish().unwrap_err();
     assert_eq!(refused.to_string(), "it is damaged: row 2 is out of order");
 }
 
@@ -284,7 +287,7 @@ proptest! {
             writer.row(key, value).unwrap();
         }
         let file = writer.finish().unwrap();
-        let read = Reader::new(&file[..]).unwrap().map(Result::unwrap);
+        let read = BackupReader::new(&file[..]).unwrap().map(Result::unwrap);
         let read: BTreeMap<_, _> = read.map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
         prop_assert_eq!(read, rows);
     }

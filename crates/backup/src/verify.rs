@@ -7,11 +7,11 @@ use capstan_model::machine::{
     versions,
 };
 
-use crate::{BackupError, Header, Reader, Row, Summary};
+use crate::{BackupError, BackupReader, Header, Row, Summary};
 
 /// An intact backup of a valid state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifiedBackup {
     pub header: Header,
     pub summary: Summary,
     /// The number of secrets whose key is not in the backup.
@@ -23,13 +23,13 @@ pub struct Verified {
 /// Checks the archive, variables and replies to idempotent calls row by row. All other rows refer to each
 /// other, so they are in memory together. They determine how much memory this needs: unfinished requests,
 /// LRPs, tasks, 128 MiB of specs, and some small tables. Each variable adds eight bytes.
-pub fn verify(input: impl Read) -> Result<Verified, BackupError> {
-    let mut reader = Reader::new(input)?;
+pub fn verify(input: impl Read) -> Result<VerifiedBackup, BackupError> {
+    let mut reader = BackupReader::new(input)?;
     let (header, keys) = (reader.header().clone(), reader.keys().to_vec());
     if header.version > versions::NEWEST {
         return Err(BackupError::NewerVersion { found: header.version, known: versions::NEWEST });
     }
-    let (mut alone, mut failure) = (Alone::default(), None);
+    let (mut alone, mut failure) = (RowChecks::default(), None);
     let rows = reader.by_ref().map_while(|row| {
         let row = row.and_then(|row| alone.check(row, header.index));
         row.map_err(|error| failure = Some(error)).ok()
@@ -42,7 +42,7 @@ pub fn verify(input: impl Read) -> Result<Verified, BackupError> {
     compare(&header, &state, state.checksum().wrapping_add(alone.checksum))?;
     invariant::check_loaded(&state).map_err(invalid)?;
     invariant::check_revisions(alone.revisions, state.variables.revision()).map_err(invalid)?;
-    Ok(Verified {
+    Ok(VerifiedBackup {
         header,
         summary: reader.finish()?,
         secrets_without_key: state.secrets.count_without(&keys),
@@ -51,14 +51,14 @@ pub fn verify(input: impl Read) -> Result<Verified, BackupError> {
 
 /// The facts about rows that were checked one by one.
 #[derive(Default)]
-struct Alone {
+struct RowChecks {
     /// Their share in the checksum.
     checksum: u128,
     /// Those of all variables.
     revisions: Vec<u64>,
 }
 
-impl Alone {
+impl RowChecks {
     /// Checks a row that refers to no others. Returns all other rows.
     fn check(&mut self, (key, value): Row, index: u64) -> Result<Option<Row>, BackupError> {
         match Table::of(&key) {

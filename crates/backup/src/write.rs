@@ -5,7 +5,7 @@ use capstan_model::secrets::Key;
 use crate::{
     FIRST_LINE, Header,
     frame::{CONTENT_BYTES_MAX, FrameWriter, KEYS, LAST, ROWS},
-    rows::{Tally, head},
+    rows::{RowDigest, head},
 };
 
 /// Writes a backup, frame by frame. The file is complete only after [`Writer::finish`].
@@ -15,7 +15,7 @@ pub struct Writer<W> {
     content: Vec<u8>,
     /// The most bytes in `content`. Tests write smaller frames.
     pub(crate) content_bytes_max: usize,
-    tally: Tally,
+    tally: RowDigest,
 }
 
 impl<W: Write> Writer<W> {
@@ -25,7 +25,7 @@ impl<W: Write> Writer<W> {
             frames: FrameWriter::new(output, lines.as_bytes())?,
             content: vec![ROWS],
             content_bytes_max: CONTENT_BYTES_MAX,
-            tally: Tally::default(),
+            tally: RowDigest::default(),
         })
     }
 

@@ -89,43 +89,43 @@ pub enum Command {
     Login(CalledAlone<login::Login>),
     /// List the clusters that you have logged in to, and switch between them
     #[command(after_help = EXIT_CODES)]
-    Context(Called<context::ContextCommand>),
+    Context(ClientCommand<context::ContextCommand>),
     /// Read and write variables, the cluster's named values
     #[command(after_help = EXIT_CODES)]
-    Variable(Called<variable::VariableCommand>),
+    Variable(ClientCommand<variable::VariableCommand>),
     /// Show the state of the cluster, and manage its version and certificates
     #[command(after_help = EXIT_CODES)]
-    Cluster(Called<cluster::ClusterCommand>),
+    Cluster(ClientCommand<cluster::ClusterCommand>),
     /// Take, show and check backups of the cluster
     #[command(after_help = EXIT_CODES)]
-    Backup(Called<backup::BackupCommand>),
+    Backup(ClientCommand<backup::BackupCommand>),
     /// List, add, drain and remove nodes
     #[command(after_help = EXIT_CODES)]
-    Node(Called<node::NodeCommand>),
+    Node(ClientCommand<node::NodeCommand>),
     /// Start, follow and control requests
     #[command(after_help = EXIT_CODES)]
-    Request(Called<request::RequestCommand>),
+    Request(ClientCommand<request::RequestCommand>),
     /// Show, pause and run the schedules, webhooks and other triggers of requests
     #[command(after_help = EXIT_CODES)]
-    Trigger(Called<trigger::TriggerCommand>),
+    Trigger(ClientCommand<trigger::TriggerCommand>),
     /// Set and list secrets, which processes get and nobody can read
     #[command(after_help = EXIT_CODES)]
-    Secret(Called<secret::SecretCommand>),
+    Secret(ClientCommand<secret::SecretCommand>),
     /// List jobs that wait for approval
     #[command(after_help = EXIT_CODES)]
-    Approval(Called<approval::ApprovalCommand>),
+    Approval(ClientCommand<approval::ApprovalCommand>),
     /// List past events of the cluster
     #[command(after_help = EXIT_CODES)]
-    Event(Called<event::EventCommand>),
+    Event(ClientCommand<event::EventCommand>),
     /// Create, update and show long-running processes
     #[command(visible_alias = "process", after_help = EXIT_CODES)]
-    Lrp(Called<lrp::LrpCommand>),
+    Lrp(ClientCommand<lrp::LrpCommand>),
     /// Run the services of a compose file
     #[command(after_help = EXIT_CODES)]
     Compose(CalledAlone<compose::Compose>),
     /// Upload, list and delete the images that the cluster stores
     #[command(after_help = EXIT_CODES)]
-    Image(Called<image::ImageCommand>),
+    Image(ClientCommand<image::ImageCommand>),
     /// Run a command in an instance
     #[command(after_help = exec::EXIT_CODES)]
     Exec(CalledAlone<exec::Exec>),
@@ -134,37 +134,37 @@ pub enum Command {
     Endpoints(CalledAlone<endpoints::Endpoints>),
     /// Serve LRPs under their host names, with HTTPS
     #[command(after_help = EXIT_CODES)]
-    Ingress(Called<ingress::IngressCommand>),
+    Ingress(ClientCommand<ingress::IngressCommand>),
     /// Create, show and cancel tasks, which run once
     #[command(after_help = EXIT_CODES)]
-    Task(Called<task::TaskCommand>),
+    Task(ClientCommand<task::TaskCommand>),
     /// Create, list, move and delete volumes, which keep data on one cell
     #[command(after_help = EXIT_CODES)]
-    Volume(Called<volume::VolumeCommand>),
+    Volume(ClientCommand<volume::VolumeCommand>),
     /// Show and evacuate cells, which host instances and tasks
     #[command(after_help = EXIT_CODES)]
-    Cell(Called<cell::CellCommand>),
+    Cell(ClientCommand<cell::CellCommand>),
     /// List and mark domains for clients of Diego's API
     #[command(after_help = EXIT_CODES)]
-    Domain(Called<domain::DomainCommand>),
+    Domain(ClientCommand<domain::DomainCommand>),
     /// Show and change the settings of the cluster
     #[command(after_help = EXIT_CODES)]
-    Settings(Called<settings::SettingsCommand>),
+    Settings(ClientCommand<settings::SettingsCommand>),
     /// Create and list projects, to which roles can be scoped
     #[command(after_help = EXIT_CODES)]
-    Project(Called<project::ProjectCommand>),
+    Project(ClientCommand<project::ProjectCommand>),
     /// Create and revoke tokens, which identify callers
     #[command(after_help = EXIT_CODES)]
-    Token(Called<token::TokenCommand>),
+    Token(ClientCommand<token::TokenCommand>),
     /// Show and change the rules for callers
     #[command(after_help = EXIT_CODES)]
-    Auth(Called<auth::AuthCommand>),
+    Auth(ClientCommand<auth::AuthCommand>),
     /// List changes with their callers
     #[command(after_help = EXIT_CODES)]
     Audit(CalledAlone<auth::audit::Audit>),
     /// Check request specs, and push them to the cluster
     #[command(after_help = EXIT_CODES)]
-    Spec(Called<spec::SpecCommand>),
+    Spec(ClientCommand<spec::SpecCommand>),
     /// Open the web UI in a browser, signed in
     #[command(after_help = EXIT_CODES)]
     Ui(CalledAlone<ui::Ui>),
@@ -226,7 +226,7 @@ impl Command {
 
 /// A subcommand with the options of every client command.
 #[derive(Debug, clap::Args)]
-pub struct Called<C: clap::Subcommand> {
+pub struct ClientCommand<C: clap::Subcommand> {
     #[command(flatten)]
     options: CallOptions,
     #[command(subcommand)]

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
-use capstan_formats::{spec::JobSignature, text_file::Malformed};
-use capstan_model::requests::build::graph::{CreateCall, Created};
+use capstan_formats::{spec::JobSignature, text_file::ParseError};
+use capstan_model::requests::build::graph::{CreateCall, CreateResponse};
 use futures::future::BoxFuture;
 
 use crate::failure::{Exit, Failure};
@@ -84,11 +84,11 @@ pub struct SpecFiles {
 }
 
 /// The path within the directory, and the text or the reason why it cannot be read.
-pub type SpecFile = (String, Result<String, Malformed>);
+pub type SpecFile = (String, Result<String, ParseError>);
 
 pub trait JobFactory: Send + Sync {
     /// Creates the job of each call. The results come in any order.
-    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>>;
+    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>>;
 
     /// The args that each job type needs and sets.
     fn signatures(&self) -> BoxFuture<'static, BTreeMap<Arc<str>, JobSignature>>;

@@ -10,7 +10,7 @@ use std::{
 
 use capstan_client::spin_cycle::UtcTime;
 use capstan_formats::{spec::JobSignature, text_file};
-use capstan_model::requests::build::graph::{CreateCall, CreateError, CreateOutput, Created};
+use capstan_model::requests::build::graph::{CreateCall, CreateError, CreateOutput, CreateResponse};
 use clap::Parser;
 use futures::future::{BoxFuture, ready};
 use tokio::{
@@ -132,11 +132,11 @@ impl SpecTools for Files {
 }
 
 impl JobFactory for Files {
-    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>> {
+    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>> {
         let created = |call: CreateCall| {
             let built_in = matches!(&*call.job_type, "noop" | "sleep" | "shell-command" | "http-request");
             let result = if built_in { Ok(CreateOutput::default()) } else { Err(CreateError::UnknownType) };
-            Created { job: call.job, result }
+            CreateResponse { job: call.job, result }
         };
         Box::pin(ready(calls.into_iter().map(created).collect()))
     }

@@ -24,18 +24,18 @@ pub enum TriggerCommand {
     /// List triggers with their next and last runs
     Ls,
     /// Show a trigger, with the last deliveries of a webhook
-    Show(Named),
+    Show(TriggerArg),
     /// Show the next five times of a schedule
-    Next(Named),
+    Next(TriggerArg),
     /// Start no requests until it is resumed, also after a push
-    Pause(Named),
+    Pause(TriggerArg),
     /// End a pause; the starts during it do not happen
-    Resume(Named),
+    Resume(TriggerArg),
     /// Start the request of a trigger now
     #[command(after_help = crate::EXIT_CODES)]
     Run {
         #[command(flatten)]
-        named: Named,
+        named: TriggerArg,
         /// Wait until the request ends; the exit code is 0 only if it is complete
         #[arg(short, long)]
         wait: bool,
@@ -43,7 +43,7 @@ pub enum TriggerCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Named {
+pub struct TriggerArg {
     /// REQUEST/NAME, or REQUEST if it has one trigger
     trigger: String,
 }
@@ -106,7 +106,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-impl Named {
+impl TriggerArg {
     /// The request type and the name.
     async fn find(&self, client: &Client) -> Result<(String, String), Failure> {
         if let Some((request, name)) = self.trigger.rsplit_once('/') {

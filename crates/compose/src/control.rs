@@ -12,7 +12,7 @@ use crate::{
     Error, Observer,
     builds::read_unless_built,
     classic,
-    convert::{Condition, Project},
+    convert::{Project, StartCondition},
     deployed::{self, DeployedLrp, Marker},
     down, files,
     load::Selection,
@@ -151,8 +151,9 @@ pub async fn start(
         check_tasks(&lrps, &deployed::tasks(client, project).await?)?;
     }
     let starts = lrps.iter().rev().map(|lrp| {
-        let condition =
-            |name| if lrp.marker.healthy.contains(name) { Condition::Healthy } else { Condition::Started };
+        let condition = |name| {
+            if lrp.marker.healthy.contains(name) { StartCondition::Healthy } else { StartCondition::Started }
+        };
         Start {
             name: &lrp.marker.service,
             guid: &lrp.lrp.process_guid,

@@ -8,7 +8,7 @@ use capstan_model::machine::sha256;
 use serde_json::json;
 
 use crate::{
-    convert::{Condition, Service},
+    convert::{Service, StartCondition},
     deployed::{Marker, TaskVersion},
 };
 
@@ -153,7 +153,7 @@ fn mark(
                     due.insert(task.clone());
                 }
             }
-            let healthy = service.dependencies.iter().filter(|on| on.condition == Condition::Healthy);
+            let healthy = service.dependencies.iter().filter(|on| on.condition == StartCondition::Healthy);
             marker.healthy = healthy.map(|on| on.service.clone()).collect();
             let followed = service.dependencies.iter().filter(|on| on.restarts);
             marker.follows = followed.map(|on| on.service.clone()).collect();

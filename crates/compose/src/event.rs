@@ -39,7 +39,7 @@ pub enum Event {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub enum ConsentReply {
     Yes,
     No,
     /// There is nobody to ask.
@@ -50,7 +50,7 @@ pub enum Answer {
 pub trait Observer {
     fn event(&mut self, event: Event);
     /// Asks before data is hidden or deleted.
-    fn ask(&mut self, question: &str) -> Answer;
+    fn ask(&mut self, question: &str) -> ConsentReply;
 }
 
 impl Event {
@@ -91,9 +91,9 @@ impl dyn Observer + '_ {
 
     pub(crate) fn confirm(&mut self, question: &str) -> Result<(), Error> {
         match self.ask(question) {
-            Answer::Yes => Ok(()),
-            Answer::No => Err(Error::Declined),
-            Answer::Absent => Err(Error::Unconfirmed(question.to_owned())),
+            ConsentReply::Yes => Ok(()),
+            ConsentReply::No => Err(Error::Declined),
+            ConsentReply::Absent => Err(Error::Unconfirmed(question.to_owned())),
         }
     }
 }

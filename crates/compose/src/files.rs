@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::{
     Error, Observer,
     convert::{self, Project},
-    finding::{Findings, Origin},
+    finding::{Findings, KeyLocation},
     load::{self, Loader, LocalDisk, Node, Selection, Variables},
     step,
 };
@@ -60,7 +60,7 @@ pub(crate) fn read_project(
 pub fn project_name(selection: &Selection, observer: &mut dyn Observer) -> Result<String, Error> {
     let findings = Findings::default();
     let name = match &selection.project_name {
-        Some(name) => findings.keep(load::checked_name(name, &Origin::of_file("--project-name", 0))),
+        Some(name) => findings.keep(load::checked_name(name, &KeyLocation::of_file("--project-name", 0))),
         None => local_loader(selection, &findings)?.load(selection).map(|document| document.name),
     };
     if name.is_none() {

@@ -13,7 +13,7 @@ use crate::{Error, Event, Observer};
 
 /// A key in a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Origin {
+pub(crate) struct KeyLocation {
     pub(crate) file: Arc<str>,
     /// From 1; 0 stands for the whole file.
     pub(crate) line: u64,
@@ -23,25 +23,25 @@ pub(crate) struct Origin {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    at: Origin,
+    at: KeyLocation,
     text: String,
     /// The remedy of an error. A note has none.
     next: Option<String>,
 }
 
 /// A value, or the reason why a key gives none. That reason may be a note.
-pub(crate) type Checked<T = ()> = Result<T, Finding>;
+pub(crate) type KeyResult<T = ()> = Result<T, Finding>;
 
 /// Notes come first, and both kinds are in the order of their lines. A key has at most one error, because
 /// further ones would only follow from the first.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    all: RefCell<BTreeMap<(bool, Origin, String), Finding>>,
+    all: RefCell<BTreeMap<(bool, KeyLocation, String), Finding>>,
     /// Counts repeated errors too.
     pub(crate) errors: Cell<usize>,
 }
 
-impl Origin {
+impl KeyLocation {
     pub(crate) fn of_file(file: &str, line: u64) -> Self {
         Self { file: file.into(), line, key: "".into() }
     }
@@ -57,7 +57,7 @@ impl Origin {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Origin { file, line, key } = &self.at;
+        let KeyLocation { file, line, key } = &self.at;
         let line = if *line == 0 { String::new() } else { format!(":{line}") };
         let key = if key.is_empty() { String::new() } else { format!(" {key}:") };
         f.write_str(&escape::line(&format!("{file}{line}:{key} {}", self.text)))
@@ -73,7 +73,7 @@ impl Findings {
     }
 
     /// Returns the value, or records why there is none.
-    pub(crate) fn keep<T>(&self, checked: Checked<T>) -> Option<T> {
+    pub(crate) fn keep<T>(&self, checked: KeyResult<T>) -> Option<T> {
         checked.map_err(|finding| self.add(finding)).ok()
     }
 

@@ -47,7 +47,7 @@ pub use self::{
     convert::split_words,
     due::ServiceAction,
     error::Error,
-    event::{Answer, Event, Observer},
+    event::{ConsentReply, Event, Observer},
     finding::Finding,
     load::Selection,
     step::{ComposeStep, ComposeStepError},

@@ -21,7 +21,7 @@ use capstan_model::{
 use crate::{
     convert::{Pin, Project, Service, VolumeKind},
     deployed::{self, DeployedLrp},
-    finding::{Findings, Origin},
+    finding::{Findings, KeyLocation},
 };
 
 const ENABLE_IMAGES: &str = "capstan cell ls; docs/guides/containers.md shows how to enable images on a cell";
@@ -155,7 +155,7 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
     let home = chosen.or(earlier).or_else(|| survey.emptiest_cell()).cloned();
     let Some(home) = home else {
         let file = project.services.first().map_or("", |service| &*service.at.file);
-        findings.add(Origin::of_file(file, 0).error("no open cell runs images", ENABLE_IMAGES));
+        findings.add(KeyLocation::of_file(file, 0).error("no open cell runs images", ENABLE_IMAGES));
         return placement;
     };
     for name in project.volumes.keys() {

@@ -10,7 +10,7 @@ use std::{
 
 use capstan_client::{Client, Image, words::plain};
 use capstan_model::requests::steps::{REQUEST_ID, is_project_name};
-use capstan_os::{Draft, archive::Packer};
+use capstan_os::{DraftFile, archive::Packer};
 use serde::{Deserialize, Deserializer};
 use tokio::{
     runtime::Runtime,
@@ -18,11 +18,11 @@ use tokio::{
 };
 
 use crate::{
-    Answer, Error, Event, Observer, certificates,
+    ConsentReply, Error, Event, Observer, certificates,
     convert::Project,
     deployed::{self, DeployedLrp},
     files,
-    finding::{Findings, Origin},
+    finding::{Findings, KeyLocation},
     load::{Disk, Selection, StepFiles, Variables, joined},
     one_off::{OneOffContainer, RunOptions},
     plan::UpOptions,
@@ -93,7 +93,7 @@ impl ComposeStep {
             findings.report(&mut self.log(log))?;
         }
         // The node has another user. No third one can enter the directory of the archive.
-        let mut draft = Draft::create(archive.with_extension("part"), 0o644, &[])?.ignore_umask()?;
+        let mut draft = DraftFile::create(archive.with_extension("part"), 0o644, &[])?.ignore_umask()?;
         let mut select = |path: &Path| files.select(path);
         if let Ok((_, Some(error))) | Err(error) = Packer::pack(&files.top, &[], &mut select, &mut draft.file)
         {
@@ -176,7 +176,7 @@ impl ComposeStep {
     fn log<'a>(&self, to: &'a mut dyn Write) -> StepLog<'a> {
         StepLog {
             to,
-            answer: if self.hide_data { Answer::Yes } else { Answer::Absent },
+            answer: if self.hide_data { ConsentReply::Yes } else { ConsentReply::Absent },
             waits: BTreeSet::new(),
         }
     }
@@ -237,7 +237,7 @@ impl ComposeStep {
 /// Writes events as lines. Nobody can answer questions there.
 struct StepLog<'a> {
     to: &'a mut dyn Write,
-    answer: Answer,
+    answer: ConsentReply,
     waits: BTreeSet<String>,
 }
 
@@ -249,7 +249,7 @@ impl Observer for StepLog<'_> {
         }
     }
 
-    fn ask(&mut self, _: &str) -> Answer {
+    fn ask(&mut self, _: &str) -> ConsentReply {
         self.answer
     }
 }
@@ -271,7 +271,8 @@ pub(crate) fn replace_builds(
             Ok(service) => by_tag.extend(service.build.as_ref().map(|build| (build.tag.clone(), image))),
             Err(_) if findings.has_errors() => {}
             Err(_) => findings.add(
-                Origin::of_file("images", 0).error(format!("there is no service {name}"), "correct the step"),
+                KeyLocation::of_file("images", 0)
+                    .error(format!("there is no service {name}"), "correct the step"),
             ),
         }
     }

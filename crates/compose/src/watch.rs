@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::{
     Error,
-    convert::Condition,
+    convert::StartCondition,
     deployed::{activity, has_given_up},
     due::Activity,
     output::find_in_stderr,
@@ -35,7 +35,7 @@ const DOWN_ADVICE: &str =
 pub(crate) struct Watch {
     pub(crate) version: u32,
     /// `Completed` means that the wait is over.
-    pub(crate) reached: Option<Condition>,
+    pub(crate) reached: Option<StartCondition>,
     pub(crate) reason: String,
     /// The cell of a task, which the API names only while that runs.
     pub(crate) cell_id: String,
@@ -68,7 +68,7 @@ impl Watch {
     }
 
     pub(crate) fn is_over(&self) -> bool {
-        self.has_ended || self.reached == Some(Condition::Completed)
+        self.has_ended || self.reached == Some(StartCondition::Completed)
     }
 
     pub(crate) async fn poll(&mut self, client: &Client, guid: &str, is_alone: bool) -> Result<(), Error> {
@@ -79,7 +79,7 @@ impl Watch {
         self.has_exited = activity(records) == Activity::Exited;
         if deployment.has_succeeded || update.course_of(version) == Course::Waits {
             self.recovered = records.iter().find(|record| record.crash_count > 0).cloned();
-            (self.reached, self.crash) = (Some(Condition::Completed), None);
+            (self.reached, self.crash) = (Some(StartCondition::Completed), None);
             return Ok(());
         } else if *failure == Some(DeploymentFailure::Replaced) {
             let versions = client.lrp_versions(guid, Some(1)).await?.versions;
@@ -102,10 +102,10 @@ impl Watch {
             if !self.has_ended && !may_recover {
                 return Err(error);
             }
-            (self.reached, self.crash) = (Some(Condition::Started), Some(error));
+            (self.reached, self.crash) = (Some(StartCondition::Started), Some(error));
         }
         if update.version == version && update.updated >= update.instances {
-            self.reached = Some(Condition::Healthy);
+            self.reached = Some(StartCondition::Healthy);
         }
         self.reason = self.explain(client, guid, update, records).await;
         Ok(())
@@ -137,7 +137,7 @@ impl Watch {
             let failed = find_in_stderr(reason, client, guid, late.index, Some(self.version)).await.pop();
             let is_slow = self.starts_since.get_or_insert_with(Instant::now).elapsed() > START_MAX;
             if failed.is_some() || is_slow {
-                self.reached = Some(Condition::Started);
+                self.reached = Some(StartCondition::Started);
                 let output =
                     failed.map_or_else(|| "has not passed yet".to_owned(), |text| format!("fails: {text}"));
                 let advice = if self.is_down && is_slow { DOWN_ADVICE } else { "" };

@@ -37,7 +37,7 @@ use crate::{
     channel::{receive, receive_fd, send, send_fd},
     failure::{Context, report},
     request::Enter,
-    streams::{Streams, copy_input},
+    streams::{OutputCopiers, copy_input},
 };
 
 const SOCKET: &str = "enter.sock";
@@ -132,7 +132,7 @@ pub(crate) fn run(enter: Enter) -> io::Result<u8> {
     signals.thread_block()?;
 
     let size = enter.terminal.then(|| tcgetwinsize(io::stdin())).transpose().cannot("use the terminal")?;
-    let mut streams = Streams::new()?;
+    let mut streams = OutputCopiers::new()?;
     // With a terminal, the pipes carry only the errors of crun.
     let pipes = if size.is_some() { streams.pipes(io::pipe()?.0) } else { streams.pipes(io::stdin()) }?;
     send(&socket, &Call::Run { enter, size: size.map(|size| (size.ws_row, size.ws_col)) })?;

@@ -82,7 +82,7 @@ pub enum ImageRequest {
     /// Prints the digest of a tag.
     Resolve { store: Store, image: String },
     /// Pulls and unpacks an image unless it is present. Appends its progress to the existing file `progress`,
-    /// or else to standard error. Standard output is a [`Pulled`] in JSON.
+    /// or else to standard error. Standard output is a [`PulledImage`] in JSON.
     Pull { store: Store, image: String, progress: Option<PathBuf> },
     /// Prints the [`capstan_types::cluster::ImageDefaults`] of an image, in JSON.
     Inspect { store: Store, image: String },
@@ -94,7 +94,7 @@ pub enum ImageRequest {
 
 /// An image that is ready to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pulled {
+pub struct PulledImage {
     pub digest: String,
     pub health: Option<ImageHealth>,
 }
@@ -156,7 +156,7 @@ pub struct StepOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forward {
     pub local: u16,
-    pub door: Door,
+    pub door: TunnelPort,
     pub port: u16,
 }
 
@@ -238,7 +238,7 @@ pub struct Membership {
     /// Names that lead to the container itself.
     pub names: Vec<String>,
     /// Where other members connect. Tasks and jobs have no door.
-    pub door: Option<Door>,
+    pub door: Option<TunnelPort>,
     /// Without one, the container reaches other members only through their doors.
     #[serde(default)]
     pub address: Option<Ipv4Addr>,
@@ -258,7 +258,7 @@ impl Membership {
 
 /// A host port that leads into a container, for callers with the ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Door {
+pub struct TunnelPort {
     pub address: IpAddr,
     pub port: u16,
     pub ticket: [u8; 16],
@@ -269,7 +269,7 @@ pub struct Door {
 pub enum NetworkFile {
     V1 {
         /// The doors of the healthy instances, by the names of their LRPs. A name may have none.
-        names: BTreeMap<String, Vec<Door>>,
+        names: BTreeMap<String, Vec<TunnelPort>>,
         #[serde(default)]
         instances: Vec<Instance>,
     },
@@ -279,7 +279,7 @@ pub enum NetworkFile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
     pub address: Ipv4Addr,
-    pub door: Door,
+    pub door: TunnelPort,
     /// Those of its LRP.
     pub names: Vec<String>,
     /// The name of its index, which both copies have during an update.

@@ -25,14 +25,14 @@ const BUFFER_BYTES: usize = 16 * 1024;
 const REST_BYTES: usize = 1024 * 1024;
 
 /// Dropping it waits until all output so far is copied.
-pub(crate) struct Streams {
+pub(crate) struct OutputCopiers {
     /// Nothing is written: it closes when the program has ended.
     running: Option<PipeWriter>,
     ended: PipeReader,
     copiers: Vec<JoinHandle<()>>,
 }
 
-impl Streams {
+impl OutputCopiers {
     pub(crate) fn new() -> io::Result<Self> {
         let (ended, running) = io::pipe()?;
         Ok(Self { running: Some(running), ended, copiers: Vec::new() })
@@ -78,7 +78,7 @@ impl Streams {
     }
 }
 
-impl Drop for Streams {
+impl Drop for OutputCopiers {
     fn drop(&mut self) {
         self.running = None;
         for copier in self.copiers.drain(..) {

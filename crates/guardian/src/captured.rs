@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::drain::Sink;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Captured {
+pub struct CapturedOutput {
     /// At most [`STREAM_BYTES_MAX`].
     pub bytes: Vec<u8>,
     /// The number of bytes before them.
@@ -41,9 +41,9 @@ impl Tail {
         self.dropped + self.kept.len() as u64
     }
 
-    pub(crate) fn finish(mut self) -> Captured {
+    pub(crate) fn finish(mut self) -> CapturedOutput {
         self.cut();
-        Captured { bytes: self.kept, dropped: self.dropped }
+        CapturedOutput { bytes: self.kept, dropped: self.dropped }
     }
 
     fn cut(&mut self) {
@@ -75,6 +75,6 @@ mod tests {
         let mut tail = Tail::default();
         tail.push(b"hello ");
         tail.push(b"world");
-        assert_eq!(tail.finish(), Captured { bytes: b"hello world".to_vec(), dropped: 0 });
+        assert_eq!(tail.finish(), CapturedOutput { bytes: b"hello world".to_vec(), dropped: 0 });
     }
 }

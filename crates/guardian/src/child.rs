@@ -15,20 +15,23 @@ use nix::{errno::Errno, poll::PollFlags, unistd::Pid};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    captured::{Captured, Tail},
+    captured::{CapturedOutput, Tail},
     cgroup::Cgroup,
     clock::{self, BootTime},
     defaults::ProcessDefaults,
     drain::{Drain, Sink, unblocked},
-    keeper::{self, Ending, Files, Isolation, Keeper, KeeperPool, Plan, Report, Survivors, Task},
+    keeper::{
+        self, Files, Isolation, Keeper, KeeperPool, KeeperReport, ProgramEnd, ProgramPlan, Survivors, Task,
+    },
     logs::spool::Spool,
     output::Stream,
     processes::{self, has_ended},
     protocol::{
-        Cut, End, EndReport, OutputPiece, OutputPlace, StartFailure, StartSpec, StartStep, key::ProcessKey,
+        End, EndReport, KillReason, OutputPiece, OutputPlace, StartFailure, StartSpec, StartStep,
+        key::ProcessKey,
     },
     scratch,
-    signals::Order,
+    signals::KeeperOrder,
     timed::TimedTail,
 };
 
@@ -50,8 +53,8 @@ pub(crate) struct Child {
     stderr: Drain<TimedTail>,
     report: Drain<Tail>,
     started_at: Timestamp,
-    cut: Option<Cut>,
-    kill_at: Option<(BootTime, Cut)>,
+    cut: Option<KillReason>,
+    kill_at: Option<(BootTime, KillReason)>,
     /// When a keeper that has reported nothing is killed itself.
     kill_keeper_at: Option<BootTime>,
     exit: Option<Exit>,
@@ -91,7 +94,7 @@ struct Input {
 /// The end of the process itself. Processes that it started may be alive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Exit {
-    ending: Ending,
+    ending: ProgramEnd,
     seen_at: Timestamp,
     /// The same moment, to measure waits.
     seen_after_boot: BootTime,
@@ -113,7 +116,7 @@ impl Child {
         let ((stdout, stdout_end), (stderr, stderr_end)) = (pipe()?, pipe()?);
         let task = Task {
             survivors: Survivors::Kill,
-            plan: Plan {
+            plan: ProgramPlan {
                 cgroup_procs: cgroup.into_iter().flat_map(Cgroup::procs).map(OsString::from).collect(),
                 ..plan(defaults, incarnation, &spec)
             },
@@ -128,7 +131,7 @@ impl Child {
             report: tail_of(report),
             started_at: clock::wall(),
             cut: None,
-            kill_at: spec.deadline.map(|wait| (BootTime::now().after(wait), Cut::DeadlineOver)),
+            kill_at: spec.deadline.map(|wait| (BootTime::now().after(wait), KillReason::DeadlineOver)),
             kill_keeper_at: None,
             exit: None,
             keeper_end: None,
@@ -143,7 +146,7 @@ impl Child {
         self.keeper.as_ref().map(|keeper| keeper.pid)
     }
 
-    fn order(&self, order: Order) {
+    fn order(&self, order: KeeperOrder) {
         self.pid().into_iter().for_each(|keeper| order.send(keeper));
     }
 
@@ -166,7 +169,7 @@ impl Child {
             Pipe::Stderr => self.stderr.read(buffer),
             Pipe::Report => {
                 self.report.read(buffer);
-                let report = Report::read(self.report.sink().bytes());
+                let report = KeeperReport::read(self.report.sink().bytes());
                 if let Some(ending) = report.ending {
                     self.note_exit(ending);
                 }
@@ -221,10 +224,10 @@ impl Child {
             return;
         }
         if self.cut.is_none() {
-            self.cut = Some(Cut::Stopped);
-            self.order(Order::Stop);
+            self.cut = Some(KillReason::Stopped);
+            self.order(KeeperOrder::Stop);
         }
-        let wanted = (now.after(grace), Cut::Killed);
+        let wanted = (now.after(grace), KillReason::Killed);
         self.kill_at = Some(self.kill_at.map_or(wanted, |known| known.min(wanted)));
     }
 
@@ -250,19 +253,19 @@ impl Child {
     }
 
     /// Kills the process and everything that it started.
-    pub(crate) fn kill(&mut self, cut: Cut) {
+    pub(crate) fn kill(&mut self, cut: KillReason) {
         if self.exit.is_none() {
             self.cut = self.cut.max(Some(cut));
             self.kill_at = None;
             self.kill_keeper_at.get_or_insert(BootTime::now().after(OBEY_MAX));
-            self.order(Order::EndAll);
+            self.order(KeeperOrder::EndAll);
         }
     }
 
     /// Kills the process, and leaves the rest to a purge.
     pub(crate) fn condemn(&mut self) {
         if !std::mem::replace(&mut self.is_condemned, true) {
-            self.kill(Cut::LeaseOver);
+            self.kill(KillReason::LeaseOver);
         }
     }
 
@@ -279,7 +282,7 @@ impl Child {
         }
         self.keeper_end.get_or_insert(KeeperEnd::Killed);
         // No effect if the keeper has reported the end.
-        self.note_exit(Ending { end: keeper::ENDED_WITH_KEEPER, got_sigterm: true });
+        self.note_exit(ProgramEnd { end: keeper::ENDED_WITH_KEEPER, got_sigterm: true });
         Ok(())
     }
 
@@ -316,22 +319,23 @@ impl Child {
     /// `None` while the process runs.
     pub(crate) fn into_report(self) -> Option<EndReport> {
         let Exit { ending, seen_at, .. } = self.exit?;
-        let starved = self.cgroup.as_ref().is_some_and(Cgroup::ran_out_of_memory).then_some(Cut::OutOfMemory);
+        let starved =
+            self.cgroup.as_ref().is_some_and(Cgroup::ran_out_of_memory).then_some(KillReason::OutOfMemory);
         self.cgroup.iter().for_each(Cgroup::remove);
         Some(EndReport {
             end: ending.end,
             // A process that ended before it got SIGTERM was not stopped.
-            cut: self.cut.filter(|cut| *cut != Cut::Stopped || ending.got_sigterm).or(starved),
+            cut: self.cut.filter(|cut| *cut != KillReason::Stopped || ending.got_sigterm).or(starved),
             started_at: self.started_at,
             finished_at: seen_at,
-            is_scratch_removed: Report::read(self.report.sink().bytes()).is_scratch_removed,
+            is_scratch_removed: KeeperReport::read(self.report.sink().bytes()).is_scratch_removed,
             stdout: self.stdout.into_sink().finish(),
             stderr: self.stderr.into_sink().finish(),
         })
     }
 
     /// Notes the end of the process. Only the first call counts.
-    fn note_exit(&mut self, ending: Ending) {
+    fn note_exit(&mut self, ending: ProgramEnd) {
         if self.exit.is_none() {
             self.stdin = None;
             self.exit = Some(Exit { ending, seen_at: clock::wall(), seen_after_boot: BootTime::now() });
@@ -348,8 +352,8 @@ pub(crate) fn not_made(step: StartStep, error: &io::Error) -> EndReport {
         started_at: now,
         finished_at: now,
         is_scratch_removed: false,
-        stdout: Captured::default(),
-        stderr: Captured::default(),
+        stdout: CapturedOutput::default(),
+        stderr: CapturedOutput::default(),
     }
 }
 
@@ -357,9 +361,9 @@ pub(crate) fn errno_of(error: &io::Error) -> i32 {
     error.raw_os_error().unwrap_or(Errno::EINVAL as i32)
 }
 
-fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec) -> Plan {
+fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec) -> ProgramPlan {
     let user = defaults.user_of_job(spec);
-    Plan {
+    ProgramPlan {
         parent: Pid::this().as_raw(),
         open_files: spec.limits.open_files.map_or(defaults.open_files, |most| (most, most)),
         scratch: scratch::folder(defaults.jobs_in(), &spec.key).into(),

@@ -26,7 +26,7 @@ use nix::{
 use crate::{
     cleanup,
     defaults::ProcessDefaults,
-    event_loop::{Ending, EventLoop},
+    event_loop::{EventLoop, FinalAction},
     link::Link,
     lock::Lock,
     log::log_line,
@@ -130,8 +130,8 @@ fn resume() -> io::Result<()> {
 
 fn run(event_loop: EventLoop) -> io::Result<()> {
     match event_loop.run()? {
-        Ending::Exit => Ok(()),
-        Ending::Restart(restart) => Err(restart.execute()),
+        FinalAction::Exit => Ok(()),
+        FinalAction::Restart(restart) => Err(restart.execute()),
     }
 }
 

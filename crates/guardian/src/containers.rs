@@ -14,14 +14,14 @@ use crate::capabilities;
 
 /// The rights that a program loses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Withheld {
+pub(crate) struct DroppedRights {
     setuid: bool,
     low_ports: bool,
     /// Whether it keeps the right to low ports when root changes its user.
     pub(crate) serves_containers: bool,
 }
 
-impl Withheld {
+impl DroppedRights {
     /// Reads the environment of the guardian.
     pub(crate) fn of_guardian() -> Self {
         let words = env::var("CONTAINERS_ONLY").unwrap_or_default();
@@ -58,7 +58,9 @@ mod tests {
         // Both are attributes of a thread.
         let after = |setuid, low_ports, serves_containers| {
             let apply = move || {
-                Withheld { setuid, low_ports, serves_containers: false }.unless(serves_containers).apply()
+                DroppedRights { setuid, low_ports, serves_containers: false }
+                    .unless(serves_containers)
+                    .apply()
             };
             thread::spawn(move || apply().map(|()| rights())).join().unwrap().unwrap()
         };

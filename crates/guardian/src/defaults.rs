@@ -13,11 +13,11 @@ use nix::{
 };
 
 use crate::{
-    containers::Withheld,
+    containers::DroppedRights,
     environment::{self, DIRECTORY, HOME, INSTANCE, KEY},
     protocol::{StartSpec, instance::InstanceSpec, key::ProcessKey},
     scratch,
-    work::Work,
+    work::WorkIdentity,
 };
 
 /// The same for all processes of one guardian. Their descriptions may replace these values.
@@ -31,10 +31,10 @@ pub(crate) struct ProcessDefaults {
     /// Soft and hard limit of open files.
     pub(crate) open_files: (u64, u64),
     /// `None` unless the present node has asked to isolate its work.
-    pub(crate) work: Option<Work>,
+    pub(crate) work: Option<WorkIdentity>,
     /// Whether `HOME` in `environment` is the home of this process's user, which isolated work cannot use.
     pub(crate) has_own_home: bool,
-    pub(crate) withheld: Withheld,
+    pub(crate) withheld: DroppedRights,
 }
 
 impl ProcessDefaults {
@@ -46,7 +46,7 @@ impl ProcessDefaults {
         let own_home = User::from_uid(geteuid()).ok().flatten().map(|user| user.dir);
         Ok(Self {
             work: None,
-            withheld: Withheld::of_guardian(),
+            withheld: DroppedRights::of_guardian(),
             has_own_home: own_home == std::env::var_os(HOME).map(PathBuf::from),
             data: data.canonicalize()?,
             directory_mark: environment::directory_mark(data)?,

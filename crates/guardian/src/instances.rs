@@ -12,23 +12,23 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    captured::Captured,
+    captured::CapturedOutput,
     cgroup::{self, Cgroups},
     child,
     clock::BootTime,
     defaults::ProcessDefaults,
-    instance::{Ended, Event, Instance, SavedInstance, Slot},
+    instance::{Event, Instance, SavedInstance, Slot, StepEnd},
     keeper::KeeperPool,
     log::log_line,
     protocol::{
-        End, QuestionId, Stage, StartAnswer, StartFailure, StartStep, ToNode,
+        End, ProcessStage, QuestionId, StartFailure, StartResponse, StartStep, ToNode,
         instance::{
             InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, KeptInstance, OwnLines,
             StepId, Usage,
         },
     },
     recorder::Recorder,
-    service::handover::{Handed, Received},
+    service::handover::{InheritedFiles, OutgoingFiles},
     usage::ProcessTable,
 };
 
@@ -64,7 +64,7 @@ impl Instances {
     ///
     /// # Errors
     /// The disk is too slow.
-    pub(crate) fn save<'a>(&'a self, files: &mut Handed<'a>) -> io::Result<SavedInstances> {
+    pub(crate) fn save<'a>(&'a self, files: &mut OutgoingFiles<'a>) -> io::Result<SavedInstances> {
         let written = self.recorder.flush()?;
         let all = self.all.iter().map(|(id, instance)| (*id, instance.save(&written, files)));
         Ok(SavedInstances { all: all.collect(), groups: self.cgroups.known_place().cloned() })
@@ -75,7 +75,7 @@ impl Instances {
     pub(crate) fn restore(
         defaults: &ProcessDefaults,
         saved: SavedInstances,
-        files: &mut Received,
+        files: &mut InheritedFiles,
     ) -> io::Result<Self> {
         let mut recorder = Recorder::start()?;
         let mut all = BTreeMap::new();
@@ -104,12 +104,13 @@ impl Instances {
         defaults: &ProcessDefaults,
         incarnation: &Incarnation,
         spec: &InstanceSpec,
-    ) -> (StartAnswer, Vec<ToNode>) {
+    ) -> (StartResponse, Vec<ToNode>) {
         let process = spec.process;
         let instance = self.all.entry(process.instance).or_default();
         if !instance.is_vacant(process.number) {
             let runs = instance.is_running(process.number);
-            let answer = if runs { StartAnswer::Registered(Stage::Running) } else { StartAnswer::Settled };
+            let answer =
+                if runs { StartResponse::Registered(ProcessStage::Running) } else { StartResponse::Settled };
             return (answer, Vec::new());
         }
         let known = spec.step.and_then(|step| instance.replay(step, process.number));
@@ -117,7 +118,7 @@ impl Instances {
             Ok(()) => Vec::new(),
             Err((step, error)) => vec![Event::Ended(self.note_not_made(spec, step, &error))],
         });
-        (StartAnswer::Started, events.into_iter().map(|event| to_node(process, event)).collect())
+        (StartResponse::Started, events.into_iter().map(|event| to_node(process, event)).collect())
     }
 
     fn try_start(
@@ -140,10 +141,13 @@ impl Instances {
         let id = spec.process.instance;
         log_line(format_args!("cannot start a process of instance {id}: {error}"));
         let failure = StartFailure { step, errno: child::errno_of(error) };
-        let end =
-            InstanceEnd { end: End::NotStarted(failure), out_of_memory: false, held: Captured::default() };
+        let end = InstanceEnd {
+            end: End::NotStarted(failure),
+            out_of_memory: false,
+            held: CapturedOutput::default(),
+        };
         if let (Some(step), Some(instance)) = (spec.step, self.all.get_mut(&id)) {
-            instance.steps_mut().note_end(step, Ended { was_executed: false, end: end.clone() });
+            instance.steps_mut().note_end(step, StepEnd { was_executed: false, end: end.clone() });
         }
         end
     }

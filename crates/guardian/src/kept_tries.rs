@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     clock::BootTime,
     lease::Lease,
-    protocol::{Inheritance, Origin, StartSpec, key::ProcessKey},
+    protocol::{InheritedJobs, StartContext, StartSpec, key::ProcessKey},
 };
 
 /// `R` is the report of an end. It belongs to the saved state.
@@ -24,7 +24,7 @@ pub struct KeptTries<R> {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct KeptTry<R> {
-    origin: Origin,
+    origin: StartContext,
     grace: Duration,
     /// The deadline that earlier nodes have left.
     until: BootTime,
@@ -49,8 +49,8 @@ impl<R> Default for KeptTries<R> {
 
 impl<R: Clone> KeptTries<R> {
     /// Call it when an incarnation begins, and only in a service.
-    pub fn begin(&mut self, incarnation: Incarnation) -> Inheritance {
-        Inheritance {
+    pub fn begin(&mut self, incarnation: Incarnation) -> InheritedJobs {
+        InheritedJobs {
             is_continued: self.id.is_some(),
             guardian: Some(*self.id.get_or_insert(GuardianId(incarnation))),
             tries: self.tries.iter().map(|(key, kept)| (*key, kept.origin.clone())).collect(),

@@ -19,7 +19,7 @@ use crate::{
     clock,
     drain::Sink,
     log::log_line,
-    output::{self, Bounds, Record, Stream, Writer},
+    output::{self, Bounds, OutputRecord, Stream, Writer},
     protocol::instance::{Destination, OwnLines},
 };
 
@@ -50,7 +50,7 @@ pub(crate) struct Feed {
 /// A stream of a process whose lines so far are in the files. Also stored for another version of this binary
 /// (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Written {
+pub(crate) struct RecordedStream {
     folder: PathBuf,
     source: String,
     kind: SavedKind,
@@ -68,7 +68,7 @@ enum SavedKind {
     Versioned(Stream, u32),
 }
 
-impl Written {
+impl RecordedStream {
     fn new(Destination { folder, source, version }: Destination, stream: Stream, line: Vec<u8>) -> Self {
         let kind = match (stream, version) {
             (Stream::Stdout, None) => SavedKind::Stdout,
@@ -78,25 +78,25 @@ impl Written {
         Self { folder, source, kind, line, lost: 0 }
     }
 
-    fn open(self) -> Open {
+    fn open(self) -> RecordingStream {
         let (kind, version) = match self.kind {
             SavedKind::Stdout => (Stream::Stdout, None),
             SavedKind::Stderr => (Stream::Stderr, None),
             SavedKind::Versioned(stream, version) => (stream, Some(version)),
         };
         let to = Destination { folder: self.folder, source: self.source, version };
-        Open { to, kind, cut: output::Lines::after(self.line) }
+        RecordingStream { to, kind, cut: output::Lines::after(self.line) }
     }
 }
 
 #[derive(Debug, Default)]
 struct Queue {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<RecorderQueue>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct RecorderQueue {
     items: VecDeque<Item>,
     bytes: usize,
     closed: bool,
@@ -107,7 +107,7 @@ struct Waiting {
 enum Item {
     Open {
         stream: u64,
-        written: Written,
+        written: RecordedStream,
     },
     Bytes {
         stream: u64,
@@ -121,7 +121,7 @@ enum Item {
     Say(OwnLines),
     Close(PathBuf),
     /// Asks for the open streams. The response comes after all earlier items are written.
-    Flush(mpsc::Sender<BTreeMap<u64, Written>>),
+    Flush(mpsc::Sender<BTreeMap<u64, RecordedStream>>),
 }
 
 impl Recorder {
@@ -137,11 +137,11 @@ impl Recorder {
     }
 
     pub(crate) fn feed(&mut self, to: Destination, kind: Stream) -> Feed {
-        self.resume(Written::new(to, kind, Vec::new()))
+        self.resume(RecordedStream::new(to, kind, Vec::new()))
     }
 
     /// Continues a stream of which another recorder has written the beginning.
-    pub(crate) fn resume(&mut self, written: Written) -> Feed {
+    pub(crate) fn resume(&mut self, written: RecordedStream) -> Feed {
         self.streams += 1;
         let (stream, lost) = (self.streams, written.lost);
         self.queue.push(Item::Open { stream, written });
@@ -152,7 +152,7 @@ impl Recorder {
     ///
     /// # Errors
     /// The disk is too slow.
-    pub(crate) fn flush(&self) -> io::Result<BTreeMap<u64, Written>> {
+    pub(crate) fn flush(&self) -> io::Result<BTreeMap<u64, RecordedStream>> {
         let (sender, receiver) = mpsc::channel();
         self.queue.push(Item::Flush(sender));
         let too_slow = |_| io::Error::new(io::ErrorKind::TimedOut, "the disk is too slow for the output");
@@ -176,7 +176,7 @@ impl Drop for Recorder {
         let mut waiting = self.queue.waiting();
         waiting.closed = true;
         self.queue.changed.notify_all();
-        let unfinished = |waiting: &mut Waiting| !waiting.finished;
+        let unfinished = |waiting: &mut RecorderQueue| !waiting.finished;
         let waited = self.queue.changed.wait_timeout_while(waiting, LAST_WAIT, unfinished);
         let (waiting, _) = waited.expect("no holder panics");
         if waiting.finished
@@ -190,9 +190,9 @@ impl Drop for Recorder {
 
 impl Feed {
     /// This stream among the result of [`Recorder::flush`].
-    pub(crate) fn written(&self, streams: &BTreeMap<u64, Written>) -> Written {
+    pub(crate) fn written(&self, streams: &BTreeMap<u64, RecordedStream>) -> RecordedStream {
         let written = streams.get(&self.stream).expect("a stream is open as long as its feed exists");
-        Written { lost: self.lost, ..written.clone() }
+        RecordedStream { lost: self.lost, ..written.clone() }
     }
 }
 
@@ -214,7 +214,7 @@ impl Drop for Feed {
 }
 
 impl Queue {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn waiting(&self) -> MutexGuard<'_, RecorderQueue> {
         self.waiting.lock().expect("no holder panics")
     }
 
@@ -238,7 +238,7 @@ impl Queue {
 
     /// Waits for the next item; `None` after the last one.
     fn take(&self) -> Option<Item> {
-        let empty = |waiting: &mut Waiting| waiting.items.is_empty() && !waiting.closed;
+        let empty = |waiting: &mut RecorderQueue| waiting.items.is_empty() && !waiting.closed;
         let mut waiting = self.changed.wait_while(self.waiting(), empty).expect("no holder panics");
         let item = waiting.items.pop_front();
         waiting.bytes -= match &item {
@@ -257,14 +257,14 @@ impl Queue {
 /// The state of the thread.
 #[derive(Debug, Default)]
 struct Files {
-    streams: BTreeMap<u64, Open>,
+    streams: BTreeMap<u64, RecordingStream>,
     writers: BTreeMap<PathBuf, Writer>,
     /// The last error of each output that cannot be written, so that it is logged once.
     failing: BTreeMap<PathBuf, String>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct RecordingStream {
     to: Destination,
     kind: Stream,
     cut: output::Lines,
@@ -300,8 +300,9 @@ impl Files {
                     self.writers.remove(&folder);
                 }
                 Item::Flush(done) => {
-                    let written =
-                        |open: &Open| Written::new(open.to.clone(), open.kind, open.cut.partial().to_vec());
+                    let written = |open: &RecordingStream| {
+                        RecordedStream::new(open.to.clone(), open.kind, open.cut.partial().to_vec())
+                    };
                     // The guardian no longer waits after `FLUSH_WAIT`.
                     let _ = done
                         .send(self.streams.iter().map(|(stream, open)| (*stream, written(open))).collect());
@@ -329,7 +330,7 @@ impl Files {
         });
     }
 
-    fn write(&mut self, folder: &Path, records: &[Record]) {
+    fn write(&mut self, folder: &Path, records: &[OutputRecord]) {
         for record in records {
             match self.try_write(folder, record) {
                 Ok(()) => {
@@ -348,7 +349,7 @@ impl Files {
         }
     }
 
-    fn try_write(&mut self, folder: &Path, record: &Record) -> io::Result<()> {
+    fn try_write(&mut self, folder: &Path, record: &OutputRecord) -> io::Result<()> {
         if !self.writers.contains_key(folder) {
             self.writers.insert(folder.to_owned(), Writer::open(folder, Bounds::default())?);
         }
@@ -356,9 +357,9 @@ impl Files {
     }
 }
 
-fn record(to: &Destination, stream: Stream, text: &str) -> Record {
+fn record(to: &Destination, stream: Stream, text: &str) -> OutputRecord {
     let (source, text) = (to.source.clone(), text.to_owned());
-    Record { at: clock::wall(), stream, version: to.version, event: None, source, text }
+    OutputRecord { at: clock::wall(), stream, version: to.version, event: None, source, text }
 }
 
 #[cfg(test)]

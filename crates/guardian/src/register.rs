@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::protocol::{Stage, StartAnswer, key::ProcessKey};
+use crate::protocol::{ProcessStage, StartResponse, key::ProcessKey};
 
 /// The most tombstones. After an acknowledgement the replicated state no longer shows the try as running. So
 /// a tombstone only guards against start messages that were under way, and this many cover minutes of them.
@@ -36,11 +36,11 @@ impl<P> Default for Register<P> {
 
 impl<P> Register<P> {
     /// Whether `key` may be entered. Otherwise returns the response for the node.
-    pub fn vacant(&self, key: &ProcessKey) -> Result<(), StartAnswer> {
+    pub fn vacant(&self, key: &ProcessKey) -> Result<(), StartResponse> {
         match self.entries.get(key) {
-            Some(Entry::Running(_)) => Err(StartAnswer::Registered(Stage::Running)),
-            Some(Entry::Ended) => Err(StartAnswer::Registered(Stage::Ended)),
-            None if self.tombstones.contains(key) => Err(StartAnswer::Settled),
+            Some(Entry::Running(_)) => Err(StartResponse::Registered(ProcessStage::Running)),
+            Some(Entry::Ended) => Err(StartResponse::Registered(ProcessStage::Ended)),
+            None if self.tombstones.contains(key) => Err(StartResponse::Settled),
             None => Ok(()),
         }
     }
@@ -116,10 +116,10 @@ impl<P> Register<P> {
     }
 
     /// Every key with its stage, in order.
-    pub fn list(&self) -> Vec<(ProcessKey, Stage)> {
+    pub fn list(&self) -> Vec<(ProcessKey, ProcessStage)> {
         let stage = |entry: &Entry<P>| match entry {
-            Entry::Running(_) => Stage::Running,
-            Entry::Ended => Stage::Ended,
+            Entry::Running(_) => ProcessStage::Running,
+            Entry::Ended => ProcessStage::Ended,
         };
         self.entries.iter().map(|(key, entry)| (*key, stage(entry))).collect()
     }
@@ -135,15 +135,15 @@ mod tests {
         let mut register = Register::default();
         assert_eq!(register.vacant(&key), Ok(()));
         register.enter(key, "process");
-        assert_eq!(register.vacant(&key), Err(StartAnswer::Registered(Stage::Running)));
+        assert_eq!(register.vacant(&key), Err(StartResponse::Registered(ProcessStage::Running)));
         register.forget(&key);
-        assert_eq!(register.list(), [(key, Stage::Running)], "a running process is not forgotten");
+        assert_eq!(register.list(), [(key, ProcessStage::Running)], "a running process is not forgotten");
         assert_eq!(register.end(&key), Some("process"));
-        assert_eq!(register.vacant(&key), Err(StartAnswer::Registered(Stage::Ended)));
-        assert_eq!(register.list(), [(key, Stage::Ended)]);
+        assert_eq!(register.vacant(&key), Err(StartResponse::Registered(ProcessStage::Ended)));
+        assert_eq!(register.list(), [(key, ProcessStage::Ended)]);
         assert_eq!(register.end(&key), None);
         register.forget(&key);
-        assert_eq!(register.vacant(&key), Err(StartAnswer::Settled));
+        assert_eq!(register.vacant(&key), Err(StartResponse::Settled));
         assert_eq!(register.list(), []);
     }
 
@@ -158,6 +158,6 @@ mod tests {
         }
         assert_eq!(register.tombstones.len(), TOMBSTONES_MAX);
         assert_eq!(register.vacant(&ProcessKey::Call(0)), Ok(()));
-        assert_eq!(register.vacant(&ProcessKey::Call(1)), Err(StartAnswer::Settled));
+        assert_eq!(register.vacant(&ProcessKey::Call(1)), Err(StartResponse::Settled));
     }
 }

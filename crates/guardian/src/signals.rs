@@ -26,12 +26,12 @@ pub(crate) fn of_service() -> SigSet {
 /// The signals that a keeper waits for. Its guardian blocks them, and the keeper inherits that. So no signal
 /// is lost before the keeper reads them.
 pub(crate) fn of_keeper() -> SigSet {
-    Order::ALL.map(Order::signal).into_iter().collect::<SigSet>() | child_ended()
+    KeeperOrder::ALL.map(KeeperOrder::signal).into_iter().collect::<SigSet>() | child_ended()
 }
 
 /// An order of the guardian to a keeper, which may run an earlier program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum KeeperOrder {
     /// Send SIGTERM to the program's process group.
     Stop,
     /// Send SIGKILL to the program's process group.
@@ -40,7 +40,7 @@ pub(crate) enum Order {
     EndAll,
 }
 
-impl Order {
+impl KeeperOrder {
     const ALL: [Self; 3] = [Self::Stop, Self::Kill, Self::EndAll];
 
     /// The signal for an order. Operators and jobs do not send these: `pkill -f capstan` or `kill $PPID` must

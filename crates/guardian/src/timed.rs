@@ -6,7 +6,7 @@ use capstan_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    captured::{Captured, STREAM_BYTES_MAX, Tail},
+    captured::{CapturedOutput, STREAM_BYTES_MAX, Tail},
     clock,
     drain::Sink,
     output::Stream,
@@ -111,7 +111,7 @@ impl TimedTail {
         })
     }
 
-    pub(crate) fn finish(self) -> Captured {
+    pub(crate) fn finish(self) -> CapturedOutput {
         self.tail.finish()
     }
 }

@@ -33,13 +33,13 @@ const PUBLIC: [&str; 4] = ["/", "/tmp", "/var/tmp", "/dev/shm"];
 
 /// The user and the directory of isolated work.
 #[derive(Debug)]
-pub(crate) struct Work {
+pub(crate) struct WorkIdentity {
     pub(crate) user: String,
     /// Canonical.
     pub(crate) directory: PathBuf,
 }
 
-impl Work {
+impl WorkIdentity {
     /// Creates the work directory, and closes the canonical directory `data` to all other users.
     pub(crate) fn prepare(data: &Path, user: &str, directory: Option<&Path>) -> Result<Self, NotIsolated> {
         if !capabilities::are_held() {

@@ -12,11 +12,11 @@ pub trait Probe {
     fn disturbs(&mut self, name: &'static str) -> bool;
 
     /// The fault for the node that passes this place, if any.
-    fn passed(&mut self, name: &'static str) -> Option<Blow>;
+    fn passed(&mut self, name: &'static str) -> Option<FaultHook>;
 }
 
 /// A fault that hits a node while it passes a place. It may panic.
-pub type Blow = Box<dyn FnOnce()>;
+pub type FaultHook = Box<dyn FnOnce()>;
 
 thread_local! {
     static PROBE: RefCell<Option<Box<dyn Probe>>> = const { RefCell::new(None) };

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::VariableName,
     machine::{
-        command::Condition,
+        command::WriteCondition,
         event::Event,
         rejection::Rejection,
         reply::CommandOutput,
@@ -144,7 +144,7 @@ pub(crate) fn put(
     state: &State,
     name: &VariableName,
     value: &Bytes,
-    condition: Condition,
+    condition: WriteCondition,
 ) -> Result<(CommandOutput, Vec<Event>), Rejection> {
     if value.len() > VALUE_BYTES_MAX {
         let (bytes, bytes_max) = (value.len() as u64, VALUE_BYTES_MAX as u64);
@@ -169,7 +169,7 @@ pub(crate) fn put(
 pub(crate) fn delete(
     state: &State,
     name: &VariableName,
-    condition: Condition,
+    condition: WriteCondition,
 ) -> Result<(CommandOutput, Vec<Event>), Rejection> {
     let current = state.variables.get(name).map(|variable| variable.revision);
     check(name, current, condition)?;
@@ -179,14 +179,14 @@ pub(crate) fn delete(
     Ok((CommandOutput::VariableDeleted, vec![Event::VariableDeleted { name: name.clone() }]))
 }
 
-fn check(name: &VariableName, current: Option<u64>, condition: Condition) -> Result<(), Rejection> {
-    if mutant!("if-revision-ignored") && matches!(condition, Condition::Revision(_)) {
+fn check(name: &VariableName, current: Option<u64>, condition: WriteCondition) -> Result<(), Rejection> {
+    if mutant!("if-revision-ignored") && matches!(condition, WriteCondition::Revision(_)) {
         return Ok(());
     }
     let holds = match condition {
-        Condition::Any => true,
-        Condition::Revision(revision) => current == Some(revision),
-        Condition::Absent => current.is_none(),
+        WriteCondition::Any => true,
+        WriteCondition::Revision(revision) => current == Some(revision),
+        WriteCondition::Absent => current.is_none(),
     };
     if holds { Ok(()) } else { Err(Rejection::RevisionMismatch { name: name.clone(), current }) }
 }

@@ -25,15 +25,15 @@ use capstan_model::{
     },
     placement::{
         assignment::{
-            Address, AssignedInstance, Assignment, DesiredState, Difference, ForeignReport, Report, changed,
-            changed_networks,
+            Address, AssignedInstance, Assignment, DesiredState, Difference, ForeignReport, HostReport,
+            changed, changed_networks,
         },
         auction::{self, Auction, parts, work::work},
     },
     processes::{
         lrp::{
             action::EnvVar,
-            actual::{Actual, ActualKey, Door, NetInfo},
+            actual::{ActualKey, ActualRecord, NetInfo, TunnelPort},
             addresses::Attach,
             bindings::Bindings,
             cell::{Capacity, RootfsProviders},
@@ -45,7 +45,7 @@ use capstan_model::{
             sandbox::{Network, Sandbox},
         },
         task::{
-            Outcome,
+            TaskResult,
             command::{DesireTask, TaskCommand},
             definition::TaskDefinition,
         },
@@ -147,12 +147,12 @@ impl World {
         self.drawn.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)
     }
 
-    fn command(&mut self, worker: usize, report: Report) -> Result<Command, ForeignReport> {
+    fn command(&mut self, worker: usize, report: HostReport) -> Result<Command, ForeignReport> {
         let draw = self.draw();
         report.into_command(self.state(), self.workers[worker], draw)
     }
 
-    fn report(&mut self, worker: usize, report: Report) -> Reply {
+    fn report(&mut self, worker: usize, report: HostReport) -> Reply {
         let command = self.command(worker, report).unwrap();
         self.steps.apply(command)
     }
@@ -169,7 +169,7 @@ impl World {
             newest: if worker == OLD_WORKER { 4 } else { versions::V5 },
         };
         self.steps.apply(Command::Workers(joined)).unwrap();
-        let announce = Report::Announce {
+        let announce = HostReport::Announce {
             zone: "z".into(),
             capacity: Capacity { memory_mb: 1, disk_mb: 1, containers: 200 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
@@ -236,7 +236,7 @@ impl World {
     }
 
     /// The reports of a worker that does all its work at once.
-    fn reports(&self, worker: usize) -> Vec<Report> {
+    fn reports(&self, worker: usize) -> Vec<HostReport> {
         let assignment = self.assignment(worker);
         let instances = assignment.instances.iter().filter_map(|(&instance_guid, given)| match given.wish {
             DesiredState::Run if given.address == Address::Missing => {
@@ -244,12 +244,12 @@ impl World {
             }
             DesiredState::Run => Some(running(given.key.clone(), instance_guid)),
             DesiredState::Keep => None,
-            DesiredState::End => Some(Report::Stopped { key: given.key.clone(), instance_guid }),
+            DesiredState::End => Some(HostReport::Stopped { key: given.key.clone(), instance_guid }),
         });
-        let tasks = assignment.tasks.values().map(|task| Report::TaskEnded {
+        let tasks = assignment.tasks.values().map(|task| HostReport::TaskEnded {
             guid: task.guid.clone(),
             created_at: task.created_at,
-            outcome: Outcome::default(),
+            outcome: TaskResult::default(),
         });
         let tries = assignment.tries.values().map(|given| {
             let mut report = report(TryEnd::Complete, self.steps.now());
@@ -260,7 +260,7 @@ impl World {
         });
         let removed = assignment.volumes.iter().filter(|(_, volume)| volume.is_removing);
         let removed =
-            removed.map(|(name, it)| Report::VolumeRemoved { name: name.clone(), revision: it.revision });
+            removed.map(|(name, it)| HostReport::VolumeRemoved { name: name.clone(), revision: it.revision });
         instances.chain(tasks).chain(tries).chain(removed).collect()
     }
 
@@ -271,7 +271,11 @@ impl World {
         let (node, name) = (incarnation.node, format!("v{b}").parse().unwrap());
         let command = match op {
             0 => return self.restart(worker),
-            1 => return drop(self.report(worker, if b == 0 { Report::Leaving } else { Report::Away })),
+            1 => {
+                return drop(
+                    self.report(worker, if b == 0 { HostReport::Leaving } else { HostReport::Away }),
+                );
+            }
             2 if b == 0 => Command::NodeLost { incarnation, term },
             2 if b == 1 => Command::Lrp(LrpCommand::CellSilent { incarnation, term }),
             2 => Command::Lrp(LrpCommand::CellHeard { incarnation }),
@@ -334,21 +338,25 @@ fn sandbox(number: u8) -> Sandbox {
 }
 
 /// The port of its door is its index.
-fn running(key: ActualKey, instance_guid: u128) -> Report {
-    let door = Some(Door { port: key.index.try_into().unwrap(), ticket: instance_guid.to_be_bytes() });
+fn running(key: ActualKey, instance_guid: u128) -> HostReport {
+    let door = Some(TunnelPort { port: key.index.try_into().unwrap(), ticket: instance_guid.to_be_bytes() });
     let net = Arc::new(NetInfo { address: "10.0.0.1".into(), door, ..NetInfo::default() });
-    Report::Running { key, instance_guid, net }
+    HostReport::Running { key, instance_guid, net }
 }
 
 /// With a pool of that many addresses from 10.1.0.1.
-fn attach(key: ActualKey, instance_guid: u128, addresses: u32) -> Report {
+fn attach(key: ActualKey, instance_guid: u128, addresses: u32) -> HostReport {
     let (door, pool) =
-        (Door { port: 1, ticket: instance_guid.to_be_bytes() }, 0x0a01_0001..0x0a01_0001 + addresses);
-    Report::Attach { key, instance_guid, attach: Box::new(Attach { cell: "10.0.0.1".into(), door, pool }) }
+        (TunnelPort { port: 1, ticket: instance_guid.to_be_bytes() }, 0x0a01_0001..0x0a01_0001 + addresses);
+    HostReport::Attach {
+        key,
+        instance_guid,
+        attach: Box::new(Attach { cell: "10.0.0.1".into(), door, pool }),
+    }
 }
 
-fn try_ended(TryId { request, job, try_no, epoch, .. }: TryId, report: TryReport) -> Report {
-    Report::TryEnded { request, job, try_no, epoch, report: Box::new(report) }
+fn try_ended(TryId { request, job, try_no, epoch, .. }: TryId, report: TryReport) -> HostReport {
+    HostReport::TryEnded { request, job, try_no, epoch, report: Box::new(report) }
 }
 
 fn markers(bytes: &[u8]) -> BTreeSet<String> {
@@ -463,7 +471,7 @@ fn an_index_gets_a_free_address_again_and_old_workers_learn_of_none() {
     world
         .report(
             1,
-            Report::Crashed { key: crashed.key.clone(), instance_guid, reason: "".into(), cause: None },
+            HostReport::Crashed { key: crashed.key.clone(), instance_guid, reason: "".into(), cause: None },
         )
         .unwrap();
     world.place();
@@ -526,10 +534,10 @@ fn oversized_values_do_not_enter_the_log() {
     let (worker, id) = (0..WORKERS).find_map(given).unwrap();
     let (huge, ended) = ("x".repeat(1 << 20), report(TryEnd::Complete, world.steps.now()));
     let net = Arc::new(NetInfo { address: huge[..256].into(), ..NetInfo::default() });
-    let outcome = Outcome { result: huge.as_str().into(), ..Outcome::default() };
+    let outcome = TaskResult { result: huge.as_str().into(), ..TaskResult::default() };
     for report in [
-        Report::Running { key: ActualKey::new(&guid(0), 0), instance_guid: 1, net },
-        Report::TaskEnded { guid: guid(0), created_at: Timestamp(1), outcome },
+        HostReport::Running { key: ActualKey::new(&guid(0), 0), instance_guid: 1, net },
+        HostReport::TaskEnded { guid: guid(0), created_at: Timestamp(1), outcome },
         try_ended(id, TryReport { error: huge.as_str().into(), ..ended.clone() }),
     ] {
         assert!(matches!(world.command(worker, report), Err(ForeignReport::TooLarge { .. })));
@@ -606,8 +614,13 @@ fn stored_bytes_of_outages_need_version_6_and_stay() {
         world.assignment(0).instances.iter().next().map(|(a, b)| (*a, b.clone())).unwrap();
     let (key, incarnation, term) = (given.key.clone(), world.workers[0], world.state().term());
     let reports = [
-        Report::Healed { key: key.clone(), instance_guid, crash_count: 300, reason: "exit 1".into() },
-        Report::Prepared { key: key.clone(), instance_guid, version: 300, error: Some("no image".into()) },
+        HostReport::Healed { key: key.clone(), instance_guid, crash_count: 300, reason: "exit 1".into() },
+        HostReport::Prepared {
+            key: key.clone(),
+            instance_guid,
+            version: 300,
+            error: Some("no image".into()),
+        },
     ];
     let mut encoded = Vec::from_iter(reports.iter().map(encoding::encode));
     let (name, reason) = ("lrp/g1".into(), Some(IncidentReason::new("down", "down, because")));
@@ -625,8 +638,8 @@ fn stored_bytes_of_outages_need_version_6_and_stay() {
     encoded.extend(rows.map(|(key, value)| [&key[..], &value[..]].concat()));
 
     let bindings = Some(Arc::new(Bindings { overlaps: true, ..Bindings::default() }));
-    let stranded = Actual::clone(world.state().lrps.stranded(&key).unwrap());
-    encoded.push(encoding::encode(&Actual { prepared: Some(300), bindings, ..stranded }));
+    let stranded = ActualRecord::clone(world.state().lrps.stranded(&key).unwrap());
+    encoded.push(encoding::encode(&ActualRecord { prepared: Some(300), bindings, ..stranded }));
     let given = AssignedInstance { crash_count: Some(300), upcoming: Some(301), ..(*given).clone() };
     encoded.push(encoding::encode(&given));
     compare("outages_v6.txt", &encoded.iter().map(|bytes| hex(bytes) + "\n").collect::<String>());

@@ -8,11 +8,12 @@ use std::{
 use capstan_model::{
     ids::{Incarnation, NodeId},
     placement::auction::{
-        Auction, Bidder, Constraints, Item, Outcome, Reason, Standing, Work, explain, plan,
+        Auction, AuctionResult, AuctionWork, Bidder, CellAvailability, Constraints, Item, Reason, explain,
+        plan,
     },
     processes::lrp::{
-        actual::{ActualKey, Needs},
-        cell::{Capacity, RootfsProviders, Used},
+        actual::{ActualKey, ResourceNeeds},
+        cell::{Capacity, RootfsProviders, UsedResources},
         guid::Guid,
         tag::ModificationTag,
     },
@@ -29,28 +30,28 @@ fn cell(node: u64, zone: &str, memory_mb: u32) -> Bidder {
         incarnation: incarnation(node),
         zone: zone.into(),
         capacity: Capacity { memory_mb, disk_mb: 10_000, containers: 250 },
-        used: Used::default(),
+        used: UsedResources::default(),
         rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
         tasks: 0,
-        standing: Standing::Open,
+        standing: CellAvailability::Open,
         ports: vec![],
     }
 }
 
-fn index(guid: &str, index: u32, memory_mb: u32) -> Work {
+fn index(guid: &str, index: u32, memory_mb: u32) -> AuctionWork {
     let key = ActualKey { guid: guid.parse().unwrap(), index };
     let tag = ModificationTag { epoch: 1, index: 0 };
-    Work {
+    AuctionWork {
         item: Item::Instance { key, tag },
-        needs: Needs { memory_mb, disk_mb: 0 },
+        needs: ResourceNeeds { memory_mb, disk_mb: 0 },
         rootfs: "preloaded:host".into(),
         constraints: Constraints::default(),
     }
 }
 
-fn task(guid: &str, memory_mb: u32) -> Work {
+fn task(guid: &str, memory_mb: u32) -> AuctionWork {
     let item = Item::Task { guid: guid.parse().unwrap(), updated_at: Timestamp(1) };
-    Work { item, ..index("unused", 0, memory_mb) }
+    AuctionWork { item, ..index("unused", 0, memory_mb) }
 }
 
 fn name(item: &Item) -> String {
@@ -61,15 +62,15 @@ fn name(item: &Item) -> String {
 }
 
 /// `a/0 on 1`, or `a/0: REASON`.
-fn describe(outcomes: &[Outcome]) -> Vec<String> {
-    let line = |outcome: &Outcome| match &outcome.result {
+fn describe(outcomes: &[AuctionResult]) -> Vec<String> {
+    let line = |outcome: &AuctionResult| match &outcome.result {
         Ok(cell) => format!("{} on {}", name(&outcome.item), cell.node),
         Err(error) => format!("{}: {error}", name(&outcome.item)),
     };
     outcomes.iter().map(line).collect()
 }
 
-fn planned(cells: Vec<Bidder>, work: Vec<Work>) -> Vec<String> {
+fn planned(cells: Vec<Bidder>, work: Vec<AuctionWork>) -> Vec<String> {
     describe(&plan(&mut Auction::new(cells), work))
 }
 
@@ -131,7 +132,8 @@ fn zones_come_before_cells_and_cells_before_use() {
 fn a_failure_says_what_all_cells_lack() {
     let mut cells = vec![cell(1, "a", 100), cell(2, "b", 1_000)];
     cells[1].used.containers = 250;
-    let needs = |memory_mb, disk_mb| Work { needs: Needs { memory_mb, disk_mb }, ..index("a", 0, 0) };
+    let needs =
+        |memory_mb, disk_mb| AuctionWork { needs: ResourceNeeds { memory_mb, disk_mb }, ..index("a", 0, 0) };
     let cases = [
         (needs(50, 0), "a/0 on 1"),
         (needs(200, 0), "a/0: insufficient resources"),
@@ -145,10 +147,10 @@ fn a_failure_says_what_all_cells_lack() {
     cells[0].used.containers = 250;
     assert_eq!(planned(cells.clone(), vec![needs(0, 0)]), ["a/0: insufficient resources: containers"]);
 
-    let elsewhere = Work { rootfs: "preloaded:fruitfs".into(), ..needs(0, 0) };
+    let elsewhere = AuctionWork { rootfs: "preloaded:fruitfs".into(), ..needs(0, 0) };
     let unknown = "a/0: found no compatible cell for required rootfs";
     assert_eq!(planned(cells.clone(), vec![elsewhere.clone()]), [unknown]);
-    cells.iter_mut().for_each(|cell| cell.standing = Standing::Silent);
+    cells.iter_mut().for_each(|cell| cell.standing = CellAvailability::Silent);
     assert_eq!(planned(cells, vec![elsewhere]), ["a/0: found no compatible cell"]);
     assert_eq!(planned(vec![], vec![needs(0, 0)]), ["a/0: found no compatible cell"]);
 }
@@ -161,11 +163,11 @@ fn any_cells() -> impl Strategy<Value = Vec<Bidder>> {
         let cells = cells.map(|(node, (zone, memory_mb, disk_mb, containers, used_mb, kind))| Bidder {
             zone: Arc::from(format!("z{zone}")),
             capacity: Capacity { memory_mb, disk_mb, containers },
-            used: Used { memory_mb: u64::from(used_mb.min(memory_mb)), disk_mb: 0, containers: 0 },
+            used: UsedResources { memory_mb: u64::from(used_mb.min(memory_mb)), disk_mb: 0, containers: 0 },
             standing: match kind {
-                0 => Standing::Silent,
-                1 => Standing::Evacuating,
-                _ => Standing::Open,
+                0 => CellAvailability::Silent,
+                1 => CellAvailability::Evacuating,
+                _ => CellAvailability::Open,
             },
             rootfs: RootfsProviders {
                 preloaded: if kind == 2 { vec![] } else { vec!["host".into()] },
@@ -177,17 +179,18 @@ fn any_cells() -> impl Strategy<Value = Vec<Bidder>> {
     })
 }
 
-fn any_work() -> impl Strategy<Value = Vec<Work>> {
+fn any_work() -> impl Strategy<Value = Vec<AuctionWork>> {
     let any = ("[ab]", 0..4_u32, 0..30_u32, 0..30_u32, any::<bool>(), 0..4_u8).prop_map(
         |(guid, number, memory_mb, disk_mb, docker, kind)| {
             let work = if kind == 0 { task(&format!("{guid}{number}"), 0) } else { index(&guid, number, 0) };
             let rootfs = if docker { "docker:///x" } else { "preloaded:host" };
-            Work { needs: Needs { memory_mb, disk_mb }, rootfs: rootfs.into(), ..work }
+            AuctionWork { needs: ResourceNeeds { memory_mb, disk_mb }, rootfs: rootfs.into(), ..work }
         },
     );
     // Each name stands for one item of work.
     prop::collection::vec(any, 0..30).prop_map(|work| {
-        let by_name: BTreeMap<String, Work> = work.into_iter().map(|work| (name(&work.item), work)).collect();
+        let by_name: BTreeMap<String, AuctionWork> =
+            work.into_iter().map(|work| (name(&work.item), work)).collect();
         by_name.into_values().collect()
     })
 }
@@ -201,13 +204,13 @@ proptest! {
         prop_assert_eq!(planned.len(), outcomes.len(), "each has one outcome");
         prop_assert_eq!(&planned, &work.iter().map(|work| name(&work.item)).collect());
 
-        let by_name: BTreeMap<String, &Work> = work.iter().map(|work| (name(&work.item), work)).collect();
-        let mut used: BTreeMap<Incarnation, Used> = cells.iter().map(|cell| (cell.incarnation, cell.used)).collect();
+        let by_name: BTreeMap<String, &AuctionWork> = work.iter().map(|work| (name(&work.item), work)).collect();
+        let mut used: BTreeMap<Incarnation, UsedResources> = cells.iter().map(|cell| (cell.incarnation, cell.used)).collect();
         for outcome in &outcomes {
             let work = by_name[&name(&outcome.item)];
             if let Ok(winner) = outcome.result {
                 let cell = cells.iter().find(|cell| cell.incarnation == winner).unwrap();
-                prop_assert_eq!(cell.standing, Standing::Open);
+                prop_assert_eq!(cell.standing, CellAvailability::Open);
                 prop_assert!(cell.rootfs.provide(&work.rootfs));
                 used.get_mut(&winner).unwrap().take(work.needs);
             } else {
@@ -263,7 +266,7 @@ proptest! {
 #[test]
 fn a_thousand_cells_share_a_thousand_indices_evenly() {
     let cells: Vec<Bidder> = (1..=1_000).map(|node| cell(node, &format!("z{}", node % 3), 32_000)).collect();
-    let work: Vec<Work> = (0..1_000).map(|i| index(&format!("app{i}"), 0, 100 + i % 7)).collect();
+    let work: Vec<AuctionWork> = (0..1_000).map(|i| index(&format!("app{i}"), 0, 100 + i % 7)).collect();
     let outcomes = plan(&mut Auction::new(cells), work);
     let winners: BTreeSet<_> = outcomes.iter().map(|outcome| outcome.result.clone().unwrap()).collect();
     assert_eq!(winners.len(), 1_000, "each cell gets one");

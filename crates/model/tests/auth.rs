@@ -17,7 +17,8 @@ use capstan_model::{
     machine::{
         apply::apply,
         command::{
-            Command, Condition, Entry, Idempotency, IdempotencyScope, Opened, Sealed, Settled, Stored,
+            Command, DecodedCommand, EncodedCommand, Entry, Idempotency, IdempotencyScope, SettledMark,
+            StoredCommand, WriteCondition,
         },
         rejection::Rejection,
         reply::{CommandOutput, Reply},
@@ -80,25 +81,25 @@ impl World {
         idempotency: Option<Idempotency>,
         command: Command,
     ) -> Reply {
-        let opened = Opened { author: author.cloned(), idempotency, command };
+        let opened = DecodedCommand { author: author.cloned(), idempotency, command };
         self.apply_batch(vec![opened]).remove(0)
     }
 
     /// Applies all commands in one entry.
-    fn apply_batch(&mut self, batch: Vec<Opened>) -> Vec<Reply> {
+    fn apply_batch(&mut self, batch: Vec<DecodedCommand>) -> Vec<Reply> {
         let entry = self.next_entry(batch);
         let applied = self.replica.apply(self.index, &entry);
         applied.replies.into_iter().map(|(_, reply)| reply).collect()
     }
 
     /// The next entry, at `self.index`. It settles all earlier commands.
-    fn next_entry(&mut self, batch: Vec<Opened>) -> Entry {
+    fn next_entry(&mut self, batch: Vec<DecodedCommand>) -> Entry {
         self.index += 1;
         self.secs += 1;
-        let settled = vec![Settled { incarnation: incarnation(1, 1), below: self.seq + 1 }];
+        let settled = vec![SettledMark { incarnation: incarnation(1, 1), below: self.seq + 1 }];
         let seal = |opened| {
             self.seq += 1;
-            Sealed::seal(command_id(1, 1, self.seq), opened).unwrap()
+            EncodedCommand::seal(command_id(1, 1, self.seq), opened).unwrap()
         };
         let commands = batch.into_iter().map(seal).collect();
         entry(self.secs, settled, commands)
@@ -148,7 +149,7 @@ fn open_session(code: u8, id: u8) -> Command {
 }
 
 fn put() -> Command {
-    Command::PutVariable { name: "a".parse().unwrap(), value: "x".into(), condition: Condition::Any }
+    Command::PutVariable { name: "a".parse().unwrap(), value: "x".into(), condition: WriteCondition::Any }
 }
 
 /// The reason, if a command was refused because of its author.
@@ -171,7 +172,7 @@ fn a_revoked_token_counts_for_nothing_from_its_entry_on() {
     let mut world = World::guarded();
     world.make_token(2, "ann", &["operator"], None).unwrap();
     assert!(world.put(&of_token(2)).is_ok());
-    let by = |author: Author, command| Opened { author: Some(author), idempotency: None, command };
+    let by = |author: Author, command| DecodedCommand { author: Some(author), idempotency: None, command };
     let revoke = Command::Auth(AuthCommand::RevokeToken { id: token(2) });
     let replies = world.apply_batch(vec![by(of_token(2), put()), by(root(), revoke), by(of_token(2), put())]);
     assert!(replies[0].is_ok() && replies[1].is_ok(), "{replies:?}");
@@ -335,7 +336,7 @@ fn a_change_that_locks_its_own_author_out_is_refused() {
 fn of_two_administrators_who_revoke_each_other_one_stays() {
     let mut world = World::guarded();
     world.make_token(2, "ann", &["admin"], None).unwrap();
-    let revoke = |author, id| Opened {
+    let revoke = |author, id| DecodedCommand {
         author: Some(author),
         idempotency: None,
         command: Command::Auth(AuthCommand::RevokeToken { id: token(id) }),
@@ -404,7 +405,7 @@ fn tokens_whose_time_is_over_make_room() {
                 unreachable!("made as one")
             };
             token.id.0[..4].copy_from_slice(&n.to_be_bytes());
-            Opened {
+            DecodedCommand {
                 author: None,
                 idempotency: None,
                 command: Command::Auth(AuthCommand::CreateToken(token)),
@@ -436,7 +437,7 @@ fn the_audit_names_the_caller_of_each_change() {
     world.make_token(2, "ann", &["operator"], None).unwrap();
     let ann = Author { name: "ann".into(), ..of_token(2) };
     world.put(&ann).unwrap();
-    let missing = Command::DeleteVariable { name: "b".parse().unwrap(), condition: Condition::Any };
+    let missing = Command::DeleteVariable { name: "b".parse().unwrap(), condition: WriteCondition::Any };
     assert!(world.apply(Some(&ann), None, missing).is_err());
     world.apply(Some(&ann), None, Command::DrainNode { node: NodeId(1) }).unwrap();
     world.apply(Some(&root()), None, Command::Auth(create(3, "bob", &["dba"], None))).unwrap();
@@ -466,7 +467,7 @@ fn the_oldest_records_give_way() {
     let kept = audit::RECORDS_MAX;
     // A check of all invariants after each entry would take hours.
     while world.replica.state.auth.trail().next() < kept + 500 {
-        let by_root = |_| Opened { author: Some(root()), idempotency: None, command: put() };
+        let by_root = |_| DecodedCommand { author: Some(root()), idempotency: None, command: put() };
         let entry = world.next_entry((0..1_000).map(by_root).collect());
         let applied = apply(&mut world.replica.state, world.index, &entry);
         world.replica.write(&applied.rows);
@@ -516,9 +517,9 @@ fn stored_bytes_of_auth_are_as_shipped() {
     ];
     let mut lines = vec![];
     for (author, command) in sent {
-        let stored = Stored::V2 { author, idempotency: None, command };
+        let stored = StoredCommand::V2 { author, idempotency: None, command };
         let bytes = postcard::to_stdvec(&stored).unwrap();
-        assert_eq!(postcard::from_bytes::<Stored>(&bytes).as_ref(), Ok(&stored));
+        assert_eq!(postcard::from_bytes::<StoredCommand>(&bytes).as_ref(), Ok(&stored));
         lines.push(format!("command {stored:?} = {}", hex(&bytes)));
     }
     let mut world = World::guarded();

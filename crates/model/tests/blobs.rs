@@ -10,14 +10,14 @@ use capstan_model::{
     },
     ids::NodeId,
     machine::{
-        command::{Command, Stored},
+        command::{Command, StoredCommand},
         encoding,
         rejection::Rejection,
         reply::Reply,
         rows::Table,
         versions,
     },
-    placement::assignment::{ForeignReport, Report},
+    placement::assignment::{ForeignReport, HostReport},
     requests::{
         command::{StopRequest, TryEnd, TryId},
         json::{JsonMap, JsonText},
@@ -135,7 +135,7 @@ fn a_host_cannot_report_the_blob_of_another_request_as_its_artifact() {
         let mut report = workflow_common::report(TryEnd::Complete, world.now());
         report.artifact = Some(Box::new(blob));
         report.job_data.insert(format!("a.{ARTIFACT}").into(), JsonText::string(&A.to_string()));
-        let ended = Report::TryEnded { request, job, try_no, epoch, report: Box::new(report) };
+        let ended = HostReport::TryEnded { request, job, try_no, epoch, report: Box::new(report) };
         ended.into_command(world.state(), incarnation, 0)
     };
     assert_eq!(command(A), Err(ForeignReport::NotOwn));
@@ -169,7 +169,7 @@ fn stored_bytes_of_blobs_are_as_shipped() {
     let commands =
         world.commands.iter().filter(|command| matches!(command, Command::Blobs(_))).map(|command| {
             assert_eq!(command.since(), versions::V5);
-            let stored = Stored::V1 { idempotency: None, command: command.clone() };
+            let stored = StoredCommand::V1 { idempotency: None, command: command.clone() };
             format!("{command:?} = {}\n", hex(&encoding::encode(&stored)))
         });
     let rows = world.replica.rows.iter().filter(|(key, _)| Table::of(key) == Some(Table::Blob));

@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use capstan_model::{
     certificates::{
-        CERTIFICATES_MAX, CertificateCommand, Config, PublicKeys, SealedValue, Source, host_secret,
-        keys_secret, plan,
+        CERTIFICATES_MAX, CertificateCommand, CertificateOrigin, Config, PublicKeys, SealedValue,
+        host_secret, keys_secret, plan,
     },
     ingress::PROXY,
     machine::{
-        command::{Command, Stored},
+        command::{Command, StoredCommand},
         encoding,
         reply::Reply,
         rows::Table,
@@ -61,7 +61,7 @@ fn world() -> World {
     world
 }
 
-fn source(world: &World, host: &str) -> Source {
+fn source(world: &World, host: &str) -> CertificateOrigin {
     plan::source(world.state(), host).unwrap()
 }
 
@@ -148,7 +148,7 @@ fn an_attempt_waits_for_the_ca_but_not_beyond_the_expiry() {
 
 #[test]
 fn the_additions_of_version_6_need_it_and_their_bytes_stay() {
-    let (host, source, error) = (SHOP.to_owned(), Source::Internal, "no".to_owned());
+    let (host, source, error) = (SHOP.to_owned(), CertificateOrigin::Internal, "no".to_owned());
     let fields = json!({
         "trusted_proxies": ["10.0.0.1", "fd00::/8"], "tls_offload": true, "hooks_host": "H.test", "ui_host": "u.test",
     });
@@ -270,7 +270,7 @@ fn stored_bytes_of_certificates_are_as_shipped() {
     let commands =
         world.commands.iter().filter(|command| matches!(command, Command::Certificates(_))).map(|command| {
             assert_eq!(command.since(), versions::V5);
-            let stored = Stored::V1 { idempotency: None, command: command.clone() };
+            let stored = StoredCommand::V1 { idempotency: None, command: command.clone() };
             let unset = r#", trusted_proxies: [], tls_offload: false, hooks_host: "", ui_host: """#;
             let shown = format!("{command:?}").replace(unset, "").replace(", retry_after: 0ns", "");
             format!("{shown} = {}\n", hex(&encoding::encode(&stored)))

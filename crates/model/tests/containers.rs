@@ -7,9 +7,9 @@ use capstan_model::{
     processes::{
         lrp::{
             action::Download,
-            actual::Door,
+            actual::TunnelPort,
             command::{Apply, Desire, LrpCommand},
-            rollout::{self, Order},
+            rollout::{self, ReplacementOrder},
             validate::{self, MANIFEST_BYTES_MAX},
         },
         task::{
@@ -81,7 +81,7 @@ fn every_field() -> Value {
 fn a_manifest_is_shown_as_it_was_sent() {
     let sent = with_every_field();
     assert!(sent.definition.action.is_image_command());
-    assert_eq!(sent.rules.order, Order::StopFirst);
+    assert_eq!(sent.rules.order, ReplacementOrder::StopFirst);
     let text = serde_json::to_string(&rollout::manifest_after(&State::default(), &sent)).unwrap();
     let shown: Value = serde_json::from_str(&text).unwrap();
     for (field, value) in every_field().as_object().unwrap() {
@@ -268,5 +268,5 @@ fn the_value_of_a_secret_enters_a_header_once() {
 
 #[test]
 fn logs_do_not_show_a_ticket() {
-    assert_eq!(format!("{:?}", Door { port: 1, ticket: [77; 16] }), "Door { port: 1, .. }");
+    assert_eq!(format!("{:?}", TunnelPort { port: 1, ticket: [77; 16] }), "Door { port: 1, .. }");
 }

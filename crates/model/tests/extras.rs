@@ -6,7 +6,7 @@ use capstan_model::{
     ids::NodeId,
     machine::{command::Command, encoding, state::State, versions},
     processes::{
-        lrp::{command::LrpCommand, definition::Changeable, rollout},
+        lrp::{command::LrpCommand, definition::MutableFields, rollout},
         task::{
             command::{DesireTask, TaskCommand},
             validate::extended_task,
@@ -158,7 +158,7 @@ fn sockets_name_all_fixed_ports_of_one_program_and_need_version_6() {
     });
     let command = Command::Lrp(LrpCommand::Apply(Arc::new(apply(&valid).unwrap())));
     assert_eq!(command.since(), versions::V6);
-    let changeable = Changeable { has_route_options: true, ..Changeable::default() };
+    let changeable = MutableFields { has_route_options: true, ..MutableFields::default() };
     let [command, changeable] =
         [encoding::encode(&command), encoding::encode(&changeable)].map(|it| hex(&it));
     compare("sockets.txt", &format!("apply {command}\nchangeable {changeable}\n"));

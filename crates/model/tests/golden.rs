@@ -7,7 +7,7 @@ use std::{fmt::Debug, iter::successors, sync::Arc};
 
 use capstan_model::{
     auth::{
-        AuthCommand, Denied, DeniedBecause, NotAuthenticated, Operation, PolicyChange,
+        AuthCommand, Denial, DeniedBecause, NotAuthenticated, Operation, PolicyChange,
         projects::{ObjectKind, OutOfScope},
         token::TokenId,
     },
@@ -18,8 +18,10 @@ use capstan_model::{
     },
     ids::{ClusterId, DiskId, Epoch, JobId, NodeId, RequestId, TryNo},
     machine::{
-        budget::{Budget, Overrun, Part},
-        command::{Command, Condition, Entry, Idempotency, IdempotencyScope, Settled, Stored},
+        budget::{Budget, BudgetOverrun, StatePart},
+        command::{
+            Command, Entry, Idempotency, IdempotencyScope, SettledMark, StoredCommand, WriteCondition,
+        },
         encoding,
         rejection::Rejection,
         reply::CommandOutput,
@@ -29,8 +31,8 @@ use capstan_model::{
         lrp::tag::ModificationTag,
     },
     requests::{
-        ArgTerm, Indexed,
-        archive::{Beside, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs},
+        ArgTerm, IndexValues,
+        archive::{CompanionRows, TrimRequests, TrimmedLog, TrimmedLogs, TrimmedRequest},
         request::RequestState,
         spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
     },
@@ -47,12 +49,12 @@ use crate::{
 fn stored_bytes_are_as_shipped() {
     let mut lines = vec![];
     successors(Some(first_command()), command_after).for_each(|command| {
-        let stored = Stored::V1 { idempotency: None, command };
+        let stored = StoredCommand::V1 { idempotency: None, command };
         lines.push(line("command", &stored));
     });
     lines.push(line(
         "idempotent command",
-        &Stored::V1 { idempotency: Some(call()), command: first_command() },
+        &StoredCommand::V1 { idempotency: Some(call()), command: first_command() },
     ));
     lines.push(line("entry", &sample_entry()));
     successors(Some(CommandOutput::Done), answer_after)
@@ -62,7 +64,7 @@ fn stored_bytes_are_as_shipped() {
     for (key, value) in replica_with_every_table().rows {
         lines.push(format!("row {} = {}", hex(&key), hex(&value)));
     }
-    lines.extend([Beside::Result, Beside::Both].map(|beside| line("beside a log", &beside)));
+    lines.extend([CompanionRows::Result, CompanionRows::Both].map(|beside| line("beside a log", &beside)));
     lines.push(line("command", &sample_compose()));
     compare("core.txt", &(lines.join("\n") + "\n"));
 }
@@ -93,7 +95,7 @@ fn sample_compose() -> Command {
 }
 
 fn sample_entry() -> Entry {
-    let settled = vec![Settled { incarnation: incarnation(1, 2), below: 300 }];
+    let settled = vec![SettledMark { incarnation: incarnation(1, 2), below: 300 }];
     entry(1_700_000_000, settled, vec![sealed(command_id(1, 2, 301), None, first_command())])
 }
 
@@ -111,9 +113,11 @@ fn command_after(command: &Command) -> Option<Command> {
         Command::NodeJoined(_) => Some(Command::PutVariable {
             name,
             value: "\0value\u{ff}".into(),
-            condition: Condition::Revision(300),
+            condition: WriteCondition::Revision(300),
         }),
-        Command::PutVariable { .. } => Some(Command::DeleteVariable { name, condition: Condition::Absent }),
+        Command::PutVariable { .. } => {
+            Some(Command::DeleteVariable { name, condition: WriteCondition::Absent })
+        }
         Command::DeleteVariable { .. } => {
             Some(Command::SetSetting(Setting::ReadConsistency(ReadConsistency::Stale)))
         }
@@ -169,9 +173,9 @@ fn command_after(command: &Command) -> Option<Command> {
 /// One request with an arg of each kind, and some logs of the next.
 fn sample_trim() -> TrimRequests {
     let log = |try_no, beside| TrimmedLog { job: JobId(*b"a0B1"), try_no: TryNo(try_no), beside };
-    let logs = vec![log(1, Beside::Decision), log(300, Beside::Nothing)];
+    let logs = vec![log(1, CompanionRows::Decision), log(300, CompanionRows::Nothing)];
     let args = [ArgTerm::Text("host".into(), "db7".into()), ArgTerm::Hash(1 << 127), ArgTerm::More];
-    let indexed = Indexed {
+    let indexed = IndexValues {
         id: RequestId([0xab; 12]),
         request_type: "R".into(),
         user: "Ann".into(),
@@ -183,7 +187,7 @@ fn sample_trim() -> TrimRequests {
     TrimRequests {
         first: 300,
         logs_removed: 301,
-        whole: vec![Trimmed {
+        whole: vec![TrimmedRequest {
             indexed,
             logs: logs.clone(),
             has_terms: true,
@@ -285,7 +289,7 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::NotAuthenticated(NotAuthenticated::Expired { .. }) => {
             denied(Operation::ReadRequests, DeniedBecause::Anonymous)
         }
-        Rejection::Denied(Denied { operation, because, .. }) => {
+        Rejection::Denied(Denial { operation, because, .. }) => {
             let after = |operation| Operation::ALL.into_iter().skip_while(|o| *o != operation).nth(1);
             match (because, after(*operation)) {
                 (DeniedBecause::Anonymous, Some(operation)) => denied(operation, DeniedBecause::Anonymous),
@@ -332,9 +336,9 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::LrpVersionChanged { .. } => Rejection::NoSuchLrpVersion { guid: guid(), version: 300 },
         Rejection::NoSuchLrpVersion { .. } => Rejection::NoEarlierLrpVersion { guid: guid() },
         Rejection::NoEarlierLrpVersion { .. } => Rejection::NothingToPromote { guid: guid() },
-        Rejection::NothingToPromote { .. } => Rejection::StateFull(Overrun {
+        Rejection::NothingToPromote { .. } => Rejection::StateFull(BudgetOverrun {
             budget: Budget { bytes: 300, node: NodeId(2) },
-            largest: Part::ALL.map(|part| (part, 1)).into(),
+            largest: StatePart::ALL.map(|part| (part, 1)).into(),
         }),
         Rejection::StateFull(_) => Rejection::KeysTooFast,
         Rejection::KeysTooFast => Rejection::NoSuchSecret { name: "shop/db".parse().unwrap() },
@@ -382,7 +386,7 @@ fn token() -> TokenId {
 }
 
 fn denied(operation: Operation, because: DeniedBecause) -> Rejection {
-    Denied { caller: "ann".into(), operation, because }.into()
+    Denial { caller: "ann".into(), operation, because }.into()
 }
 
 fn setting_after(setting: &Setting) -> Option<Setting> {
@@ -411,7 +415,7 @@ fn replica_with_every_table() -> Replica {
     let put = |name: &str| Command::PutVariable {
         name: name.parse().unwrap(),
         value: "value".into(),
-        condition: Condition::Any,
+        condition: WriteCondition::Any,
     };
     let commands = vec![
         sealed(command_id(1, 1, 1), None, first_command()),

@@ -10,15 +10,15 @@ use capstan_model::{
     },
     ids::{NodeId, VariableName},
     machine::{
-        apply::Applied,
-        command::{Command, Condition},
+        apply::ApplyOutput,
+        command::{Command, WriteCondition},
         event::Event,
         rows::Table,
     },
     processes::{
         lrp::{
             command::{Desire, LrpCommand, UpdateDesired},
-            definition::{Changeable, Definition, Update},
+            definition::{Definition, MutableFields, Update},
             event::LrpEvent,
         },
         task::{
@@ -45,7 +45,7 @@ impl World {
         world
     }
 
-    fn apply(&mut self, secs: u64, commands: Vec<Command>) -> Applied {
+    fn apply(&mut self, secs: u64, commands: Vec<Command>) -> ApplyOutput {
         let sealed = commands.into_iter().map(|command| {
             self.seq += 1;
             sealed(command_id(1, 1, self.seq), None, command)
@@ -92,7 +92,7 @@ impl World {
 fn desire(name: &str, instances: u32) -> Command {
     let definition =
         Arc::new(Definition { domain: "d".into(), rootfs: "preloaded:host".into(), ..Definition::default() });
-    let changeable = Changeable { instances, ..Changeable::default() };
+    let changeable = MutableFields { instances, ..MutableFields::default() };
     let desire = Desire { guid: name.parse().unwrap(), definition, changeable, draw: 1 };
     Command::Lrp(LrpCommand::Desire(Arc::new(desire)))
 }
@@ -155,7 +155,7 @@ fn events_of_nodes_variables_and_tasks_share_one_order() {
     let put = |value: &'static [u8]| Command::PutVariable {
         name: "password".parse().unwrap(),
         value: value.into(),
-        condition: Condition::Any,
+        condition: WriteCondition::Any,
     };
     let secret = b"not for everybody";
     let task = DesireTask { guid: "t".parse().unwrap(), definition: Arc::new(task_definition()) };
@@ -172,7 +172,8 @@ fn events_of_nodes_variables_and_tasks_share_one_order() {
     world.apply(1, vec![Command::NodeLost { incarnation: incarnation(2, 1), term: 0 }]);
     world.apply(1, vec![Command::NodeJoined(joined(2, 2))]);
     world.apply(1, vec![Command::NodeLost { incarnation: incarnation(2, 2), term: 0 }]);
-    let delete = Command::DeleteVariable { name: "password".parse().unwrap(), condition: Condition::Any };
+    let delete =
+        Command::DeleteVariable { name: "password".parse().unwrap(), condition: WriteCondition::Any };
     world.apply(1, vec![delete, Command::Task(TaskCommand::Delete { guid: "t".parse().unwrap() })]);
 
     let name: VariableName = "password".parse().unwrap();
@@ -302,7 +303,7 @@ fn a_search_for_rare_events_ends_early_and_can_continue() {
 fn a_search_reads_a_bounded_number_of_bytes() {
     let mut world = World::new();
     let definition = Arc::new(Definition { rootfs: "x".repeat(1024 * 1024).into(), ..Definition::default() });
-    let (guid, changeable) = ("a".parse().unwrap(), Changeable::default());
+    let (guid, changeable) = ("a".parse().unwrap(), MutableFields::default());
     let desire = Desire { guid, definition, changeable, draw: 1 };
     world.apply(1, vec![Command::Lrp(LrpCommand::Desire(Arc::new(desire)))]);
     // Each of these events has the whole definition.

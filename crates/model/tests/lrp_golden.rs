@@ -9,31 +9,35 @@ use capstan_model::{
     cluster::members::{MembersCommand, Role},
     ids::NodeId,
     machine::{
-        command::{Command, Stored},
+        command::{Command, StoredCommand},
         encoding,
         rows::Table,
     },
     processes::{
         lrp::{
             action::{
-                Action, Download, EmitProgress, EnvVar, Kind, List, ResourceLimits, Run, Timeout, Try, Upload,
+                Action, ActionKind, Download, EmitProgress, EnvVar, List, ResourceLimits, Run, Timeout, Try,
+                Upload,
             },
-            actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
+            actual::{ActualKey, InstanceKey, NetInfo, PortMapping, TunnelPort},
             cell::{Announcement, Capacity, RootfsProviders},
             command::{
                 Apply, AuctionResults, Desire, LrpCommand, OfVersion, Placement, PlacementFailure,
                 UpdateDesired,
             },
-            definition::{Changeable, Definition, Update},
+            definition::{Definition, MutableFields, Update},
             egress::{EgressRule, IcmpInfo, PortRange},
             guid::Guid,
             isolation::{Isolation, Limit, Unlimited},
-            rollout::{Failure, OnFailure, Order, Rollout, Rules, Stage, UpdateNews, UpdateStep},
+            rollout::{
+                OnFailure, ReplacementOrder, Rollout, RolloutFailure, RolloutStage, Rules, UpdateNews,
+                UpdateStep,
+            },
             tag::ModificationTag,
             version::{Health, LrpVersion},
         },
         task::{
-            Outcome,
+            TaskResult,
             command::{DesireTask, PlaceTasks, TaskCommand, TaskPlacement, TaskPlacementFailure},
             definition::TaskDefinition,
         },
@@ -73,7 +77,7 @@ fn stored_bytes_of_lrps_are_as_shipped() {
     let ended = TaskCommand::Ended { guid: guid("a-task"), cell, outcome: outcome(), created_at };
     lines.push(line(Command::Task(ended)));
     lines.extend(with_causes());
-    let ranked = Changeable { host_ranks: [("a.test".into(), 2)].into(), ..changeable(1) };
+    let ranked = MutableFields { host_ranks: [("a.test".into(), 2)].into(), ..changeable(1) };
     lines.push(format!("ranked = {}", hex(&encoding::encode(&ranked))));
     compare("lrps.txt", &(lines.join("\n") + "\n"));
 }
@@ -176,7 +180,7 @@ fn health() -> Health {
 }
 
 fn rules() -> Rules {
-    Rules { order: Order::StopFirst, promote_after_ms: Some(300), ..Rules::default() }
+    Rules { order: ReplacementOrder::StopFirst, promote_after_ms: Some(300), ..Rules::default() }
 }
 
 /// The rows and public events of updates.
@@ -189,7 +193,7 @@ fn updates() -> Vec<String> {
         was_complete: true,
         label: "".into(),
     };
-    let failed = Failure { version: 8, reason: "no room".into(), at: Timestamp(300), cause: None };
+    let failed = RolloutFailure { version: 8, reason: "no room".into(), at: Timestamp(300), cause: None };
     let rollout = |stage| Rollout {
         rules: Rules { on_failure: OnFailure::Stop, ..rules() },
         wanted: 7,
@@ -206,11 +210,11 @@ fn updates() -> Vec<String> {
         request: None,
         has_lost_copy: false,
     };
-    let stages = successors(Some(Stage::Canaries), |stage| match stage {
-        Stage::Canaries => Some(Stage::Rolling),
-        Stage::Rolling => Some(Stage::Complete),
-        Stage::Complete => Some(Stage::Halted),
-        Stage::Halted => None,
+    let stages = successors(Some(RolloutStage::Canaries), |stage| match stage {
+        RolloutStage::Canaries => Some(RolloutStage::Rolling),
+        RolloutStage::Rolling => Some(RolloutStage::Complete),
+        RolloutStage::Complete => Some(RolloutStage::Halted),
+        RolloutStage::Halted => None,
     });
     let by = || Arc::from("ann");
     let steps = successors(Some(UpdateStep::Begun { by: by() }), |step| match step {
@@ -228,9 +232,9 @@ fn updates() -> Vec<String> {
         label: "".into(),
     });
     let version = [value("version", &version)].into_iter();
-    let renamed = Rollout { good_hosts: Some(r#"["a.test"]"#.into()), ..rollout(Stage::Rolling) };
+    let renamed = Rollout { good_hosts: Some(r#"["a.test"]"#.into()), ..rollout(RolloutStage::Rolling) };
     let rollouts = stages.map(|stage| value("update", &rollout(stage))).chain([value("update", &renamed)]);
-    let lost = Rollout { has_lost_copy: true, ..rollout(Stage::Rolling) };
+    let lost = Rollout { has_lost_copy: true, ..rollout(RolloutStage::Rolling) };
     let rollouts = rollouts.chain([value("update", &lost)]);
     version.chain(rollouts).chain(news.map(|news| value("news", &news))).collect()
 }
@@ -240,7 +244,7 @@ fn with_causes() -> [String; 3] {
     let (error, tag) =
         (legacy::placement_error("insufficient resources: disk"), ModificationTag { epoch: 1, index: 2 });
     let cause = Some(UpdateFailure::new(4, Some(error.clone()), true));
-    let failed = Failure { version: 8, reason: "r".into(), at: Timestamp(300), cause };
+    let failed = RolloutFailure { version: 8, reason: "r".into(), at: Timestamp(300), cause };
     let unplaced = PlacementFailure { key: key(0), tag, error: "r".into(), cause: Some(Arc::new(error)) };
     let cause = Some(CrashCause::NoKey);
     let crashed =
@@ -408,8 +412,8 @@ fn net() -> Arc<NetInfo> {
     Arc::new(NetInfo { address: "10.0.0.1".into(), ports, ..NetInfo::default() })
 }
 
-fn outcome() -> Outcome {
-    Outcome { failed: true, failure_reason: "Exited with status 1".into(), result: "7".into() }
+fn outcome() -> TaskResult {
+    TaskResult { failed: true, failure_reason: "Exited with status 1".into(), result: "7".into() }
 }
 
 fn announcement() -> Announcement {
@@ -427,9 +431,9 @@ fn announcement() -> Announcement {
     }
 }
 
-fn changeable(instances: u32) -> Changeable {
+fn changeable(instances: u32) -> MutableFields {
     let routes = BTreeMap::from([("cf-router".into(), r#"[{"port":8080}]"#.into())]);
-    Changeable { instances, routes, annotation: "note".into(), ..Changeable::default() }
+    MutableFields { instances, routes, annotation: "note".into(), ..MutableFields::default() }
 }
 
 fn egress_rules() -> Vec<EgressRule> {
@@ -452,7 +456,7 @@ fn env(name: &str) -> Vec<EnvVar> {
 fn action() -> Action {
     let text = |text: &str| Arc::<str>::from(text);
     let of = |kind| Action { kinds: vec![kind] };
-    let run = of(Kind::Run(Run {
+    let run = of(ActionKind::Run(Run {
         path: text("/bin/app"),
         args: vec![text("-v")],
         dir: text("/app"),
@@ -461,7 +465,7 @@ fn action() -> Action {
         user: text("vcap"),
         log_source: text("APP"),
     }));
-    let download = of(Kind::Download(Download {
+    let download = of(ActionKind::Download(Download {
         artifact: text("app"),
         from: text("http://a"),
         to: text("/app"),
@@ -470,7 +474,7 @@ fn action() -> Action {
         log_source: text("D"),
         ..Download::default()
     }));
-    let upload = of(Kind::Upload(Upload {
+    let upload = of(ActionKind::Upload(Upload {
         artifact: text("app"),
         from: text("/app"),
         to: text("http://a"),
@@ -478,22 +482,23 @@ fn action() -> Action {
         log_source: text("U"),
     }));
     let boxed = |action: Action| Some(Box::new(action));
-    let timeout = of(Kind::Timeout(Timeout { action: boxed(run), timeout_ns: 300, log_source: text("T") }));
-    let progress = of(Kind::EmitProgress(EmitProgress {
+    let timeout =
+        of(ActionKind::Timeout(Timeout { action: boxed(run), timeout_ns: 300, log_source: text("T") }));
+    let progress = of(ActionKind::EmitProgress(EmitProgress {
         action: boxed(timeout),
         start_message: text("start"),
         success_message: text("end"),
         failure_message_prefix: text("no"),
         log_source: text("E"),
     }));
-    let tried = of(Kind::Try(Try { action: boxed(progress), log_source: text("Y") }));
+    let tried = of(ActionKind::Try(Try { action: boxed(progress), log_source: text("Y") }));
     let list = |actions: Vec<Action>, log_source| List {
         actions: actions.into_iter().map(Some).collect(),
         log_source: text(log_source),
     };
-    let parallel = of(Kind::Parallel(list(vec![tried, download], "P")));
-    let serial = of(Kind::Serial(list(vec![parallel, upload], "S")));
-    of(Kind::Codependent(list(vec![serial], "C")))
+    let parallel = of(ActionKind::Parallel(list(vec![tried, download], "P")));
+    let serial = of(ActionKind::Serial(list(vec![parallel, upload], "S")));
+    of(ActionKind::Codependent(list(vec![serial], "C")))
 }
 
 fn definition() -> Definition {
@@ -566,9 +571,9 @@ fn with_containers() -> Vec<String> {
     let headers = [("A".to_owned(), "b".to_owned())].into();
     let download = Download { checksum: "sha256:00".into(), headers, ..Download::default() };
     let (action, sandbox) =
-        (Action { kinds: vec![Kind::Download(download)] }, apply.definition.sandbox.clone());
+        (Action { kinds: vec![ActionKind::Download(download)] }, apply.definition.sandbox.clone());
     let definition = Arc::new(TaskDefinition { action, sandbox, ..TaskDefinition::default() });
-    let door = Some(Door { port: 61_000, ticket: [0xab; 16] });
+    let door = Some(TunnelPort { port: 61_000, ticket: [0xab; 16] });
     let net = Arc::new(NetInfo { door, is_idle: true, ..NetInfo::default() });
     let others = [
         Command::Task(TaskCommand::Desire(Arc::new(DesireTask { guid: guid("a-task"), definition }))),
@@ -612,9 +617,9 @@ fn line(command: Command) -> String {
         Command::Members(command) => format!("{command:?}"),
         other => panic!("not about LRPs: {other:?}"),
     };
-    let stored = Stored::V1 { idempotency: None, command };
+    let stored = StoredCommand::V1 { idempotency: None, command };
     let bytes = encoding::encode(&stored);
-    assert_eq!(encoding::decode::<Stored>(&bytes).as_ref(), Ok(&stored));
+    assert_eq!(encoding::decode::<StoredCommand>(&bytes).as_ref(), Ok(&stored));
     let end = name.find(|c: char| !c.is_alphanumeric()).unwrap_or(name.len());
     format!("{} = {}", &name[..end], hex(&bytes))
 }

@@ -7,7 +7,7 @@ use capstan_model::{
     cluster::members::KeyHash,
     ids::{ClusterId, Incarnation, NodeId},
     machine::{
-        apply::Applied,
+        apply::ApplyOutput,
         command::{Act, Command, Entry, NewCluster},
         event::Event,
         state::State,
@@ -15,17 +15,17 @@ use capstan_model::{
     placement::auction::{self, Auction, plan, work::work},
     processes::{
         lrp::{
-            actual::{ActualKey, InstanceKey, NetInfo, Phase},
+            actual::{ActualKey, InstanceKey, InstancePhase, NetInfo},
             cell::{Announcement, Capacity, RootfsProviders},
             command::{Desire, LrpCommand, UpdateDesired},
             convergence,
-            definition::{Changeable, Definition, Update},
+            definition::{Definition, MutableFields, Update},
             event::LrpEvent,
             guid::Guid,
             isolation::Isolation,
         },
         task::{
-            self, Outcome,
+            self, TaskResult,
             command::{DesireTask, TaskCommand},
             definition::TaskDefinition,
         },
@@ -132,7 +132,7 @@ impl World {
         &self.replica.state
     }
 
-    fn apply(&mut self, command: Command) -> Applied {
+    fn apply(&mut self, command: Command) -> ApplyOutput {
         if !command.has_natural_key() {
             self.seq += 1;
         }
@@ -207,7 +207,7 @@ impl World {
                     memory_mb,
                     ..Definition::default()
                 };
-                let changeable = Changeable { instances, ..Changeable::default() };
+                let changeable = MutableFields { instances, ..MutableFields::default() };
                 let desire =
                     Desire { guid: lrp_name(lrp), definition: Arc::new(definition), changeable, draw };
                 Command::Lrp(LrpCommand::Desire(Arc::new(desire)))
@@ -259,7 +259,7 @@ impl World {
                 Command::Task(TaskCommand::Ended {
                     guid,
                     cell,
-                    outcome: Outcome::default(),
+                    outcome: TaskResult::default(),
                     created_at: None,
                 })
             }
@@ -320,7 +320,7 @@ fn instances(state: &State) -> Vec<(ActualKey, InstanceKey)> {
 fn healthy(state: &State) -> Vec<(ActualKey, InstanceKey)> {
     let records = state.lrps.groups().flat_map(|(key, group)| {
         group.records().filter_map(|(_, actual)| match actual.phase {
-            Phase::Running { instance, stopping: None, .. } => Some((key.clone(), instance)),
+            InstancePhase::Running { instance, stopping: None, .. } => Some((key.clone(), instance)),
             _ => None,
         })
     });
@@ -354,8 +354,8 @@ fn settles(world: &mut World) -> Result<(), TestCaseError> {
     for (key, group) in world.state().lrps.groups() {
         let instance = group.instance.as_ref().unwrap();
         match &instance.phase {
-            Phase::Running { .. } => {}
-            Phase::Unclaimed { placement_error } => {
+            InstancePhase::Running { .. } => {}
+            InstancePhase::Unclaimed { placement_error } => {
                 prop_assert!(placement_error.starts_with("insufficient resources"), "{}", key);
             }
             other => prop_assert!(false, "{key} is {other:?}"),
@@ -445,10 +445,10 @@ proptest! {
                 let (mut running, mut crashed, mut unplaced) = (0, 0, 0);
                 for phase in shown {
                     match phase {
-                        Phase::Running { .. } => running += 1,
-                        Phase::Crashed => crashed += 1,
-                        Phase::Unclaimed { placement_error } if !placement_error.is_empty() => unplaced += 1,
-                        Phase::Unclaimed { .. } | Phase::Claimed { .. } => {}
+                        InstancePhase::Running { .. } => running += 1,
+                        InstancePhase::Crashed => crashed += 1,
+                        InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => unplaced += 1,
+                        InstancePhase::Unclaimed { .. } | InstancePhase::Claimed { .. } => {}
                     }
                 }
                 let summary = lrps.summary(desired, now);

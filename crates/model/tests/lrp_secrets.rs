@@ -14,7 +14,7 @@ use capstan_model::{
         versions,
     },
     placement::{
-        assignment::Report,
+        assignment::HostReport,
         auction::{self, Auction, work::work},
     },
     processes::{
@@ -155,7 +155,7 @@ fn moves_after_crash(version: u32, reason: &str, cause: Option<CrashCause>) -> b
     };
     let first = place(&mut replica, 1);
     assert_eq!(first.cell.node, NodeId(1));
-    let report = Report::Crashed { key: key.clone(), instance_guid: 1, reason: reason.into(), cause };
+    let report = HostReport::Crashed { key: key.clone(), instance_guid: 1, reason: reason.into(), cause };
     let command = report.into_command(&replica.state, first.cell, 2).unwrap();
     apply(&mut replica, command).unwrap();
     place(&mut replica, 3).cell != first.cell

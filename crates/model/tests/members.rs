@@ -22,14 +22,14 @@ use capstan_model::{
     },
     ids::{ClusterId, JobId, NodeId, RequestId},
     machine::{
-        apply::Applied,
-        command::{Act, Command, Entry, Opened, Sealed},
+        apply::ApplyOutput,
+        command::{Act, Command, DecodedCommand, EncodedCommand, Entry},
         rejection::Rejection,
         reply::{CommandOutput, Reply},
         versions,
     },
     requests::{
-        build::graph::{self, Builder, CreateOutput, Created},
+        build::graph::{self, Builder, CreateOutput, CreateResponse},
         command::CreateRequest,
         json::JsonMap,
     },
@@ -69,18 +69,18 @@ impl World {
         world
     }
 
-    fn take(&mut self, entry: Entry) -> Applied {
+    fn take(&mut self, entry: Entry) -> ApplyOutput {
         let index = self.replica.state.index() + 1;
         self.take_at(index, entry)
     }
 
-    fn take_at(&mut self, index: u64, entry: Entry) -> Applied {
+    fn take_at(&mut self, index: u64, entry: Entry) -> ApplyOutput {
         let applied = self.replica.apply(index, &entry);
         self.log.push(entry);
         applied
     }
 
-    fn raise(&mut self, raise: Raise) -> Applied {
+    fn raise(&mut self, raise: Raise) -> ApplyOutput {
         self.secs += 1;
         let time = Timestamp(self.secs * 1_000_000_000);
         self.take(Entry::V2 { time, act: Act::Raise(Box::new(raise)) })
@@ -91,7 +91,7 @@ impl World {
         self.propose(1, None, Command::Members(command)).replies.remove(0).1
     }
 
-    fn propose(&mut self, node: u64, author: Option<&Author>, command: Command) -> Applied {
+    fn propose(&mut self, node: u64, author: Option<&Author>, command: Command) -> ApplyOutput {
         self.propose_all(node, author, [command])
     }
 
@@ -101,12 +101,12 @@ impl World {
         node: u64,
         author: Option<&Author>,
         commands: impl IntoIterator<Item = Command>,
-    ) -> Applied {
+    ) -> ApplyOutput {
         self.secs += 1;
         let seal = |command| {
             self.seq += 1;
-            let opened = Opened { author: author.cloned(), idempotency: None, command };
-            Sealed::seal(command_id(node, 1, self.seq), opened).unwrap()
+            let opened = DecodedCommand { author: author.cloned(), idempotency: None, command };
+            EncodedCommand::seal(command_id(node, 1, self.seq), opened).unwrap()
         };
         let commands = commands.into_iter().map(seal).collect();
         self.take(entry(self.secs, vec![], commands))
@@ -202,7 +202,9 @@ fn request_with(number: u8, job: &str) -> Arc<CreateRequest> {
             }
             graph::BuildProgress::Refused(error) => panic!("{error}"),
             graph::BuildProgress::Need(calls) => answers.extend(
-                calls.into_iter().map(|call| Created { job: call.job, result: Ok(CreateOutput::default()) }),
+                calls
+                    .into_iter()
+                    .map(|call| CreateResponse { job: call.job, result: Ok(CreateOutput::default()) }),
             ),
         }
     }

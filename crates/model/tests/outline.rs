@@ -7,7 +7,7 @@ use capstan_model::{
     requests::{
         build::{
             chain::ValidChain,
-            graph::{BuildProgress as Building, Builder, Created},
+            graph::{BuildProgress as Building, Builder, CreateResponse},
         },
         json::{JsonMap, JsonText},
         outline::{Outline, StepKind},
@@ -41,7 +41,7 @@ fn chain(text: &str, is_labelled: bool) -> ValidChain {
             Building::Refused(refused) => panic!("{refused}"),
             Building::Need(calls) => {
                 // Responds to the last call first.
-                let answer = |job| Created { job, result: Ok(Default::default()) };
+                let answer = |job| CreateResponse { job, result: Ok(Default::default()) };
                 created.extend(calls.into_iter().rev().map(|call| answer(call.job)));
             }
         }

@@ -18,7 +18,7 @@ use capstan_model::{
     },
     placement::auction::{self, Auction, Move, work::work},
     processes::lrp::{
-        actual::{ActualKey, InstanceKey, NetInfo, Phase},
+        actual::{ActualKey, InstanceKey, InstancePhase, NetInfo},
         cell::{Announcement, Capacity, RootfsProviders},
         command::{Apply, LrpCommand, OfVersion, Placement},
         convergence,
@@ -245,7 +245,7 @@ impl World {
     }
 
     /// The instances of all records, with their phases.
-    fn instances(&self) -> Vec<(ActualKey, InstanceKey, Phase)> {
+    fn instances(&self) -> Vec<(ActualKey, InstanceKey, InstancePhase)> {
         let records = self
             .state()
             .lrps
@@ -332,14 +332,14 @@ impl World {
             Op::Obey => {
                 for (key, instance, phase) in self.instances() {
                     match phase {
-                        Phase::Claimed { stopping: None, .. } => {
+                        InstancePhase::Claimed { stopping: None, .. } => {
                             self.lrp(LrpCommand::Running {
                                 key,
                                 instance,
                                 net: Arc::new(NetInfo::default()),
                             });
                         }
-                        Phase::Running { stopping: None, .. } => {}
+                        InstancePhase::Running { stopping: None, .. } => {}
                         _ => self.lrp(LrpCommand::Stopped { key, instance, draw }),
                     }
                 }
@@ -398,7 +398,7 @@ proptest! {
         let state = world.state();
         for desired in state.lrps.all_desired().filter(|desired| desired.is_system()) {
             let own = world.instances().into_iter().filter(|(key, ..)| key.guid == desired.guid);
-            let running: Vec<_> = own.map(|(_, at, phase)| (at.cell.node, matches!(phase, Phase::Running { .. }))).collect();
+            let running: Vec<_> = own.map(|(_, at, phase)| (at.cell.node, matches!(phase, InstancePhase::Running { .. }))).collect();
             let matching = state.matching(desired.definition.selector()).filter(|node| node.0 <= NODES);
             prop_assert_eq!(running, matching.map(|node| (node, true)).collect::<Vec<_>>());
         }

@@ -13,7 +13,10 @@ use capstan_model::{
     ids::{ClusterId, Incarnation},
     machine::{
         apply::apply,
-        command::{Command, Condition, Entry, Idempotency, IdempotencyScope, Opened, Sealed, Settled},
+        command::{
+            Command, DecodedCommand, EncodedCommand, Entry, Idempotency, IdempotencyScope, SettledMark,
+            WriteCondition,
+        },
         rejection::Rejection,
         reply::Reply,
         rows::{RowChange, Table},
@@ -27,10 +30,10 @@ use crate::common::{Replica, command_id, entry, incarnation, joined, sealed};
 const NO_ACT: &str = "only entries of commands are drawn";
 
 /// Few nodes, incarnations, numbers, names and keys, so that they repeat.
-fn any_command() -> impl Strategy<Value = Sealed> {
+fn any_command() -> impl Strategy<Value = EncodedCommand> {
     let id = (1..=2_u64, 1..=2_u64, 1..=12_u64).prop_map(|(node, boot, seq)| command_id(node, boot, seq));
     (id, any_author(), any_call(), any_body()).prop_map(|(id, author, idempotency, command)| {
-        Sealed::seal(id, Opened { author, idempotency, command }).unwrap()
+        EncodedCommand::seal(id, DecodedCommand { author, idempotency, command }).unwrap()
     })
 }
 
@@ -79,9 +82,9 @@ fn any_body() -> impl Strategy<Value = Command> {
     let name = || "[ab]{1,2}".prop_map(|name| name.parse().unwrap());
     let condition = || {
         prop_oneof![
-            3 => Just(Condition::Any),
-            1 => Just(Condition::Absent),
-            2 => (1..9_u64).prop_map(Condition::Revision),
+            3 => Just(WriteCondition::Any),
+            1 => Just(WriteCondition::Absent),
+            2 => (1..9_u64).prop_map(WriteCondition::Revision),
         ]
     };
     prop_oneof![
@@ -113,7 +116,7 @@ fn any_call() -> impl Strategy<Value = Option<Idempotency>> {
 
 fn any_entry() -> impl Strategy<Value = Entry> {
     let settled = (1..=2_u64, 1..=2_u64, 0..9_u64)
-        .prop_map(|(node, boot, below)| Settled { incarnation: incarnation(node, boot), below });
+        .prop_map(|(node, boot, below)| SettledMark { incarnation: incarnation(node, boot), below });
     let commands = prop::collection::vec(any_command(), 0..8);
     // Times are hours apart, so that idempotency keys expire, and not in order.
     (0..40_u64, prop::collection::vec(settled, 0..2), commands)
@@ -230,7 +233,7 @@ proptest! {
         prop_assert_eq!(&postcard::from_bytes::<Entry>(&bytes).unwrap(), &entry);
         let Entry::V1 { commands, .. } = entry else { unreachable!("{NO_ACT}") };
         for sealed in commands {
-            let bytes = Sealed::seal(sealed.id, sealed.open().unwrap()).unwrap().bytes;
+            let bytes = EncodedCommand::seal(sealed.id, sealed.open().unwrap()).unwrap().bytes;
             prop_assert_eq!(bytes, sealed.bytes);
         }
     }
@@ -252,10 +255,10 @@ fn is_housekeeping(change: &RowChange) -> bool {
     }
 }
 
-fn changes_idempotency_window(sealed: &Sealed) -> bool {
+fn changes_idempotency_window(sealed: &EncodedCommand) -> bool {
     matches!(sealed.open().unwrap().command, Command::SetSetting(Setting::IdempotencyHours(_)))
 }
 
-fn natural(opened: &Opened) -> bool {
+fn natural(opened: &DecodedCommand) -> bool {
     opened.command.has_natural_key()
 }

@@ -13,7 +13,7 @@ use capstan_model::{
     },
     ids::{ClusterId, Incarnation, NodeId},
     machine::{
-        apply::Applied,
+        apply::ApplyOutput,
         command::{Act, Command, Entry, NewCluster},
         rejection::Rejection,
         state::State,
@@ -22,10 +22,10 @@ use capstan_model::{
     placement::auction::{self, Auction, plan, work::work},
     processes::{
         lrp::{
-            actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence},
+            actual::{ActualKey, ActualRecord, InstanceKey, InstancePhase, NetInfo, Presence},
             cell::{Announcement, Capacity, RootfsProviders},
             command::{Desire, LrpCommand, UpdateDesired},
-            definition::{Changeable, Definition, Update},
+            definition::{Definition, MutableFields, Update},
             guid::Guid,
             isolation::Isolation,
             restart::Restart,
@@ -166,7 +166,7 @@ impl World {
         &self.replica.state
     }
 
-    fn take(&mut self, entry: Entry) -> Applied {
+    fn take(&mut self, entry: Entry) -> ApplyOutput {
         let applied = self.replica.apply(self.replica.state.index() + 1, &entry);
         self.log.push(entry);
         applied
@@ -177,7 +177,7 @@ impl World {
         self.take(Entry::V2 { time: Timestamp(self.secs * 1_000_000_000), act });
     }
 
-    fn apply(&mut self, command: Command) -> Applied {
+    fn apply(&mut self, command: Command) -> ApplyOutput {
         self.secs += 1;
         self.seq += u64::from(!command.has_natural_key());
         let is_step = matches!(
@@ -328,7 +328,7 @@ impl World {
                 memory_mb: 150,
                 ..Definition::default()
             });
-            let changeable = Changeable { instances, ..Changeable::default() };
+            let changeable = MutableFields { instances, ..MutableFields::default() };
             LrpCommand::Desire(Arc::new(Desire { guid, definition, changeable, draw }))
         };
         self.lrp(command);
@@ -379,11 +379,13 @@ fn instances(state: &State) -> Vec<(ActualKey, InstanceKey)> {
 }
 
 /// All records and tasks, as clients see them: with the node of each cell, but without its incarnation.
-fn seen_by_clients(state: &State) -> (Vec<(ActualKey, Presence, Actual)>, Vec<Task>) {
+fn seen_by_clients(state: &State) -> (Vec<(ActualKey, Presence, ActualRecord)>, Vec<Task>) {
     let records = state.lrps.groups().flat_map(|(key, group)| {
         group.records().map(|(presence, actual)| {
             let mut actual = (**actual).clone();
-            if let Phase::Claimed { instance, .. } | Phase::Running { instance, .. } = &mut actual.phase {
+            if let InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. } =
+                &mut actual.phase
+            {
                 instance.cell.boot = 0;
             }
             (key.clone(), presence, actual)
@@ -391,7 +393,7 @@ fn seen_by_clients(state: &State) -> (Vec<(ActualKey, Presence, Actual)>, Vec<Ta
     });
     let tasks = state.tasks.iter().map(|task| {
         let mut task = (**task).clone();
-        if let task::Phase::Running { cell } = &mut task.phase {
+        if let task::TaskPhase::Running { cell } = &mut task.phase {
             cell.boot = 0;
         }
         task

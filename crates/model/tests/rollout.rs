@@ -7,14 +7,14 @@ use std::{
 };
 
 use capstan_model::{
-    machine::{apply::Applied, command::Command, versions},
+    machine::{apply::ApplyOutput, command::Command, versions},
     processes::lrp::{
-        actual::{ActualKey, Phase, Presence, StopCause},
+        actual::{ActualKey, InstancePhase, Presence, StopCause},
         command::{Apply, LrpCommand, UpdateDesired},
         convergence,
         definition::Update,
         event::LrpEvent,
-        rollout::{self, OnFailure, Order, Plan, Rollout, Rules, Stage},
+        rollout::{self, OnFailure, ReplacementOrder, Rollout, RolloutPlan, RolloutStage, Rules},
         validate,
     },
 };
@@ -71,7 +71,7 @@ fn any_op() -> impl Strategy<Value = Op> {
 fn any_rules() -> impl Strategy<Value = Rules> {
     (any::<bool>(), 1..4_u32, 0..20_u64, any::<bool>()).prop_map(|(stops_first, at_once, secs, stays)| {
         Rules {
-            order: if stops_first { Order::StopFirst } else { Order::StartFirst },
+            order: if stops_first { ReplacementOrder::StopFirst } else { ReplacementOrder::StartFirst },
             at_once,
             healthy_for_ms: secs * 1_000,
             within_ms: 60_000,
@@ -146,7 +146,7 @@ impl Watch {
             let instance = lrps.group(key).and_then(|group| group.instance.as_ref());
             let is_renewed = instance.is_some_and(|actual| actual.stopping() == Some(StopCause::Renewed));
             assert!(
-                is_up(key) || (is_renewed && self.rules.order == Order::StopFirst),
+                is_up(key) || (is_renewed && self.rules.order == ReplacementOrder::StopFirst),
                 "{key} has no healthy copy after {command:?}"
             );
             assert!(
@@ -234,7 +234,7 @@ fn begun(rules: Rules, instances: u32, cells: &[u32], is_checked: bool) -> World
         settle(&mut world);
     }
     world.secs += 60;
-    assert_eq!((world.rollout().stage, world.rollout().good), (Stage::Complete, Some(1)));
+    assert_eq!((world.rollout().stage, world.rollout().good), (RolloutStage::Complete, Some(1)));
     world
 }
 
@@ -271,8 +271,8 @@ proptest! {
         let desired = state.lrps.desired("web").unwrap();
         let status = rollout::status(state, desired, now).unwrap();
         let is_over = match world.rollout().stage {
-            Stage::Complete => true,
-            Stage::Halted | Stage::Canaries | Stage::Rolling => !status.waits_for.is_empty(),
+            RolloutStage::Complete => true,
+            RolloutStage::Halted | RolloutStage::Canaries | RolloutStage::Rolling => !status.waits_for.is_empty(),
         };
         prop_assert!(is_over, "{:?}: {:?}", world.rollout(), status);
     }
@@ -295,7 +295,7 @@ proptest! {
 
 /// The course of a real update, in the form of a plan.
 struct Course {
-    plan: Plan,
+    plan: RolloutPlan,
     memory_before_mb: u64,
     began: u64,
 }
@@ -305,7 +305,7 @@ impl Course {
         world.instances().iter().map(|(_, _, actual)| u64::from(actual.needs.memory_mb)).sum()
     }
 
-    fn note(&mut self, world: &World, applied: &Applied) {
+    fn note(&mut self, world: &World, applied: &ApplyOutput) {
         for event in of_lrps(applied) {
             match event {
                 LrpEvent::ActualCreated { key, presence: Presence::Ordinary, actual }
@@ -314,10 +314,12 @@ impl Course {
                     self.plan.replaced.push(key.index);
                 }
                 LrpEvent::ActualChanged { key, before, after, .. } => match &after.phase {
-                    Phase::Unclaimed { .. } if before.version != after.version => {
+                    InstancePhase::Unclaimed { .. } if before.version != after.version => {
                         self.plan.replaced.push(key.index);
                     }
-                    Phase::Claimed { instance, stopping: None } => self.plan.cells.push(instance.cell),
+                    InstancePhase::Claimed { instance, stopping: None } => {
+                        self.plan.cells.push(instance.cell);
+                    }
                     _ => {}
                 },
                 _ => {}
@@ -332,8 +334,8 @@ impl Course {
 }
 
 /// Applies a manifest, and follows the update until it is complete, waits, or finds no cell.
-fn follow(world: &mut World, apply: Apply) -> Plan {
-    let plan = Plan {
+fn follow(world: &mut World, apply: Apply) -> RolloutPlan {
+    let plan = RolloutPlan {
         replaces: Some(world.rollout().wanted),
         version: 0,
         replaced: vec![],
@@ -541,7 +543,7 @@ fn a_version_is_good_only_after_it_has_run() {
         let (mut world, mut watch) = (begun_newest(rules, 2), Watch::new(rules));
         let next = world.manifest(behaviour, 50, Some(0), rules);
         update(&mut world, next);
-        assert_eq!((world.rollout().stage, world.rollout().good), (Stage::Complete, Some(1)));
+        assert_eq!((world.rollout().stage, world.rollout().good), (RolloutStage::Complete, Some(1)));
         world.secs += 3_600;
         watch.run(&mut world, Op::Scale { instances: 2 });
         finish(&mut world, &mut watch);
@@ -568,7 +570,7 @@ fn a_revert_skips_a_version_that_never_ran() {
 fn no_abandoned_version_runs_when_canaries_wait() {
     // The canaries of version 2, the instances of version 3, and the versions that run then.
     let cases: [(u32, u32, &[u32]); 3] = [(1, 4, &[1, 1, 1, 3]), (2, 3, &[1, 1, 3]), (3, 4, &[1, 1, 1, 3])];
-    for order in [Order::StartFirst, Order::StopFirst] {
+    for order in [ReplacementOrder::StartFirst, ReplacementOrder::StopFirst] {
         for (canaries, instances, expected) in cases {
             let rules = Rules { order, canaries: 1, ..Rules::default() };
             let (mut world, mut watch) = (begun_newest(rules, 3), Watch::new(rules));
@@ -632,7 +634,7 @@ fn a_revert_does_not_wait_for_copies_that_were_healthy_all_along() {
 
 #[test]
 fn an_instance_leaves_running_when_its_stop_begins() {
-    let rules = Rules { order: Order::StopFirst, ..Rules::default() };
+    let rules = Rules { order: ReplacementOrder::StopFirst, ..Rules::default() };
     let stops: [fn(&mut World) -> LrpCommand; 4] = [
         |world| LrpCommand::RestartAll(world.of_version()),
         |_| LrpCommand::Kill { key: ActualKey::new(&World::guid(), 0), draw: 1 },

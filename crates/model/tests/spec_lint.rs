@@ -5,9 +5,9 @@ mod rules;
 
 use capstan_formats::{
     spec::{JobTypes, lint},
-    text_file::Malformed,
+    text_file::ParseError,
 };
-use capstan_model::requests::spec::{Finding, Level, Rule, Work};
+use capstan_model::requests::spec::{Finding, Level, NodeWork, Rule};
 
 /// Takes files as path and text.
 fn findings(files: &[(&str, &str)], jobs: &JobTypes) -> Vec<Finding> {
@@ -70,7 +70,7 @@ fn calls_into_a_file_that_is_no_yaml_are_not_reported_again() {
     let briefs: Vec<_> = findings(&files, &JobTypes::default()).iter().map(brief).collect();
     assert_eq!(briefs, ["broken.yaml:2:19 parse", "calls.yaml:1:92 N3"]);
     let unreadable = [
-        ("gone.yaml", Err(Malformed { at: None, reason: "cannot be read".to_owned() })),
+        ("gone.yaml", Err(ParseError { at: None, reason: "cannot be read".to_owned() })),
         (files[1].0, Ok(files[1].1)),
     ];
     let found = lint(unreadable, &JobTypes::default()).findings;
@@ -171,9 +171,9 @@ fn keys_that_are_the_same_number_are_different_choices() {
         y: {category: job, type: 1.50}}}}";
     let specs = capstan_formats::spec::load([("a", text)]).unwrap();
     let nodes = &specs.sequence("A").unwrap().nodes;
-    let Work::Conditional(condition) = &nodes[0].work else { panic!("{nodes:?}") };
+    let NodeWork::Conditional(condition) = &nodes[0].work else { panic!("{nodes:?}") };
     assert!(condition.branches.keys().map(|key| &**key).eq(["+8", "010", "0x8", "8", "9"]), "{condition:?}");
-    assert_eq!(nodes[1].work, Work::Job("1.50".into()));
+    assert_eq!(nodes[1].work, NodeWork::Job("1.50".into()));
     let warnings: Vec<_> =
         specs.warnings().iter().map(|warning| (brief(warning), &*warning.message)).collect();
     assert_eq!(warnings, [("a:2:96 parse?".to_owned(), "key '9' is given twice; its last value is used")]);

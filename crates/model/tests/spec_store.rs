@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use capstan_model::{
     ids::{JobId, RequestId},
     machine::{
-        apply::{self, Applied},
+        apply::{self, ApplyOutput},
         command::Command,
         event::Event,
         rejection::Rejection,
@@ -14,7 +14,7 @@ use capstan_model::{
         state::State,
     },
     requests::{
-        build::graph::{BuildProgress, Builder, CreateOutput, Created},
+        build::graph::{BuildProgress, Builder, CreateOutput, CreateResponse},
         command::{CreateRequest, StopRequest},
         json::JsonMap,
         spec_store::{
@@ -45,7 +45,7 @@ impl World {
         self.entry(command).replies.remove(0).1
     }
 
-    fn entry(&mut self, command: Command) -> Applied {
+    fn entry(&mut self, command: Command) -> ApplyOutput {
         self.commands += 1;
         let sealed = sealed(command_id(1, 1, self.commands), None, command);
         self.replica.apply(self.commands, &entry(self.commands, vec![], vec![sealed]))
@@ -117,7 +117,7 @@ fn request(id: RequestId, specs: Option<SpecsId>) -> CreateRequest {
             }
             BuildProgress::Refused(refusal) => panic!("{refusal}"),
             BuildProgress::Need(calls) => {
-                let made = |job| Created { job, result: Ok(CreateOutput::default()) };
+                let made = |job| CreateResponse { job, result: Ok(CreateOutput::default()) };
                 created.extend(calls.into_iter().map(|call| made(call.job)));
             }
         }

@@ -12,7 +12,7 @@ use capstan_model::{
     cluster::settings::Setting,
     ids::{ClusterId, CommandId, DiskId, VariableName},
     machine::{
-        command::{self, Condition, Entry, Idempotency, IdempotencyScope, Sealed, Settled},
+        command::{self, EncodedCommand, Entry, Idempotency, IdempotencyScope, SettledMark, WriteCondition},
         event::Event,
         reply::Reply,
         session::SessionReply,
@@ -103,15 +103,15 @@ impl FromStr for Id {
     }
 }
 
-struct If(Condition);
+struct If(WriteCondition);
 
 impl FromStr for If {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
-            "absent" => Ok(Self(Condition::Absent)),
-            revision => Ok(Self(Condition::Revision(revision.parse().map_err(|e| format!("{e}"))?))),
+            "absent" => Ok(Self(WriteCondition::Absent)),
+            revision => Ok(Self(WriteCondition::Revision(revision.parse().map_err(|e| format!("{e}"))?))),
         }
     }
 }
@@ -122,8 +122,8 @@ struct Runner {
     last: Option<(u64, Entry)>,
     /// The log time of the current block's entry.
     secs: u64,
-    settled: Vec<Settled>,
-    commands: Vec<Sealed>,
+    settled: Vec<SettledMark>,
+    commands: Vec<EncodedCommand>,
 }
 
 impl goldenscript::Runner for Runner {
@@ -154,7 +154,7 @@ impl goldenscript::Runner for Runner {
                 self.commands.push(sealed(id.0, None, put));
             }
             Command::Delete { id, name, condition } => {
-                let condition = condition.as_ref().map_or(Condition::Any, |c| c.0);
+                let condition = condition.as_ref().map_or(WriteCondition::Any, |c| c.0);
                 let delete = command::Command::DeleteVariable { name: name.clone(), condition };
                 self.commands.push(sealed(id.0, None, delete));
             }
@@ -163,10 +163,10 @@ impl goldenscript::Runner for Runner {
                 self.commands.push(sealed(id.0, None, command::Command::SetSetting(setting)));
             }
             Command::Garble(id) => {
-                self.commands.push(Sealed { id: id.0, bytes: Bytes::from_static(b"\xffgarbage") });
+                self.commands.push(EncodedCommand { id: id.0, bytes: Bytes::from_static(b"\xffgarbage") });
             }
             Command::Settle { incarnation, below } => {
-                self.settled.push(Settled { incarnation: incarnation.0, below: *below });
+                self.settled.push(SettledMark { incarnation: incarnation.0, below: *below });
             }
             Command::Repeat => {
                 let (index, entry) = self.last.clone().ok_or("there is no last entry")?;
@@ -265,7 +265,7 @@ impl Runner {
 }
 
 fn put(name: &VariableName, value: Bytes, condition: &Option<If>) -> command::Command {
-    let condition = condition.as_ref().map_or(Condition::Any, |c| c.0);
+    let condition = condition.as_ref().map_or(WriteCondition::Any, |c| c.0);
     command::Command::PutVariable { name: name.clone(), value, condition }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use capstan_model::{
     ids::{Epoch, Incarnation, RequestId, TryNo},
     machine::{
-        command::{Command, Stored},
+        command::{Command, StoredCommand},
         encoding,
         rows::Table,
     },
@@ -316,9 +316,9 @@ fn full_report() -> TryReport {
 /// The bytes must decode to the command again.
 fn line(command: Command) -> String {
     let name = name(&command);
-    let stored = Stored::V1 { idempotency: None, command };
+    let stored = StoredCommand::V1 { idempotency: None, command };
     let bytes = encoding::encode(&stored);
-    assert_eq!(encoding::decode_whole::<Stored>(&bytes).as_ref(), Ok(&stored));
+    assert_eq!(encoding::decode_whole::<StoredCommand>(&bytes).as_ref(), Ok(&stored));
     format!("{name} = {}", hex(&bytes))
 }
 

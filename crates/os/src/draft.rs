@@ -15,13 +15,13 @@ use std::{
 /// partial backups would pile up.
 #[derive(Debug)]
 #[must_use]
-pub struct Draft {
+pub struct DraftFile {
     pub file: File,
     path: PathBuf,
     mode: u32,
 }
 
-impl Draft {
+impl DraftFile {
     /// Replaces any file or symlink at `path`, and never writes through one. The umask applies to `mode`.
     pub fn create(path: PathBuf, mode: u32, content: &[u8]) -> io::Result<Self> {
         match fs::remove_file(&path) {
@@ -58,7 +58,7 @@ impl Draft {
     }
 }
 
-impl Drop for Draft {
+impl Drop for DraftFile {
     fn drop(&mut self) {
         if is_at(&self.file, &self.path) {
             // The next draft removes it otherwise.
@@ -82,7 +82,7 @@ mod tests {
     fn only_the_newest_draft_replaces_the_file_and_none_is_left() {
         let directory = tempfile::tempdir().unwrap();
         let (part, target) = (directory.path().join("part"), directory.path().join("target"));
-        let draft = |content| Draft::create(part.clone(), 0o666, content).unwrap();
+        let draft = |content| DraftFile::create(part.clone(), 0o666, content).unwrap();
         let (first, second) = (draft(b"1"), draft(b"2"));
         assert!(first.commit(&target).is_err() && !target.exists());
         second.ignore_umask().unwrap().commit(&target).unwrap();

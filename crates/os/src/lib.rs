@@ -10,6 +10,6 @@ pub mod volume_archive;
 
 pub use self::{
     disk_space::{Space, bytes_per_scarce_inode, scarce_inodes},
-    draft::{Draft, is_at},
+    draft::{DraftFile, is_at},
     proc::{boot_id, path_of},
 };

@@ -1,6 +1,6 @@
 //! The difference between two versions of a page.
 //!
-//! [`Sent`] has only hashes of what a browser shows, so an open page costs the server little memory.
+//! [`SentPage`] has only hashes of what a browser shows, so an open page costs the server little memory.
 
 use std::collections::HashSet;
 
@@ -15,7 +15,7 @@ use crate::{
 
 /// The version of a page that a browser shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sent {
+pub struct SentPage {
     title: String,
     blocks: Vec<SentBlock>,
 }
@@ -29,7 +29,7 @@ struct SentBlock {
     rows: Vec<(String, u64)>,
 }
 
-impl Sent {
+impl SentPage {
     pub fn of(page: &Page) -> Self {
         Self { title: page.title.clone(), blocks: page.blocks.iter().map(SentBlock::of).collect() }
     }
@@ -171,8 +171,8 @@ mod tests {
     }
 
     fn changes(old: &Page, new: &Page) -> Option<Value> {
-        let Value::Array(mut steps) = Sent::of(old).steps_to(new)? else { panic!("not a list") };
-        assert_eq!(steps.pop(), Some(json!(["version", Sent::of(new).version()])));
+        let Value::Array(mut steps) = SentPage::of(old).steps_to(new)? else { panic!("not a list") };
+        assert_eq!(steps.pop(), Some(json!(["version", SentPage::of(new).version()])));
         Some(Value::Array(steps))
     }
 

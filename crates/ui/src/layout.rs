@@ -15,10 +15,10 @@ const ORDERS_MAX: usize = 8;
 /// How often the boxes move to their neighbours on the left, and then to those on the right.
 const MOVES: usize = 4;
 /// A lane is a box without a size.
-const LANE: Shape = Shape { width: 0, height: 0, enter: 0, leave: 0 };
+const LANE: BoxShape = BoxShape { width: 0, height: 0, enter: 0, leave: 0 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub(crate) struct BoxShape {
     pub(crate) width: i64,
     pub(crate) height: i64,
     /// The height at which lines reach the left side, counted from the top.
@@ -36,7 +36,7 @@ pub(crate) struct Line {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub(crate) struct GraphLayout {
     pub(crate) width: i64,
     pub(crate) height: i64,
     /// By box: its left and its top.
@@ -46,7 +46,7 @@ pub(crate) struct Layout {
 
 /// A box or a lane.
 struct Item {
-    shape: Shape,
+    shape: BoxShape,
     layer: usize,
     /// Its neighbours in the layer before.
     before: Vec<usize>,
@@ -54,12 +54,12 @@ struct Item {
     after: Vec<usize>,
 }
 
-impl Layout {
+impl GraphLayout {
     /// Places boxes with these shapes. The second box of each edge depends on the first. Edges that close a
     /// cycle get no line.
     ///
     /// The lines of each box may need a lane in every layer, so the caller bounds the product of both.
-    pub(crate) fn new(shapes: &[Shape], edges: &[(usize, usize)]) -> Self {
+    pub(crate) fn new(shapes: &[BoxShape], edges: &[(usize, usize)]) -> Self {
         let items = items(shapes, edges);
         let layers = ordered(&items, shapes.len());
         let tops = tops(&items, &layers);
@@ -114,9 +114,9 @@ pub(crate) fn layers(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
 }
 
 /// The boxes, and then the lanes.
-fn items(shapes: &[Shape], edges: &[(usize, usize)]) -> Vec<Item> {
+fn items(shapes: &[BoxShape], edges: &[(usize, usize)]) -> Vec<Item> {
     let layers = layers(shapes.len(), edges);
-    let item = |shape: Shape, layer: usize| Item { shape, layer, before: Vec::new(), after: Vec::new() };
+    let item = |shape: BoxShape, layer: usize| Item { shape, layer, before: Vec::new(), after: Vec::new() };
     let mut items: Vec<Item> =
         shapes.iter().zip(&layers).map(|(shape, layer)| item(*shape, *layer)).collect();
     // By box: the lanes behind it, one in each layer. All its lines share them.
@@ -248,7 +248,7 @@ fn settle(items: &[Item], layer: &[usize], is_forward: bool, tops: &mut [i64]) {
         if near.is_empty() {
             return tops[at];
         }
-        let port_of = |shape: &Shape| if is_forward { shape.leave } else { shape.enter };
+        let port_of = |shape: &BoxShape| if is_forward { shape.leave } else { shape.enter };
         let sum: i64 = near.iter().map(|next| tops[*next] + port_of(&items[*next].shape)).sum();
         sum.div_euclid(near.len() as i64) - port
     };
@@ -286,11 +286,11 @@ mod tests {
 
     use super::*;
 
-    const BOX: Shape = Shape { width: 100, height: 40, enter: 20, leave: 20 };
+    const BOX: BoxShape = BoxShape { width: 100, height: 40, enter: 20, leave: 20 };
 
     #[test]
     fn a_diamond_is_even() {
-        let layout = Layout::new(&[BOX; 4], &[(0, 1), (0, 2), (1, 3), (2, 3)]);
+        let layout = GraphLayout::new(&[BOX; 4], &[(0, 1), (0, 2), (1, 3), (2, 3)]);
         assert_eq!(layout.corners, [(0, 26), (136, 0), (136, 52), (272, 26)]);
         assert_eq!((layout.width, layout.height), (372, 92));
         assert_eq!(layout.lines[0], Line { from: (100, 46), bend: 100, to: (136, 20) });
@@ -298,8 +298,8 @@ mod tests {
 
     #[test]
     fn a_line_passes_above_the_boxes_between_its_ends() {
-        let large = Shape { height: 400, ..BOX };
-        let layout = Layout::new(&[BOX, large, BOX], &[(0, 1), (1, 2), (0, 2)]);
+        let large = BoxShape { height: 400, ..BOX };
+        let layout = GraphLayout::new(&[BOX, large, BOX], &[(0, 1), (1, 2), (0, 2)]);
         let lane = layout.lines.iter().find(|line| line.from.0 == 136).expect("a line starts in the lane");
         assert!(lane.from.1 < layout.corners[1].1, "{layout:?}");
     }
@@ -314,9 +314,9 @@ mod tests {
 
     #[test]
     fn cycles_are_placed_too() {
-        let layout = Layout::new(&[BOX; 4], &[(0, 1), (1, 2), (2, 1), (3, 3)]);
+        let layout = GraphLayout::new(&[BOX; 4], &[(0, 1), (1, 2), (2, 1), (3, 3)]);
         assert_eq!(layout.corners.len(), 4);
-        assert_eq!(Layout::new(&[], &[]).height, 0);
+        assert_eq!(GraphLayout::new(&[], &[]).height, 0);
     }
 
     /// An optimised build takes a tenth of a second. The bound allows for a debug build on a busy machine.
@@ -329,7 +329,7 @@ mod tests {
             (0..5_000).flat_map(|at| [(at, 5_000 + at * 7 % 5_000), (at, 5_000 + at * 13 % 5_000)]).collect();
         for edges in [flat, woven] {
             let start = Instant::now();
-            let layout = Layout::new(&vec![BOX; count], &edges);
+            let layout = GraphLayout::new(&vec![BOX; count], &edges);
             assert_eq!(layout.lines.len(), edges.len());
             assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
         }
@@ -342,12 +342,12 @@ mod tests {
             pairs in vec((0_usize..40, 0_usize..40), 0..80),
         ) {
             let count = heights.len();
-            let shapes: Vec<Shape> = heights.iter().map(|height| Shape { height: *height, ..BOX }).collect();
+            let shapes: Vec<BoxShape> = heights.iter().map(|height| BoxShape { height: *height, ..BOX }).collect();
             let pairs = pairs.into_iter().map(|(one, other)| (one % count, other % count));
             let forward = pairs.filter(|(one, other)| one != other);
             let edges: Vec<(usize, usize)> =
                 forward.map(|(one, other)| (one.min(other), one.max(other))).collect();
-            let layout = Layout::new(&shapes, &edges);
+            let layout = GraphLayout::new(&shapes, &edges);
             for (from, to) in edges {
                 prop_assert!(layout.corners[from].0 < layout.corners[to].0);
             }

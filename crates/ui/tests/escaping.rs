@@ -4,9 +4,9 @@ use std::{fs, path::Path};
 
 use capstan_types::spin_cycle::UtcTime;
 use capstan_ui::{
-    document::{Around, document},
+    document::{PageContext, document},
     page::{Block, Page, Row, Section},
-    parts::{self, Action, Field, Look, OutputLine, Tab},
+    parts::{self, Action, Field, OutputLine, StatusStyle, Tab},
 };
 use maud::{Markup, html};
 use proptest::{collection::vec, prelude::*, sample::select};
@@ -58,16 +58,21 @@ fn page(text: &str) -> String {
     let tab = Tab { name: text, address: own(), key: Some("t"), is_open: true };
     let some_text = || html! { (text) };
     let all: [Markup; 12] = [
-        parts::head(text, parts::badge(Look::Good, text), action.button(), &[some_text(), some_text()]),
+        parts::head(
+            text,
+            parts::badge(StatusStyle::Good, text),
+            action.button(),
+            &[some_text(), some_text()],
+        ),
         parts::tabs(&[tab]),
         parts::find("/ui/requests", "find", text, text),
-        parts::problem(Look::Bad, text, some_text(), Some(text), html! {}),
+        parts::problem(StatusStyle::Bad, text, some_text(), Some(text), html! {}),
         parts::command(text),
         parts::copy_link(),
         parts::empty(text, Some(text)),
         parts::failure(text),
-        parts::icon(Look::Asks, text),
-        parts::bar(&[(Look::Runs, 1)], 2, text),
+        parts::icon(StatusStyle::Asks, text),
+        parts::bar(&[(StatusStyle::Runs, 1)], 2, text),
         parts::at(moment),
         parts::took(moment, None, moment),
     ];
@@ -80,7 +85,7 @@ fn page(text: &str) -> String {
             Block::list("list", vec![row], |rows| html! { ul id="list-rows" { (rows) } }),
         ],
     };
-    let around = Around {
+    let around = PageContext {
         version: own(),
         user: Some(own()),
         node: own(),
@@ -134,7 +139,7 @@ proptest! {
     #[test]
     fn outputs_add_nothing_but_links(text in text(), address in "https?://[a-z\"'<>&]{1,20}") {
         let text = format!("{text}{address}{text}");
-        let lines = [OutputLine { text: &text, look: Some(Look::Bad), ..OutputLine::default() }];
+        let lines = [OutputLine { text: &text, look: Some(StatusStyle::Bad), ..OutputLine::default() }];
         let block = parts::output("log", &lines, html! {}, Some(&text), html! { (text) });
         let html = Page { title: String::new(), section: Section::Now, blocks: vec![block] }.content().0;
         let (_, lines) = html.split_once("aria-label=\"Output\">").unwrap();

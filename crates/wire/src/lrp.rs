@@ -129,13 +129,13 @@ impl<'de> Deserialize<'de> for DesiredLrp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
-        struct Tagged {
+        struct TagField {
             modification_tag: ModificationTag,
         }
 
         let text = Box::<RawValue>::deserialize(deserializer)?;
         let manifest = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
-        let Tagged { modification_tag } = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
+        let TagField { modification_tag } = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
         let extras = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
         Ok(Self { manifest, extras, modification_tag })
     }

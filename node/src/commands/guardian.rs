@@ -22,7 +22,7 @@ pub struct GuardianArgs {
 
 /// The data directory is unknown, or cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum GuardianCommandError {
     #[error(transparent)]
     NoDirectory(#[from] DataDirectoryError),
     #[error(transparent)]
@@ -33,7 +33,7 @@ pub enum Failure {
 ///
 /// # Errors
 /// Nothing was started.
-pub fn run(args: &GuardianArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: &GuardianArgs) -> Result<ExitCode, GuardianCommandError> {
     let data = data_directory(args.data.as_deref(), args.config.as_deref())?;
     prepare_data(&data)?;
     Ok(capstan_guardian::serve(&data))

@@ -32,7 +32,7 @@ pub struct IsolateArgs {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum IsolateError {
     #[error(transparent)]
     NoDirectory(#[from] DataDirectoryError),
     #[error(transparent)]
@@ -48,20 +48,20 @@ pub enum Failure {
 ///
 /// # Errors
 /// An argument is wrong, and nothing was changed; or the error names the step that failed.
-pub fn run(args: &IsolateArgs) -> Result<(), Failure> {
+pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
     let is_of_units = args.data.is_none() && args.config.is_none() && Path::new(UNITS_CONFIG).exists();
     let config = if is_of_units { Some(Path::new(UNITS_CONFIG)) } else { args.config.as_deref() };
     let data = data_directory(args.data.as_deref(), config)?;
     let data = data.canonicalize().map_err(at(&data))?;
     if !directory::has_owner(&data).map_err(at(&data))? {
-        return Err(Failure::Other(format!(
+        return Err(IsolateError::Other(format!(
             "no node has used {}: name its directory with --data",
             data.display()
         )));
     }
     let settings = config.map(Settings::read).transpose()?.unwrap_or_default();
     if settings.work.isolate == Some(false) {
-        return Err(Failure::Other(
+        return Err(IsolateError::Other(
             "the configuration has work.isolate = false: remove that line".to_owned(),
         ));
     }
@@ -105,13 +105,13 @@ pub fn run(args: &IsolateArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn work_user(name: &str, node: Uid) -> Result<User, Failure> {
+fn work_user(name: &str, node: Uid) -> Result<User, IsolateError> {
     let found = name.parse().map_or_else(|_| User::from_name(name), |id| User::from_uid(Uid::from_raw(id)));
     match found.ok().flatten() {
-        None => {
-            Err(Failure::Other(format!("there is no user {name}: create it, or name another with --user")))
-        }
-        Some(user) if user.uid.is_root() || user.uid == node => Err(Failure::Other(format!(
+        None => Err(IsolateError::Other(format!(
+            "there is no user {name}: create it, or name another with --user"
+        ))),
+        Some(user) if user.uid.is_root() || user.uid == node => Err(IsolateError::Other(format!(
             "the user {name} can read the keys of the node: name another with --user"
         ))),
         Some(user) => Ok(user),
@@ -119,27 +119,27 @@ fn work_user(name: &str, node: Uid) -> Result<User, Failure> {
 }
 
 /// The canonical path of a directory that has no file of the node.
-fn outside(folder: &Path, data: &Path) -> Result<PathBuf, Failure> {
+fn outside(folder: &Path, data: &Path) -> Result<PathBuf, IsolateError> {
     let folder = folder.canonicalize().map_err(at(folder))?;
     if folder.starts_with(data) || data.starts_with(&folder) {
         let folder = folder.display();
-        return Err(Failure::Other(format!(
+        return Err(IsolateError::Other(format!(
             "{folder} overlaps the data directory: move the files of jobs elsewhere"
         )));
     }
     Ok(folder)
 }
 
-fn succeed(command: &mut Command) -> Result<(), Failure> {
+fn succeed(command: &mut Command) -> Result<(), IsolateError> {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     match command.status() {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::Other(format!("{line} failed ({status})"))),
-        Err(error) => Err(Failure::Other(format!("cannot run {line}: {error}"))),
+        Ok(status) => Err(IsolateError::Other(format!("{line} failed ({status})"))),
+        Err(error) => Err(IsolateError::Other(format!("cannot run {line}: {error}"))),
     }
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
-    move |source| Failure::File { path: path.to_owned(), source }
+fn at(path: &Path) -> impl Fn(io::Error) -> IsolateError {
+    move |source| IsolateError::File { path: path.to_owned(), source }
 }

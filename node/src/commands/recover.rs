@@ -17,7 +17,7 @@ use capstan_raft_store::{
     cluster::grouped,
     engine::{Disk, RocksDisk},
     ports::Clock,
-    recover::{LastLeader, Plan, RecoverError, Recovered, plan, recover},
+    recover::{LastLeader, RecoverError, RecoveredCluster, RecoveryPlan, plan, recover},
 };
 use nix::unistd::{Uid, User, geteuid};
 
@@ -42,7 +42,7 @@ pub struct RecoverArgs {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum RecoverCommandError {
     #[error(transparent)]
     NoDirectory(#[from] DataDirectoryError),
     #[error("cannot use {}: {source}", path.display())]
@@ -67,19 +67,19 @@ pub enum Failure {
 ///
 /// # Errors
 /// The old cluster is unchanged, unless the disk has failed.
-pub fn run(args: &RecoverArgs) -> Result<(), Failure> {
+pub fn run(args: &RecoverArgs) -> Result<(), RecoverCommandError> {
     let data = data_directory(args.data.as_deref(), args.config.as_deref())?;
     check_owner(&data)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(Failure::Runtime)?.block_on(run_on(&data, args.plan))
+    runtime.map_err(RecoverCommandError::Runtime)?.block_on(run_on(&data, args.plan))
 }
 
-async fn run_on(data: &Path, only_plan: bool) -> Result<(), Failure> {
-    let unusable = |source| Failure::Directory { path: data.to_owned(), source };
+async fn run_on(data: &Path, only_plan: bool) -> Result<(), RecoverCommandError> {
+    let unusable = |source| RecoverCommandError::Directory { path: data.to_owned(), source };
     let disk: Arc<dyn Disk> = Arc::new(RocksDisk::open(data).map_err(unusable)?);
     let plan = plan(&disk).await?;
     let mut out = io::stdout();
-    writeln!(out, "{}", text(&plan)).map_err(Failure::Terminal)?;
+    writeln!(out, "{}", text(&plan)).map_err(RecoverCommandError::Terminal)?;
     if only_plan {
         return Ok(());
     }
@@ -87,15 +87,15 @@ async fn run_on(data: &Path, only_plan: bool) -> Result<(), Failure> {
     let others = nodes(&plan.others);
     write!(out, "Stop {others} first if they may still be running. Type {wanted} to continue: ")
         .and_then(|()| out.flush())
-        .map_err(Failure::Terminal)?;
+        .map_err(RecoverCommandError::Terminal)?;
     let mut typed = String::new();
-    io::stdin().read_line(&mut typed).map_err(Failure::Terminal)?;
+    io::stdin().read_line(&mut typed).map_err(RecoverCommandError::Terminal)?;
     let typed = typed.trim();
     if typed.replace(',', "").parse::<u64>() != Ok(wanted) {
-        return Err(Failure::NotConfirmed { typed: typed.to_owned(), wanted });
+        return Err(RecoverCommandError::NotConfirmed { typed: typed.to_owned(), wanted });
     }
     let key = NodeKey::load_or_create(data).map_err(unusable)?;
-    let Recovered { cluster, kept } =
+    let RecoveredCluster { cluster, kept } =
         recover(&disk, &plan, key.hash(), SystemClock.wall(), &SystemEntropy).await?;
     // Standard output may be closed; the cluster is recovered all the same.
     let _ = writeln!(
@@ -113,20 +113,21 @@ async fn run_on(data: &Path, only_plan: bool) -> Result<(), Failure> {
 }
 
 /// Refuses a directory of another user, also for root: the node could not open the new files.
-fn check_owner(data: &Path) -> Result<(), Failure> {
+fn check_owner(data: &Path) -> Result<(), RecoverCommandError> {
     let metadata = fs::metadata(data);
-    let metadata = metadata.map_err(|source| Failure::Directory { path: data.to_owned(), source })?;
+    let metadata =
+        metadata.map_err(|source| RecoverCommandError::Directory { path: data.to_owned(), source })?;
     let owner = Uid::from_raw(metadata.uid());
     if owner == geteuid() {
         return Ok(());
     }
     let name = User::from_uid(owner).ok().flatten().map_or_else(|| owner.to_string(), |user| user.name);
-    Err(Failure::OtherUser { path: data.to_owned(), owner: name })
+    Err(RecoverCommandError::OtherUser { path: data.to_owned(), owner: name })
 }
 
 /// The plan as a text for the operator.
-fn text(plan: &Plan) -> String {
-    let Plan { cluster, node, last, committed, uncommitted, .. } = plan;
+fn text(plan: &RecoveryPlan) -> String {
+    let RecoveryPlan { cluster, node, last, committed, uncommitted, .. } = plan;
     let voters = plan.voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let mut lines = vec![
         format!("cluster {}, node {node}; voters {voters}", cluster.short()),
@@ -167,7 +168,7 @@ fn text(plan: &Plan) -> String {
     lines.join("\n")
 }
 
-fn last_leader(plan: &Plan) -> String {
+fn last_leader(plan: &RecoveryPlan) -> String {
     let Some(LastLeader { node, at, committed }) = plan.last_leader else {
         return "unknown: there is no acknowledgement of a leader on this disk".to_owned();
     };
@@ -210,8 +211,8 @@ mod tests {
         Timestamp((1_797_595_440 + second) * 1_000_000_000 + 7)
     }
 
-    fn lost_majority() -> Plan {
-        Plan {
+    fn lost_majority() -> RecoveryPlan {
+        RecoveryPlan {
             cluster: ClusterId(0x4c53_2f13 << 96),
             node: NodeId(3),
             voters: [1, 2, 3].map(NodeId).to_vec(),
@@ -245,7 +246,7 @@ RESULT       a new cluster with this node alone. It refuses nodes 1, 2 and 4, wh
 
     #[test]
     fn a_plan_does_not_guess() {
-        let plan = Plan { uncommitted: 0, last_leader: None, tasks: 1, ..lost_majority() };
+        let plan = RecoveryPlan { uncommitted: 0, last_leader: None, tasks: 1, ..lost_majority() };
         let text = text(&plan);
         assert!(text.contains("LAST LEADER  unknown: "), "{text}");
         assert!(!text.contains("After that"), "{text}");

@@ -14,7 +14,7 @@ use capstan_formats::spec::JobSignature;
 use capstan_guardian::Guardian;
 use capstan_model::{
     ids::{Incarnation, NodeId},
-    requests::build::graph::{CreateCall, Created},
+    requests::build::graph::{CreateCall, CreateResponse},
 };
 use futures::future::{BoxFuture, FutureExt};
 
@@ -58,7 +58,7 @@ impl SpecTools for NodeTools {
                 );
             };
             let mut types = JobTypes::built_in();
-            let workshop = Workshop::open().await.map_err(ToolError::Guardian)?;
+            let workshop = TemporaryGuardian::open().await.map_err(ToolError::Guardian)?;
             let executor = Arc::clone(&workshop.executor) as Arc<dyn Executor>;
             plugin::discover(&directory, &executor, &mut types)
                 .map_err(|error| ToolError::Plugins(error.into()))?;
@@ -71,11 +71,11 @@ impl SpecTools for NodeTools {
 /// Job types, and the guardian that runs the plugins among them.
 struct Factory {
     types: JobTypes,
-    _plugins: Option<Workshop>,
+    _plugins: Option<TemporaryGuardian>,
 }
 
 impl JobFactory for Factory {
-    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>> {
+    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>> {
         self.types.create(calls)
     }
 
@@ -85,12 +85,12 @@ impl JobFactory for Factory {
 }
 
 /// A guardian in a temporary directory.
-struct Workshop {
+struct TemporaryGuardian {
     executor: Arc<HostExecutor>,
     folder: PathBuf,
 }
 
-impl Workshop {
+impl TemporaryGuardian {
     async fn open() -> io::Result<Self> {
         let folder = std::env::temp_dir().join(format!("capstan-spec-{}", process::id()));
         fs::create_dir(&folder)?;
@@ -100,7 +100,7 @@ impl Workshop {
     }
 }
 
-impl Drop for Workshop {
+impl Drop for TemporaryGuardian {
     fn drop(&mut self) {
         // On an error a few empty directories stay in the system's temporary directory.
         let _ = fs::remove_dir_all(&self.folder);

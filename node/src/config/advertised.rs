@@ -10,7 +10,7 @@ use nix::{
 
 /// An address of this machine, with the name of its network interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Own {
+struct LocalAddress {
     ip: IpAddr,
     interface: String,
     /// Whether the interface has a connection.
@@ -38,7 +38,7 @@ pub(crate) fn choose(last: Option<&str>) -> Result<String, HostError> {
 }
 
 /// The address, if other machines may reach it.
-fn own(address: InterfaceAddress) -> Option<Own> {
+fn own(address: InterfaceAddress) -> Option<LocalAddress> {
     let InterfaceAddress { interface_name: interface, flags, address, .. } = address;
     let is_running = flags.contains(InterfaceFlags::IFF_RUNNING);
     let ip = ip_of(&address?)?;
@@ -47,7 +47,7 @@ fn own(address: InterfaceAddress) -> Option<Own> {
         IpAddr::V6(ip) => ip.is_loopback() || ip.is_unicast_link_local(),
     };
     let is_usable = flags.contains(InterfaceFlags::IFF_UP) && !is_local;
-    is_usable.then_some(Own { ip, interface, is_running })
+    is_usable.then_some(LocalAddress { ip, interface, is_running })
 }
 
 /// `None` for an address of another kind than IP.
@@ -56,7 +56,7 @@ pub(crate) fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| address.as_sockaddr_in6().map(|address| address.ip().into()))
 }
 
-fn among(all: &[Own], last: Option<&str>) -> Result<String, HostError> {
+fn among(all: &[LocalAddress], last: Option<&str>) -> Result<String, HostError> {
     // A name may stand for any address, but version 0.2.0 also kept that of an interface. A machine
     // without an address has no network now, and may get its last address again.
     let is_usable = |host: &&str| match host.parse::<IpAddr>() {
@@ -80,12 +80,12 @@ fn among(all: &[Own], last: Option<&str>) -> Result<String, HostError> {
 }
 
 /// Those with a property, or all if none has it.
-fn preferred(all: Vec<&Own>, has_it: impl Fn(&Own) -> bool) -> Vec<&Own> {
+fn preferred(all: Vec<&LocalAddress>, has_it: impl Fn(&LocalAddress) -> bool) -> Vec<&LocalAddress> {
     let with_it: Vec<_> = all.iter().copied().filter(|own| has_it(own)).collect();
     if with_it.is_empty() { all } else { with_it }
 }
 
-impl fmt::Display for Own {
+impl fmt::Display for LocalAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.ip, self.interface)
     }
@@ -111,7 +111,7 @@ mod tests {
         let own = |text: &str| {
             let (ip, interface) = text.split_once('/').unwrap();
             let is_running = interface != "docker0";
-            Own { ip: ip.parse().unwrap(), interface: interface.to_owned(), is_running }
+            LocalAddress { ip: ip.parse().unwrap(), interface: interface.to_owned(), is_running }
         };
         type Case = (&'static [&'static str], Option<&'static str>, Result<&'static str, &'static str>);
         let cases: [Case; 12] = [

@@ -12,7 +12,7 @@ use std::{
 };
 
 use capstan_model::{cluster::members::JoinToken, ids::NodeId};
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 use capstan_raft_store::{
     data_files::{IDENTITY, LOG, STATE, STATE_POINTER},
     engine::RocksDisk,
@@ -187,7 +187,7 @@ pub(crate) fn write_private(data: &Path, name: &str, text: &str) -> io::Result<(
 }
 
 fn write_with_mode(data: &Path, name: &str, text: &str, mode: u32) -> io::Result<()> {
-    let draft = Draft::create(data.join(format!("{name}.new")), mode, text.as_bytes())?;
+    let draft = DraftFile::create(data.join(format!("{name}.new")), mode, text.as_bytes())?;
     draft.ignore_umask()?.commit(&data.join(name))
 }
 
@@ -197,7 +197,7 @@ mod tests {
         cluster::members::InvitationId,
         ids::{ClusterId, DiskId},
     };
-    use capstan_raft_store::{identity::adopt, peer::Joined};
+    use capstan_raft_store::{identity::adopt, peer::JoinResult};
 
     use super::*;
 
@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn a_member_is_known_before_its_first_start() {
         let data = tempfile::tempdir().unwrap();
-        let joined = Joined { cluster: ClusterId(1), node: NodeId(4), peers: vec![], learner: false };
+        let joined = JoinResult { cluster: ClusterId(1), node: NodeId(4), peers: vec![], learner: false };
         adopt(&RocksDisk::open(data.path()).unwrap(), &joined, DiskId(1)).unwrap();
         let read = Directory::read(data.path()).unwrap();
         assert_eq!((read.owner, read.is_incomplete), (Some(NodeId(4)), false));

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_formats::text_file::{self, Malformed};
+use capstan_formats::text_file::{self, ParseError};
 
 use super::{parse_message, place::SourceLocation, settings::Settings};
 
@@ -15,7 +15,7 @@ pub enum FileError {
     Read { path: PathBuf, source: io::Error },
     /// Some of its bytes are not text.
     #[error("{}: {malformed}", path.display())]
-    NoText { path: PathBuf, malformed: Malformed },
+    NoText { path: PathBuf, malformed: ParseError },
     /// It is not TOML, or has an unknown setting.
     #[error("{}:{place} {message}", path.display())]
     Parse { path: PathBuf, place: SourceLocation, message: String },

@@ -40,14 +40,14 @@ use capstan_api::{Access, HostNames};
 use capstan_model::{cluster::members::JoinToken, ids::NodeId};
 use capstan_raft_store::timing::Timing;
 
-use self::start::Wishes;
+use self::start::StartFlags;
 pub use self::{
     data_directory::{DataDirectoryError, data_directory},
     file::FileError,
     flags::ServerArgs,
     secret::Secret,
     settings::{BackupSettings, CellSettings, LogFormat, LogSettings, Settings},
-    start::{Restoration, Start},
+    start::{RestoreSource, Start},
 };
 
 /// The exit code of a program whose configuration is wrong (EX_CONFIG of sysexits.h).
@@ -148,8 +148,8 @@ impl Config {
         let misspelt = environment::misspelt_variables();
         let join = args.join.map(|token| token.reveal().parse::<JoinToken>()).transpose();
         let join = join.map_err(|error| ConfigError::Wrong(vec![format!("--join: {error}")]))?;
-        let restore = args.restore.map(|from| Restoration { from, until: args.until });
-        let wishes = Wishes { insecure: args.insecure, found: args.found, join, restore };
+        let restore = args.restore.map(|from| RestoreSource { from, until: args.until });
+        let wishes = StartFlags { insecure: args.insecure, found: args.found, join, restore };
         let mut config = match check::check(settings, &wishes) {
             Ok(config) => config,
             Err(problems) => return Err(ConfigError::Wrong([misspelt, problems].concat())),
@@ -166,7 +166,7 @@ impl Config {
     /// # Errors
     /// All problems at once.
     pub fn check(settings: Settings, insecure: bool) -> Result<Self, ConfigError> {
-        check::check(settings, &Wishes { insecure, ..Wishes::default() }).map_err(ConfigError::Wrong)
+        check::check(settings, &StartFlags { insecure, ..StartFlags::default() }).map_err(ConfigError::Wrong)
     }
 
     /// This node; `None` before it has joined a cluster or restored one.

@@ -30,7 +30,7 @@ pub enum Start {
     /// It joins a cluster, which chooses its id. The token says whether it becomes a server or a worker.
     Join(JoinToken),
     /// It founds a cluster with the content of another one, and gets an id that no node had there.
-    Restore(Restoration),
+    Restore(RestoreSource),
 }
 
 /// Why a node has no way to start.
@@ -69,7 +69,7 @@ pub(super) enum StartError {
 
 /// The content for a new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Restoration {
+pub struct RestoreSource {
     /// A backup, or a directory with backups and their logs.
     pub from: PathBuf,
     /// Leaves out later changes.
@@ -78,21 +78,21 @@ pub struct Restoration {
 
 /// The parts of the command line that are not settings.
 #[derive(Debug, Default)]
-pub(super) struct Wishes {
+pub(super) struct StartFlags {
     pub(super) insecure: bool,
     pub(super) found: bool,
     pub(super) join: Option<JoinToken>,
-    pub(super) restore: Option<Restoration>,
+    pub(super) restore: Option<RestoreSource>,
 }
 
-impl Restoration {
+impl RestoreSource {
     /// Whether the backup comes from standard input.
     pub fn is_stdin(&self) -> bool {
         self.from.as_os_str() == "-"
     }
 }
 
-impl Wishes {
+impl StartFlags {
     /// The flag that has no effect on this start, with the remedy. The server checks a join token later,
     /// because only the cluster that issued it knows whether the node is a member.
     pub(super) fn unmet(&self, start: &Start) -> Option<&'static str> {
@@ -138,7 +138,7 @@ impl Start {
     }
 
     /// Decides how a node starts. On a directory in use, wishes to found, join or restore have no effect:
-    /// see [`Wishes::unmet`].
+    /// see [`StartFlags::unmet`].
     ///
     /// # Errors
     /// The node has no way to start, or two that exclude each other, or its directory is damaged.
@@ -146,7 +146,7 @@ impl Start {
         id: Option<NodeId>,
         voters: &[Voter],
         directory: &Directory,
-        wishes: &Wishes,
+        wishes: &StartFlags,
     ) -> Result<Self, StartError> {
         match (directory.worker, id) {
             (Some(worker), Some(id)) if id != worker => {
@@ -188,7 +188,7 @@ fn found(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, StartError> {
     }
 }
 
-fn restore(id: Option<NodeId>, voters: &[Voter], restoration: &Restoration) -> Result<Start, StartError> {
+fn restore(id: Option<NodeId>, voters: &[Voter], restoration: &RestoreSource) -> Result<Start, StartError> {
     match id {
         Some(id) => Err(StartError::RestoreWithId(id)),
         None if !voters.is_empty() => Err(StartError::RestoreWithVoters),
@@ -225,8 +225,8 @@ mod tests {
         }
     }
 
-    fn restoration() -> Restoration {
-        Restoration { from: "/srv/backup".into(), until: None }
+    fn restoration() -> RestoreSource {
+        RestoreSource { from: "/srv/backup".into(), until: None }
     }
 
     fn voters(ids: &[u64]) -> Vec<Voter> {
@@ -236,10 +236,10 @@ mod tests {
 
     #[test]
     fn an_empty_directory_needs_one_way_to_start() {
-        let nothing = Wishes::default;
-        let found = || Wishes { found: true, ..Wishes::default() };
-        let join = || Wishes { join: Some(token()), ..Wishes::default() };
-        let restore = || Wishes { restore: Some(restoration()), ..Wishes::default() };
+        let nothing = StartFlags::default;
+        let found = || StartFlags { found: true, ..StartFlags::default() };
+        let join = || StartFlags { join: Some(token()), ..StartFlags::default() };
+        let restore = || StartFlags { restore: Some(restoration()), ..StartFlags::default() };
         let wanted = || Directory { wants_to_found: true, ..Directory::default() };
         let invited = || Directory { join: Some(token()), ..Directory::default() };
         let incomplete = || Directory { is_incomplete: true, ..Directory::default() };
@@ -285,9 +285,9 @@ mod tests {
 
     #[test]
     fn a_flag_without_effect_is_named() {
-        let found = Wishes { found: true, ..Wishes::default() };
-        let join = Wishes { join: Some(token()), ..Wishes::default() };
-        let restore = Wishes { restore: Some(restoration()), ..Wishes::default() };
+        let found = StartFlags { found: true, ..StartFlags::default() };
+        let join = StartFlags { join: Some(token()), ..StartFlags::default() };
+        let restore = StartFlags { restore: Some(restoration()), ..StartFlags::default() };
         for (wishes, start, flag) in [
             (&restore, Start::Node(NodeId(3)), Some("--restore")),
             (&restore, Start::Found, Some("--restore")),
@@ -307,10 +307,10 @@ mod tests {
         let owner = Some(NodeId(3));
         let used = Directory { owner, has_state: true, wants_to_found: true, ..Directory::default() };
         for wishes in [
-            Wishes::default(),
-            Wishes { found: true, ..Wishes::default() },
-            Wishes { join: Some(token()), ..Wishes::default() },
-            Wishes { restore: Some(restoration()), ..Wishes::default() },
+            StartFlags::default(),
+            StartFlags { found: true, ..StartFlags::default() },
+            StartFlags { join: Some(token()), ..StartFlags::default() },
+            StartFlags { restore: Some(restoration()), ..StartFlags::default() },
         ] {
             for ids in [&[][..], &[1, 2]] {
                 assert_eq!(
@@ -321,9 +321,9 @@ mod tests {
             }
         }
         let founding = Directory { is_founding: true, ..used };
-        assert_eq!(Start::choose(None, &[], &founding, &Wishes::default()), Ok(Start::Found));
+        assert_eq!(Start::choose(None, &[], &founding, &StartFlags::default()), Ok(Start::Found));
         let interrupted = Directory { owner, is_incomplete: true, ..Directory::default() };
-        let again = Wishes { restore: Some(restoration()), ..Wishes::default() };
+        let again = StartFlags { restore: Some(restoration()), ..StartFlags::default() };
         let expected = Ok(Start::Restore(restoration()));
         assert_eq!(Start::choose(None, &[], &interrupted, &again), expected, "it has no state yet");
     }

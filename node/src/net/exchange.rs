@@ -16,14 +16,14 @@ use super::frame::{Frames, ReadError};
 
 /// The reason that a connection is of no use any more.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Broken {
+pub(crate) enum ConnectionError {
     #[error(transparent)]
     Read(ReadError),
     #[error("cannot write: {0}")]
     Write(io::Error),
 }
 
-impl Broken {
+impl ConnectionError {
     /// Whether the other end has gone away, rather than sent something wrong.
     pub(super) fn is_disconnect(&self) -> bool {
         match self {
@@ -45,19 +45,19 @@ pub(crate) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     frames: &mut Frames,
     out: &mut BytesMut,
     may_read: bool,
-) -> Result<(), Broken> {
+) -> Result<(), ConnectionError> {
     poll_fn(|cx| {
         let mut moved = false;
         while !out.is_empty() {
             match Pin::new(&mut *socket).poll_write(cx, &out[..]) {
                 Poll::Ready(Ok(0)) => {
-                    return Poll::Ready(Err(Broken::Write(io::ErrorKind::WriteZero.into())));
+                    return Poll::Ready(Err(ConnectionError::Write(io::ErrorKind::WriteZero.into())));
                 }
                 Poll::Ready(Ok(bytes)) => {
                     out.advance(bytes);
                     moved = true;
                 }
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(Broken::Write(error))),
+                Poll::Ready(Err(error)) => return Poll::Ready(Err(ConnectionError::Write(error))),
                 Poll::Pending => break,
             }
         }
@@ -65,11 +65,11 @@ pub(crate) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         if out.is_empty()
             && let Poll::Ready(Err(error)) = Pin::new(&mut *socket).poll_flush(cx)
         {
-            return Poll::Ready(Err(Broken::Write(error)));
+            return Poll::Ready(Err(ConnectionError::Write(error)));
         }
         if may_read && let Poll::Ready(read) = pin!(frames.read(&mut *socket)).poll(cx) {
             if let Err(error) = read {
-                return Poll::Ready(Err(Broken::Read(error)));
+                return Poll::Ready(Err(ConnectionError::Read(error)));
             }
             moved = true;
         }
@@ -123,6 +123,6 @@ mod tests {
         assert!(timeout(Duration::from_secs(1), idle).await.is_err());
         drop(far);
         let end = exchange(&mut near, &mut frames, &mut out, true).await.unwrap_err();
-        assert!(matches!(end, Broken::Read(ReadError::Closed)) && end.is_disconnect());
+        assert!(matches!(end, ConnectionError::Read(ReadError::Closed)) && end.is_disconnect());
     }
 }

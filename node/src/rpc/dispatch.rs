@@ -10,7 +10,7 @@ use capstan_model::{
     ids::NodeId,
 };
 use capstan_raft_store::peer::{
-    Introduction, JoinRefusal, JoinRequest, Joined, Opaque, PeerIdentity, PeerRefusal, PeerReply,
+    Introduction, JoinRefusal, JoinRequest, JoinResult, Opaque, PeerIdentity, PeerRefusal, PeerReply,
     PeerRequest, PeerService,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
@@ -33,7 +33,7 @@ use crate::{
         cell::Drivers,
         exec::Sessions,
         images::{ImageQuery, Images},
-        instance::processes::Folders,
+        instance::processes::CellDirectories,
         usage_history::{UsageSampler, measure},
     },
 };
@@ -48,7 +48,7 @@ pub struct Dispatcher {
     /// For [`IMAGE_PULLS`].
     pub images: Option<Arc<Images>>,
     /// For [`READ_OUTPUT`], [`READ_TAGGED_OUTPUT`] and [`SEARCH_OUTPUT`].
-    pub folders: Folders,
+    pub folders: CellDirectories,
     /// For [`MEASURE_INSTANCES`].
     pub guardian: InstanceClient,
     /// For [`USAGE_HISTORY`].
@@ -112,7 +112,7 @@ impl PeerService for ServerService {
         self.store.invitation(id)
     }
 
-    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>> {
+    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
         self.store.join(request)
     }
 

@@ -11,7 +11,7 @@ use capstan_api::ports::{
     InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPattern, OutputPlace,
     OutputStream, ReadOutput,
 };
-use capstan_guardian::output::{self, Cursor, Query, Record, Stream};
+use capstan_guardian::output::{self, Cursor, OutputRecord, Query, Stream};
 use capstan_model::ids::NodeId;
 use capstan_raft_store::peer::{Channel, PeerReply, Transport};
 use futures::future::{BoxFuture, FutureExt};
@@ -19,7 +19,7 @@ use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use crate::{
     net::calls::{READ_OUTPUT, READ_TAGGED_OUTPUT, SEARCH_OUTPUT, TaggedQuery},
-    work::instance::processes::{Folders, task_output_name},
+    work::instance::processes::{CellDirectories, task_output_name},
 };
 
 /// The time limit of a call to another node.
@@ -35,7 +35,7 @@ static SEARCHES: Semaphore = Semaphore::const_new(SEARCHES_MAX);
 
 #[derive(Clone)]
 pub struct Outputs {
-    pub folders: Folders,
+    pub folders: CellDirectories,
     pub me: NodeId,
     pub transport: Arc<dyn Transport>,
     /// Whether a node may have lines with versions, and so knows [`READ_TAGGED_OUTPUT`].
@@ -44,7 +44,7 @@ pub struct Outputs {
 
 /// Reads from the files of this node.
 pub(crate) fn of_this_node(
-    folders: &Folders,
+    folders: &CellDirectories,
     query: ReadOutput,
 ) -> BoxFuture<'static, io::Result<OutputPage>> {
     let folder = match query.task() {
@@ -65,7 +65,7 @@ pub(crate) fn of_this_node(
 }
 
 pub(crate) fn serve_tagged(
-    folders: &Folders,
+    folders: &CellDirectories,
     (query, grep, version): TaggedQuery,
 ) -> BoxFuture<'static, PeerReply> {
     let split = |page: OutputPage| {
@@ -132,7 +132,7 @@ fn read(folder: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<Outp
     });
     let pattern = query.grep.as_deref().map(OutputPattern::new).transpose();
     let pattern = pattern.map_err(|fault| io::Error::other(format!("the pattern {fault}")))?;
-    let matches = |record: &Record| match &pattern {
+    let matches = |record: &OutputRecord| match &pattern {
         // A line without a version may belong to any.
         _ if query.version.zip(record.version).is_some_and(|(wanted, found)| wanted != found) => Ok(false),
         None => Ok(true),
@@ -163,12 +163,12 @@ fn read(folder: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<Outp
     })
 }
 
-fn line(record: Record) -> OutputLine {
+fn line(record: OutputRecord) -> OutputLine {
     let stream = match record.stream {
         Stream::Stdout => OutputStream::Stdout,
         Stream::Stderr => OutputStream::Stderr,
     };
-    let Record { at, version, event, source, text, .. } = record;
+    let OutputRecord { at, version, event, source, text, .. } = record;
     let event = event.and_then(|event| serde_json::from_str(&event).ok());
     OutputLine { at, stream, source, text, version, event }
 }
@@ -218,7 +218,12 @@ mod tests {
     }
 
     fn outputs(data: &Path, node: u64, transport: Arc<dyn Transport>) -> Outputs {
-        Outputs { folders: Folders::of(data), me: NodeId(node), transport, has_tags: Arc::new(|_| false) }
+        Outputs {
+            folders: CellDirectories::of(data),
+            me: NodeId(node),
+            transport,
+            has_tags: Arc::new(|_| false),
+        }
     }
 
     fn write(outputs: &Outputs, key: &ActualKey, lines: u64) {
@@ -229,7 +234,7 @@ mod tests {
             let text = format!("{number} {}", "x".repeat(1_000));
             let (at, version) = (Timestamp(number), [None, Some(1), Some(2)][number as usize % 3]);
             let event = (number == 4).then(|| r#"{"type":"exited","status":3}"#.to_owned());
-            writer.append(&Record { at, stream, version, event, source: "APP".into(), text }).unwrap();
+            writer.append(&OutputRecord { at, stream, version, event, source: "APP".into(), text }).unwrap();
         }
     }
 

@@ -24,7 +24,7 @@ use crate::{
         exec::transfers::HostTransfers,
         executor::local::HostExecutor,
         images::Images,
-        instance::processes::{Folders, Volumes},
+        instance::processes::{CellDirectories, Volumes},
     },
 };
 
@@ -74,7 +74,8 @@ pub(super) fn disk_keeper(
         (config.data.canonicalize()?, executor.work_directory(), &config.settings.cell);
     let Volumes { directory: volumes, user, .. } = volumes(config, executor)?;
     Ok(DiskKeeper {
-        folders: work.map_or_else(|| Folders::of(&data), |work| Folders::of(&data).with_work_in(work)),
+        folders: work
+            .map_or_else(|| CellDirectories::of(&data), |work| CellDirectories::of(&data).with_work_in(work)),
         images: (settings.enabled && settings.images)
             .then(|| Images::store_in(settings, work.unwrap_or(&data.join("cell")))),
         work: work.unwrap_or(&data).to_owned(),
@@ -138,7 +139,7 @@ pub(super) async fn make_cell(
         volumes: volumes(config, executor).map_err(&failed)?,
         images: images.clone(),
     };
-    let in_data = Folders::of(&machine.data);
+    let in_data = CellDirectories::of(&machine.data);
     let transfers = HostTransfers {
         sessions: host.sessions.clone(),
         folders: machine.work.as_ref().map_or(in_data.clone(), |work| in_data.with_work_in(work)),

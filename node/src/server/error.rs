@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, path::PathBuf};
 use capstan_client::spin_cycle::UtcTime;
 use capstan_guardian::{ServiceError, protocol::NotIsolated};
 use capstan_model::{
-    cluster::members::Removed,
+    cluster::members::RemovedMember,
     ids::{ClusterId, NodeId},
     machine::rejection::Rejection,
 };
@@ -70,7 +70,7 @@ pub enum ServerError {
     #[error("cannot bootstrap the cluster: {0}")]
     Found(#[from] Rejection),
     #[error("{}\nnext: empty {} and join again", removal(.node, .cluster, .removed), data.display())]
-    Removed { node: NodeId, cluster: Option<ClusterId>, removed: Box<Removed>, data: PathBuf },
+    Removed { node: NodeId, cluster: Option<ClusterId>, removed: Box<RemovedMember>, data: PathBuf },
     /// Another member reports that the cluster has removed this node. This node was away, so its own log does
     /// not have the removal.
     #[error("{reason}")]
@@ -174,7 +174,7 @@ impl ServerError {
     }
 }
 
-fn removal(node: &NodeId, cluster: &Option<ClusterId>, removed: &Removed) -> String {
+fn removal(node: &NodeId, cluster: &Option<ClusterId>, removed: &RemovedMember) -> String {
     let cluster = cluster.map_or_else(|| "its cluster".to_owned(), |id| format!("cluster {}", id.short()));
     let date: String = UtcTime::from_unix_nanos(removed.at.0).to_string().chars().take(10).collect();
     let by = if removed.by.is_empty() { String::new() } else { format!(" by {}", removed.by) };
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_removed_node_says_when_and_by_whom() {
-        let removed = |by: &str| Removed {
+        let removed = |by: &str| RemovedMember {
             key: KeyHash([1; 32]),
             at: Timestamp(1_797_552_000_000_000_000),
             by: by.into(),

@@ -10,7 +10,7 @@ use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
 use tokio::{net::TcpListener, sync::watch, time::sleep};
 use tracing::{debug, info};
 
-use super::{error::ServerError, startup::bootstrap::Founding, systemd::Systemd};
+use super::{error::ServerError, startup::bootstrap::Bootstrap, systemd::Systemd};
 use crate::net::dns::{DnsServer, Lists};
 
 /// The pause after a read that found no leader.
@@ -19,18 +19,18 @@ const RETRY_WAIT: Duration = Duration::from_millis(500);
 const SHARE_OF_LOOPBACK: usize = 8;
 
 /// The listeners of the API, and the DNS server.
-pub(super) struct Doors {
+pub(super) struct ApiListeners {
     pub(super) main: TcpListener,
     pub(super) loopback: Option<TcpListener>,
     pub(super) dns: Option<DnsServer>,
 }
 
 /// The condition for serving callers.
-pub(super) enum Opening {
+pub(super) enum ServeCondition {
     /// No condition.
     AtOnce,
     /// The founding of the cluster is complete, so callers must authenticate.
-    Founded(Box<Founding>),
+    Founded(Box<Bootstrap>),
     /// The node knows the rules for callers.
     Informed {
         cluster: ClusterHandle,
@@ -39,7 +39,7 @@ pub(super) enum Opening {
     },
 }
 
-impl Opening {
+impl ServeCondition {
     /// Waits until the node may serve callers.
     ///
     /// # Errors
@@ -75,7 +75,7 @@ async fn be_informed(cluster: &ClusterHandle, exposed: Option<SocketAddr>) -> Re
     }
 }
 
-impl Doors {
+impl ApiListeners {
     /// Serves callers until `stop` turns true. The DNS server starts at once: it responds with a failure until
     /// this node knows the state of the cluster.
     ///
@@ -84,7 +84,7 @@ impl Doors {
     pub(super) async fn serve(
         self,
         api: Api,
-        opening: Opening,
+        opening: ServeCondition,
         options: server::Options,
         mut stop: watch::Receiver<bool>,
         systemd: Systemd,

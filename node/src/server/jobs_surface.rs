@@ -27,7 +27,7 @@ use tokio::{
 };
 
 use super::own_token;
-use crate::work::jobs::lrp::Surface;
+use crate::work::jobs::lrp::ApiClientConfig;
 
 /// The file with the token.
 const TOKEN: &str = "jobs-token";
@@ -42,24 +42,24 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after the cluster has refused a token.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
 
-pub(super) struct JobsSurface {
+pub(super) struct JobApiAccess {
     data: PathBuf,
     cluster: ClusterHandle,
     entropy: Arc<dyn Entropy>,
     /// The addresses and credentials of the configuration.
-    configured: Surface,
+    configured: ApiClientConfig,
     token: Option<GeneratedToken>,
-    newest: watch::Sender<Surface>,
+    newest: watch::Sender<ApiClientConfig>,
 }
 
-impl JobsSurface {
+impl JobApiAccess {
     /// Starts with the token of the last start. `newest` is for the jobs, and has the surface of the
     /// configuration.
     pub(super) fn new(
         data: &Path,
         cluster: ClusterHandle,
         entropy: Arc<dyn Entropy>,
-        newest: watch::Sender<Surface>,
+        newest: watch::Sender<ApiClientConfig>,
     ) -> Self {
         let configured = newest.borrow().clone();
         let token = own_token::read(&data.join(TOKEN));

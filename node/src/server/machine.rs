@@ -118,7 +118,7 @@ mod tests {
         ids::{ClusterId, CommandId, DiskId, Incarnation},
         machine::{
             apply::apply,
-            command::{Command, Entry, NodeJoined, Sealed},
+            command::{Command, EncodedCommand, Entry, NodeJoined},
         },
     };
 
@@ -143,7 +143,7 @@ mod tests {
     fn commit(state: &mut State, command: Command) {
         let index = state.index() + 1;
         let id = CommandId { incarnation: Incarnation { node: NodeId(1), boot: 1, nonce: 7 }, seq: index };
-        let commands = vec![Sealed::new(id, None, command).expect("small")];
+        let commands = vec![EncodedCommand::new(id, None, command).expect("small")];
         let applied = apply(state, index, &Entry::V1 { time: Timestamp(index), settled: vec![], commands });
         assert!(applied.replies.iter().all(|(_, reply)| reply.is_ok()), "{:?}", applied.replies);
     }

@@ -67,7 +67,7 @@ pub enum Supervision {
 
 /// An end without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum ExitReason {
     /// By a signal or its supervisor, perhaps for a restart.
     Stopped,
     /// The cluster has declared this incarnation lost. Start another with [`crate::server::shutdown::lost::restart`].
@@ -78,7 +78,11 @@ pub enum End {
 
 /// Runs one node until it is stopped, or the cluster declares it lost. Call it while the process has one
 /// thread. `log_lines` are those of this process.
-pub fn run(config: Config, supervision: Supervision, log_lines: RecentLines) -> Result<End, ServerError> {
+pub fn run(
+    config: Config,
+    supervision: Supervision,
+    log_lines: RecentLines,
+) -> Result<ExitReason, ServerError> {
     let work = config
         .settings
         .work
@@ -93,14 +97,14 @@ fn run_node(
     mut config: Config,
     supervision: Supervision,
     log_lines: RecentLines,
-) -> Result<End, ServerError> {
+) -> Result<ExitReason, ServerError> {
     startup::addresses::resolve(&mut config)?;
     log_start(&config);
     let (data, worker_threads) = (config.data.clone(), config.worker_threads);
     let begun = if config.start.is_worker() {
-        Begun::Worker(Box::new(WorkerStart::begin(config)?))
+        PreparedRole::Worker(Box::new(WorkerStart::begin(config)?))
     } else {
-        Begun::Server(Box::new(Preparation::begin(config, log_lines)?))
+        PreparedRole::Server(Box::new(Preparation::begin(config, log_lines)?))
     };
     let descriptors = Descriptors::raise();
     let descriptors = descriptors.map_err(ServerError::system("raise the limit of open files"))?;
@@ -110,8 +114,10 @@ fn run_node(
         .build()
         .map_err(ServerError::system("start a runtime"))?;
     let result = runtime.block_on(run_begun(begun, supervision, &descriptors));
-    if matches!(result, Ok(End::Removed) | Err(ServerError::Removed { .. } | ServerError::Refused { .. }))
-        && let Err(error) = directory::note_removal(&data)
+    if matches!(
+        result,
+        Ok(ExitReason::Removed) | Err(ServerError::Removed { .. } | ServerError::Refused { .. })
+    ) && let Err(error) = directory::note_removal(&data)
     {
         warn!(%error, "cannot note that this node was removed");
     }
@@ -172,27 +178,27 @@ fn log_start(config: &Config) {
 }
 
 /// A node whose runtime has not started yet.
-enum Begun {
+enum PreparedRole {
     Server(Box<Preparation>),
     Worker(Box<WorkerStart>),
 }
 
 /// Opens the node, runs until it has a reason to stop, and stops it. Returns the reason.
 async fn run_begun(
-    begun: Begun,
+    begun: PreparedRole,
     supervision: Supervision,
     descriptors: &Descriptors,
-) -> Result<End, ServerError> {
+) -> Result<ExitReason, ServerError> {
     let (systemd, vital) = (Systemd::of_environment(), watch::Sender::new(None));
     tokio::spawn(systemd.clone().report_progress(vital.subscribe()));
     let mut stop = Stop::listen(supervision).map_err(ServerError::system("listen to signals"))?;
     let preparation = match begun {
-        Begun::Server(preparation) => preparation,
-        Begun::Worker(worker) => return worker.run(&systemd, &vital, &mut stop).await,
+        PreparedRole::Server(preparation) => preparation,
+        PreparedRole::Worker(worker) => return worker.run(&systemd, &vital, &mut stop).await,
     };
     let shares = descriptors.shares();
     let Some(prepared) = preparation.open(shares, &mut stop).await? else {
-        return Ok(End::Stopped);
+        return Ok(ExitReason::Stopped);
     };
     startup::joining::check_unused_token(&prepared.node, &prepared.store_service).await?;
     let mut running = prepared.serve(shares, systemd, &vital)?;

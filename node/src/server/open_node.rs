@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    cluster::members::{self, Removed},
+    cluster::members::{self, RemovedMember},
     machine::versions::{self, UpgradeChoice},
 };
 use capstan_raft_store::handle::ClusterHandle;
@@ -74,7 +74,7 @@ impl OpenNode {
 }
 
 /// The removal of this node, if its state has one.
-pub(super) fn removal(cluster: &ClusterHandle) -> Option<Removed> {
+pub(super) fn removal(cluster: &ClusterHandle) -> Option<RemovedMember> {
     match cluster.view().state().members.get(cluster.node_id())? {
         members::Member::Removed(removed) => Some(removed.clone()),
         members::Member::Present(_) => None,

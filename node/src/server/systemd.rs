@@ -41,7 +41,7 @@ pub(super) struct Systemd {
 
 /// The parts of a running node that must make progress.
 #[derive(Clone)]
-pub(super) struct Vital {
+pub(super) struct WatchdogTargets {
     /// `None` on a worker.
     pub(super) cluster: Option<ClusterHandle>,
     pub(super) actors: ActorPulse,
@@ -69,7 +69,7 @@ impl Systemd {
 
     /// Reports progress for as long as the node runs. While `vital` is `None`, the node starts, and reports
     /// without a check: loading a large state takes its time.
-    pub(super) async fn report_progress(self, vital: watch::Receiver<Option<Vital>>) {
+    pub(super) async fn report_progress(self, vital: watch::Receiver<Option<WatchdogTargets>>) {
         let Some(patience) = self.patience.filter(|_| self.supervisor.exists()) else { return };
         let round = patience / ROUNDS;
         loop {
@@ -89,7 +89,7 @@ impl Systemd {
     }
 }
 
-impl Vital {
+impl WatchdogTargets {
     /// Returns once all parts have responded. A part that has ended counts as a response, because the server
     /// itself notices its end.
     async fn answer(self, patience: Duration) {

@@ -34,7 +34,7 @@ use crate::{
         exec::{SessionTable, Sessions},
         executor::{Executor, local::HostExecutor},
         images::Images,
-        instance::{network::namespace::Namespace, processes::Folders},
+        instance::{network::namespace::Namespace, processes::CellDirectories},
         jobs::{JobTypes, plugin},
         usage_history::UsageSampler,
     },
@@ -160,7 +160,8 @@ impl Host {
 
     /// Serves the calls of other nodes about the work of this machine.
     pub(super) fn dispatcher(&self, config: &Config, cell: Option<&CellTools>, list: TryList) -> Dispatcher {
-        let (folders, drivers) = (Folders::of(&config.data), cell.map(|cell| Arc::clone(&cell.drivers)));
+        let (folders, drivers) =
+            (CellDirectories::of(&config.data), cell.map(|cell| Arc::clone(&cell.drivers)));
         let of_work =
             self.executor.work_directory().map_or(folders.clone(), |work| folders.with_work_in(work));
         let sessions = Sessions::new(drivers.clone(), of_work.downloads, self.sessions.clone());

@@ -3,7 +3,7 @@
 use std::fs;
 
 use capstan_model::machine::versions;
-use capstan_node::work::instance::processes::Folders;
+use capstan_node::work::instance::processes::CellDirectories;
 
 use crate::harness::{
     Cluster, Node, Plan,
@@ -32,7 +32,7 @@ async fn a_failed_http_request_has_its_id_in_the_logs_of_two_nodes() {
     let command = proposed.split(':').find(|span| span.starts_with("command{")).unwrap();
     line_with(cluster.node(cell), &[command, "applied"]).await;
 
-    let output = Folders::of(&cluster.node(cell).data).output_of(GUID, 0);
+    let output = CellDirectories::of(&cluster.node(cell).data).output_of(GUID, 0);
     fs::rename(&output, output.with_extension("moved")).unwrap();
     fs::write(&output, "not a directory").unwrap();
     let path = format!("/v1/actual_lrps/{GUID}/index/0/logs");

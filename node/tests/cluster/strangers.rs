@@ -18,7 +18,7 @@ use capstan_raft_store::{
     engine::RocksDisk,
     identity::identity_of,
     peer::{
-        Channel, Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerRefusal, PeerReply,
+        Channel, Introduction, JoinRefusal, JoinRequest, JoinResult, PeerIdentity, PeerRefusal, PeerReply,
         PeerRequest, PeerService, Transport,
     },
 };
@@ -56,7 +56,7 @@ impl PeerService for Stranger {
         Err(JoinRefusal::Lasting("this is no member".to_owned()))
     }
 
-    fn join(&self, _request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>> {
+    fn join(&self, _request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
         std::future::ready(Err(JoinRefusal::Lasting("this is no member".to_owned()))).boxed()
     }
 

@@ -4,8 +4,8 @@ use capstan_model::{
     ids::{ClusterId, DiskId, NodeId},
     time::Timestamp,
 };
-use capstan_node::config::{Config, Restoration, Start};
-use capstan_raft_store::{engine::RocksDisk, identity, peer::Joined};
+use capstan_node::config::{Config, RestoreSource, Start};
+use capstan_raft_store::{engine::RocksDisk, identity, peer::JoinResult};
 use clap::Parser;
 
 use crate::{
@@ -64,7 +64,7 @@ fn a_backup_is_restored_only_if_it_is_there() {
         |flags: &[&str]| load_flags(&[&["--data", data, "--address", "10.0.0.11"][..], flags].concat());
     let config = load(&["--restore", folder, "--until", "2026-12-18T13:05:00+01:00"]).unwrap();
     let until = Some(Timestamp(1_797_595_500_000_000_000));
-    assert_eq!(config.start, Start::Restore(Restoration { from: folder.into(), until }));
+    assert_eq!(config.start, Start::Restore(RestoreSource { from: folder.into(), until }));
     assert_eq!((config.node(), config.founders(), config.host.as_deref()), (None, vec![], Some("10.0.0.11")));
     let cases: [(&[&str], &str); 6] = [
         (&["--restore", "/no/such"], "--restore /no/such: there is no such file or directory"),
@@ -84,7 +84,7 @@ fn a_backup_is_restored_only_if_it_is_there() {
 fn a_directory_in_use_needs_no_further_setting() {
     let data = tempfile::tempdir().unwrap();
     let disk = RocksDisk::open(data.path()).unwrap();
-    let joined = Joined { cluster: ClusterId(1), node: NodeId(4), peers: vec![], learner: false };
+    let joined = JoinResult { cluster: ClusterId(1), node: NodeId(4), peers: vec![], learner: false };
     identity::adopt(&disk, &joined, DiskId(1)).unwrap();
     let address = ["--data", data.path().to_str().unwrap(), "--address", "db4.example"];
     for more in [&[][..], &["--found"], &["--join", TOKEN], &["--voter", "1=127.0.0.1:1,127.0.0.1:2"]] {

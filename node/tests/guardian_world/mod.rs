@@ -19,7 +19,7 @@ use capstan_guardian::{
 };
 use capstan_model::ids::{Epoch, Incarnation, JobId, NodeId, RequestId, TryNo};
 use capstan_node::work::executor::{
-    ExecEvent, Executor, Outcome, StartRefused, StartSpec, Started, TryKey, local::HostExecutor,
+    ExecEvent, Executor, Outcome, StartOutcome, StartRefused, StartSpec, TryKey, local::HostExecutor,
 };
 use nix::{
     sys::signal::{Signal, kill},
@@ -109,7 +109,7 @@ impl World {
     /// Starts a try that must not have been started before.
     pub(crate) async fn start(&self, spec: StartSpec) {
         let started = self.executor.start(spec).await.unwrap();
-        assert!(matches!(started, Started::Now), "{started:?}");
+        assert!(matches!(started, StartOutcome::Now), "{started:?}");
     }
 
     /// Renews a lease that has ended, and runs a try to its end. Nothing starts until the guardian has reaped all that

@@ -11,7 +11,7 @@ use capstan_guardian::{
     protocol::instance::{InstanceId, Resources},
 };
 use capstan_model::processes::lrp::{
-    action::{Action, Kind, Run},
+    action::{Action, ActionKind, Run},
     definition::Definition,
     version::Health,
 };
@@ -24,7 +24,7 @@ use capstan_node::{
         network::{ADDRESS, Networks},
         observation::Observation,
         ports::{HostPorts, PortLease, PortMapping},
-        processes::{Contents, Folders, HostCell, HostDriver, Instance, Volumes, output_name},
+        processes::{CellDirectories, Contents, HostCell, HostDriver, Instance, Volumes, output_name},
         run::InstanceRun,
         stop::StopRules,
     },
@@ -66,7 +66,7 @@ pub(crate) fn script(text: &str) -> Action {
 }
 
 pub(crate) fn script_of(user: &str, text: &str) -> Action {
-    action(Kind::Run(Run {
+    action(ActionKind::Run(Run {
         path: "/bin/sh".into(),
         args: vec!["-c".into(), text.into()],
         user: user.into(),
@@ -74,7 +74,7 @@ pub(crate) fn script_of(user: &str, text: &str) -> Action {
     }))
 }
 
-pub(crate) fn action(kind: Kind) -> Action {
+pub(crate) fn action(kind: ActionKind) -> Action {
     Action { kinds: vec![kind] }
 }
 
@@ -172,7 +172,7 @@ fn host_ports() -> HostPorts {
 }
 
 fn cell(world: &World, given: &Given) -> Arc<HostCell> {
-    let folders = Folders {
+    let folders = CellDirectories {
         instances: world.file("instances"),
         outputs: world.file("outputs"),
         downloads: world.file("downloads"),

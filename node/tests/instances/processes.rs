@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt, time::Duration};
 
 use capstan_guardian::protocol::instance::InstanceId;
 use capstan_model::processes::lrp::{
-    action::{EnvVar, Kind, ResourceLimits, Run},
+    action::{ActionKind, EnvVar, ResourceLimits, Run},
     definition::Definition,
     isolation::Limit,
 };
@@ -49,12 +49,12 @@ async fn its_environment_is_that_of_the_reference() {
         env: vec![EnvVar { name: "B".into(), value: "own".into() }],
         resource_limits: ResourceLimits { nofile: Some(77) },
         ..match script(text).kinds.remove(0) {
-            Kind::Run(run) => run,
+            ActionKind::Run(run) => run,
             other => panic!("{other:?}"),
         }
     };
     let env = vec![EnvVar { name: "A".into(), value: "desired".into() }];
-    let mut machine = Machine::new(Definition { env, ..unwatched(action(Kind::Run(run))) }).await;
+    let mut machine = Machine::new(Definition { env, ..unwatched(action(ActionKind::Run(run))) }).await;
     machine.running().await;
     machine.crashed().await;
     let output = machine.output().await;
@@ -80,8 +80,8 @@ async fn an_instance_that_cannot_start_crashes_with_the_reason() {
         format!("fork/exec {path}: no such file or directory: its interpreter \"{name}\" is missing")
     };
     let line_ends = ": the script has Windows line ends (CR LF); save it with LF";
-    let missing = |run: Run| unwatched(action(Kind::Run(run)));
-    let Kind::Run(run) = script("true").kinds.remove(0) else { panic!("no run") };
+    let missing = |run: Run| unwatched(action(ActionKind::Run(run)));
+    let ActionKind::Run(run) = script("true").kinds.remove(0) else { panic!("no run") };
     let cases = [
         (
             missing(Run { path: "/no/such/program".into(), ..run.clone() }),

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use capstan_model::processes::lrp::action::{Download, Kind, List, Upload};
+use capstan_model::processes::lrp::action::{ActionKind, Download, List, Upload};
 use capstan_node::work::instance::observation::Observation;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -74,7 +74,7 @@ pub(crate) fn archive(folder: &Path) -> Vec<u8> {
 }
 
 fn download(from: String, cache_key: &str) -> capstan_model::processes::lrp::action::Action {
-    action(Kind::Download(Download {
+    action(ActionKind::Download(Download {
         artifact: "app".into(),
         from: from.into(),
         to: "app/files".into(),
@@ -84,8 +84,8 @@ fn download(from: String, cache_key: &str) -> capstan_model::processes::lrp::act
     }))
 }
 
-fn serial(actions: impl IntoIterator<Item = capstan_model::processes::lrp::action::Action>) -> Kind {
-    Kind::Serial(List { actions: actions.into_iter().map(Some).collect(), ..List::default() })
+fn serial(actions: impl IntoIterator<Item = capstan_model::processes::lrp::action::Action>) -> ActionKind {
+    ActionKind::Serial(List { actions: actions.into_iter().map(Some).collect(), ..List::default() })
 }
 
 #[tokio::test]
@@ -139,7 +139,7 @@ async fn an_archive_with_another_checksum_is_neither_unpacked_nor_cached() {
     let mut world = World::new().await;
     for (checksum, reason) in [(&right, ""), (&wrong, "Downloading failed"), (&wrong, "Downloading failed")] {
         let mut step = download(format!("{url}/archive"), "key");
-        let Kind::Download(download) = &mut step.kinds[0] else { unreachable!() };
+        let ActionKind::Download(download) = &mut step.kinds[0] else { unreachable!() };
         download.checksum = checksum.as_str().into();
         let mut machine = Machine::on(world, unwatched(step));
         assert_eq!(machine.crashed().await, reason);
@@ -170,7 +170,7 @@ async fn a_file_is_sent_as_it_is() {
             user: "root".into(),
             ..Upload::default()
         };
-        action(Kind::Upload(upload))
+        action(ActionKind::Upload(upload))
     };
     let steps =
         [script("printf droplet > made"), upload("made", format!("{url}/droplets")), script("exit 6")];

@@ -22,8 +22,8 @@ use capstan_node::net::{
     tls::NodeKey,
 };
 use capstan_raft_store::peer::{
-    Channel, Introduction, JoinRefusal, JoinRequest, Joined, KnownPeer, PeerError, PeerIdentity, PeerRefusal,
-    PeerReply, PeerRequest, PeerService, Transport,
+    Channel, Introduction, JoinRefusal, JoinRequest, JoinResult, KnownPeer, PeerError, PeerIdentity,
+    PeerRefusal, PeerReply, PeerRequest, PeerService, Transport,
 };
 use futures::{FutureExt, future::BoxFuture};
 use tokio::{
@@ -117,7 +117,7 @@ impl PeerService for Echo {
         (id == token.id).then(|| token.hash()).ok_or_else(unknown)
     }
 
-    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>> {
+    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
         let node = NodeId(3);
         let answer = if self.has_removed(node) {
             Err(JoinRefusal::Lasting("node 3 was removed".to_owned()))
@@ -125,7 +125,7 @@ impl PeerService for Echo {
             Err(JoinRefusal::Passing("no leader".to_owned()))
         } else {
             self.joined.lock().unwrap().push(request);
-            Ok(Joined { cluster: ClusterId(1), node, peers: members(), learner: false })
+            Ok(JoinResult { cluster: ClusterId(1), node, peers: members(), learner: false })
         };
         futures::future::ready(answer).boxed()
     }

@@ -11,7 +11,7 @@ use capstan_node::net::{
     peer::join::{JoinError, join},
     tls::NodeKey,
 };
-use capstan_raft_store::peer::{Channel, JoinRequest, Joined, PeerRequest, Transport};
+use capstan_raft_store::peer::{Channel, JoinRequest, JoinResult, PeerRequest, Transport};
 
 use crate::peer_net::ends::{A, B, End, PATIENCE, members, pair, silent, token};
 
@@ -57,7 +57,7 @@ async fn a_machine_joins_at_the_first_member_that_answers() {
     b.service.refuses_plain.store(true, Ordering::Relaxed);
     let (key, token) = (NodeKey::generate().unwrap(), token(&[nobody, b.address]));
     let (joined, address) = join(&key, &token, None, 8741).await.unwrap();
-    let expected = Joined { cluster: ClusterId(1), node: NodeId(3), peers: members(), learner: false };
+    let expected = JoinResult { cluster: ClusterId(1), node: NodeId(3), peers: members(), learner: false };
     assert_eq!(joined, expected);
     assert_eq!(address, "127.0.0.1:8741");
     let request = JoinRequest {

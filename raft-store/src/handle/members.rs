@@ -8,7 +8,7 @@ use capstan_model::{
         plan::{MemberReport, MembershipChange, RaftMembers},
     },
     ids::{CommandId, NodeId},
-    machine::versions::{Ready, Upgrade, UpgradeChoice},
+    machine::versions::{Upgrade, UpgradeChoice, UpgradeReadiness},
 };
 use tokio::time::Instant;
 
@@ -40,7 +40,7 @@ impl ClusterHandle {
     }
 
     /// On the leader: the nodes that know a newer version than the cluster has, this one included.
-    pub fn ready_nodes(&self) -> Vec<Ready> {
+    pub fn ready_nodes(&self) -> Vec<UpgradeReadiness> {
         self.shared.upgrades.ready(&self.shared.peers)
     }
 

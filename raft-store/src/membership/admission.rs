@@ -14,10 +14,10 @@ use tokio::time::Instant;
 
 use super::RESPONDS_WITHIN;
 use crate::{
-    cluster::Shared,
+    cluster::NodeCore,
     handle::{ClusterHandle, ProposeError, ProposeOptions},
     peer::{
-        Channel, Heartbeat, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, Joined, KnownPeer,
+        Channel, Heartbeat, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, JoinResult, KnownPeer,
         PeerIdentity, PeerRefusal, PeerRequest,
     },
     utc::rfc3339,
@@ -26,7 +26,7 @@ use crate::{
 /// Connections without encryption end this long after the cluster got members with keys.
 const PLAIN_FOR: Duration = Duration::from_secs(60);
 
-impl Shared {
+impl NodeCore {
     pub(crate) fn peer_identity(&self) -> PeerIdentity {
         PeerIdentity {
             cluster: self.cluster_id(),
@@ -257,7 +257,7 @@ impl Shared {
 }
 
 /// Makes a machine a member. Its key identifies it, so a repeat gets the same response.
-pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Joined, JoinRefusal> {
+pub(crate) async fn join(shared: Arc<NodeCore>, request: JoinRequest) -> Result<JoinResult, JoinRefusal> {
     let handle = ClusterHandle { shared };
     let JoinRequest { invitation, hash, key, address, newest } = request;
     let version = handle.view().state().version();
@@ -281,11 +281,11 @@ pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Jo
     let view = handle.view();
     let member = view.state().members.get(node);
     let learner = matches!(member, Some(Member::Present(member)) if member.role == Role::Learner);
-    Ok(Joined { cluster, node, peers: handle.shared.list_members(), learner })
+    Ok(JoinResult { cluster, node, peers: handle.shared.list_members(), learner })
 }
 
 /// Refuses the address of another member that responds. That of a dead one is free for its replacement.
-async fn check_address(shared: &Shared, address: &str, key: KeyHash) -> Result<(), JoinRefusal> {
+async fn check_address(shared: &NodeCore, address: &str, key: KeyHash) -> Result<(), JoinRefusal> {
     let Some(transport) = shared.transport.upgrade() else { return Ok(()) };
     let mut others = shared.list_members();
     others.retain(|peer| *peer.address == *address && peer.key != Some(key));

@@ -13,7 +13,7 @@ use capstan_model::{
 use openraft::EmptyNode;
 
 use crate::{
-    cluster::Shared,
+    cluster::NodeCore,
     handle::{ClusterHandle, ProposeError, ProposeOptions},
     peer::{Channel, PeerReply, PeerRequest, Transport, network},
     ports::{Entropy, FatalSink},
@@ -27,7 +27,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Attempts between two log lines about a voter that does not respond.
 const ATTEMPTS_PER_LOG_LINE: u32 = 100;
 
-pub(crate) struct Founding {
+pub(crate) struct Bootstrap {
     pub(crate) node: NodeId,
     pub(crate) voters: Vec<NodeId>,
     pub(crate) raft: Raft,
@@ -37,7 +37,7 @@ pub(crate) struct Founding {
 }
 
 /// Writes the cluster's id into the data directory once it is known.
-pub(crate) async fn remember_cluster(shared: Arc<Shared>, fatal: Arc<dyn FatalSink>) {
+pub(crate) async fn remember_cluster(shared: Arc<NodeCore>, fatal: Arc<dyn FatalSink>) {
     let mut applied = shared.publisher.watch();
     loop {
         if let Some(cluster) = shared.publisher.view().state().cluster {
@@ -52,7 +52,7 @@ pub(crate) async fn remember_cluster(shared: Arc<Shared>, fatal: Arc<dyn FatalSi
     }
 }
 
-impl Founding {
+impl Bootstrap {
     /// Founds the cluster if this node has the lowest id, and commits the cluster's id if it has none.
     pub(crate) async fn run(self) {
         let initialized = match self.raft.is_initialized().await {

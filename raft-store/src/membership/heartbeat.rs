@@ -55,11 +55,11 @@ struct Inner {
     term: u64,
     /// The beginning of the term, on the monotonic clock.
     term_began: Duration,
-    received: BTreeMap<NodeId, Received>,
+    received: BTreeMap<NodeId, ReceivedHeartbeat>,
     /// Incarnations that this leader is about to declare lost. It must not extend their leases until that is
     /// committed.
     given_up: BTreeSet<Incarnation>,
-    verdict: Verdict,
+    verdict: LeaderFindings,
     /// The last acknowledgement of this node.
     last_leader: Option<LastLeader>,
     /// It outlasts terms, so that a new leader knows at once which nodes are behind.
@@ -68,7 +68,7 @@ struct Inner {
     appended: Duration,
 }
 
-struct Received {
+struct ReceivedHeartbeat {
     heartbeat: Heartbeat,
     /// The time of its arrival, on the monotonic clock.
     at: Duration,
@@ -76,7 +76,7 @@ struct Received {
     steady_since: Duration,
 }
 
-impl Received {
+impl ReceivedHeartbeat {
     /// The present time of the sender's wall clock, estimated from its last report.
     fn wall(&self, now: Duration) -> Timestamp {
         self.heartbeat.wall.after(now.saturating_sub(self.at))
@@ -85,7 +85,7 @@ impl Received {
 
 /// The leader's findings about this node, from its last acknowledgement.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub(crate) struct LeaderFindings {
     /// This node's wall clock minus the median, in milliseconds.
     pub(crate) skew_ms: Option<i64>,
     /// Whether this node's checksum differs from the majority's.
@@ -194,11 +194,11 @@ impl Heartbeats {
                 format!("{} was unreachable for too long and is being declared lost", heartbeat.incarnation);
             return HeartbeatReply::Refused { reason };
         }
-        let is_steady = |known: &&Received| {
+        let is_steady = |known: &&ReceivedHeartbeat| {
             known.heartbeat.incarnation == heartbeat.incarnation && at.saturating_sub(known.at) <= SILENCE_MAX
         };
         let steady_since = inner.received.get(&node).filter(is_steady).map_or(at, |known| known.steady_since);
-        inner.received.insert(node, Received { heartbeat, at, steady_since });
+        inner.received.insert(node, ReceivedHeartbeat { heartbeat, at, steady_since });
         let checksum = index.and_then(|index| inner.majority_checksum(index));
         // Without a median, this node's own clock is not a substitute: it may be the one that is wrong.
         HeartbeatReply::Acknowledged { median: self.median(&inner, at), checksum }
@@ -232,7 +232,7 @@ impl Heartbeats {
         let now = self.clock.monotonic();
         let inner = self.lock();
         let median = self.median(&inner, now);
-        let seen = |received: &Received| SeenNode {
+        let seen = |received: &ReceivedHeartbeat| SeenNode {
             incarnation: received.heartbeat.incarnation,
             disk: received.heartbeat.disk,
             facts: received.heartbeat.facts.clone(),
@@ -270,7 +270,7 @@ impl Heartbeats {
     }
 
     fn median(&self, inner: &Inner, now: Duration) -> Option<Timestamp> {
-        let recent = |received: &&Received| {
+        let recent = |received: &&ReceivedHeartbeat| {
             inner.voters.contains(&received.heartbeat.incarnation.node)
                 && now.saturating_sub(received.at) <= self.timing.owner_lost_after
         };
@@ -306,7 +306,7 @@ impl Heartbeats {
         unreached > self.timing.lag_max() || self.is_behind(index)
     }
 
-    pub(crate) fn verdict(&self) -> Verdict {
+    pub(crate) fn verdict(&self) -> LeaderFindings {
         self.lock().verdict
     }
 
@@ -362,7 +362,7 @@ impl Heartbeats {
         // A divergence does not heal: the verdict stays until the node restarts with other data.
         let before = inner.verdict;
         inner.verdict =
-            Verdict { skew_ms: skew_ms.or(before.skew_ms), diverged: before.diverged || diverged };
+            LeaderFindings { skew_ms: skew_ms.or(before.skew_ms), diverged: before.diverged || diverged };
         drop(inner);
         self.lease.send_replace(Some(sent + self.timing.lease));
     }

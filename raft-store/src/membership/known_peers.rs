@@ -34,7 +34,7 @@ pub(crate) const FILE: &str = "peers";
 const REPORTED_MAX: usize = 4;
 
 #[derive(Serialize, Deserialize)]
-enum Stored {
+enum StoredPeers {
     V1 { cluster: Option<ClusterId>, peers: Vec<KnownPeer> },
 }
 
@@ -54,7 +54,7 @@ struct Inner {
     /// The last hello of each peer.
     hellos: BTreeMap<NodeId, Hello>,
     /// Addresses of peers in the lists of other nodes.
-    reported: BTreeMap<NodeId, Reported>,
+    reported: BTreeMap<NodeId, ReportedAddresses>,
 }
 
 /// The content of the file.
@@ -74,7 +74,7 @@ struct Hello {
 
 /// Addresses from the lists of other nodes. They may be newer than the known one, or older.
 #[derive(Default)]
-struct Reported {
+struct ReportedAddresses {
     addresses: Vec<Arc<str>>,
     /// Counts the attempts to reach the node.
     attempts: usize,
@@ -88,14 +88,14 @@ pub(crate) fn store(disk: &dyn Disk, cluster: ClusterId, peers: &[KnownPeer]) ->
 
 impl List {
     fn read(disk: &dyn Disk) -> io::Result<Self> {
-        let Some(Stored::V1 { cluster, peers }) = rows::read_dispensable(disk, FILE)? else {
+        let Some(StoredPeers::V1 { cluster, peers }) = rows::read_dispensable(disk, FILE)? else {
             return Ok(Self::default());
         };
         Ok(Self { cluster, peers: peers.into_iter().map(|peer| (peer.node, peer)).collect() })
     }
 
     fn write(self, disk: &dyn Disk) -> io::Result<()> {
-        let stored = Stored::V1 { cluster: self.cluster, peers: self.peers.into_values().collect() };
+        let stored = StoredPeers::V1 { cluster: self.cluster, peers: self.peers.into_values().collect() };
         replace_file(disk, "", FILE, &rows::seal(&stored, &[]))
     }
 }
@@ -259,7 +259,7 @@ impl KnownPeers {
     }
 }
 
-impl Reported {
+impl ReportedAddresses {
     fn add(&mut self, address: &Arc<str>) {
         if self.addresses.contains(address) {
             return;

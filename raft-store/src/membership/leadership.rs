@@ -7,7 +7,7 @@ use openraft::{ServerState, async_runtime::WatchReceiver as _};
 use tokio::sync::watch;
 
 use crate::{
-    cluster::Shared,
+    cluster::NodeCore,
     membership::heartbeat::{Heartbeats, SILENCE_MAX, SeenNode},
     peer::PeerError,
     status::CAUGHT_UP_WITHIN,
@@ -101,7 +101,7 @@ pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbe
     }
 }
 
-impl Shared {
+impl NodeCore {
     /// Asks another voter to lead, if one is fit to. Otherwise this node keeps leading. Each change of leader
     /// interrupts writes, and an unfit leader would hand over again at once.
     pub(crate) async fn hand_over(&self, reason: &str) {

@@ -29,7 +29,7 @@ use openraft::{
 };
 
 use crate::{
-    cluster::Shared,
+    cluster::NodeCore,
     peer::{Channel, PeerReply, PeerRequest},
     type_config::{StoredMembership, TypeConfig},
 };
@@ -78,7 +78,7 @@ impl LogEnds {
     }
 }
 
-impl Shared {
+impl NodeCore {
     pub(crate) fn raft_members(&self) -> RaftMembers {
         members_of(&self.raft.metrics().borrow_watched().membership_config)
     }

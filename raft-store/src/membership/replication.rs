@@ -12,7 +12,7 @@ use std::{
 
 use capstan_model::ids::NodeId;
 
-use crate::{cluster::Shared, peer::PeerError};
+use crate::{cluster::NodeCore, peer::PeerError};
 
 /// Recent commit indexes, each with the monotonic time at which this node learned of it. It holds at most one
 /// for each heartbeat within [`crate::timing::Timing::lag_max`], and one older.
@@ -58,7 +58,7 @@ impl SendErrors {
     }
 }
 
-impl Shared {
+impl NodeCore {
     /// On the leader: the peers whose logs are behind by more than the limit, each with the cause.
     pub(crate) fn stalled_peers(&self) -> BTreeMap<NodeId, String> {
         let (end, matched) = self.matched();

@@ -1,7 +1,7 @@
 //! Prepares the next cluster version.
 //!
 //! While the cluster is below the newest version that this binary knows, the node reports that to the leader
-//! once a second ([`Ready`]), and the leader responds with the [`Upgrade`] that it plans. State is not
+//! once a second ([`UpgradeReadiness`]), and the leader responds with the [`Upgrade`] that it plans. State is not
 //! involved, so this works while some nodes run the first release. The file `version` has the time at which
 //! this binary first ran here, and the wish of the operators. An older program raises the boot count, but
 //! does not write this file. So this binary notices that the node went back to an older one, and starts the
@@ -16,7 +16,7 @@ use std::{
 
 use capstan_model::{
     ids::NodeId,
-    machine::versions::{self, Ready, Upgrade, UpgradeChoice},
+    machine::versions::{self, Upgrade, UpgradeChoice, UpgradeReadiness},
     time::Timestamp,
 };
 use openraft::async_runtime::WatchReceiver as _;
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
-    cluster::Shared,
+    cluster::NodeCore,
     membership::known_peers::KnownPeers,
     peer::{Channel, ForwardError, PeerReply, PeerRequest, Transport},
     storage::{
@@ -46,7 +46,7 @@ const ACTIVE_WITHIN: Duration = Duration::from_secs(3_600);
 const LEFT_OUT_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize)]
-enum Stored {
+enum StoredUpgrade {
     V1 {
         newest: u32,
         since: Timestamp,
@@ -60,11 +60,11 @@ pub(crate) struct Upgrades {
     disk: Arc<dyn Disk>,
     boot: u64,
     /// This node's own report, as in the file.
-    own: Mutex<Ready>,
+    own: Mutex<UpgradeReadiness>,
     /// Nodes that operators leave out, until this time.
     left_out: Mutex<Option<(Vec<NodeId>, Instant)>>,
     /// On the leader: the reports of other nodes, with the times of their arrival.
-    reports: Mutex<BTreeMap<NodeId, (Ready, Instant)>>,
+    reports: Mutex<BTreeMap<NodeId, (UpgradeReadiness, Instant)>>,
     /// On other nodes: the last response of the leader.
     planned: Mutex<Option<Upgrade>>,
 }
@@ -80,16 +80,16 @@ impl Upgrades {
         now: Timestamp,
     ) -> io::Result<Self> {
         let (since, wish) = match rows::read_dispensable(&*disk, FILE)? {
-            Some(Stored::V1 { newest: known, since, wish, boot: last })
+            Some(StoredUpgrade::V1 { newest: known, since, wish, boot: last })
                 if known == newest && last + 1 == boot =>
             {
                 (since, wish)
             }
-            Some(Stored::V1 { wish: UpgradeChoice::Hold, .. }) => (now, UpgradeChoice::Hold),
+            Some(StoredUpgrade::V1 { wish: UpgradeChoice::Hold, .. }) => (now, UpgradeChoice::Hold),
             // A wish to hurry concerned the upgrade before this one.
             Some(_) | None => (now, UpgradeChoice::Wait),
         };
-        let own = Ready { node, newest, since, wish, without: vec![] };
+        let own = UpgradeReadiness { node, newest, since, wish, without: vec![] };
         // A program of the first release has no such file.
         if newest > versions::FIRST {
             write(&*disk, boot, &own)?;
@@ -100,7 +100,7 @@ impl Upgrades {
 
     pub(crate) fn set_wish(&self, wish: UpgradeChoice) -> io::Result<()> {
         let mut own = lock(&self.own);
-        let changed = Ready { wish, ..own.clone() };
+        let changed = UpgradeReadiness { wish, ..own.clone() };
         if changed != *own {
             write(&*self.disk, self.boot, &changed)?;
             *own = changed;
@@ -113,10 +113,10 @@ impl Upgrades {
     }
 
     /// This node's report to the leader.
-    fn own_report(&self) -> Ready {
+    fn own_report(&self) -> UpgradeReadiness {
         let left_out = lock(&self.left_out).clone().filter(|(_, until)| Instant::now() < *until);
         let without = left_out.map(|(nodes, _)| nodes).unwrap_or_default();
-        Ready { without, ..lock(&self.own).clone() }
+        UpgradeReadiness { without, ..lock(&self.own).clone() }
     }
 
     pub(crate) fn planned(&self) -> Option<Upgrade> {
@@ -124,19 +124,20 @@ impl Upgrades {
     }
 
     /// The reports of all nodes that are ready now, this one included.
-    pub(crate) fn ready(&self, peers: &KnownPeers) -> Vec<Ready> {
+    pub(crate) fn ready(&self, peers: &KnownPeers) -> Vec<UpgradeReadiness> {
         let mut reports = lock(&self.reports);
         reports.retain(|_, (_, at)| at.elapsed() <= REPORTED_WITHIN);
         // A node that has gone back to its older program says so when it connects.
-        let is_true = |ready: &Ready| peers.newest(ready.node).is_none_or(|newest| newest >= ready.newest);
+        let is_true =
+            |ready: &UpgradeReadiness| peers.newest(ready.node).is_none_or(|newest| newest >= ready.newest);
         let others = reports.values().map(|(ready, _)| ready.clone()).filter(is_true);
         [self.own_report()].into_iter().chain(others).collect()
     }
 }
 
-fn write(disk: &dyn Disk, boot: u64, own: &Ready) -> io::Result<()> {
-    let &Ready { newest, since, wish, .. } = own;
-    replace_file(disk, "", FILE, &rows::seal(&Stored::V1 { newest, since, wish, boot }, &[]))
+fn write(disk: &dyn Disk, boot: u64, own: &UpgradeReadiness) -> io::Result<()> {
+    let &UpgradeReadiness { newest, since, wish, .. } = own;
+    replace_file(disk, "", FILE, &rows::seal(&StoredUpgrade::V1 { newest, since, wish, boot }, &[]))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -144,7 +145,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Reports to the leader until the cluster has the newest version that this binary knows.
-pub(crate) async fn report(shared: Arc<Shared>, transport: Arc<dyn Transport>) {
+pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>) {
     let is_below = || shared.publisher.view().state().version() < shared.newest;
     let was_below = is_below();
     while is_below() {
@@ -175,7 +176,7 @@ pub(crate) async fn report(shared: Arc<Shared>, transport: Arc<dyn Transport>) {
     }
 }
 
-impl Shared {
+impl NodeCore {
     /// The next version, as this leader plans it.
     pub(crate) fn plan_upgrade(&self) -> Option<Upgrade> {
         let mut required: BTreeSet<NodeId> = {
@@ -200,7 +201,7 @@ impl Shared {
     pub(crate) async fn take_report(
         &self,
         from: NodeId,
-        ready: Ready,
+        ready: UpgradeReadiness,
     ) -> Result<Option<Upgrade>, ForwardError> {
         if ready.node != from {
             let reason = format!("node {from} reported in the name of node {}", ready.node);

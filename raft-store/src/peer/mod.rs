@@ -19,8 +19,8 @@ use capstan_model::{
     cluster::members::{InvitationId, KeyHash},
     ids::{ClusterId, DiskId, Incarnation, NodeId},
     machine::{
-        command::{Sealed, Settled},
-        versions::{Ready, Upgrade},
+        command::{EncodedCommand, SettledMark},
+        versions::{Upgrade, UpgradeReadiness},
     },
     time::Timestamp,
 };
@@ -72,7 +72,7 @@ pub enum PeerRequest {
     /// A call of the program above the store.
     Application(Opaque),
     /// Reports to the leader which versions this node knows, while the cluster may get a newer one.
-    Ready(Ready),
+    Ready(UpgradeReadiness),
     /// Asks for the members of the cluster, after an absence or a change of addresses.
     Members,
     /// Asks the leader to hand its leadership to the given node.
@@ -130,10 +130,10 @@ pub struct Opaque {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// The part of its session that the sender has settled.
-    pub settled: Settled,
+    pub settled: SettledMark,
     /// Commands that the cluster needs to make progress. They go first.
-    pub progress: Vec<Sealed>,
-    pub client: Vec<Sealed>,
+    pub progress: Vec<EncodedCommand>,
+    pub client: Vec<EncodedCommand>,
 }
 
 /// The error of a call that only the leader can serve.
@@ -331,7 +331,7 @@ pub enum JoinRefusal {
 
 /// A new member's place in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joined {
+pub struct JoinResult {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub peers: Vec<KnownPeer>,
@@ -426,7 +426,7 @@ pub trait PeerService: Send + Sync + 'static {
     fn invitation(&self, id: InvitationId) -> Result<SecretHash, JoinRefusal>;
 
     /// Makes a machine a member. A repeat gets the same response.
-    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>>;
+    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>>;
 
     /// Serves one call. On [`Channel::Raft`] a transport first polls the futures of one peer in the order in
     /// which the calls arrived.

@@ -10,7 +10,7 @@ use crate::{
     },
     peer::{
         Channel, PeerError, PeerReply, PeerRequest, SnapshotStep, Transport,
-        raft_wire::{self, Appended, Message},
+        raft_wire::{self, AppendReply, Message},
     },
     storage::snapshot::SnapshotHandle,
     timing::{SYNC_MAX, Timing},
@@ -135,14 +135,14 @@ impl PeerNetwork {
         let (previous, last) = (request.prev_log_id, request.last_log_id());
         let is_heartbeat = self.channel == Channel::Heartbeat;
         let call =
-            self.call::<Appended>(PeerRequest::Append(raft_wire::encode(request)), self.sync_timeout());
+            self.call::<AppendReply>(PeerRequest::Append(raft_wire::encode(request)), self.sync_timeout());
         // openraft sends no heartbeat while it waits for one, so a single lost one would cause an election.
         let appended =
             if is_heartbeat { within(self.timing.raft_heartbeat, call).await? } else { call.await? };
         match appended {
-            Appended::Success if last != previous => self.send_errors.clear(self.to),
+            AppendReply::Success if last != previous => self.send_errors.clear(self.to),
             // A heartbeat names the last entry that the follower has acknowledged.
-            Appended::Conflict if is_heartbeat => tracing::warn!(
+            AppendReply::Conflict if is_heartbeat => tracing::warn!(
                 peer = self.to.0,
                 "a peer has lost entries that it had acknowledged, as after a rollback of its disk: sending \
                  them again"

@@ -12,7 +12,7 @@ use openraft::errors::Fatal;
 use tokio::time::Instant;
 
 use crate::{
-    cluster::Shared,
+    cluster::NodeCore,
     peer::{FetchStep, SnapshotStep},
     storage::snapshot::SnapshotHandle,
     type_config::TypeConfig,
@@ -72,7 +72,7 @@ impl OutgoingSnapshots {
     }
 }
 
-impl Shared {
+impl NodeCore {
     /// Responds to one step of a node that fetches a snapshot.
     pub(crate) async fn send_snapshot(
         &self,

@@ -69,7 +69,7 @@ enum Payload {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Appended {
+pub(crate) enum AppendReply {
     Success,
     PartialSuccess(Option<StoredLogId>),
     Conflict,
@@ -85,7 +85,7 @@ pub(crate) struct Candidacy {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Voted {
+pub(crate) struct VoteReply {
     vote: Vote,
     is_granted: bool,
     last: Option<StoredLogId>,
@@ -99,7 +99,7 @@ pub(crate) struct Transfer {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Transferred(Result<(), TransferRefusal>);
+pub(crate) struct TransferReply(Result<(), TransferRefusal>);
 
 #[derive(Serialize, Deserialize)]
 enum TransferRefusal {
@@ -126,7 +126,7 @@ impl Message for AppendEntriesRequest<TypeConfig> {
     type Wire = Append;
 }
 
-impl Message for Appended {
+impl Message for AppendReply {
     type Wire = Self;
 }
 
@@ -135,7 +135,7 @@ impl Message for VoteRequest<TypeConfig> {
 }
 
 impl Message for VoteResponse<TypeConfig> {
-    type Wire = Voted;
+    type Wire = VoteReply;
 }
 
 impl Message for TransferLeaderRequest<TypeConfig> {
@@ -143,7 +143,7 @@ impl Message for TransferLeaderRequest<TypeConfig> {
 }
 
 impl Message for Result<(), TransferLeaderError<TypeConfig>> {
-    type Wire = Transferred;
+    type Wire = TransferReply;
 }
 
 impl Message for (type_config::Vote, SnapshotMeta) {
@@ -210,7 +210,7 @@ impl From<Append> for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl From<AppendResult<TypeConfig>> for Appended {
+impl From<AppendResult<TypeConfig>> for AppendReply {
     fn from(result: AppendResult<TypeConfig>) -> Self {
         match result {
             // Raft accepts all entries of an append, or none.
@@ -221,7 +221,7 @@ impl From<AppendResult<TypeConfig>> for Appended {
     }
 }
 
-impl Appended {
+impl AppendReply {
     /// Adds the log ids of the request. `None` for a conflict before the first entry, which cannot exist.
     pub(crate) fn into_result(
         self,
@@ -259,7 +259,7 @@ impl From<Candidacy> for VoteRequest<TypeConfig> {
     }
 }
 
-impl From<VoteResponse<TypeConfig>> for Voted {
+impl From<VoteResponse<TypeConfig>> for VoteReply {
     fn from(response: VoteResponse<TypeConfig>) -> Self {
         Self {
             vote: response.vote.into(),
@@ -269,8 +269,8 @@ impl From<VoteResponse<TypeConfig>> for Voted {
     }
 }
 
-impl From<Voted> for VoteResponse<TypeConfig> {
-    fn from(voted: Voted) -> Self {
+impl From<VoteReply> for VoteResponse<TypeConfig> {
+    fn from(voted: VoteReply) -> Self {
         Self {
             vote: voted.vote.into(),
             vote_granted: voted.is_granted,
@@ -295,7 +295,7 @@ impl From<Transfer> for TransferLeaderRequest<TypeConfig> {
     }
 }
 
-impl From<Result<(), TransferLeaderError<TypeConfig>>> for Transferred {
+impl From<Result<(), TransferLeaderError<TypeConfig>>> for TransferReply {
     fn from(response: Result<(), TransferLeaderError<TypeConfig>>) -> Self {
         Self(response.map_err(|refusal| match refusal {
             TransferLeaderError::VoteChanged { expected, actual } => {
@@ -309,8 +309,8 @@ impl From<Result<(), TransferLeaderError<TypeConfig>>> for Transferred {
     }
 }
 
-impl From<Transferred> for Result<(), TransferLeaderError<TypeConfig>> {
-    fn from(transferred: Transferred) -> Self {
+impl From<TransferReply> for Result<(), TransferLeaderError<TypeConfig>> {
+    fn from(transferred: TransferReply) -> Self {
         transferred.0.map_err(|refusal| match refusal {
             TransferRefusal::VoteChanged { expected, actual } => {
                 TransferLeaderError::VoteChanged { expected: expected.into(), actual: actual.into() }

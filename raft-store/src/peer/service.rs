@@ -18,13 +18,13 @@ use openraft::{
 };
 
 use crate::{
-    cluster::Shared,
+    cluster::NodeCore,
     handle::CLIENT_DEADLINE,
     membership::{admission, ballots::Voter},
     peer::{
-        ForwardError, GivenVote, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, Joined,
+        ForwardError, GivenVote, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, JoinResult,
         PeerIdentity, PeerRefusal, PeerReply, PeerRequest, PeerService, SnapshotStep,
-        raft_wire::{self, Appended, Message},
+        raft_wire::{self, AppendReply, Message},
     },
     read::read_round,
     storage::snapshot::SnapshotHandle,
@@ -33,7 +33,7 @@ use crate::{
 };
 
 pub(crate) struct Service {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<NodeCore>,
 }
 
 impl PeerService for Service {
@@ -77,7 +77,7 @@ impl PeerService for Service {
         invitation.map(|invitation| invitation.hash).ok_or_else(|| self.shared.refuse_token())
     }
 
-    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>> {
+    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
         Box::pin(admission::join(Arc::clone(&self.shared), request))
     }
 
@@ -92,7 +92,8 @@ impl PeerService for Service {
             }
             match request {
                 PeerRequest::Append(bytes) => {
-                    raft_call(&bytes, |rpc| async move { shared.append(rpc).await.map(Appended::from) }).await
+                    raft_call(&bytes, |rpc| async move { shared.append(rpc).await.map(AppendReply::from) })
+                        .await
                 }
                 PeerRequest::Vote(bytes) => {
                     let vote = |mut rpc: VoteRequest<TypeConfig>| {
@@ -195,7 +196,7 @@ where
     }
 }
 
-impl Shared {
+impl NodeCore {
     /// Refuses the calls of a removed node, whose connections may outlive its membership.
     fn check_caller(&self, from: NodeId, request: &PeerRequest) -> Result<(), String> {
         if let Err(reason) = self.check_not_gone(from, self.publisher.view().state()) {

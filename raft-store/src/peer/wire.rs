@@ -36,7 +36,9 @@ impl Serialize for PeerRequest {
             Self::ReadIndex => write(to, 6, &()),
             Self::Heartbeat(heartbeat) => write(to, 7, heartbeat),
             Self::IsEmpty => write(to, 8, &()),
-            Self::Application(Opaque { number, content }) => write(to, *number, &Rest(content.clone())),
+            Self::Application(Opaque { number, content }) => {
+                write(to, *number, &TrailingBytes(content.clone()))
+            }
             Self::Ready(ready) => write(to, 64, ready),
             Self::Members => write(to, 65, &()),
             Self::Lead(node) => write(to, 66, node),
@@ -47,7 +49,7 @@ impl Serialize for PeerRequest {
     }
 }
 
-impl Numbered for PeerRequest {
+impl NumberedMessage for PeerRequest {
     fn read<'de, A: VariantAccess<'de>>(number: u32, content: A) -> Result<Self, A::Error> {
         Ok(match number {
             0 => Self::Append(content.newtype_variant()?),
@@ -96,7 +98,9 @@ impl Serialize for PeerReply {
             Self::Application(Opaque { number, content }) if Opaque::LARGE_REPLIES.contains(number) => {
                 write(to, *number, content)
             }
-            Self::Application(Opaque { number, content }) => write(to, *number, &Rest(content.clone())),
+            Self::Application(Opaque { number, content }) => {
+                write(to, *number, &TrailingBytes(content.clone()))
+            }
             Self::Ready(planned) => write(to, 64, planned),
             Self::Members(peers) => write(to, 65, peers),
             Self::Lead(result) => write(to, 66, result),
@@ -106,7 +110,7 @@ impl Serialize for PeerReply {
     }
 }
 
-impl Numbered for PeerReply {
+impl NumberedMessage for PeerReply {
     fn read<'de, A: VariantAccess<'de>>(number: u32, content: A) -> Result<Self, A::Error> {
         Ok(match number {
             0 => Self::Raft(content.newtype_variant()?),
@@ -143,13 +147,13 @@ impl<'de> Deserialize<'de> for PeerReply {
 }
 
 /// An enum of numbered messages.
-trait Numbered: Sized {
+trait NumberedMessage: Sized {
     fn read<'de, A: VariantAccess<'de>>(number: u32, content: A) -> Result<Self, A::Error>;
 }
 
 struct Message<T>(PhantomData<T>);
 
-impl<'de, T: Numbered> Visitor<'de> for Message<T> {
+impl<'de, T: NumberedMessage> Visitor<'de> for Message<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -167,7 +171,7 @@ fn write<S: Serializer, T: Serialize>(to: S, number: u32, content: &T) -> Result
 }
 
 fn opaque<'de, A: VariantAccess<'de>>(number: u32, content: A) -> Result<Opaque, A::Error> {
-    let Rest(content) = content.newtype_variant()?;
+    let TrailingBytes(content) = content.newtype_variant()?;
     Ok(Opaque { number, content })
 }
 
@@ -177,9 +181,9 @@ fn unknown<E: serde::de::Error>(number: u32) -> E {
 
 /// Bytes up to the end of the frame. A message is the last thing in its frame, so these need no length before
 /// them.
-struct Rest(Bytes);
+struct TrailingBytes(Bytes);
 
-impl Serialize for Rest {
+impl Serialize for TrailingBytes {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let mut bytes = to.serialize_tuple(self.0.len())?;
         for byte in &self.0 {
@@ -189,24 +193,24 @@ impl Serialize for Rest {
     }
 }
 
-impl<'de> Deserialize<'de> for Rest {
+impl<'de> Deserialize<'de> for TrailingBytes {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct ToTheEnd;
 
         impl<'de> Visitor<'de> for ToTheEnd {
-            type Value = Rest;
+            type Value = TrailingBytes;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("bytes")
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut left: A) -> Result<Rest, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(self, mut left: A) -> Result<TrailingBytes, A::Error> {
                 let mut bytes = Vec::new();
                 // Reading a byte fails only at the end of the frame.
                 while let Ok(Some(byte)) = left.next_element() {
                     bytes.push(byte);
                 }
-                Ok(Rest(bytes.into()))
+                Ok(TrailingBytes(bytes.into()))
             }
         }
         from.deserialize_tuple(usize::MAX, ToTheEnd)
@@ -217,7 +221,7 @@ impl<'de> Deserialize<'de> for Rest {
 mod tests {
     use capstan_model::{
         ids::NodeId,
-        machine::versions::{Ready, UpgradeChoice},
+        machine::versions::{UpgradeChoice, UpgradeReadiness},
         time::Timestamp,
     };
 
@@ -242,7 +246,7 @@ mod tests {
     #[test]
     fn later_messages_have_numbers_above_those_of_the_program() {
         let (since, without) = (Timestamp(300), vec![NodeId(4)]);
-        let ready = Ready { node: NodeId(3), newest: 2, since, wish: UpgradeChoice::Now, without };
+        let ready = UpgradeReadiness { node: NodeId(3), newest: 2, since, wish: UpgradeChoice::Now, without };
         check(&PeerRequest::Ready(ready), "400302ac02020104");
         check(&PeerRequest::Members, "41");
         check(&PeerRequest::Lead(NodeId(3)), "4203");

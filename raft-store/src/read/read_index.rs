@@ -11,7 +11,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::{
     handle::ReadError,
     peer::{ForwardError, PeerError},
-    write::gather::Gathering,
+    write::gather::BatchDelay,
 };
 
 /// The pause after a failed round.
@@ -68,7 +68,7 @@ impl ReadIndexer {
     /// Runs rounds until the node stops. Reads that arrive during a round wait for the next one.
     pub(crate) async fn run(self: Arc<Self>, rounds: impl Confirm) {
         let waiting = || self.waiting.lock().expect("no holder of this lock panics").len();
-        let mut gathering = Gathering::default();
+        let mut gathering = BatchDelay::default();
         loop {
             self.ready.notified().await;
             if waiting() > 0 {

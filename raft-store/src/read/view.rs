@@ -131,7 +131,7 @@ mod tests {
         ports::FatalSink,
         storage::{
             engine::{Batch, Disk, RocksDisk},
-            generation::{self, Found},
+            generation::{self, GenerationPointer},
         },
     };
 
@@ -148,7 +148,7 @@ mod tests {
     /// A view at index 5 of an archive whose row `n` was written at index `n`, up to 9.
     fn view(folder: &std::path::Path) -> View {
         let disk: Arc<dyn Disk> = Arc::new(RocksDisk::open(folder).unwrap());
-        let generation = generation::open(&disk, Found::Nothing).unwrap();
+        let generation = generation::open(&disk, GenerationPointer::Nothing).unwrap();
         for index in 0..10 {
             let mut sink = RowSink::new(index);
             sink.archive(&key(index), &());

@@ -26,14 +26,14 @@ const ENTRY_BYTES_MAX: usize = 64 << 20;
 
 /// The beginning of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Beginning {
+pub struct FileHeader {
     pub cluster: ClusterId,
     /// The index of the entry before the first one in the file.
     pub after: u64,
 }
 
 #[derive(Serialize, Deserialize)]
-enum Stored {
+enum StoredHeader {
     V1 { cluster: ClusterId, after: u64 },
 }
 
@@ -56,12 +56,12 @@ pub struct EncodedEntries {
     pub bytes: Vec<u8>,
 }
 
-impl Beginning {
+impl FileHeader {
     /// The first bytes of the file.
     pub fn encode(self) -> Vec<u8> {
         let Self { cluster, after } = self;
         let mut bytes = FIRST_LINE.to_vec();
-        put(&mut bytes, &rows::seal(&Stored::V1 { cluster, after }, &[]));
+        put(&mut bytes, &rows::seal(&StoredHeader::V1 { cluster, after }, &[]));
         bytes
     }
 }
@@ -93,7 +93,7 @@ fn put(bytes: &mut Vec<u8>, sealed: &[u8]) {
 #[derive(Debug)]
 pub struct EntryReader<R> {
     input: R,
-    beginning: Beginning,
+    beginning: FileHeader,
     has_failed: bool,
 }
 
@@ -108,11 +108,11 @@ impl<R: BufRead> EntryReader<R> {
             return Err(io::Error::new(ErrorKind::InvalidData, "it is not a log of Capstan"));
         }
         let Some(header) = read_sealed(&mut input)? else { return Ok(None) };
-        let Stored::V1 { cluster, after } = rows::decode(&header)?;
-        Ok(Some(Self { input, beginning: Beginning { cluster, after }, has_failed: false }))
+        let StoredHeader::V1 { cluster, after } = rows::decode(&header)?;
+        Ok(Some(Self { input, beginning: FileHeader { cluster, after }, has_failed: false }))
     }
 
-    pub fn beginning(&self) -> Beginning {
+    pub fn beginning(&self) -> FileHeader {
         self.beginning
     }
 
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
     use crate::type_config::{EntryData, LogId};
 
-    const BEGINNING: Beginning = Beginning { cluster: ClusterId(7), after: 4 };
+    const BEGINNING: FileHeader = FileHeader { cluster: ClusterId(7), after: 4 };
 
     fn entry(time: u64) -> Entry {
         Entry::V1 { time: Timestamp(time), settled: vec![], commands: vec![] }

@@ -24,15 +24,15 @@ use futures::future::{self, BoxFuture};
 use tokio::time::Instant;
 
 use crate::{
-    cluster::{Options, Parts, StartError},
+    cluster::{NodeEnvironment, Options, StartError},
     membership::known_peers::KnownPeers,
     peer::{
-        Channel, FetchStep, Introduction, JoinRefusal, JoinRequest, Joined, PeerError, PeerIdentity,
+        Channel, FetchStep, Introduction, JoinRefusal, JoinRequest, JoinResult, PeerError, PeerIdentity,
         PeerRefusal, PeerReply, PeerRequest, PeerService, SnapshotStep, Transport, network::unexpected,
     },
     runtime,
     storage::{
-        self, Cure, LOG, Opened, Opening,
+        self, LOG, OpenParameters, OpenStorage, RepairSnapshot,
         engine::{Disk, EngineKind, Health, LatchedDisk},
         failed, identity,
         snapshot::{Manifest, Snapshots},
@@ -47,7 +47,7 @@ const ROUNDS_PER_LOG_LINE: u32 = 30;
 const OPTIONAL_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Opens the data directory, or creates a new one. Replaces damaged data.
-pub(crate) async fn open(options: &Options, parts: &Parts) -> Result<Opened, StartError> {
+pub(crate) async fn open(options: &Options, parts: &NodeEnvironment) -> Result<OpenStorage, StartError> {
     let opened = open_with_help(options, parts).await?;
     if opened.was_damaged {
         tracing::warn!("the data directory was damaged, and is whole again: check the disk of this node");
@@ -56,9 +56,9 @@ pub(crate) async fn open(options: &Options, parts: &Parts) -> Result<Opened, Sta
 }
 
 /// Opens the data directory. Fetches the snapshot of another member first, if that is necessary.
-async fn open_with_help(options: &Options, parts: &Parts) -> Result<Opened, StartError> {
+async fn open_with_help(options: &Options, parts: &NodeEnvironment) -> Result<OpenStorage, StartError> {
     let disk = || Arc::clone(&parts.disk);
-    let opening = Opening {
+    let opening = OpenParameters {
         node: options.node,
         new_disk: DiskId(parts.entropy.u128()),
         newest: options.newest,
@@ -90,13 +90,13 @@ async fn open_with_help(options: &Options, parts: &Parts) -> Result<Opened, Star
 
 /// Fetches the snapshot of another member, and keeps it. Returns `false` if there is no other member, or none
 /// can help in time.
-async fn fetch(options: &Options, parts: &Parts, cure: Cure) -> Result<bool, StartError> {
+async fn fetch(options: &Options, parts: &NodeEnvironment, cure: RepairSnapshot) -> Result<bool, StartError> {
     let health = Health::new(Arc::clone(&parts.fatal));
     let disk: Arc<dyn Disk> = Arc::new(LatchedDisk::new(Arc::clone(&parts.disk), health.clone()));
     // The lock of the log is also that of the directory.
     let _log = disk.open_engine(LOG, EngineKind::Log).map_err(failed("open the log"))?;
     let snapshots = Snapshots::open(Arc::clone(&disk)).map_err(failed("open the snapshots"))?;
-    let Some(guest) = Guest::new(options, parts, &disk)? else { return Ok(false) };
+    let Some(guest) = HealingNode::new(options, parts, &disk)? else { return Ok(false) };
     let guest = Arc::new(guest);
     if guest.peers.nodes().is_empty() && options.seeds.is_empty() {
         return Ok(false);
@@ -198,7 +198,7 @@ fn out_of_turn() -> String {
 }
 
 /// This node, as other members see it while it fetches a snapshot. It refuses all their calls.
-struct Guest {
+struct HealingNode {
     identity: PeerIdentity,
     peers: KnownPeers,
     /// Empty, because the real one is damaged.
@@ -207,9 +207,13 @@ struct Guest {
     removal: Mutex<Option<String>>,
 }
 
-impl Guest {
+impl HealingNode {
     /// `None` if the directory belongs to no node.
-    fn new(options: &Options, parts: &Parts, disk: &Arc<dyn Disk>) -> Result<Option<Self>, StartError> {
+    fn new(
+        options: &Options,
+        parts: &NodeEnvironment,
+        disk: &Arc<dyn Disk>,
+    ) -> Result<Option<Self>, StartError> {
         let known = identity::identity_of(&**disk).map_err(failed("read the identity"))?;
         let Some(known) = known else { return Ok(None) };
         let peers = KnownPeers::open(Arc::clone(disk), options.node, &options.peers)
@@ -231,7 +235,7 @@ impl Guest {
     }
 }
 
-impl PeerService for Guest {
+impl PeerService for HealingNode {
     fn identity(&self) -> PeerIdentity {
         self.identity.clone()
     }
@@ -274,7 +278,7 @@ impl PeerService for Guest {
         Err(JoinRefusal::Passing(still_starting()))
     }
 
-    fn join(&self, _request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>> {
+    fn join(&self, _request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
         Box::pin(future::ready(Err(JoinRefusal::Passing(still_starting()))))
     }
 

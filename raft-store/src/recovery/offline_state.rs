@@ -24,7 +24,7 @@ use crate::{
     storage::{
         OpenError,
         engine::{Batch, Engine},
-        rows::{self, Applied, Raised},
+        rows::{self, AppliedPosition, RequiredVersion},
     },
     type_config::{LogId, RaftEntry, StoredMembership},
     write::machine::load,
@@ -46,7 +46,7 @@ pub(crate) fn follow(state: &mut State, entry: &LoggedEntry) -> io::Result<Vec<R
     if let Entry::V2 { act: Act::Raise(raise), .. } = commands
         && raise.to > versions::NEWEST
     {
-        let raised = Raised { version: raise.to, entry: index };
+        let raised = RequiredVersion { version: raise.to, entry: index };
         let error = OpenError::newer_version(raised, versions::NEWEST);
         return Err(io::Error::new(io::ErrorKind::InvalidData, error));
     }
@@ -107,7 +107,7 @@ impl<'a> OfflineState<'a> {
         batch.put(rows::MEMBERSHIP_KEY, rows::encode_membership(&membership));
         let version = self.state.version();
         if version > versions::FIRST {
-            batch.put(rows::RAISED_KEY, rows::encode_raised(&Raised { version, entry: at.index() }));
+            batch.put(rows::RAISED_KEY, rows::encode_raised(&RequiredVersion { version, entry: at.index() }));
         }
         // The history starts anew. Apply may leave older events, and nothing would remove them later.
         let (first, kept) = (Key::new(Table::Event), Key::new(Table::Event).u64(self.state.history.first()));
@@ -121,7 +121,7 @@ impl<'a> OfflineState<'a> {
     fn write(&self, mut batch: Batch) -> io::Result<()> {
         if let Some(log_id) = self.last {
             // No log belongs to this state: the next start makes one.
-            let applied = Applied { log_id, log_flushed_upto: None, checksum: self.state.checksum() };
+            let applied = AppliedPosition { log_id, log_flushed_upto: None, checksum: self.state.checksum() };
             batch.put(rows::APPLIED_KEY, rows::encode_applied(&applied));
         }
         self.engine.write(batch)

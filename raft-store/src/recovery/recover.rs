@@ -30,8 +30,8 @@ use crate::{
         offline_state::{OfflineState, follow, logged},
     },
     storage::{
-        self, LOG, OpenError, Opened, Opening,
-        closed::{self, Closed},
+        self, LOG, OpenError, OpenParameters, OpenStorage,
+        closed::{self, ClosedStore},
         engine::{Disk, join},
         generation::{self, Generation},
         identity::{self, Identity, identity_of},
@@ -46,7 +46,7 @@ const READ_BYTES: usize = 8 << 20;
 
 /// The state of a node without a majority, and the part of its cluster that a recovery would keep.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct RecoveryPlan {
     pub cluster: ClusterId,
     pub node: NodeId,
     /// The voters of its cluster, by id. Without a majority of them, nothing can be committed.
@@ -89,7 +89,7 @@ pub struct LastEntry {
 
 /// A new cluster of one node of the old one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredCluster {
     pub cluster: ClusterId,
     /// The directory in the data directory with a copy of log, state and identity as they were. It takes little
     /// space at first, because both share their tables.
@@ -131,7 +131,7 @@ impl FatalSink for NoNodeRuns {
 }
 
 /// Reads the directory of a stopped node, and changes nothing.
-pub async fn plan(disk: &Arc<dyn Disk>) -> Result<Plan, RecoverError> {
+pub async fn plan(disk: &Arc<dyn Disk>) -> Result<RecoveryPlan, RecoverError> {
     let Identity { node, cluster, .. } = known_identity(&**disk)?;
     let closed = closed::read(disk, cluster, versions::NEWEST)?.ok_or(RecoverError::NoCluster)?;
     let last_leader = last_leader::read(&**disk).map_err(failed("read `last_leader`"))?;
@@ -146,11 +146,11 @@ fn known_identity(disk: &dyn Disk) -> Result<Identity, RecoverError> {
 /// the wall clock.
 pub async fn recover(
     disk: &Arc<dyn Disk>,
-    plan: &Plan,
+    plan: &RecoveryPlan,
     key: KeyHash,
     now: Timestamp,
     entropy: &dyn Entropy,
-) -> Result<Recovered, RecoverError> {
+) -> Result<RecoveredCluster, RecoverError> {
     let opened = open(disk).await?;
     let LastEntry { index, term, .. } = plan.last;
     if opened.log.last() != Some(LogId::new(term.into(), index)) {
@@ -177,12 +177,12 @@ pub async fn recover(
     let generation = generation.map_err(failed("build the new state"))?;
     opened.store.identity().forget_cluster().map_err(failed("write the identity"))?;
     generation::switch_to(&generation).map_err(failed("write the pointer to the state"))?;
-    Ok(Recovered { cluster, kept })
+    Ok(RecoveredCluster { cluster, kept })
 }
 
-async fn open(disk: &Arc<dyn Disk>) -> Result<Opened, RecoverError> {
+async fn open(disk: &Arc<dyn Disk>) -> Result<OpenStorage, RecoverError> {
     let identity = known_identity(&**disk)?;
-    let opening = Opening {
+    let opening = OpenParameters {
         node: identity.node,
         new_disk: identity.disk,
         newest: versions::NEWEST,
@@ -198,9 +198,13 @@ async fn open(disk: &Arc<dyn Disk>) -> Result<Opened, RecoverError> {
     }
 }
 
-async fn survey(node: NodeId, closed: Closed, last_leader: Option<LastLeader>) -> Result<Plan, RecoverError> {
+async fn survey(
+    node: NodeId,
+    closed: ClosedStore,
+    last_leader: Option<LastLeader>,
+) -> Result<RecoveryPlan, RecoverError> {
     let last = closed.last();
-    let Outlook { state, membership, committed, complete_until, uncommitted, uncommitted_commands } =
+    let ReplayedState { state, membership, committed, complete_until, uncommitted, uncommitted_commands } =
         look_ahead(closed).await.map_err(failed("read the log"))?;
     let (Some(cluster), Some(last)) = (state.cluster, last) else {
         return Err(RecoverError::NoCluster);
@@ -215,7 +219,7 @@ async fn survey(node: NodeId, closed: Closed, last_leader: Option<LastLeader>) -
     let complete = last_leader.filter(|leader| leader.committed.is_some_and(|index| index <= committed));
     let elsewhere = state.requests.iter().filter(|live| live.runners().any(|runner| runner != node));
     let instances = state.lrps.counts();
-    Ok(Plan {
+    Ok(RecoveryPlan {
         cluster: cluster.id,
         node,
         voters: membership.voter_ids().map(NodeId).collect(),
@@ -238,7 +242,7 @@ async fn survey(node: NodeId, closed: Closed, last_leader: Option<LastLeader>) -
 }
 
 /// The state of a node after its whole log.
-struct Outlook {
+struct ReplayedState {
     state: State,
     membership: Membership<u64, EmptyNode>,
     committed: u64,
@@ -249,14 +253,14 @@ struct Outlook {
 }
 
 /// Applies the whole log in memory.
-async fn look_ahead(closed: Closed) -> io::Result<Outlook> {
+async fn look_ahead(closed: ClosedStore) -> io::Result<ReplayedState> {
     let applied = closed.applied();
-    let Closed { loaded, mut log } = closed;
+    let ClosedStore { loaded, mut log } = closed;
     let committed = match &mut log {
         Some(log) => log.read_committed().await?.max(applied),
         None => applied,
     };
-    let mut outlook = Outlook {
+    let mut outlook = ReplayedState {
         complete_until: loaded.state.log_time(),
         state: loaded.state,
         membership: loaded.membership.membership().clone(),
@@ -270,7 +274,7 @@ async fn look_ahead(closed: Closed) -> io::Result<Outlook> {
     Ok(outlook)
 }
 
-impl Outlook {
+impl ReplayedState {
     fn take(&mut self, entry: &RaftEntry) -> io::Result<()> {
         let logged = logged(entry)?;
         follow(&mut self.state, &logged)?;
@@ -288,7 +292,7 @@ impl Outlook {
 }
 
 /// Copies log, state and identity into a directory with the form of a data directory.
-fn keep(opened: &Opened, live: &Generation, folder: &str) -> io::Result<()> {
+fn keep(opened: &OpenStorage, live: &Generation, folder: &str) -> io::Result<()> {
     let disk = opened.store.disk();
     disk.remove_dir_all(folder)?;
     disk.create_dir(folder)?;

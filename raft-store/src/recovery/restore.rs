@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-use capstan_backup::{BackupError, Reader, verify};
+use capstan_backup::{BackupError, BackupReader, verify};
 use capstan_model::{
     cluster::members::{KeyHash, free_id},
     ids::{ClusterId, DiskId, NodeId},
@@ -37,9 +37,9 @@ use crate::{
     storage::{
         LOG,
         engine::{Batch, Direction, Disk, Engine, EngineKind},
-        generation::{self, Found},
+        generation::{self, GenerationPointer},
         identity::{self, Identity, identity_of},
-        rows::{self, Applied},
+        rows::{self, AppliedPosition},
     },
     type_config::{LogId, Vote},
     utc::rfc3339,
@@ -62,7 +62,7 @@ pub struct Restore {
 }
 
 /// Entries that the old cluster has applied after the backup.
-pub struct Later<'a> {
+pub struct LaterEntries<'a> {
     /// Entries after this log time are left out.
     pub until: Timestamp,
     /// In their order, without gaps. Entries that are in the backup may come first.
@@ -71,7 +71,7 @@ pub struct Later<'a> {
 
 /// A new cluster on this disk.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Restored {
+pub struct RestoredCluster {
     pub cluster: ClusterId,
     /// The id of its first node, which no node of the old cluster had.
     pub node: NodeId,
@@ -140,16 +140,16 @@ pub fn restore(
     disk: &Arc<dyn Disk>,
     mut backup: impl Read + Seek,
     wanted: Restore,
-    later: Option<Later<'_>>,
+    later: Option<LaterEntries<'_>>,
     entropy: &dyn Entropy,
-) -> Result<Restored, RestoreError> {
+) -> Result<RestoredCluster, RestoreError> {
     // [`lock`] checks more, but it writes to the directory.
-    if generation::find(&**disk).map_err(failed("find the state"))? != Found::Nothing {
+    if generation::find(&**disk).map_err(failed("find the state"))? != GenerationPointer::Nothing {
         return Err(RestoreError::NotEmpty);
     }
     verify(&mut backup)?;
     backup.rewind().map_err(BackupError::Io)?;
-    let backup = Reader::new(backup)?;
+    let backup = BackupReader::new(backup)?;
 
     let log = lock(&**disk)?;
     let (term, writer) = (backup.header().term, NodeId(backup.header().node));
@@ -175,7 +175,7 @@ pub fn restore(
     let identity = Identity { cluster: Some(cluster), node, disk: DiskId(entropy.u128()), boot: 0 };
     identity::write(&**disk, &identity).map_err(failed("write the identity"))?;
     generation::switch_to(&generation).map_err(failed("write the pointer to the state"))?;
-    Ok(Restored { cluster, node, time, secrets })
+    Ok(RestoredCluster { cluster, node, time, secrets })
 }
 
 /// Opens the log, which also locks the directory. Refuses a directory with data.
@@ -211,13 +211,16 @@ fn save_vote(log: &dyn Engine, term: u64, node: NodeId) -> io::Result<()> {
 }
 
 /// Writes all rows of a backup, and its position in the log.
-fn write_rows<R: Read>(engine: &dyn Engine, backup: Reader<R>) -> Result<(), RestoreError> {
+fn write_rows<R: Read>(engine: &dyn Engine, backup: BackupReader<R>) -> Result<(), RestoreError> {
     let header = backup.header();
     let checksum = u128::from_str_radix(&header.checksum, 16)
         .map_err(|_| BackupError::Damaged { reason: "its header has no checksum".to_owned() })?;
     let log_id = LogId::new(header.term.into(), header.index);
     let mut batch = Batch::default();
-    batch.put(rows::APPLIED_KEY, rows::encode_applied(&Applied { log_id, log_flushed_upto: None, checksum }));
+    batch.put(
+        rows::APPLIED_KEY,
+        rows::encode_applied(&AppliedPosition { log_id, log_flushed_upto: None, checksum }),
+    );
     let mut bytes = 0;
     for row in backup {
         let (key, value) = row?;
@@ -232,8 +235,8 @@ fn write_rows<R: Read>(engine: &dyn Engine, backup: Reader<R>) -> Result<(), Res
 }
 
 /// Applies the entries after the backup, up to the wanted time.
-fn follow(state: &mut OfflineState<'_>, later: Later<'_>) -> Result<(), RestoreError> {
-    let Later { until, entries } = later;
+fn follow(state: &mut OfflineState<'_>, later: LaterEntries<'_>) -> Result<(), RestoreError> {
+    let LaterEntries { until, entries } = later;
     let time = state.state().log_time();
     if time > until {
         return Err(RestoreError::TooNew { time });

@@ -8,22 +8,22 @@ use super::{LOG, OpenError, can_replace_state, check_reached, failed, find_state
 use crate::{
     storage::{
         engine::Disk,
-        generation::{Found, Generation},
+        generation::{Generation, GenerationPointer},
         log::LogStore,
         snapshot::{self, SnapshotDir, is_damaged},
     },
     type_config::LogId,
-    write::machine::{Loaded, load, version},
+    write::machine::{LoadedState, load, version},
 };
 
 /// The data of a stopped node.
-pub(crate) struct Closed {
-    pub(crate) loaded: Loaded,
+pub(crate) struct ClosedStore {
+    pub(crate) loaded: LoadedState,
     /// `None` if it lacks the last applied entry. The next start begins a new log after that entry.
     pub(crate) log: Option<LogStore>,
 }
 
-impl Closed {
+impl ClosedStore {
     /// The last entry in the state.
     pub(crate) fn applied(&self) -> Option<LogId> {
         self.loaded.applied.map(|applied| applied.log_id)
@@ -43,7 +43,7 @@ pub(crate) fn read(
     disk: &Arc<dyn Disk>,
     cluster: Option<ClusterId>,
     newest: u32,
-) -> Result<Option<Closed>, OpenError> {
+) -> Result<Option<ClosedStore>, OpenError> {
     let log = match disk.open_closed(LOG) {
         Ok(engine) => Some(LogStore::read_all(engine, Arc::default()).map_err(failed("read the log"))?),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -68,7 +68,7 @@ pub(crate) fn read(
         Some(applied) => log.contains(applied).map_err(failed("read the log"))?,
         None => true,
     };
-    Ok(Some(Closed { loaded, log: fits_state.then_some(log) }))
+    Ok(Some(ClosedStore { loaded, log: fits_state.then_some(log) }))
 }
 
 /// Loads the live state, or a snapshot if that is newer or the state is damaged.
@@ -77,7 +77,7 @@ fn newest_state(
     log: &LogStore,
     newest: u32,
     takes_damaged: bool,
-) -> Result<Loaded, OpenError> {
+) -> Result<LoadedState, OpenError> {
     let live = live_state(disk, log, newest, takes_damaged);
     let applied = match &live {
         Ok(live) => live.applied.map(|applied| applied.log_id),
@@ -92,7 +92,7 @@ fn newest_state(
         (Err(damage), _) if !can_replace_state(ends_at, log) => Err(damage),
         (_, Some(snapshot)) => load_snapshot(&**disk, &snapshot, newest),
         (Ok(live), None) => Ok(live),
-        (Err(_), None) => Ok(Loaded::default()),
+        (Err(_), None) => Ok(LoadedState::default()),
     }
 }
 
@@ -101,8 +101,10 @@ fn live_state(
     log: &LogStore,
     newest: u32,
     takes_damaged: bool,
-) -> Result<Loaded, OpenError> {
-    let Found::Current(number) = find_state(&**disk, log)? else { return Ok(Loaded::default()) };
+) -> Result<LoadedState, OpenError> {
+    let GenerationPointer::Current(number) = find_state(&**disk, log)? else {
+        return Ok(LoadedState::default());
+    };
     let generation = Generation::open_closed(disk, number).map_err(unreadable(log, "open the state"))?;
     load_state(&generation, log, newest, takes_damaged)
 }
@@ -126,7 +128,7 @@ fn newest_snapshot_after(
     Ok(None)
 }
 
-fn load_snapshot(disk: &dyn Disk, snapshot: &SnapshotDir, newest: u32) -> Result<Loaded, OpenError> {
+fn load_snapshot(disk: &dyn Disk, snapshot: &SnapshotDir, newest: u32) -> Result<LoadedState, OpenError> {
     let engine = disk.open_closed(&snapshot.db()).map_err(failed("open the newest snapshot"))?;
     match version::newer(&*engine, newest).map_err(failed("read the cluster version"))? {
         Some(raised) => Err(OpenError::newer_version(raised, newest)),

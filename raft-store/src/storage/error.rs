@@ -4,7 +4,7 @@ use std::io;
 
 use capstan_model::ids::NodeId;
 
-use crate::storage::rows::Raised;
+use crate::storage::rows::RequiredVersion;
 
 /// The error of opening a data directory. Only [`OpenError::InUse`] can go away by itself.
 #[derive(Debug, thiserror::Error)]
@@ -96,7 +96,7 @@ pub fn grouped(number: &u64) -> String {
 
 /// A snapshot of another node with which this one can open its data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Cure {
+pub(crate) struct RepairSnapshot {
     /// The snapshot must contain this log entry.
     pub(crate) index: u64,
     /// Whether the node can run without it.
@@ -105,17 +105,17 @@ pub(crate) struct Cure {
 
 impl OpenError {
     /// `None` if no snapshot helps.
-    pub(crate) fn cure(&self) -> Option<Cure> {
+    pub(crate) fn cure(&self) -> Option<RepairSnapshot> {
         match *self {
             Self::StateDamaged { purged, is_usable, .. } => {
-                Some(Cure { index: purged, is_optional: is_usable })
+                Some(RepairSnapshot { index: purged, is_optional: is_usable })
             }
-            Self::StateLost { purged, .. } => Some(Cure { index: purged, is_optional: false }),
+            Self::StateLost { purged, .. } => Some(RepairSnapshot { index: purged, is_optional: false }),
             _ => None,
         }
     }
 
-    pub(crate) fn newer_version(raised: Raised, known: u32) -> Self {
+    pub(crate) fn newer_version(raised: RequiredVersion, known: u32) -> Self {
         Self::NewerVersion { found: raised.version, entry: raised.entry, known }
     }
 }

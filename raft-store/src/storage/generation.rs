@@ -95,21 +95,21 @@ impl Drop for Generation {
 
 /// The live database of a data directory, as its pointer file names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum GenerationPointer {
     Current(u64),
     /// There is no pointer: the directory is new, or its first start did not complete.
     Nothing,
 }
 
 /// Reads the pointer. Fails if it is damaged or names a database that is missing.
-pub(crate) fn find(disk: &dyn Disk) -> io::Result<Found> {
+pub(crate) fn find(disk: &dyn Disk) -> io::Result<GenerationPointer> {
     let pointer = join(FOLDER, POINTER);
     if !disk.exists(&pointer)? {
-        return Ok(Found::Nothing);
+        return Ok(GenerationPointer::Nothing);
     }
     let Pointer::V1 { generation } = rows::read_sealed(disk, &pointer)?;
     if disk.exists(&path_of(generation))? {
-        Ok(Found::Current(generation))
+        Ok(GenerationPointer::Current(generation))
     } else {
         let reason = format!("{pointer} names the database {}, which is missing", path_of(generation));
         Err(io::Error::new(io::ErrorKind::InvalidData, reason))
@@ -117,15 +117,15 @@ pub(crate) fn find(disk: &dyn Disk) -> io::Result<Found> {
 }
 
 /// Opens the live database, or creates the first one. Removes the remains of others after a crash.
-pub(crate) fn open(disk: &Arc<dyn Disk>, found: Found) -> io::Result<Generation> {
+pub(crate) fn open(disk: &Arc<dyn Disk>, found: GenerationPointer) -> io::Result<Generation> {
     disk.create_dir(FOLDER)?;
     disk.sync_dir("")?;
     // An earlier process may have been killed between setting the pointer and making it durable.
     disk.sync_dir(FOLDER)?;
     remove_others(&**disk, found)?;
     match found {
-        Found::Current(number) => Generation::open(disk, number),
-        Found::Nothing => {
+        GenerationPointer::Current(number) => Generation::open(disk, number),
+        GenerationPointer::Nothing => {
             let first = Generation::open(disk, 1)?;
             switch_to(&first)?;
             Ok(first)
@@ -135,12 +135,12 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, found: Found) -> io::Result<Generation>
 
 /// Removes all other databases: the live one has replaced a damaged one.
 pub(crate) fn remove_replaced(live: &Generation) -> io::Result<()> {
-    remove_others(&*live.disk, Found::Current(live.number))
+    remove_others(&*live.disk, GenerationPointer::Current(live.number))
 }
 
-fn remove_others(disk: &dyn Disk, live: Found) -> io::Result<()> {
+fn remove_others(disk: &dyn Disk, live: GenerationPointer) -> io::Result<()> {
     for name in disk.list(FOLDER)? {
-        if name.parse().is_ok_and(|number| live != Found::Current(number)) {
+        if name.parse().is_ok_and(|number| live != GenerationPointer::Current(number)) {
             disk.remove_dir_all(&join(FOLDER, &name))?;
         }
     }

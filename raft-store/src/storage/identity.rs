@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     membership::known_peers,
-    peer::Joined,
+    peer::JoinResult,
     storage::{
         engine::{Disk, replace_file},
         rows,
@@ -37,7 +37,7 @@ pub struct Identity {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Stored {
+enum StoredIdentity {
     V1 { cluster: Option<ClusterId>, node: NodeId, disk: DiskId, boot: u64 },
 }
 
@@ -52,8 +52,8 @@ pub enum IdentityError {
 
 /// Makes an empty data directory that of a new member. In the directory of the same node it only renews the
 /// list of peers. Fails if the directory belongs to another node or cluster.
-pub fn adopt(disk: &dyn Disk, joined: &Joined, new_disk: DiskId) -> io::Result<()> {
-    let &Joined { cluster, node, ref peers, learner: _ } = joined;
+pub fn adopt(disk: &dyn Disk, joined: &JoinResult, new_disk: DiskId) -> io::Result<()> {
+    let &JoinResult { cluster, node, ref peers, learner: _ } = joined;
     let known = identity_of(disk)?;
     if let Some(known) = known
         && (known.node != node || known.cluster.is_some_and(|known| known != cluster))
@@ -74,7 +74,7 @@ pub fn adopt(disk: &dyn Disk, joined: &Joined, new_disk: DiskId) -> io::Result<(
 
 pub(crate) fn write(disk: &dyn Disk, identity: &Identity) -> io::Result<()> {
     let &Identity { cluster, node, disk: id, boot } = identity;
-    replace_file(disk, "", FILE, &rows::seal(&Stored::V1 { cluster, node, disk: id, boot }, &[]))
+    replace_file(disk, "", FILE, &rows::seal(&StoredIdentity::V1 { cluster, node, disk: id, boot }, &[]))
 }
 
 /// The identity file of an open data directory.
@@ -88,7 +88,7 @@ pub fn identity_of(disk: &dyn Disk) -> io::Result<Option<Identity>> {
     if !disk.exists(FILE)? {
         return Ok(None);
     }
-    let Stored::V1 { cluster, node, disk, boot } = rows::read_sealed(disk, FILE)?;
+    let StoredIdentity::V1 { cluster, node, disk, boot } = rows::read_sealed(disk, FILE)?;
     Ok(Some(Identity { cluster, node, disk, boot }))
 }
 

@@ -9,7 +9,7 @@ use capstan_model::{ids::NodeId, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::Shared,
+    cluster::NodeCore,
     runtime,
     storage::{
         engine::{Disk, read_file},
@@ -31,12 +31,12 @@ pub struct LastLeader {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Stored {
+enum StoredLeader {
     V1 { node: NodeId, at: Timestamp, committed: Option<u64> },
 }
 
 /// Keeps the file current until the node stops.
-pub(crate) async fn keep(shared: Arc<Shared>) {
+pub(crate) async fn keep(shared: Arc<NodeCore>) {
     let mut written = None;
     loop {
         tokio::time::sleep(EVERY).await;
@@ -59,7 +59,7 @@ pub(crate) async fn keep(shared: Arc<Shared>) {
 pub(crate) fn write(disk: &dyn Disk, last: LastLeader) -> io::Result<()> {
     let LastLeader { node, at, committed } = last;
     let fresh = format!("{FILE}.new");
-    disk.write(&fresh, &rows::seal(&Stored::V1 { node, at, committed }, &[]))?;
+    disk.write(&fresh, &rows::seal(&StoredLeader::V1 { node, at, committed }, &[]))?;
     disk.rename(&fresh, FILE)
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn read(disk: &dyn Disk) -> io::Result<Option<LastLeader>> {
         return Ok(None);
     }
     match rows::decode(&read_file(disk, FILE)?) {
-        Ok(Stored::V1 { node, at, committed }) => Ok(Some(LastLeader { node, at, committed })),
+        Ok(StoredLeader::V1 { node, at, committed }) => Ok(Some(LastLeader { node, at, committed })),
         Err(error) => {
             tracing::warn!(%error, "ignoring the damaged file {FILE}");
             Ok(None)

@@ -18,7 +18,7 @@ use openraft::entry::RaftEntry as _;
 use tokio::time::Instant;
 
 use self::cache::EntryCache;
-pub(crate) use self::flushed::{Flushed, LogMeter};
+pub(crate) use self::flushed::{FlushMark, LogMeter};
 #[cfg(feature = "simulation")]
 use crate::witness::{self, StorageChange};
 use crate::{
@@ -42,13 +42,13 @@ const READ_ENTRIES: usize = 16;
 /// The log of one node; clones share it. openraft writes through one clone and reads through others.
 #[derive(Clone)]
 pub(crate) struct LogStore {
-    shared: Arc<Shared>,
+    shared: Arc<LogCore>,
 }
 
-struct Shared {
+struct LogCore {
     engine: Arc<dyn Engine>,
     tail: Mutex<Tail>,
-    flushed: Arc<Flushed>,
+    flushed: Arc<FlushMark>,
     snapshot: Arc<DurableSnapshot>,
     meter: Arc<LogMeter>,
 }
@@ -95,7 +95,7 @@ impl LogStore {
             cache: EntryCache::new(CACHE_BYTES_MAX),
         };
         let log = Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(LogCore {
                 engine,
                 tail: Mutex::new(tail),
                 flushed: Arc::default(),
@@ -108,7 +108,7 @@ impl LogStore {
     }
 
     /// The part of the log that was reported as flushed.
-    pub(crate) fn flushed(&self) -> Arc<Flushed> {
+    pub(crate) fn flushed(&self) -> Arc<FlushMark> {
         Arc::clone(&self.shared.flushed)
     }
 

@@ -33,7 +33,7 @@ use std::{io, sync::Arc};
 use bytes::Bytes;
 use capstan_model::ids::{DiskId, NodeId};
 
-pub(crate) use self::error::Cure;
+pub(crate) use self::error::RepairSnapshot;
 use self::error::shown;
 pub use self::error::{OpenError, grouped};
 use crate::{
@@ -41,13 +41,15 @@ use crate::{
     runtime,
     storage::{
         engine::{Direction, Disk, EngineKind, Health, LatchedDisk, Space, is_damage},
-        generation::{Found, Generation},
+        generation::{Generation, GenerationPointer},
         identity::{Identity, IdentityFile},
         log::{LogMeter, LogStore},
         snapshot::{SnapshotBuilder, SnapshotHandle, SnapshotReceiver, Snapshots},
     },
     type_config::LogId,
-    write::machine::{Checksums, Live, Loaded, Parts, StateMachine, load, position, version},
+    write::machine::{
+        Checksums, LiveGeneration, LoadedState, MachineParts, StateMachine, load, position, version,
+    },
 };
 
 /// The log engine's directory.
@@ -55,7 +57,7 @@ pub(crate) const LOG: &str = "log";
 
 /// The parameters for opening a data directory.
 #[derive(Clone)]
-pub(crate) struct Opening {
+pub(crate) struct OpenParameters {
     /// The node that it must belong to.
     pub(crate) node: NodeId,
     /// The id of the disk, if it is a new one.
@@ -67,7 +69,7 @@ pub(crate) struct Opening {
 }
 
 /// An open data directory: the parts for openraft, and those that stay with the node.
-pub(crate) struct Opened {
+pub(crate) struct OpenStorage {
     pub(crate) log: LogStore,
     pub(crate) machine: StateMachine,
     pub(crate) store: Store,
@@ -82,7 +84,7 @@ pub(crate) struct Store {
     identity: Arc<IdentityFile>,
     snapshots: Arc<Snapshots>,
     checksums: Arc<Checksums>,
-    live: Arc<Live>,
+    live: Arc<LiveGeneration>,
     meter: Arc<LogMeter>,
     log: LogStore,
     health: Health,
@@ -148,16 +150,23 @@ impl Store {
 }
 
 /// Opens a data directory, or creates a new one, and begins a new incarnation of its node.
-pub(crate) async fn open(disk: Arc<dyn Disk>, opening: Opening) -> Result<Opened, OpenError> {
+pub(crate) async fn open(disk: Arc<dyn Disk>, opening: OpenParameters) -> Result<OpenStorage, OpenError> {
     open_as(disk, opening, false).await
 }
 
 /// As [`open`], but takes a state of which some rows are known to be unreadable.
-pub(crate) async fn open_damaged(disk: Arc<dyn Disk>, opening: Opening) -> Result<Opened, OpenError> {
+pub(crate) async fn open_damaged(
+    disk: Arc<dyn Disk>,
+    opening: OpenParameters,
+) -> Result<OpenStorage, OpenError> {
     open_as(disk, opening, true).await
 }
 
-async fn open_as(disk: Arc<dyn Disk>, opening: Opening, takes_damaged: bool) -> Result<Opened, OpenError> {
+async fn open_as(
+    disk: Arc<dyn Disk>,
+    opening: OpenParameters,
+    takes_damaged: bool,
+) -> Result<OpenStorage, OpenError> {
     let health = Health::new(opening.fatal);
     let disk: Arc<dyn Disk> = Arc::new(LatchedDisk::new(disk, health.clone()));
     let log_engine = disk.open_engine(LOG, EngineKind::Log).map_err(|error| match error.kind() {
@@ -206,7 +215,7 @@ async fn open_as(disk: Arc<dyn Disk>, opening: Opening, takes_damaged: bool) -> 
         log: log.clone(),
         health: parts.health.clone(),
     };
-    Ok(Opened { log, machine, store, was_damaged })
+    Ok(OpenStorage { log, machine, store, was_damaged })
 }
 
 /// Opens and loads the state that the pointer names.
@@ -215,16 +224,16 @@ fn open_state(
     log: &LogStore,
     newest: u32,
     takes_damaged: bool,
-) -> Result<(Generation, Loaded), OpenError> {
+) -> Result<(Generation, LoadedState), OpenError> {
     let found = find_state(&**disk, log)?;
     let generation = generation::open(disk, found).map_err(unreadable(log, "open the state"))?;
     let loaded = load_state(&generation, log, newest, takes_damaged)?;
     Ok((generation, loaded))
 }
 
-fn find_state(disk: &dyn Disk, log: &LogStore) -> Result<Found, OpenError> {
+fn find_state(disk: &dyn Disk, log: &LogStore) -> Result<GenerationPointer, OpenError> {
     let found = generation::find(disk).map_err(unreadable(log, "find the state"))?;
-    if found == Found::Nothing && !log.is_untouched() {
+    if found == GenerationPointer::Nothing && !log.is_untouched() {
         return Err(OpenError::Incomplete { missing: "the pointer to the state" });
     }
     Ok(found)
@@ -236,7 +245,7 @@ fn load_state(
     log: &LogStore,
     newest: u32,
     takes_damaged: bool,
-) -> Result<Loaded, OpenError> {
+) -> Result<LoadedState, OpenError> {
     let engine = generation.engine();
     let newer = version::newer(engine, newest).map_err(unreadable(log, "read the cluster version"))?;
     if let Some(raised) = newer {
@@ -276,7 +285,7 @@ async fn begin_anew(
     log: &LogStore,
     snapshots: &Arc<Snapshots>,
     damage: OpenError,
-) -> Result<(Generation, Loaded), OpenError> {
+) -> Result<(Generation, LoadedState), OpenError> {
     tracing::error!("{damage}");
     #[cfg(feature = "simulation")]
     crate::witness::report(&crate::witness::StorageChange::DamageFound(&damage.to_string()));
@@ -304,7 +313,7 @@ fn can_replace_state(snapshot: Option<LogId>, log: &LogStore) -> bool {
 
 /// Makes the state and the log fit together after a crash.
 async fn start_machine(
-    (generation, loaded): (Generation, Loaded),
+    (generation, loaded): (Generation, LoadedState),
     log: &LogStore,
     snapshots: &Arc<Snapshots>,
     health: Health,
@@ -313,11 +322,11 @@ async fn start_machine(
     let generation = Arc::new(generation);
     #[cfg(feature = "simulation")]
     let flushed = loaded.applied.and_then(|applied| applied.log_flushed_upto);
-    let parts = Parts {
+    let parts = MachineParts {
         snapshots: Arc::clone(snapshots),
         flushed: log.flushed(),
         checksums: Arc::default(),
-        live: Arc::new(Live::new(Arc::clone(&generation))),
+        live: Arc::new(LiveGeneration::new(Arc::clone(&generation))),
         health,
         newest,
         publisher: None,

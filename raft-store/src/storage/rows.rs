@@ -23,11 +23,11 @@ pub(crate) const VOTE_KEY: &[u8] = b"vote";
 pub(crate) const PURGED_KEY: &[u8] = b"purged";
 /// The last known committed log id, in the log engine.
 pub(crate) const COMMITTED_KEY: &[u8] = b"committed";
-/// [`Applied`], in the state engine.
+/// [`AppliedPosition`], in the state engine.
 pub(crate) const APPLIED_KEY: &[u8] = &[Table::Store as u8, b'a'];
 /// The applied membership, in the state engine.
 pub(crate) const MEMBERSHIP_KEY: &[u8] = &[Table::Store as u8, b'm'];
-/// [`Raised`], in the state engine. A cluster of the first version has no such row.
+/// [`RequiredVersion`], in the state engine. A cluster of the first version has no such row.
 pub(crate) const RAISED_KEY: &[u8] = &[Table::Store as u8, b'r'];
 
 const CRC_BYTES: usize = 4;
@@ -107,7 +107,7 @@ enum RaisedRow {
 
 /// The cluster version that a program must know to read the other rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Raised {
+pub(crate) struct RequiredVersion {
     pub(crate) version: u32,
     /// The index of the entry that raised it.
     pub(crate) entry: u64,
@@ -115,7 +115,7 @@ pub(crate) struct Raised {
 
 /// The position of the state in the log, written with every batch of rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedPosition {
     /// The last entry in the rows.
     pub(crate) log_id: LogId,
     /// The smaller of that index and the highest one whose flush this node's log had reported. A log that
@@ -176,24 +176,24 @@ pub(crate) fn decode_membership(value: &Bytes) -> io::Result<StoredMembership> {
     decode(value).map(|MembershipRow::V1(stored)| stored.into())
 }
 
-pub(crate) fn encode_applied(row: &Applied) -> Bytes {
-    let &Applied { log_id, log_flushed_upto, checksum } = row;
+pub(crate) fn encode_applied(row: &AppliedPosition) -> Bytes {
+    let &AppliedPosition { log_id, log_flushed_upto, checksum } = row;
     seal(&AppliedRow::V1 { applied: log_id.into(), log_flushed_upto, checksum }, &[])
 }
 
-pub(crate) fn decode_applied(value: &Bytes) -> io::Result<Applied> {
+pub(crate) fn decode_applied(value: &Bytes) -> io::Result<AppliedPosition> {
     let AppliedRow::V1 { applied, log_flushed_upto, checksum } = decode(value)?;
-    Ok(Applied { log_id: applied.into(), log_flushed_upto, checksum })
+    Ok(AppliedPosition { log_id: applied.into(), log_flushed_upto, checksum })
 }
 
-pub(crate) fn encode_raised(row: &Raised) -> Bytes {
-    let &Raised { version, entry } = row;
+pub(crate) fn encode_raised(row: &RequiredVersion) -> Bytes {
+    let &RequiredVersion { version, entry } = row;
     seal(&RaisedRow::V1 { version, entry }, &[])
 }
 
-pub(crate) fn decode_raised(value: &Bytes) -> io::Result<Raised> {
+pub(crate) fn decode_raised(value: &Bytes) -> io::Result<RequiredVersion> {
     let RaisedRow::V1 { version, entry } = decode(value)?;
-    Ok(Raised { version, entry })
+    Ok(RequiredVersion { version, entry })
 }
 
 /// Encodes a value with its CRC in front and `tail`, unchanged, behind.

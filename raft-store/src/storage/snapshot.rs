@@ -34,7 +34,7 @@ use capstan_model::failpoint;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use self::manifest::SnapshotFile;
-use self::{build::LastBuilt, damaged::Damaged};
+use self::{build::LastBuilt, damaged::DamagedSnapshots};
 pub(crate) use self::{
     build::SnapshotBuilder, damaged::is_damaged, manifest::Manifest, receive::SnapshotReceiver,
 };
@@ -177,7 +177,7 @@ pub(crate) struct Snapshots {
     /// Complete ones, oldest first.
     kept: Mutex<Vec<SnapshotHandle>>,
     /// Those that the start found damaged.
-    damaged: Damaged,
+    damaged: DamagedSnapshots,
     durable: Arc<DurableSnapshot>,
     next_number: AtomicU64,
     last_built: Mutex<LastBuilt>,
@@ -191,7 +191,7 @@ impl Snapshots {
         disk.sync_dir("")?;
         // An earlier process may have been killed between a rename and making it durable.
         disk.sync_dir(FOLDER)?;
-        let (mut kept, damaged) = (Vec::new(), Damaged::default());
+        let (mut kept, damaged) = (Vec::new(), DamagedSnapshots::default());
         let mut next_number = 0;
         for name in disk.list(FOLDER)? {
             let path = join(FOLDER, &name);

@@ -13,7 +13,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 pub(crate) async fn run(raft: Raft, store: Store, timing: Timing) {
     let meter = store.meter();
     // The meter starts with the bytes that no snapshot covers, so a restart does not reset the count.
-    let mut last = Taken { bytes: 0, at: tokio::time::Instant::now() };
+    let mut last = LastSnapshot { bytes: 0, at: tokio::time::Instant::now() };
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         let (applied, snapshot) = {
@@ -21,7 +21,7 @@ pub(crate) async fn run(raft: Raft, store: Store, timing: Timing) {
             let metrics = metrics.borrow_watched();
             (metrics.last_applied.map(|id| id.index), metrics.snapshot.map(|id| id.index))
         };
-        let now = Taken { bytes: meter.bytes_appended(), at: tokio::time::Instant::now() };
+        let now = LastSnapshot { bytes: meter.bytes_appended(), at: tokio::time::Instant::now() };
         let due = now.bytes - last.bytes >= timing.snapshot_bytes
             || (now.at.duration_since(last.at) >= timing.snapshot_every && now.bytes > last.bytes);
         let due = match due {
@@ -42,7 +42,7 @@ pub(crate) async fn run(raft: Raft, store: Store, timing: Timing) {
     }
 }
 
-struct Taken {
+struct LastSnapshot {
     bytes: u64,
     at: tokio::time::Instant,
 }

@@ -14,7 +14,7 @@ use crate::{
     peer::{Batch, Channel, ForwardError, PeerError, PeerReply, PeerRequest, Transport, network},
     runtime,
     write::{
-        gather::Gathering,
+        gather::BatchDelay,
         outbox::{BATCHES_IN_FLIGHT, Outbox},
         sequencer::Sequencer,
     },
@@ -39,7 +39,7 @@ impl Dispatcher {
     /// Sends batches, a few at a time, until the node stops.
     pub(crate) async fn run(self) {
         let permits = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT));
-        let mut gathering = Gathering::default();
+        let mut gathering = BatchDelay::default();
         loop {
             self.outbox.ready.notified().await;
             gathering.expect(self.outbox.expected());
@@ -149,7 +149,7 @@ mod tests {
     use capstan_model::{
         ids::{ClusterId, Incarnation},
         machine::{
-            command::{Command, Condition},
+            command::{Command, WriteCondition},
             reply::{CommandOutput, Reply},
         },
     };
@@ -253,7 +253,7 @@ mod tests {
 
         async fn put(&self) -> Result<u64, ProposeError> {
             let name = "a".parse().expect("a valid name");
-            let put = Command::PutVariable { name, value: "v".into(), condition: Condition::Any };
+            let put = Command::PutVariable { name, value: "v".into(), condition: WriteCondition::Any };
             let committed = self.nodes.outbox.propose(put, ProposeOptions::client()).await?;
             Ok(committed.index)
         }

@@ -22,7 +22,7 @@ const LOOKS_MAX: u32 = 64;
 /// If the expected work does not come, the next gatherings do not wait for any: first two of them, and up to
 /// 64 if this happens again and again.
 #[derive(Default)]
-pub(crate) struct Gathering {
+pub(crate) struct BatchDelay {
     expected: usize,
     /// Waits in a row that were in vain.
     vain: u32,
@@ -30,7 +30,7 @@ pub(crate) struct Gathering {
     hurried: u32,
 }
 
-impl Gathering {
+impl BatchDelay {
     /// Sets the number of pieces that are likely to come: those that were just answered, and all others on
     /// their way.
     pub(crate) fn expect(&mut self, pieces: usize) {
@@ -90,7 +90,7 @@ mod tests {
     const LATE: Duration = PATIENCE.saturating_mul(3);
 
     /// Waits with one piece of work, while others come. Returns their number and the time.
-    async fn wait(gathering: &mut Gathering, pauses: &[Duration]) -> (usize, Duration) {
+    async fn wait(gathering: &mut BatchDelay, pauses: &[Duration]) -> (usize, Duration) {
         let (queued, ready, began) = (Cell::new(1), Notify::new(), Instant::now());
         let work = async {
             for pause in pauses {
@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn expected_work_is_waited_for() {
-        let mut gathering = Gathering::default();
+        let mut gathering = BatchDelay::default();
         assert_eq!(wait(&mut gathering, &[SOON; 9]).await.0, 1, "nothing more was expected");
         gathering.expect(4);
         assert_eq!(wait(&mut gathering, &[SOON; 9]).await.0, 4);
@@ -119,7 +119,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn after_a_vain_wait_the_next_ones_are_skipped() {
-        let mut gathering = Gathering::default();
+        let mut gathering = BatchDelay::default();
         gathering.expect(4);
         for skipped in [2, 4, 8] {
             let (gathered, took) = wait(&mut gathering, &[SOON, LATE, SOON]).await;
@@ -134,7 +134,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_crowd_waits_for_tasks_that_are_ready() {
-        let mut gathering = Gathering::default();
+        let mut gathering = BatchDelay::default();
         gathering.expect(CROWD + 1);
         let (queued, ready) = (Cell::new(0), Notify::new());
         let work = async {

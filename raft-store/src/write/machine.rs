@@ -14,7 +14,7 @@ use capstan_model::{
     buggify, failpoint,
     machine::{
         apply::{apply, apply_blank},
-        budget::Part,
+        budget::StatePart,
         command::{Act, Entry},
         rows::{Key, RowChange, Table},
         state::State,
@@ -31,7 +31,7 @@ use openraft::{
 use tokio::time::Instant;
 
 pub(crate) use self::checksums::Checksums;
-pub(crate) use self::load::{Loaded, load, position};
+pub(crate) use self::load::{LoadedState, load, position};
 #[cfg(feature = "simulation")]
 use crate::witness::{self, StorageChange};
 use crate::{
@@ -41,8 +41,8 @@ use crate::{
     storage::{
         engine::{Batch, Direction, Health},
         generation::{self, Generation},
-        log::Flushed,
-        rows::{self, Applied, Raised},
+        log::FlushMark,
+        rows::{self, AppliedPosition, RequiredVersion},
         snapshot::{SnapshotBuilder, SnapshotHandle, Snapshots},
     },
     type_config::{AppliedIndex, LogId, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig},
@@ -65,17 +65,17 @@ pub(crate) struct StateMachine {
     /// Set if the membership changed in the current batch.
     membership_is_unwritten: bool,
     generation: Arc<Generation>,
-    parts: Parts,
+    parts: MachineParts,
     /// The times of batches, from the decoding to the write.
     apply_seconds: Histogram,
 }
 
 #[derive(Clone)]
-pub(crate) struct Parts {
+pub(crate) struct MachineParts {
     pub(crate) snapshots: Arc<Snapshots>,
-    pub(crate) flushed: Arc<Flushed>,
+    pub(crate) flushed: Arc<FlushMark>,
     pub(crate) checksums: Arc<Checksums>,
-    pub(crate) live: Arc<Live>,
+    pub(crate) live: Arc<LiveGeneration>,
     pub(crate) health: Health,
     /// The newest cluster version that this binary knows.
     pub(crate) newest: u32,
@@ -84,9 +84,9 @@ pub(crate) struct Parts {
 }
 
 /// The live generation, for readers outside the state machine.
-pub(crate) struct Live(std::sync::Mutex<Arc<Generation>>);
+pub(crate) struct LiveGeneration(std::sync::Mutex<Arc<Generation>>);
 
-impl Live {
+impl LiveGeneration {
     pub(crate) fn new(generation: Arc<Generation>) -> Self {
         Self(std::sync::Mutex::new(generation))
     }
@@ -101,7 +101,7 @@ impl Live {
 }
 
 impl StateMachine {
-    pub(crate) fn new(generation: Arc<Generation>, loaded: Loaded, parts: Parts) -> Self {
+    pub(crate) fn new(generation: Arc<Generation>, loaded: LoadedState, parts: MachineParts) -> Self {
         Self {
             state: loaded.state,
             applied: loaded.applied.map(|applied| applied.log_id),
@@ -122,7 +122,7 @@ impl StateMachine {
         self.applied
     }
 
-    pub(crate) fn parts(&self) -> &Parts {
+    pub(crate) fn parts(&self) -> &MachineParts {
         &self.parts
     }
 
@@ -142,7 +142,7 @@ impl StateMachine {
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         });
         bytes.sum::<usize>() >= LONG_ENTRIES_BYTES
-            || self.state.usage().of(Part::Requests) >= LONG_REQUESTS_BYTES
+            || self.state.usage().of(StatePart::Requests) >= LONG_REQUESTS_BYTES
     }
 
     fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
@@ -196,7 +196,10 @@ impl StateMachine {
                 let done = apply(&mut self.state, index, &commands);
                 let version = self.state.version();
                 if version != before {
-                    batch.put(rows::RAISED_KEY, rows::encode_raised(&Raised { version, entry: index }));
+                    batch.put(
+                        rows::RAISED_KEY,
+                        rows::encode_raised(&RequiredVersion { version, entry: index }),
+                    );
                 }
                 effects.replies.extend(done.replies);
                 done.events.iter().for_each(|event| effects.note(event));
@@ -228,7 +231,7 @@ impl StateMachine {
         if let Entry::V2 { act: Act::Raise(raise), .. } = &entry
             && raise.to > self.parts.newest
         {
-            let raised = Raised { version: raise.to, entry: index };
+            let raised = RequiredVersion { version: raise.to, entry: index };
             let error = version::refuse(self.generation.engine(), raised, self.parts.newest);
             return Err(self.parts.health.fail("apply", &error));
         }
@@ -247,7 +250,7 @@ impl StateMachine {
     fn put_position(&mut self, batch: &mut Batch) {
         if let Some(log_id) = self.applied {
             let log_flushed_upto = self.parts.flushed.index().map(|flushed| flushed.min(log_id.index()));
-            let applied = Applied { log_id, log_flushed_upto, checksum: self.state.checksum() };
+            let applied = AppliedPosition { log_id, log_flushed_upto, checksum: self.state.checksum() };
             batch.put(rows::APPLIED_KEY, rows::encode_applied(&applied));
         }
         if std::mem::take(&mut self.membership_is_unwritten) {
@@ -287,15 +290,16 @@ impl StateMachine {
 
 /// Builds the new database beside the live one, reads it back, and switches to it only if it is correct.
 fn install(
-    parts: &Parts,
+    parts: &MachineParts,
     current: &Generation,
     snapshot: &SnapshotHandle,
-) -> io::Result<(Generation, Loaded)> {
+) -> io::Result<(Generation, LoadedState)> {
     snapshot.check()?;
     let manifest = snapshot.manifest();
     // The snapshot's value describes the log of the node that built it.
     let log_flushed_upto = parts.flushed.index().map(|flushed| flushed.min(manifest.last_log_id.index()));
-    let applied = Applied { log_id: manifest.last_log_id, log_flushed_upto, checksum: manifest.checksum };
+    let applied =
+        AppliedPosition { log_id: manifest.last_log_id, log_flushed_upto, checksum: manifest.checksum };
     let generation = generation::build(current, snapshot, |engine| {
         let mut batch = Batch::default();
         batch.put(rows::APPLIED_KEY, rows::encode_applied(&applied));

@@ -16,7 +16,8 @@ use capstan_model::{
     ids::{CommandId, Incarnation},
     machine::{
         command::{
-            BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Command, LONE_COMMAND_BYTES, Opened, Sealed, Settled,
+            BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Command, DecodedCommand, EncodedCommand, LONE_COMMAND_BYTES,
+            SettledMark,
         },
         reply::Reply,
         session::{SessionReply, UNSETTLED_MAX},
@@ -31,7 +32,7 @@ use tokio::{
 };
 
 use crate::{
-    handle::{COMMIT_SECONDS, Committed, Lane, ProposeError, ProposeOptions},
+    handle::{COMMIT_SECONDS, CommittedReply, Lane, ProposeError, ProposeOptions},
     peer::{Batch, ForwardError},
 };
 
@@ -59,9 +60,9 @@ struct Inner {
     next: u64,
     /// The next number of a command with a natural key.
     next_keyed: u64,
-    waiting: BTreeMap<u64, Waiting>,
-    progress: VecDeque<Sealed>,
-    client: VecDeque<Sealed>,
+    waiting: BTreeMap<u64, PendingCommand>,
+    progress: VecDeque<EncodedCommand>,
+    client: VecDeque<EncodedCommand>,
     /// Set if the first client command must travel alone and let the last batch carry progress instead.
     client_gave_way: bool,
     /// The commands that the last entry answered here, and those that waited then.
@@ -69,12 +70,12 @@ struct Inner {
     closed: bool,
 }
 
-struct Waiting {
-    answer: oneshot::Sender<Result<Committed, ProposeError>>,
+struct PendingCommand {
+    answer: oneshot::Sender<Result<CommittedReply, ProposeError>>,
     since: Instant,
     delivery: Delivery,
     /// The command itself, if it has a natural key: then no session records its reply.
-    keyed: Option<Sealed>,
+    keyed: Option<EncodedCommand>,
 }
 
 /// The known progress of a command on its way to the log.
@@ -121,10 +122,10 @@ impl Outbox {
         &self,
         command: Command,
         options: ProposeOptions,
-    ) -> Result<Committed, ProposeError> {
+    ) -> Result<CommittedReply, ProposeError> {
         let ProposeOptions { lane, author, idempotency, deadline, frees_space: _ } = options;
         let started = Instant::now();
-        let (id, answer) = self.enqueue(Opened { author, idempotency, command }, lane)?;
+        let (id, answer) = self.enqueue(DecodedCommand { author, idempotency, command }, lane)?;
         self.ready.notify_one();
         tracing::debug!(parent: &tracing::debug_span!("command", %id), "proposed");
         let waiting = Withdraw { outbox: self, seq: id.seq };
@@ -142,12 +143,12 @@ impl Outbox {
 
     fn enqueue(
         &self,
-        opened: Opened,
+        opened: DecodedCommand,
         lane: Lane,
-    ) -> Result<(CommandId, oneshot::Receiver<Result<Committed, ProposeError>>), ProposeError> {
+    ) -> Result<(CommandId, oneshot::Receiver<Result<CommittedReply, ProposeError>>), ProposeError> {
         let is_keyed = opened.command.has_natural_key();
         // Sealing encodes, so it happens outside the lock. The number is drawn under it.
-        let mut sealed = Sealed::seal(CommandId { incarnation: self.incarnation, seq: 0 }, opened)
+        let mut sealed = EncodedCommand::seal(CommandId { incarnation: self.incarnation, seq: 0 }, opened)
             .map_err(|error| ProposeError::TooLarge { reason: error.to_string() })?;
         let mut inner = self.lock();
         if inner.closed {
@@ -156,7 +157,7 @@ impl Outbox {
         sealed.id.seq = if is_keyed { inner.generate_keyed() } else { inner.generate(lane)? };
         let id = sealed.id;
         let (answer, outcome) = oneshot::channel();
-        let waiting = Waiting {
+        let waiting = PendingCommand {
             answer,
             since: Instant::now(),
             delivery: Delivery::NotSent,
@@ -192,13 +193,13 @@ impl Outbox {
         let is_late = buggify!("buggify: a session is settled late");
         let below = if is_late { 1 } else { inner.settled_below() };
         let inner = &mut *inner;
-        let mut room = Room::new();
+        let mut room = BatchCapacity::new();
         let gave_way = std::mem::take(&mut inner.client_gave_way);
         let is_turn = gave_way && travels_alone(&mut inner.client, &inner.waiting);
         let progress = if is_turn { vec![] } else { room.take(&mut inner.progress, &mut inner.waiting) };
         let client = room.take(&mut inner.client, &mut inner.waiting);
         inner.client_gave_way = client.is_empty() && travels_alone(&mut inner.client, &inner.waiting);
-        let settled = Settled { incarnation: self.incarnation, below };
+        let settled = SettledMark { incarnation: self.incarnation, below };
         (!progress.is_empty() || !client.is_empty()).then_some(Batch { settled, progress, client })
     }
 
@@ -259,7 +260,7 @@ impl Outbox {
         let mut answered = 0;
         for (id, reply) in replies {
             if id.incarnation == self.incarnation {
-                inner.answer(id.seq, Ok(Committed { reply, index }));
+                inner.answer(id.seq, Ok(CommittedReply { reply, index }));
                 answered += 1;
             }
         }
@@ -275,11 +276,11 @@ impl Outbox {
             let id = CommandId { incarnation: self.incarnation, seq };
             if let SessionReply::Reply(reply) = state.session_reply(&id) {
                 sometimes!("a command is answered by an installed snapshot");
-                inner.answer(seq, Ok(Committed { reply, index: state.index() }));
+                inner.answer(seq, Ok(CommittedReply { reply, index: state.index() }));
             }
         }
         let inner = &mut *inner;
-        let was_sent = |waiting: &&mut Waiting| waiting.delivery != Delivery::NotSent;
+        let was_sent = |waiting: &&mut PendingCommand| waiting.delivery != Delivery::NotSent;
         for waiting in inner.waiting.range_mut(KEYED_FROM..).map(|(_, waiting)| waiting).filter(was_sent) {
             sometimes!("a report is sent again after a snapshot was installed");
             // Its earlier copy may still be on its way.
@@ -338,7 +339,7 @@ impl Inner {
         self.next_keyed - 1
     }
 
-    fn answer(&mut self, seq: u64, outcome: Result<Committed, ProposeError>) {
+    fn answer(&mut self, seq: u64, outcome: Result<CommittedReply, ProposeError>) {
         if let Some(waiting) = self.waiting.remove(&seq) {
             let was_open = outcome.is_ok() && waiting.delivery == Delivery::InDoubt;
             sometimes!("a command that was sent in doubt turns out to be committed", was_open);
@@ -357,24 +358,28 @@ impl Inner {
 
 /// Whether the next command of a queue must travel alone. Drops commands without a waiting caller from the
 /// front.
-fn travels_alone(queue: &mut VecDeque<Sealed>, waiting: &BTreeMap<u64, Waiting>) -> bool {
+fn travels_alone(queue: &mut VecDeque<EncodedCommand>, waiting: &BTreeMap<u64, PendingCommand>) -> bool {
     while queue.pop_front_if(|next| !waiting.contains_key(&next.id.seq)).is_some() {}
     queue.front().is_some_and(|next| next.bytes.len() > LONE_COMMAND_BYTES)
 }
 
 /// The space left in a batch.
-struct Room {
+struct BatchCapacity {
     commands: usize,
     bytes: usize,
     is_full: bool,
 }
 
-impl Room {
+impl BatchCapacity {
     fn new() -> Self {
         Self { commands: BATCH_COMMANDS_MAX, bytes: BATCH_BYTES_MAX, is_full: false }
     }
 
-    fn take(&mut self, queue: &mut VecDeque<Sealed>, waiting: &mut BTreeMap<u64, Waiting>) -> Vec<Sealed> {
+    fn take(
+        &mut self,
+        queue: &mut VecDeque<EncodedCommand>,
+        waiting: &mut BTreeMap<u64, PendingCommand>,
+    ) -> Vec<EncodedCommand> {
         let mut taken = Vec::new();
         while let Some(next) = queue.front() {
             if !taken.is_empty() && buggify!("buggify: a batch leaves before it is full") {

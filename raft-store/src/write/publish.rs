@@ -179,7 +179,7 @@ mod tests {
         ports::FatalSink,
         storage::{
             engine::{Disk, Health, volatile::VolatileDisk},
-            generation::{self, Found},
+            generation::{self, GenerationPointer},
         },
     };
 
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn variables_and_requests_wake_no_follower_of_nodes() {
         let disk: Arc<dyn Disk> = Arc::new(VolatileDisk::default());
-        let generation = Arc::new(generation::open(&disk, Found::Nothing).unwrap());
+        let generation = Arc::new(generation::open(&disk, GenerationPointer::Nothing).unwrap());
         let health = Health::new(Arc::new(Ignored));
         let view = || View::new(State::default(), Arc::clone(&generation), health.clone());
         let incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 1 };

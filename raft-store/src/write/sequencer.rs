@@ -18,7 +18,7 @@ use capstan_model::{
     failpoint,
     ids::NodeId,
     machine::command::{
-        Act, BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Entry, LONE_COMMAND_BYTES, Sealed, Settled,
+        Act, BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, EncodedCommand, Entry, LONE_COMMAND_BYTES, SettledMark,
     },
     sometimes,
 };
@@ -33,7 +33,7 @@ use crate::{
     membership::heartbeat::Heartbeats,
     peer::{Batch, ForwardError},
     type_config::{EntryData, Raft, TypeConfig},
-    write::{gather::Gathering, publish::Publisher, stamp::Stamper},
+    write::{gather::BatchDelay, publish::Publisher, stamp::Stamper},
 };
 
 /// Entries that may be on their way to a quorum. Meanwhile the next one gathers commands, so entries grow
@@ -56,11 +56,11 @@ pub(crate) struct Sequencer {
 struct Queue {
     batches: VecDeque<(Batch, ReplySender)>,
     client_commands: usize,
-    raises: VecDeque<(Raising, ReplySender)>,
+    raises: VecDeque<(PendingRaise, ReplySender)>,
 }
 
 /// A new cluster version, which travels in an entry of its own.
-struct Raising {
+struct PendingRaise {
     /// The term in which the leader has decided on it.
     term: u64,
     raise: Box<Raise>,
@@ -68,8 +68,8 @@ struct Raising {
 
 /// The content of the next entry.
 enum Content {
-    Commands(Gathered),
-    Raise(Raising),
+    Commands(EntryCommands),
+    Raise(PendingRaise),
 }
 
 impl Content {
@@ -127,7 +127,7 @@ impl Sequencer {
     /// has applied it.
     pub(crate) async fn raise(&self, term: u64, raise: Raise) -> Result<u64, ForwardError> {
         let (answer, outcome) = oneshot::channel();
-        let raising = Raising { term, raise: Box::new(raise) };
+        let raising = PendingRaise { term, raise: Box::new(raise) };
         self.queue.lock().expect("no holder of this lock panics").raises.push_back((raising, answer));
         self.ready.notify_one();
         outcome.await.unwrap_or_else(|_| Err(ForwardError::Unknown { reason: "the node is stopping".into() }))
@@ -138,7 +138,7 @@ impl Sequencer {
         let mut in_flight = FuturesUnordered::new();
         // The commands in these entries.
         let mut on_their_way = 0;
-        let mut gathering = Gathering::default();
+        let mut gathering = BatchDelay::default();
         loop {
             // Few commands wait for the entry in flight. Then those that follow it can join them.
             let goes_ahead = gathering.is_crowd() || buggify!("buggify: entries go ahead of the others");
@@ -199,9 +199,9 @@ impl Sequencer {
     ///
     /// Drops batches whose sender does not wait any more. The sender repeats them, and the copies would fill
     /// the queue of a node that is slow or cut off.
-    fn gather(&self) -> Option<(Gathered, Vec<ReplySender>)> {
+    fn gather(&self) -> Option<(EntryCommands, Vec<ReplySender>)> {
         let mut queue = self.queue.lock().expect("no holder of this lock panics");
-        let mut gathered = Gathered::default();
+        let mut gathered = EntryCommands::default();
         let mut answers = Vec::new();
         while let Some((batch, answer)) = queue.batches.front() {
             let is_wanted = !answer.is_closed();
@@ -225,16 +225,16 @@ impl Sequencer {
 
 /// The commands of the next entry.
 #[derive(Default)]
-struct Gathered {
-    settled: Vec<Settled>,
-    progress: Vec<Sealed>,
-    client: Vec<Sealed>,
+struct EntryCommands {
+    settled: Vec<SettledMark>,
+    progress: Vec<EncodedCommand>,
+    client: Vec<EncodedCommand>,
     bytes: usize,
     /// Holds a command that travels alone.
     travels_alone: bool,
 }
 
-impl Gathered {
+impl EntryCommands {
     fn fits(&self, batch: &Batch) -> bool {
         let commands = self.progress.len() + self.client.len() + batch.progress.len() + batch.client.len();
         commands <= BATCH_COMMANDS_MAX
@@ -336,12 +336,12 @@ mod tests {
 
     fn batch(node: u64, below: u64, progress: &[usize], client: &[usize]) -> Batch {
         let incarnation = Incarnation { node: NodeId(node), boot: 1, nonce: 9 };
-        let sealed = |bytes: &usize| Sealed {
+        let sealed = |bytes: &usize| EncodedCommand {
             id: CommandId { incarnation, seq: below },
             bytes: Bytes::from(vec![0; *bytes]),
         };
         Batch {
-            settled: Settled { incarnation, below },
+            settled: SettledMark { incarnation, below },
             progress: progress.iter().map(sealed).collect(),
             client: client.iter().map(sealed).collect(),
         }
@@ -358,7 +358,7 @@ mod tests {
         submitting
     }
 
-    fn gathered(sequencer: &Sequencer) -> Gathered {
+    fn gathered(sequencer: &Sequencer) -> EntryCommands {
         sequencer.gather().expect("batches wait").0
     }
 
@@ -369,7 +369,7 @@ mod tests {
         let _two = submit(&sequencer, batch(2, 3, &[3], &[4]));
         let _again = submit(&sequencer, batch(1, 8, &[], &[5]));
         let entry = gathered(&sequencer);
-        let sizes = |commands: &[Sealed]| commands.iter().map(|c| c.bytes.len()).collect::<Vec<_>>();
+        let sizes = |commands: &[EncodedCommand]| commands.iter().map(|c| c.bytes.len()).collect::<Vec<_>>();
         assert_eq!((sizes(&entry.progress), sizes(&entry.client)), (vec![1, 3], vec![2, 4, 5]));
         let settled: Vec<_> = entry.settled.iter().map(|s| (s.incarnation.node.0, s.below)).collect();
         assert_eq!(settled, [(1, 8), (2, 3)], "one item for each sender, with its newest value");

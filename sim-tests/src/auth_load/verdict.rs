@@ -1,7 +1,7 @@
 //! Compares the audit with the commands that the log accepted from named callers. The audit must have each
 //! one, once.
 
-use capstan_model::auth::audit::{self, AuditFilter, Record};
+use capstan_model::auth::audit::{self, AuditFilter, AuditRow};
 use capstan_raft_store::handle::View;
 
 use crate::{history::callers::Done, oracle::Oracle};
@@ -22,7 +22,7 @@ pub(crate) fn check(oracle: &Oracle, end: &View) {
 }
 
 /// All records, oldest first.
-fn records(view: &View) -> Vec<Record> {
+fn records(view: &View) -> Vec<AuditRow> {
     let mut all = Vec::new();
     let mut wanted = AuditFilter::default();
     loop {
@@ -37,8 +37,8 @@ fn records(view: &View) -> Vec<Record> {
     all
 }
 
-fn agrees(recorded: &[Record], done: &[Done]) -> Result<(), String> {
-    let as_done = |record: &Record| {
+fn agrees(recorded: &[AuditRow], done: &[Done]) -> Result<(), String> {
+    let as_done = |record: &AuditRow| {
         let (caller, right) = (record.caller.clone(), record.operation.name());
         record.token.map(|token| Done { index: record.index, caller, token, right })
     };
@@ -47,11 +47,11 @@ fn agrees(recorded: &[Record], done: &[Done]) -> Result<(), String> {
         return Err(format!("the numbers of {} records are not those from 0 on", recorded.len()));
     }
     // Triggers and rejected sign-ins are callers without a token.
-    let needs_no_token = |record: &Record| {
+    let needs_no_token = |record: &AuditRow| {
         record.token.is_none()
             && (record.caller.starts_with("trigger ") || record.operation.name() == "auth:sign-in")
     };
-    let recorded: Vec<&Record> = recorded.iter().filter(|record| !needs_no_token(record)).collect();
+    let recorded: Vec<&AuditRow> = recorded.iter().filter(|record| !needs_no_token(record)).collect();
     for (record, done) in recorded.iter().zip(done) {
         if as_done(record).as_ref() != Some(done) {
             return Err(format!("{record:?} stands where {done:?} should"));

@@ -11,7 +11,7 @@ use capstan_model::{
 };
 use capstan_raft_store::{
     ports::{Clock, Entropy},
-    recover::{Plan, RecoverError, Recovered, plan, recover},
+    recover::{RecoverError, RecoveredCluster, RecoveryPlan, plan, recover},
     runtime,
 };
 use rand::{RngExt, rngs::SmallRng};
@@ -82,7 +82,7 @@ pub(super) async fn recover_one(old: &OldCluster<'_>, survivor: Survivor, rng: &
 const RECOVERS: &str = "a node that is left alone can be recovered";
 
 /// Compares a plan with the log and with the writes that clients saw succeed.
-fn judge(old: &OldCluster<'_>, plan: &Plan) -> Result<(), Broken> {
+fn judge(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Result<(), Broken> {
     let oracle = &old.world.machines.oracle;
     let known = oracle.committed_state().index();
     if plan.cluster != old.id || plan.committed > plan.last.index.min(known) {
@@ -118,7 +118,7 @@ fn index_of(operation: &Operation, registers: &Registers) -> Option<u64> {
 
 /// The last known address of the node, if all entries of its log were committed. Otherwise the oracle does
 /// not have the state of the new cluster.
-fn address_in(old: &OldCluster<'_>, plan: &Plan) -> Option<Arc<str>> {
+fn address_in(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Option<Arc<str>> {
     let oracle = &old.world.machines.oracle;
     let is_committed = oracle.with_log(|log| {
         let last = usize::try_from(plan.last.index).expect("the log is in memory");
@@ -139,7 +139,7 @@ struct Work {
 
 impl Work {
     /// Recovers until it is done. The disk fails now and then, and the machine loses its power each time.
-    async fn complete(&self, plan: &Plan, rng: &mut SmallRng) -> Result<ClusterId, RecoverError> {
+    async fn complete(&self, plan: &RecoveryPlan, rng: &mut SmallRng) -> Result<ClusterId, RecoverError> {
         let mut failures = rng.random_range(0..=FAILURES_MAX);
         let mut has_failed = false;
         loop {
@@ -150,7 +150,7 @@ impl Work {
             self.disk.heal();
             self.disk.crash(Loss::Power);
             match recovered {
-                Ok(Recovered { cluster, .. }) => return Ok(cluster),
+                Ok(RecoveredCluster { cluster, .. }) => return Ok(cluster),
                 Err(RecoverError::Changed) if has_failed => {
                     sometimes!("a new cluster was complete when its disk failed");
                     // The first random number of each attempt.

@@ -16,7 +16,7 @@ use capstan_raft_store::{
     entry_log::{EntryReader, LoggedEntry},
     identity::identity_of,
     ports::Clock,
-    restore::{Later, Restore, RestoreError, Restored, restore},
+    restore::{LaterEntries, Restore, RestoreError, RestoredCluster, restore},
     witness::{Ballot, StorageChange},
 };
 use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
@@ -131,13 +131,13 @@ struct Work {
 }
 
 impl Work {
-    fn attempt(&self, file: &[u8], later: Option<&Moment>) -> Result<Restored, RestoreError> {
+    fn attempt(&self, file: &[u8], later: Option<&Moment>) -> Result<RestoredCluster, RestoreError> {
         let (disk, file, wanted) = (self.disk.handle(), Cursor::new(file), self.wanted.clone());
         let Some(Moment { until, entries, .. }) = later else {
             return restore(&disk, file, wanted, None, &self.entropy);
         };
         let mut entries = entries.iter().cloned().map(io::Result::Ok);
-        let later = Later { until: *until, entries: &mut entries };
+        let later = LaterEntries { until: *until, entries: &mut entries };
         restore(&disk, file, wanted, Some(later), &self.entropy)
     }
 
@@ -168,7 +168,7 @@ impl Work {
             self.disk.heal();
             self.disk.crash(Loss::Power);
             match result {
-                Ok(Restored { cluster, node, time, .. }) => {
+                Ok(RestoredCluster { cluster, node, time, .. }) => {
                     return Ok(Begun { cluster, node, time: Some(time) });
                 }
                 Err(RestoreError::Disk { .. }) if failures > 0 => {

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_backup::{BackupError, Header, Reader, verify};
+use capstan_backup::{BackupError, BackupReader, Header, verify};
 use capstan_model::{
     machine::{
         rows::{RowChange, Table},
@@ -15,7 +15,7 @@ use capstan_model::{
     },
     sometimes,
 };
-use capstan_raft_store::entry_log::{Beginning, EncodedEntries};
+use capstan_raft_store::entry_log::{EncodedEntries, FileHeader};
 use http::Method;
 use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
 
@@ -114,7 +114,7 @@ impl Saver {
                 oracle.violated("a damaged backup is refused", found);
             }
         }
-        let log = RefCell::new((Beginning { cluster, after: index }.encode(), index));
+        let log = RefCell::new((FileHeader { cluster, after: index }.encode(), index));
         let mut left = self.shared.left.borrow_mut();
         if left.backups.len() == KEPT {
             left.backups.remove(self.rng.random_range(0..KEPT));
@@ -168,7 +168,7 @@ fn check(file: &[u8], index: u64, least: u64, log: &[Committed]) -> Result<(), B
     }
     let expected = rows_at(log, index);
     let mut count = 0;
-    for row in Reader::new(file).map_err(broken)? {
+    for row in BackupReader::new(file).map_err(broken)? {
         let (key, value) = row.map_err(broken)?;
         if expected.get(&*key) != Some(&&*value) {
             return Err((SAME_ROWS, format!("at index {index} there is {key:?} with {value:?}")));

@@ -4,7 +4,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use anyhow::ensure;
 use bytes::Bytes;
-use capstan_api::{Api, Parts};
+use capstan_api::{Api, ApiParts};
 use capstan_client::spin_cycle;
 use capstan_model::{
     cluster::settings::PlainHttp,
@@ -58,7 +58,7 @@ impl Nodes {
             let parts = api::parts(cluster.node(node), cluster.clock(), Arc::clone(&entropy));
             spawn_local(actors::run(tools(&parts, &jobs)));
             let (workflows, job_types) = (Arc::new(specs.clone()), Arc::new(jobs.clone()));
-            apis.push(Api::new(Parts { workflows, job_types, ..parts }));
+            apis.push(Api::new(ApiParts { workflows, job_types, ..parts }));
         }
         cluster.node(1).set_wish(UpgradeChoice::Now)?;
         until("all nodes are ready and have the newest version", || {
@@ -121,7 +121,7 @@ impl Nodes {
 }
 
 /// The tools of the actors of a node that starts no processes.
-fn tools(parts: &Parts, jobs: &JobTypes) -> Tools {
+fn tools(parts: &ApiParts, jobs: &JobTypes) -> Tools {
     let timing = Timing::default();
     Tools {
         api: Arc::default(),

@@ -15,22 +15,22 @@ use capstan_container::request::{Bind, BindSource};
 use capstan_model::processes::{
     lrp::{
         action::{Download, EnvVar, Upload},
-        actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
+        actual::{ActualKey, InstanceKey, NetInfo, PortMapping, TunnelPort},
         bindings::Bindings,
         definition::Definition,
-        sandbox::{Mount, Sandbox, Source},
+        sandbox::{Mount, MountOrigin, Sandbox},
         version::Health,
     },
     task::Task,
 };
 use capstan_node::work::{
-    cell::{Driven, Drivers},
+    cell::{DrivenUnit, Drivers},
     executor::GuardianGone,
     instance::{
         actions::Scope,
         driver::{
-            Driver, DriverError, Fetched, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo, Running,
-            Secrets, Signal, StepId, Stream, UploadError,
+            Driver, DriverError, FetchedArchive, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo,
+            RunningProcess, Secrets, Signal, StepId, Stream, UploadError,
         },
         ports::{self, HostPorts, PortLease},
     },
@@ -196,7 +196,7 @@ impl Drivers for SimDrivers {
         key: &ActualKey,
         instance: InstanceKey,
         definition: &Definition,
-    ) -> Result<Driven, DriverError> {
+    ) -> Result<DrivenUnit, DriverError> {
         let unit = Unit::Instance { key: key.clone(), instance };
         let contents =
             Contents::new(&definition.rootfs, &definition.env, &definition.sandbox, definition.bindings());
@@ -213,10 +213,10 @@ impl Drivers for SimDrivers {
                 .sandbox
                 .network
                 .as_ref()
-                .map(|_| Door { port: 1, ticket: instance.instance_guid.to_be_bytes() }),
+                .map(|_| TunnelPort { port: 1, ticket: instance.instance_guid.to_be_bytes() }),
             ..NetInfo::default()
         };
-        Ok(Driven { driver, net: Arc::new(net) })
+        Ok(DrivenUnit { driver, net: Arc::new(net) })
     }
 
     /// Small, so that instances compete for its addresses.
@@ -253,7 +253,7 @@ impl Drivers for SimDrivers {
         &self,
         Mount { source, path, read_only }: Mount,
     ) -> BoxFuture<'static, Result<Bind, DriverError>> {
-        let Source::Volume(name) = source else { unreachable!("host paths are not simulated") };
+        let MountOrigin::Volume(name) = source else { unreachable!("host paths are not simulated") };
         let bind =
             Bind { source: BindSource::Volume(name.as_str().into()), path: path.to_string(), read_only };
         sleep(DIRECTORY_TIME).map(move |()| Ok(bind)).boxed()
@@ -313,7 +313,7 @@ impl Driver for SimDriver {
         self.ask(Order::End).map(drop).boxed()
     }
 
-    fn start(&self, mut process: Process) -> BoxFuture<'_, Result<Running, DriverError>> {
+    fn start(&self, mut process: Process) -> BoxFuture<'_, Result<RunningProcess, DriverError>> {
         if let ("", [program, args @ ..]) = (&*process.path, &self.contents.entrypoint[..]) {
             process.path = program.as_str().into();
             process.args = args.iter().map(|arg| arg.as_str().into()).collect();
@@ -325,7 +325,7 @@ impl Driver for SimDriver {
         async move {
             let executed = ready(answered.await.map_err(|_| DriverError::Process(lost()))??).boxed();
             let end = ended.map(|end| end.unwrap_or_else(|_| ProcessEnd::Failed(lost()))).boxed();
-            Ok(Running { process: number, executed, end })
+            Ok(RunningProcess { process: number, executed, end })
         }
         .boxed()
     }
@@ -334,13 +334,17 @@ impl Driver for SimDriver {
         self.order(Order::Signal(process, signal));
     }
 
-    fn fetch<'a>(&'a self, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<Fetched, DriverError>> {
+    fn fetch<'a>(
+        &'a self,
+        _: &'a Download,
+        _: &'a Scope,
+    ) -> BoxFuture<'a, Result<FetchedArchive, DriverError>> {
         ready(Err(DriverError::Process("nothing can be fetched".to_owned()))).boxed()
     }
 
     fn unpack<'a>(
         &'a self,
-        _: Fetched,
+        _: FetchedArchive,
         _: &'a Download,
         _: &'a Scope,
     ) -> BoxFuture<'a, Result<(), DriverError>> {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_guardian::protocol::{Inheritance, Stage, StartAnswer};
+use capstan_guardian::protocol::{InheritedJobs, ProcessStage, StartResponse};
 use capstan_model::{
     blobs::BlobId,
     ids::{Incarnation, RequestId},
@@ -18,7 +18,7 @@ use capstan_node::{
     net::blobs::{BlobSource, ImageFiles},
     work::executor::{
         BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey,
-        Registered, Standing, StartRefused, StartSpec, Started, TryKey,
+        ProcessStatus, RegisterEntry, StartOutcome, StartRefused, StartSpec, TryKey,
         artifacts::{ArtifactError, Chunks},
     },
 };
@@ -38,7 +38,7 @@ const EVENTS_MAX: usize = 1;
 pub(crate) struct Reports {
     ended: Mutex<BTreeMap<ProcessKey, Arc<Outcome>>>,
     events: broadcast::Sender<ExecEvent>,
-    inheritance: OnceLock<Inheritance>,
+    inheritance: OnceLock<InheritedJobs>,
     /// The number of workspaces so far, and the paths of those that exist. No path is used again.
     workspaces: Mutex<(u64, BTreeMap<RequestId, String>)>,
 }
@@ -53,7 +53,7 @@ impl Reports {
         })
     }
 
-    pub(super) fn inherit(&self, inheritance: Inheritance, earlier: &Self) {
+    pub(super) fn inherit(&self, inheritance: InheritedJobs, earlier: &Self) {
         if self.inheritance.get_or_init(|| inheritance).is_continued {
             self.workspaces().clone_from(&earlier.workspaces());
         }
@@ -105,7 +105,7 @@ impl Executor for SimExecutor {
         self.line.ask(|begun| Message::Begin(Beginning { incarnation, keeps, reports, begun }))
     }
 
-    fn inheritance(&self) -> Inheritance {
+    fn inheritance(&self) -> InheritedJobs {
         self.reports.inheritance.get().cloned().unwrap_or_default()
     }
 
@@ -113,22 +113,24 @@ impl Executor for SimExecutor {
         self.line.tell(Message::Adopt(keys));
     }
 
-    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>> {
+    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<StartOutcome, StartRefused>> {
         let key = spec.key;
         let reports = Arc::clone(&self.reports);
         let asked = self.line.ask(|answer| Message::Start(spec, answer));
         async move {
             match asked.await? {
-                StartAnswer::Started => Ok(Started::Now),
-                StartAnswer::Registered(Stage::Running) => Ok(Started::Before(Standing::Running)),
-                StartAnswer::Registered(Stage::Ended) => match reports.lock().get(&key) {
-                    Some(outcome) => Ok(Started::Before(Standing::Ended(Arc::clone(outcome)))),
+                StartResponse::Started => Ok(StartOutcome::Now),
+                StartResponse::Registered(ProcessStage::Running) => {
+                    Ok(StartOutcome::Before(ProcessStatus::Running))
+                }
+                StartResponse::Registered(ProcessStage::Ended) => match reports.lock().get(&key) {
+                    Some(outcome) => Ok(StartOutcome::Before(ProcessStatus::Ended(Arc::clone(outcome)))),
                     None => Err(StartRefused::Settled { key }),
                 },
-                StartAnswer::Settled => Err(StartRefused::Settled { key }),
-                StartAnswer::NotBegun => Err(StartRefused::NotBegun),
-                StartAnswer::LeaseOver => Err(StartRefused::LeaseOver),
-                StartAnswer::EarlierProcessesAlive => Err(StartRefused::EarlierProcessesAlive),
+                StartResponse::Settled => Err(StartRefused::Settled { key }),
+                StartResponse::NotBegun => Err(StartRefused::NotBegun),
+                StartResponse::LeaseOver => Err(StartRefused::LeaseOver),
+                StartResponse::EarlierProcessesAlive => Err(StartRefused::EarlierProcessesAlive),
             }
         }
         .boxed()
@@ -144,17 +146,17 @@ impl Executor for SimExecutor {
         }
     }
 
-    fn register(&self) -> BoxFuture<'static, Result<Vec<Registered>, GuardianGone>> {
+    fn register(&self) -> BoxFuture<'static, Result<Vec<RegisterEntry>, GuardianGone>> {
         let reports = Arc::clone(&self.reports);
         let asked = self.line.ask(Message::List);
         async move {
             let entries = asked.await?;
             let ended = reports.lock();
             let standing = |(key, stage)| match stage {
-                Stage::Running => Some(Registered { key, standing: Standing::Running }),
-                Stage::Ended => {
+                ProcessStage::Running => Some(RegisterEntry { key, standing: ProcessStatus::Running }),
+                ProcessStage::Ended => {
                     let outcome = Arc::clone(ended.get(&key)?);
-                    Some(Registered { key, standing: Standing::Ended(outcome) })
+                    Some(RegisterEntry { key, standing: ProcessStatus::Ended(outcome) })
                 }
             };
             Ok(entries.into_iter().filter_map(standing).collect())

@@ -3,8 +3,8 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use capstan_guardian::{
-    captured::Captured,
-    protocol::{Cut, End, EndReport, StartAnswer},
+    captured::CapturedOutput,
+    protocol::{End, EndReport, KillReason, StartResponse},
 };
 use capstan_invariants::claims::Try;
 use capstan_model::{ids::NodeId, mutant, requests::json::JsonMap, sometimes, time::Timestamp};
@@ -33,22 +33,22 @@ pub(super) struct Child {
     job_data: JsonMap,
     pub(super) ends_at: Instant,
     end: End,
-    cut: Option<Cut>,
+    cut: Option<KillReason>,
     pub(super) kill_at: Option<Instant>,
 }
 
 impl Guardian {
-    pub(super) fn start(&mut self, spec: &StartSpec) -> StartAnswer {
+    pub(super) fn start(&mut self, spec: &StartSpec) -> StartResponse {
         let ProcessKey::Try(key) = spec.key else {
             unreachable!("calls are not simulated");
         };
         if let Err(answer) = self.register.vacant(&spec.key) {
             return answer;
         }
-        let Some(owner) = self.owner else { return StartAnswer::NotBegun };
+        let Some(owner) = self.owner else { return StartResponse::NotBegun };
         if self.purges() || !self.has_lease() {
             sometimes!("a process start is refused without a lease");
-            return StartAnswer::LeaseOver;
+            return StartResponse::LeaseOver;
         }
         self.kept.enter(spec);
         let grace = spec.grace;
@@ -97,7 +97,7 @@ impl Guardian {
             kill_at: None,
         };
         self.register.enter(spec.key, child);
-        StartAnswer::Started
+        StartResponse::Started
     }
 
     pub(super) fn stop(&mut self, key: &ProcessKey, grace: Duration) {
@@ -105,7 +105,7 @@ impl Guardian {
         let Some(child) = self.register.running_mut(key) else { return };
         let now = Instant::now();
         if child.cut.is_none() {
-            child.cut = Some(Cut::Stopped);
+            child.cut = Some(KillReason::Stopped);
             self.post.processes.stopped(child.number);
             if !child.is_deaf && now + heeded < child.ends_at {
                 // After SIGTERM some programs exit with 0, in the middle of their work.
@@ -127,8 +127,10 @@ impl Guardian {
             sometimes!("a lease ends while processes run", is_late && !is_kept);
             sometimes!("a guardian kills a step at the end of its grace period", is_late && is_kept);
             if is_late || is_over && !is_kept {
-                child
-                    .kill(Cut::LeaseOver, Instant::now() + self.rng.random_range(Duration::ZERO..KILLED_MAX));
+                child.kill(
+                    KillReason::LeaseOver,
+                    Instant::now() + self.rng.random_range(Duration::ZERO..KILLED_MAX),
+                );
             }
         }
     }
@@ -143,14 +145,14 @@ impl Guardian {
         // A process writes its result as it exits.
         let has_said = matches!(child.end, End::Exited(_));
         let result = has_said.then(|| ResultFile { job_data: child.job_data, ..ResultFile::default() });
-        let printed = Captured { bytes: child.stdout.into_bytes(), dropped: child.flooded };
+        let printed = CapturedOutput { bytes: child.stdout.into_bytes(), dropped: child.flooded };
         let report = EndReport {
             end: child.end,
             cut: child.cut,
             started_at: child.started_at,
             finished_at: self.post.clock.wall(),
             stdout: self.post.logs.end(child.tried).unwrap_or(printed),
-            stderr: Captured::default(),
+            stderr: CapturedOutput::default(),
             is_scratch_removed: false,
         };
         let context = Context { node: NodeId(self.post.node), program: &child.program, directory: "" };
@@ -162,14 +164,14 @@ impl Guardian {
 
 impl Child {
     pub(super) fn is_condemned(&self) -> bool {
-        self.cut == Some(Cut::LeaseOver)
+        self.cut == Some(KillReason::LeaseOver)
     }
 
     pub(super) fn due(&self) -> Instant {
         self.kill_at.map_or(self.ends_at, |at| at.min(self.ends_at))
     }
 
-    pub(super) fn kill(&mut self, cut: Cut, dies: Instant) {
+    pub(super) fn kill(&mut self, cut: KillReason, dies: Instant) {
         self.cut = self.cut.max(Some(cut));
         self.kill_at = None;
         if dies < self.ends_at {

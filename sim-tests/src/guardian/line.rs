@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_guardian::protocol::{Stage, StartAnswer};
+use capstan_guardian::protocol::{ProcessStage, StartResponse};
 use capstan_model::{ids::Incarnation, processes::lrp::bindings::Bindings};
 use capstan_node::work::{
     executor::{BootTime, GuardianGone, OutputPiece, ProcessKey, StartSpec},
@@ -36,7 +36,7 @@ pub(super) enum Message {
     /// A new incarnation begins.
     Begin(Beginning),
     /// Starts a process of a job.
-    Start(StartSpec, oneshot::Sender<StartAnswer>),
+    Start(StartSpec, oneshot::Sender<StartResponse>),
     /// Ends a process of a job, with this grace period.
     Stop(ProcessKey, Duration),
     /// The node has taken note of an end.
@@ -46,7 +46,7 @@ pub(super) enum Message {
     /// Asks for the tail of standard output, from an offset on.
     Output(ProcessKey, u64, oneshot::Sender<Option<OutputPiece>>),
     /// Asks for the register.
-    List(oneshot::Sender<Vec<(ProcessKey, Stage)>>),
+    List(oneshot::Sender<Vec<(ProcessKey, ProcessStage)>>),
     /// Extends the lease.
     ValidUntil(BootTime),
     /// An order about an instance or a task.

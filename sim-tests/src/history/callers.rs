@@ -515,7 +515,7 @@ fn right(command: &Command) -> Option<&'static str> {
 mod tests {
     use capstan_model::{
         auth::{AclEntry, CreateToken, token::SecretHash},
-        machine::command::Condition,
+        machine::command::WriteCondition,
     };
 
     use super::*;
@@ -543,7 +543,7 @@ mod tests {
         let put = Command::PutVariable {
             name: "a".parse().expect("a legal name"),
             value: "x".into(),
-            condition: Condition::Any,
+            condition: WriteCondition::Any,
         };
         let required = PolicyChange { required: Some(true), ..PolicyChange::default() };
         assert!(callers.may(Some(&Author::anonymous()), &put, AT));

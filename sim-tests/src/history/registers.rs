@@ -10,7 +10,7 @@ use capstan_model::{
     auth::Credential,
     ids::{CommandId, VariableName},
     machine::{
-        command::{Command, Condition, IdempotencyScope},
+        command::{Command, IdempotencyScope, WriteCondition},
         rejection::Rejection,
         reply::{CommandOutput, Reply},
     },
@@ -199,9 +199,9 @@ impl Registers {
         };
         let current = self.variables.get(name).map(|(revision, _)| *revision);
         let applies = match condition {
-            Condition::Any => true,
-            Condition::Revision(revision) => current == Some(*revision),
-            Condition::Absent => current.is_none(),
+            WriteCondition::Any => true,
+            WriteCondition::Revision(revision) => current == Some(*revision),
+            WriteCondition::Absent => current.is_none(),
         };
         let (done, reply) = match (value, current) {
             _ if !applies => (None, Err(Rejection::RevisionMismatch { name: name.clone(), current })),
@@ -298,7 +298,7 @@ mod tests {
         ids::{DiskId, Incarnation, NodeId},
         machine::{
             apply::apply,
-            command::{Entry, Idempotency, NodeJoined, Sealed},
+            command::{EncodedCommand, Entry, Idempotency, NodeJoined},
             state::State,
         },
     };
@@ -319,7 +319,7 @@ mod tests {
         let command = Command::PutVariable {
             name: "a".parse().expect("a legal name"),
             value: value.into(),
-            condition: Condition::Any,
+            condition: WriteCondition::Any,
         };
         (Sent { id: CommandId { incarnation: INCARNATION, seq }, idempotency, author: None }, command)
     }
@@ -340,7 +340,8 @@ mod tests {
         let mut state = State::default();
         let committed = (1..).zip(entries).map(|(index, (sent, command))| {
             let before = state.clone();
-            let it = Sealed::new(sent.id, sent.idempotency.clone(), command.clone()).expect("it is small");
+            let it =
+                EncodedCommand::new(sent.id, sent.idempotency.clone(), command.clone()).expect("it is small");
             let time = Timestamp(index * HOUR_NS);
             let applied = apply(&mut state, index, &Entry::V1 { time, settled: vec![], commands: vec![it] });
             let commands = vec![(command, applied.replies[0].1.clone())];

@@ -8,7 +8,7 @@ use capstan_invariants::{has_data_on, verdicts::judged};
 use capstan_model::{
     ids::NodeId,
     machine::{command::Command, state::State},
-    processes::lrp::{Record, actual::ActualKey, command::LrpCommand, restart::Restart},
+    processes::lrp::{KeyedRecord, actual::ActualKey, command::LrpCommand, restart::Restart},
     time::Timestamp,
 };
 
@@ -108,7 +108,7 @@ fn away_until(state: &State, node: NodeId) -> Option<Timestamp> {
 fn on_drained(state: &State) -> impl Iterator<Item = (&ActualKey, u128)> {
     let drained = state.lrps.cells().filter(|(_, cell)| cell.evacuating && !cell.silent);
     let records = drained.flat_map(move |(_, cell)| {
-        let is_system = |record: &Record<'_>| state.lrps.is_system(&record.key.guid);
+        let is_system = |record: &KeyedRecord<'_>| state.lrps.is_system(&record.key.guid);
         let mut others = state.lrps.on_cell(cell.incarnation).filter(|record| !is_system(record));
         let is_busy = others.any(|record| !record.actual.is_pinned())
             || state.tasks.on_cell(cell.incarnation).next().is_some();

@@ -8,8 +8,8 @@ use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::{command::Command, event::Event, state::State, versions::V6},
     processes::lrp::{
-        action::Kind,
-        actual::{Actual, ActualKey, Group},
+        action::ActionKind,
+        actual::{ActualKey, ActualRecord, Group},
         command::LrpCommand,
         crash::{FORGOTTEN_AFTER, Restarts},
         definition::RestartPolicy,
@@ -124,12 +124,12 @@ impl CrashedInstancesRestart {
     }
 }
 
-fn has_one_process(state: &State, key: &ActualKey, actual: &Actual) -> bool {
+fn has_one_process(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     state.lrps.program(&key.guid, actual.version).is_some_and(|program| {
         let definition = &program.definition;
         let is_plain = program.health.is_none() && definition.monitor.is_none() && definition.setup.is_none();
         is_plain
-            && matches!(definition.action.kinds[..], [Kind::Run(_)])
+            && matches!(definition.action.kinds[..], [ActionKind::Run(_)])
             && definition.restart == RestartPolicy::Always
     })
 }

@@ -14,7 +14,7 @@ use capstan_model::{
         command::CreateRequest,
         event::WorkflowEvent,
         terms::RequestPolicy,
-        triggers::{Trigger, TriggerEvent, When},
+        triggers::{Trigger, TriggerEvent, TriggerSource},
     },
     sometimes,
 };
@@ -85,7 +85,7 @@ impl EndsFireOnce {
         let led_by = terms.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
         let is_fired = terms.parent.is_none() && terms.retry_of.is_none();
         let waits = |name: &&Arc<str>| {
-            self.triggers.get(*name).is_some_and(|it| matches!(it.when, When::After { .. }))
+            self.triggers.get(*name).is_some_and(|it| matches!(it.when, TriggerSource::After { .. }))
         };
         if let Some(name) = led_by.last().filter(waits).filter(|_| is_fired) {
             let cause = request.args.iter().find(|arg| &*arg.name == "cause").map(|arg| arg.value.to_plain());
@@ -103,7 +103,7 @@ impl EndsFireOnce {
 
     fn ended(&mut self, (kind, name): (&str, &str), state: &str, id: &str, earlier: &[Arc<str>]) {
         for (own, trigger) in &self.triggers {
-            let When::After { subject, states, .. } = &trigger.when else { continue };
+            let TriggerSource::After { subject, states, .. } = &trigger.when else { continue };
             let is_named = subject.split_once('/').is_some_and(|of| of == (kind, name) || of == (kind, "*"));
             let is_wanted = states.is_empty() || states.iter().any(|wanted| **wanted == *state);
             if is_named && is_wanted && trigger.paused.is_none() && !earlier.contains(own) {

@@ -6,7 +6,7 @@ use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::RequestId,
     machine::command::Command,
-    requests::{build::chain::JobPlace, event::WorkflowEvent, request::RequestState, steps::Shape},
+    requests::{build::chain::JobPlace, event::WorkflowEvent, request::RequestState, steps::FrameShape},
     sometimes,
 };
 
@@ -55,12 +55,12 @@ impl FinallyRunsOnce {
             (WorkflowEvent::RequestCreated { terms, .. }, _) => {
                 let Some(frame) = &terms.frame else { return Ok(()) };
                 let left = match frame.shape {
-                    Shape::Guarded => [JobPlace(2)].into(),
-                    Shape::Finally => (1..).map(JobPlace).take(frame.steps.len()).collect(),
+                    FrameShape::Guarded => [JobPlace(2)].into(),
+                    FrameShape::Finally => (1..).map(JobPlace).take(frame.steps.len()).collect(),
                     _ => return Ok(()),
                 };
                 let root = terms.parent.map_or(id, |parent| parent.root);
-                let has_steps = frame.shape == Shape::Finally;
+                let has_steps = frame.shape == FrameShape::Finally;
                 self.requests.insert(id, Duty { root, has_steps, has_started: has_steps, left });
                 if let Some(parent) = terms.parent.filter(|_| has_steps)
                     && !self

@@ -12,7 +12,7 @@ use capstan_invariants::verdicts::{excused, judged};
 use capstan_model::{
     machine::{command::Command, event::Event, versions::V6},
     processes::lrp::{
-        actual::{Actual, ActualKey, StopCause},
+        actual::{ActualKey, ActualRecord, StopCause},
         command::LrpCommand,
         event::LrpEvent,
     },
@@ -28,7 +28,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct HealthyInstancesStay {
     /// The last records of instances that the cluster cannot reach, and has no reason to stop.
-    unreachable: BTreeMap<UnitId, (ActualKey, Arc<Actual>)>,
+    unreachable: BTreeMap<UnitId, (ActualKey, Arc<ActualRecord>)>,
     /// Instances that their cells may regard as crashed.
     unwell: BTreeSet<UnitId>,
     /// Instances with the next versions that their cells have pulled.
@@ -113,7 +113,7 @@ impl HealthyInstancesStay {
 }
 
 /// By a kill, a removal, a smaller number of instances, an update, a label, a drain, or the removal of its node.
-fn was_asked_to_stop(committed: &Committed, key: &ActualKey, actual: &Actual) -> bool {
+fn was_asked_to_stop(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> bool {
     judged();
     let (state, Some(instance)) = (&committed.after, actual.instance()) else { return true };
     let (node, Some(desired)) = (instance.cell.node, state.lrps.desired(key.guid.as_str())) else {
@@ -138,10 +138,10 @@ fn was_asked_to_stop(committed: &Committed, key: &ActualKey, actual: &Actual) ->
 }
 
 /// Whether its index has a healthy record again, or another instance has got its place beside its data or its address.
-fn is_replaced(committed: &Committed, key: &ActualKey, actual: &Actual) -> bool {
+fn is_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> bool {
     let has_data = actual.bindings.as_ref().is_some_and(|it| it.has_local_data());
-    let replaces = |next: &Actual| next.is_running() || has_data && next.instance().is_some();
-    let is_other = |next: &Actual| next.instance() != actual.instance();
+    let replaces = |next: &ActualRecord| next.is_running() || has_data && next.instance().is_some();
+    let is_other = |next: &ActualRecord| next.instance() != actual.instance();
     let is_given_away = committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::Attached { key: of, attachment }) if of != key => {
             actual.attachment.as_ref().is_some_and(|own| own.address == attachment.address)

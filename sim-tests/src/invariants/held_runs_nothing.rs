@@ -43,7 +43,7 @@ mod tests {
     use std::sync::Arc;
 
     use capstan_model::{
-        cluster::{new_cluster::Unreleased, nodes::NodeRecord},
+        cluster::{new_cluster::ClusterHold, nodes::NodeRecord},
         ids::{DiskId, Incarnation, NodeId},
         machine::state::State,
         time::Timestamp,
@@ -72,7 +72,7 @@ mod tests {
         };
         let mut after = State::default();
         after.nodes.insert(node, Arc::new(record));
-        after.unreleased = is_held.then_some(Unreleased { since: Timestamp::ZERO });
+        after.unreleased = is_held.then_some(ClusterHold { since: Timestamp::ZERO });
         let (before, sent, commands, events, rows) = (State::default(), vec![], vec![], vec![], vec![]);
         let committed = Committed {
             index: 1,

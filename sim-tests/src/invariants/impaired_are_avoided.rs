@@ -5,7 +5,7 @@ use capstan_model::{
     machine::{command::Command, event::Event},
     requests::{
         event::WorkflowEvent,
-        placement::{hosts::HostOf, offers::Offer, parts::Sharing},
+        placement::{hosts::HostOf, offers::Offer, parts::HostSharing},
     },
 };
 
@@ -40,7 +40,7 @@ impl Invariant for ImpairedAreAvoided {
             });
             let is_new = !was_there
                 && host.offer != Some(Offer::Accepted)
-                && part.is_some_and(|part| part.sharing == Sharing::Alone);
+                && part.is_some_and(|part| part.sharing == HostSharing::Alone);
             judged();
             if is_new
                 && committed.after.record(host.incarnation.node).is_some_and(|record| record.is_impaired)

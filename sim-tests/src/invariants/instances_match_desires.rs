@@ -6,7 +6,7 @@ use capstan_invariants::{is_allowed, used, verdicts::judged};
 use capstan_model::{
     machine::state::State,
     processes::{
-        lrp::actual::{Actual, ActualKey, InstanceKey, Phase},
+        lrp::actual::{ActualKey, ActualRecord, InstanceKey, InstancePhase},
         task,
     },
 };
@@ -52,20 +52,22 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
         }
     }
     let waiting =
-        |task: &task::Task| matches!(task.phase, task::Phase::Pending | task::Phase::Running { .. });
+        |task: &task::Task| matches!(task.phase, task::TaskPhase::Pending | task::TaskPhase::Running { .. });
     if let Some(task) = state.tasks.iter().find(|task| waiting(task)) {
         return Some(format!("a task is not done: {task:?}"));
     }
     for (key, group) in state.lrps.groups() {
         let runs = running.remove(key).unwrap_or_default();
-        let finds_no_room = |actual: &Actual| match &actual.phase {
-            Phase::Unclaimed { placement_error } => !placement_error.is_empty() && !has_room(state, key),
+        let finds_no_room = |actual: &ActualRecord| match &actual.phase {
+            InstancePhase::Unclaimed { placement_error } => {
+                !placement_error.is_empty() && !has_room(state, key)
+            }
             _ => false,
         };
         let is_right = match (&group.instance, &group.evacuating, runs.as_slice()) {
             _ if !state.lrps.is_desired(key) => false,
             (Some(actual), None, [one]) => actual.is_running() && actual.instance() == Some(*one),
-            (Some(actual), None, []) if actual.phase == Phase::Crashed => {
+            (Some(actual), None, []) if actual.phase == InstancePhase::Crashed => {
                 capstan_model::processes::lrp::crash::Restarts::of(actual).are_used_up(actual.crash_count)
             }
             (Some(actual), None, []) => actual.is_idle() || finds_no_room(actual),

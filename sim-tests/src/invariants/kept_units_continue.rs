@@ -7,7 +7,7 @@ use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::{Incarnation, NodeId},
     machine::{event::Event, state::State},
-    processes::{lrp::event::LrpEvent, task::Phase},
+    processes::{lrp::event::LrpEvent, task::TaskPhase},
 };
 
 use super::Invariant;
@@ -91,7 +91,7 @@ fn cell_of(state: &State, unit: &Unit) -> Option<Incarnation> {
         Unit::Task { guid, created_at } => {
             let task = state.tasks.get(guid.as_str()).filter(|task| task.created_at == *created_at)?;
             match task.phase {
-                Phase::Running { cell } => Some(cell),
+                TaskPhase::Running { cell } => Some(cell),
                 _ => None,
             }
         }

@@ -8,7 +8,7 @@ use capstan_model::{
     ids::Incarnation,
     machine::{command::Command, event::Event, state::State},
     processes::lrp::{
-        actual::{Actual, ActualKey, InstanceKey, Phase},
+        actual::{ActualKey, ActualRecord, InstanceKey, InstancePhase},
         command::LrpCommand,
         event::LrpEvent,
     },
@@ -87,7 +87,7 @@ impl LastCopiesAreKept {
         self.incomplete.contains(instance_guid) || successes.is_some_and(|count| *count < 2)
     }
 
-    fn forget(&mut self, actual: &Actual) {
+    fn forget(&mut self, actual: &ActualRecord) {
         if let Some(instance) = actual.instance() {
             self.wanted.remove(&instance.instance_guid);
         }
@@ -157,17 +157,17 @@ fn was_unreachable(committed: &Committed, cell: Incarnation) -> bool {
     last.or_else(|| committed.before.lrps.cell_of(cell)).is_some_and(|cell| cell.silent)
 }
 
-fn guid(actual: &Actual) -> Option<u128> {
+fn guid(actual: &ActualRecord) -> Option<u128> {
     actual.instance().filter(|_| actual.stopping().is_none()).map(|instance| instance.instance_guid)
 }
 
-fn healthy(actual: &Actual) -> Option<InstanceKey> {
+fn healthy(actual: &ActualRecord) -> Option<InstanceKey> {
     actual.instance().filter(|_| actual.is_running())
 }
 
 /// The record of an instance, also if another incarnation of its node has continued it.
-fn record_of<'a>(state: &'a State, key: &ActualKey, instance: InstanceKey) -> Option<&'a Actual> {
-    let is_it = |actual: &&Actual| {
+fn record_of<'a>(state: &'a State, key: &ActualKey, instance: InstanceKey) -> Option<&'a ActualRecord> {
+    let is_it = |actual: &&ActualRecord| {
         actual.instance().is_some_and(|other| other.instance_guid == instance.instance_guid)
     };
     state.lrps.group(key)?.records().map(|(_, actual)| &**actual).find(is_it)
@@ -195,7 +195,7 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
     });
     let is_replaced = committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::ActualChanged { key: of, after, .. }) => {
-            of == key && matches!(after.phase, Phase::Running { instance, .. } if instance != gone)
+            of == key && matches!(after.phase, InstancePhase::Running { instance, .. } if instance != gone)
         }
         _ => false,
     });
@@ -216,13 +216,13 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
     let is_cell_gone =
         [&committed.before, &committed.after].iter().any(|state| !state.lrps.is_present(gone.cell));
     // The next instance on the same cell needs its data.
-    let has_data = |actual: &Actual| {
+    let has_data = |actual: &ActualRecord| {
         actual.bindings.as_ref().is_some_and(|it| it.has_local_data() || !it.volumes.is_empty())
     };
     let next = committed.after.lrps.group(key).and_then(|group| group.instance.as_deref());
     let makes_way = next
         .filter(|next| !next.overlaps())
-        .and_then(Actual::instance)
+        .and_then(ActualRecord::instance)
         .is_some_and(|it| is_other(it) && it.cell.node == gone.cell.node)
         && next.into_iter().chain(record_of(&committed.before, key, gone)).any(has_data);
     is_told || makes_way || is_replaced || has_other || is_cell_gone

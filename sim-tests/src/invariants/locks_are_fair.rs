@@ -16,7 +16,7 @@ use capstan_model::{
     requests::{
         build::chain::JobPlace,
         event::WorkflowEvent,
-        job::{Phase, takes_slot},
+        job::{JobPhase, takes_slot},
         placement::locks::Lock,
         request::LiveRequest,
     },
@@ -160,7 +160,10 @@ fn queues(state: &State) -> Queues {
             let (id, job) = (live.chain().job(place).id, live.job_at(place));
             if job.phase.runs() {
                 add(false, lock, turn(Some((id, job.try_no))), None);
-            } else if job.phase == Phase::Ready && progress.owner.is_some() && live.control.paused.is_none() {
+            } else if job.phase == JobPhase::Ready
+                && progress.owner.is_some()
+                && live.control.paused.is_none()
+            {
                 add(
                     false,
                     lock,

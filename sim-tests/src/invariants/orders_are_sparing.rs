@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use capstan_invariants::verdicts::judged;
 use capstan_model::{
-    certificates::{CertificateEvent, Issued},
+    certificates::{CertificateEvent, IssuedCertificate},
     machine::{event::Event, versions::V6},
     time::Timestamp,
 };
@@ -35,7 +35,8 @@ impl Invariant for OrdersAreSparing {
         }
         for event in &committed.events {
             let Event::Certificate(CertificateEvent::Host { host, now: Some(now) }) = event else { continue };
-            let expires_soon = |it: &Issued| at < it.expires_at && it.expires_at.since(at) <= 60 * MINUTE;
+            let expires_soon =
+                |it: &IssuedCertificate| at < it.expires_at && it.expires_at.since(at) <= 60 * MINUTE;
             let is_urgent = committed.before.allows(V6) && now.issued.as_ref().is_some_and(expires_soon);
             // Few runs last long enough to show the attempts that would follow.
             if !is_urgent
@@ -54,8 +55,9 @@ impl Invariant for OrdersAreSparing {
             // Each of those has half of the remaining time, which `orders_are_timely.rs` guards.
             begun.extend((!is_urgent || attempts.count == 1).then_some(at));
             let within = |time: Duration| begun.iter().filter(|begun| at.since(**begun) < time).count();
-            let is_fresh =
-                |old: &Issued| old.source == attempts.source && old.renew_at.is_none_or(|due| at < due);
+            let is_fresh = |old: &IssuedCertificate| {
+                old.source == attempts.source && old.renew_at.is_none_or(|due| at < due)
+            };
             judged();
             if within(2 * MINUTE) > 3 || within(60 * MINUTE) > 5 || now.issued.as_ref().is_some_and(is_fresh)
             {

@@ -13,7 +13,7 @@ use capstan_model::{
     machine::{command::Command, event::Event},
     requests::{
         event::WorkflowEvent,
-        triggers::{Cause, Fire, Overlap, TriggerCommand, TriggerEvent, When},
+        triggers::{Cause, Fire, Overlap, TriggerCommand, TriggerEvent, TriggerSource},
     },
     sometimes,
     time::Timestamp,
@@ -72,7 +72,8 @@ impl SchedulesFireOnce {
                 Event::Trigger(TriggerEvent::Fired { name, request }) => {
                     let earlier = self.running.insert(Arc::clone(name), *request);
                     let when = committed.after.triggers.get(name).map(|trigger| &trigger.when);
-                    let may_overlap = matches!(when, Some(When::Cron { overlap: Overlap::Together, .. }));
+                    let may_overlap =
+                        matches!(when, Some(TriggerSource::Cron { overlap: Overlap::Together, .. }));
                     if scheduled.contains(request) {
                         *open.entry(name).or_default() -= 1;
                         if let Some(earlier) = earlier.filter(|_| !may_overlap) {

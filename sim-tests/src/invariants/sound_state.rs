@@ -5,7 +5,7 @@
 use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::{command::Command, event::Event, invariant, state::State},
-    requests::job::Phase,
+    requests::job::JobPhase,
 };
 
 use super::Invariant;
@@ -54,7 +54,7 @@ impl Invariant for SoundState {
 /// Whether a step that needs memory waits on its host.
 fn awaits_memory(state: &State) -> bool {
     state.requests.iter().filter(|live| live.terms.frame.is_some()).any(|live| {
-        let mut ready = live.chain().places().filter(|job| live.job_at(*job).phase == Phase::Ready);
+        let mut ready = live.chain().places().filter(|job| live.job_at(*job).phase == JobPhase::Ready);
         ready.any(|job| {
             live.host(job).is_some() && live.terms.part(job).is_some_and(|part| part.needs.memory_mb() > 0)
         })

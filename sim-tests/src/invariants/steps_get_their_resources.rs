@@ -7,7 +7,7 @@ use capstan_invariants::{Committed, used, verdicts::judged};
 use capstan_model::{
     ids::{NodeId, RequestId},
     machine::{event::Event, state::State},
-    processes::lrp::sandbox::Source,
+    processes::lrp::sandbox::MountOrigin,
     requests::{
         event::WorkflowEvent,
         steps::{Step, StepResources},
@@ -37,7 +37,7 @@ impl Invariant for StepsGetTheirResources {
         for (node, resources) in running(state) {
             *self.taken.entry(node).or_default() += u64::from(resources.memory_mb);
             for mount in &resources.volumes {
-                let Source::Volume(name) = &mount.source else { continue };
+                let MountOrigin::Volume(name) = &mount.source else { continue };
                 sometimes!("a step mounts a volume");
                 let volume = state.volumes.get(name.as_str());
                 judged();

@@ -16,7 +16,7 @@ use capstan_model::{
         build::chain::JobPlace,
         command::TryEnd,
         event::{AfterTry, WorkflowEvent},
-        steps::Shape,
+        steps::FrameShape,
     },
     sometimes,
 };
@@ -117,7 +117,7 @@ impl StepsSeeTheirInputs {
         let frame = self.claims.terms(request).frame.as_ref()?;
         let at = frame.steps.iter().position(|step| step.with_inner().any(|step| *step.name == *name))?;
         let (first, count) = match &frame.shape {
-            Shape::Each { items, .. } => (0, items.len()),
+            FrameShape::Each { items, .. } => (0, items.len()),
             _ => (at, 1),
         };
         let jobs = (1..).map(JobPlace).skip(first).take(count);

@@ -86,7 +86,7 @@ impl UnitsStartClaimed {
                     after.instance().map(|instance| (UnitId::Instance(instance.instance_guid), instance.cell))
                 }
                 Event::Task(TaskEvent::Changed { after, .. }) => match after.phase {
-                    task::Phase::Running { cell } => {
+                    task::TaskPhase::Running { cell } => {
                         Some((UnitId::Task(after.guid.clone(), after.created_at), cell))
                     }
                     _ => None,

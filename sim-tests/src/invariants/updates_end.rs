@@ -5,9 +5,9 @@ use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::state::State,
     processes::lrp::{
-        actual::Phase,
-        desired::Desired,
-        rollout::{Rollout, Stage},
+        actual::InstancePhase,
+        desired::DesiredRecord,
+        rollout::{Rollout, RolloutStage},
     },
 };
 
@@ -47,24 +47,24 @@ pub(crate) fn unfinished(state: &State) -> Option<String> {
     })
 }
 
-fn judge(state: &State, desired: &Desired, rollout: &Rollout) -> Option<String> {
+fn judge(state: &State, desired: &DesiredRecord, rollout: &Rollout) -> Option<String> {
     let groups = || state.lrps.groups_of(&desired.guid);
     match rollout.stage {
-        Stage::Complete => {
+        RolloutStage::Complete => {
             let other = |version: u32| version != rollout.wanted;
             let left = groups().find(|(_, group)| group.records().any(|(_, actual)| other(actual.version)));
             left.map(|(key, _)| format!("is complete, and index {} has another version", key.index))
         }
-        Stage::Halted => {
+        RolloutStage::Halted => {
             let has_reason = rollout.failed.as_ref().is_some_and(|failure| !failure.reason.is_empty());
             (!has_reason).then(|| "has stopped without a reason".to_owned())
         }
-        Stage::Canaries | Stage::Rolling => {
+        RolloutStage::Canaries | RolloutStage::Rolling => {
             // Without a good version the cluster keeps trying.
             let finds_no_room = rollout.good.is_none()
                 && groups().any(|(_, group)| {
                     group.instance.as_ref().is_some_and(|actual| match &actual.phase {
-                        Phase::Unclaimed { placement_error } => !placement_error.is_empty(),
+                        InstancePhase::Unclaimed { placement_error } => !placement_error.is_empty(),
                         _ => false,
                     })
                 });

@@ -6,11 +6,11 @@ use capstan_model::{
     ids::Incarnation,
     machine::{command::Command, event::Event, state::State},
     processes::lrp::{
-        actual::{Actual, ActualKey, Group, Presence, StopCause},
+        actual::{ActualKey, ActualRecord, Group, Presence, StopCause},
         command::LrpCommand,
         event::LrpEvent,
         guid::ProcessGuid,
-        rollout::{Order, Rollout, Stage},
+        rollout::{ReplacementOrder, Rollout, RolloutStage},
     },
 };
 
@@ -70,7 +70,7 @@ fn steady<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'a Rollou
 }
 
 /// Judges a running instance that gets a successor. Without a drain, only an update starts one.
-fn renewed(committed: &Committed, key: &ActualKey, actual: &Actual) -> Option<String> {
+fn renewed(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
     let rollout = steady(committed, &key.guid)?;
     if !is_undisturbed(committed, actual) {
         return None;
@@ -96,14 +96,14 @@ fn is_in_progress(state: &State, rollout: &Rollout, group: &Group) -> bool {
 }
 
 /// The mistake if an update replaces an instance that has the wanted version.
-fn is_spared(committed: &Committed, key: &ActualKey, actual: &Actual) -> Option<String> {
+fn is_spared(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
     let rollout = steady(committed, &key.guid)?;
     (actual.version == rollout.wanted)
         .then(|| format!("an instance of the wanted version {} is replaced", rollout.wanted))
 }
 
 /// Judges an index that gets another version. A copy that has it already must continue instead.
-fn started_beside(committed: &Committed, key: &ActualKey, new: &Actual) -> Option<String> {
+fn started_beside(committed: &Committed, key: &ActualKey, new: &ActualRecord) -> Option<String> {
     let rollout = steady(committed, &key.guid)?;
     let copy = committed.after.lrps.group(key)?.evacuating.as_ref()?;
     let has_it = copy.version == rollout.wanted && new.version == rollout.wanted;
@@ -112,7 +112,7 @@ fn started_beside(committed: &Committed, key: &ActualKey, new: &Actual) -> Optio
 }
 
 /// Judges the end of an old copy. While a cell is drained, the newer copy may replace it sooner.
-fn retired(committed: &Committed, key: &ActualKey, old: &Actual) -> Option<String> {
+fn retired(committed: &Committed, key: &ActualKey, old: &ActualRecord) -> Option<String> {
     let (before, after) = (&committed.before.lrps, &committed.after.lrps);
     let update = before.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
     let now = steady(committed, &key.guid).filter(|_| after.is_desired(key))?;
@@ -135,21 +135,22 @@ fn retired(committed: &Committed, key: &ActualKey, old: &Actual) -> Option<Strin
     judged();
     let is_replaced = new.is_running() && new.version == now.wanted;
     // Beside the canaries, instances may get the good version back. After a failure, the newer copy stays.
-    let is_final = matches!(now.stage, Stage::Rolling | Stage::Complete);
+    let is_final = matches!(now.stage, RolloutStage::Rolling | RolloutStage::Complete);
     if old.version == now.wanted && !is_replaced && is_final {
         return Some(format!("a copy of the wanted version {} is given up", now.wanted));
     }
-    let starts_first = [update.rules, now.rules].iter().all(|rules| rules.order == Order::StartFirst);
+    let starts_first =
+        [update.rules, now.rules].iter().all(|rules| rules.order == ReplacementOrder::StartFirst);
     let healthy_for = update.rules.healthy_for().min(now.rules.healthy_for());
     let proved = committed.after.log_time().since(new.since);
-    let is_judged = starts_first && now.stage != Stage::Halted;
+    let is_judged = starts_first && now.stage != RolloutStage::Halted;
     (is_judged && new.is_running() && new.version != old.version && proved < healthy_for)
         .then(|| format!("the new copy was healthy for {proved:?}, and not for {healthy_for:?}"))
 }
 
 /// Whether the cell of a record is there, and not drained, before and after the entry, and the entry neither
 /// relabels it nor moves instances.
-fn is_undisturbed(committed: &Committed, actual: &Actual) -> bool {
+fn is_undisturbed(committed: &Committed, actual: &ActualRecord) -> bool {
     let Some(instance) = actual.instance() else { return true };
     let states = [&committed.before, &committed.after];
     let is_relabelled =

@@ -13,7 +13,7 @@ use capstan_model::{
         event::Event,
     },
     processes::{
-        lrp::{command::LrpCommand, desired::Desired, event::LrpEvent},
+        lrp::{command::LrpCommand, desired::DesiredRecord, event::LrpEvent},
         task::{TaskEvent, command::TaskCommand},
     },
     time::Timestamp,
@@ -157,7 +157,7 @@ impl WishesAreDoneOnce {
 }
 
 /// Whether a call of Diego's API created this LRP. An `apply` may create it again with the same mark.
-fn is_desired(committed: &Committed, desired: &Desired) -> bool {
+fn is_desired(committed: &Committed, desired: &DesiredRecord) -> bool {
     committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Desire(desire)) => {
             reply.is_ok() && desire.guid == desired.guid && desire.changeable == unranked(desired).changeable
@@ -167,7 +167,7 @@ fn is_desired(committed: &Committed, desired: &Desired) -> bool {
 }
 
 /// Whether a call of Diego's API with a mark made this change. Other changes may repeat the mark.
-fn is_marked(committed: &Committed, before: &Desired, after: &Desired) -> bool {
+fn is_marked(committed: &Committed, before: &DesiredRecord, after: &DesiredRecord) -> bool {
     let updates = committed.commands.iter().filter_map(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Update(update)) if reply.is_ok() && update.guid == after.guid => {
             Some(&update.update)
@@ -179,7 +179,7 @@ fn is_marked(committed: &Committed, before: &Desired, after: &Desired) -> bool {
 }
 
 /// Without the facts about its hosts that the cluster sets.
-fn unranked(desired: &Desired) -> Desired {
+fn unranked(desired: &DesiredRecord) -> DesiredRecord {
     let mut desired = desired.clone();
     desired.changeable.host_ranks.clear();
     desired.changeable.has_route_options = false;

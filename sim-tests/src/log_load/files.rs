@@ -9,7 +9,7 @@ use std::{
 
 use capstan_api::ports::{JobOutputPiece, ReadJobLog};
 use capstan_guardian::{
-    captured::{Captured, STREAM_BYTES_MAX},
+    captured::{CapturedOutput, STREAM_BYTES_MAX},
     output::Stream,
     protocol::OutputPiece,
 };
@@ -52,9 +52,9 @@ impl SimLogs {
     }
 
     /// Returns the tail; `None` for other programs.
-    pub(crate) fn end(&self, tried: Try) -> Option<Captured> {
+    pub(crate) fn end(&self, tried: Try) -> Option<CapturedOutput> {
         self.lock().get_mut(&tried)?.ended.get_or_insert_with(Instant::now);
-        let tail = self.tail(tried, 0).map(|tail| Captured { bytes: tail.bytes, dropped: tail.start });
+        let tail = self.tail(tried, 0).map(|tail| CapturedOutput { bytes: tail.bytes, dropped: tail.start });
         Some(tail.unwrap_or_default())
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use capstan_model::{
     machine::state::State,
-    processes::lrp::{actual::Phase, desired::Desired},
+    processes::lrp::{actual::InstancePhase, desired::DesiredRecord},
 };
 use http::{Method, Request};
 
@@ -49,9 +49,9 @@ pub(crate) async fn call(world: &World, method: Method, path: &str) {
     }
 }
 
-fn is_restless(state: &State, desired: &Desired) -> bool {
+fn is_restless(state: &State, desired: &DesiredRecord) -> bool {
     let mut records = state.lrps.groups_of(&desired.guid).flat_map(|(_, group)| group.records());
-    let crashes = records.any(|(_, actual)| actual.phase == Phase::Crashed);
+    let crashes = records.any(|(_, actual)| actual.phase == InstancePhase::Crashed);
     let rollout = state.lrps.rollout(desired.guid.as_str());
     let returns = rollout.is_some_and(|rollout| rollout.is_active() && rollout.good.is_some());
     let has_no_cell = desired.definition.sandbox.cell.is_some_and(|node| state.is_gone(node));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use capstan_model::{cluster::members::JoinToken, ids::DiskId, sometimes};
-use capstan_raft_store::{identity, peer::Joined};
+use capstan_raft_store::{identity, peer::JoinResult};
 use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
 
 use crate::{
@@ -72,7 +72,7 @@ fn draw(rng: &mut SmallRng) -> Mishap {
 }
 
 /// Asks one of the members in the token.
-async fn ask(world: &World, rng: &mut SmallRng, token: &JoinToken, machine: &Endpoint) -> Option<Joined> {
+async fn ask(world: &World, rng: &mut SmallRng, token: &JoinToken, machine: &Endpoint) -> Option<JoinResult> {
     let address = token.addresses.choose(rng)?;
     match world.machines.net.join(token, address, machine).await {
         Ok(joined) => Some(joined),
@@ -86,7 +86,7 @@ async fn ask(world: &World, rng: &mut SmallRng, token: &JoinToken, machine: &End
 
 /// Notes the id of a new node on its disk. Returns whether the machine can start as this node. Otherwise it
 /// has to ask again.
-fn adopt(machine: &Machine, rng: &mut SmallRng, joined: &Joined, mishap: Option<Mishap>) -> bool {
+fn adopt(machine: &Machine, rng: &mut SmallRng, joined: &JoinResult, mishap: Option<Mishap>) -> bool {
     let new_disk = DiskId(rng.random());
     match mishap {
         None => {}

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_model::{auth::token::SecretHash, cluster::members::JoinToken, sometimes};
 use capstan_node::net::worker::admission::{self, Application};
-use capstan_raft_store::peer::{JoinRefusal, JoinRequest, Joined};
+use capstan_raft_store::peer::{JoinRefusal, JoinRequest, JoinResult};
 use futures::FutureExt;
 use tokio::sync::oneshot;
 
@@ -32,7 +32,7 @@ impl Net {
         token: &JoinToken,
         address: &str,
         machine: &Endpoint,
-    ) -> Result<Joined, NotJoined> {
+    ) -> Result<JoinResult, NotJoined> {
         let request = JoinRequest {
             invitation: token.id,
             hash: token.hash(),
@@ -52,7 +52,7 @@ impl Net {
         &self,
         address: &str,
         application: Application,
-    ) -> Result<Joined, NotJoined> {
+    ) -> Result<JoinResult, NotJoined> {
         self.apply_at(address, |services| async move {
             prove(admission::invitation(&services.cluster, application.invitation), application.hash)?;
             admission::admit(&services.cluster, application).await
@@ -65,9 +65,9 @@ impl Net {
         &self,
         address: &str,
         decide: impl FnOnce(Services) -> F + Send + 'static,
-    ) -> Result<Joined, NotJoined>
+    ) -> Result<JoinResult, NotJoined>
     where
-        F: Future<Output = Result<Joined, JoinRefusal>> + Send + 'static,
+        F: Future<Output = Result<JoinResult, JoinRefusal>> + Send + 'static,
     {
         let Some((to, arrives_after)) = self.way_in(address) else { return Err(NotJoined::Unanswered) };
         tokio::time::sleep(arrives_after).await;

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use capstan_client::cluster::LrpApplied;
 use capstan_model::{
     machine::state::State,
-    processes::lrp::{desired::Desired, rollout},
+    processes::lrp::{desired::DesiredRecord, rollout},
 };
 use http::{Method, Response, StatusCode, header::IF_MATCH};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
@@ -90,7 +90,7 @@ impl RolloutLoad {
 }
 
 /// Whether an update waits for a promotion.
-pub(crate) fn waits(state: &State, desired: &Desired) -> bool {
+pub(crate) fn waits(state: &State, desired: &DesiredRecord) -> bool {
     rollout::status(state, desired, state.log_time()).is_some_and(|status| status.waits_for_promotion)
 }
 

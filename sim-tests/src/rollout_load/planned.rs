@@ -10,9 +10,9 @@ use capstan_model::{
     machine::{state::State, versions::UPDATES},
     placement::auction::work::work_that_fits,
     processes::lrp::{
-        actual::{Actual, InstanceKey, Phase},
+        actual::{ActualRecord, InstanceKey, InstancePhase},
         guid::ProcessGuid,
-        rollout::{Order, Stage},
+        rollout::{ReplacementOrder, RolloutStage},
     },
     sometimes,
 };
@@ -133,7 +133,7 @@ fn end(state: &State, guid: &ProcessGuid) -> Option<End> {
         return is_final.then_some(End::Unplaced);
     }
     let is_waiting = waits(state, desired);
-    let is_complete = state.lrps.rollout(guid.as_str())?.stage == Stage::Complete;
+    let is_complete = state.lrps.rollout(guid.as_str())?.stage == RolloutStage::Complete;
     let has_all = instances(state, guid).len() == desired.instances() as usize;
     let is_quiet = state.lrps.groups_of(guid).all(|(_, group)| group.records().count() == 1);
     match (has_all && is_quiet, is_complete, is_waiting) {
@@ -145,8 +145,8 @@ fn end(state: &State, guid: &ProcessGuid) -> Option<End> {
 
 /// The indexes that find no cell.
 fn unplaced(state: &State, guid: &ProcessGuid) -> impl Iterator<Item = u32> {
-    let has_no_cell = |actual: &Actual| match &actual.phase {
-        Phase::Unclaimed { placement_error } => !placement_error.is_empty(),
+    let has_no_cell = |actual: &ActualRecord| match &actual.phase {
+        InstancePhase::Unclaimed { placement_error } => !placement_error.is_empty(),
         _ => false,
     };
     let groups = state.lrps.groups_of(guid);
@@ -204,7 +204,8 @@ fn differs(
     // If an index is removed while another one stops its old instance first, two instances end at once. The
     // plan expects both to have ended, but the removed one may still take room on the planned cell.
     let mut removed = before.iter().filter(|(index, _)| !after.contains_key(index));
-    let may_differ = rules.order == Order::StopFirst && removed.any(|(_, it)| planned.contains(&name(it)));
+    let may_differ =
+        rules.order == ReplacementOrder::StopFirst && removed.any(|(_, it)| planned.contains(&name(it)));
     let is_expected = cells == planned || may_differ;
     (is_sure && !before.is_empty() && !is_expected).then(|| format!("it used {cells:?}"))
 }

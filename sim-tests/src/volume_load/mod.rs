@@ -18,7 +18,7 @@ use capstan_model::{
         lrp::cell::cell_id,
         volumes::{self, VolumeCommand, VolumeName},
     },
-    requests::{job::Phase, request::LiveRequest},
+    requests::{job::JobPhase, request::LiveRequest},
 };
 use http::{Method, StatusCode};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
@@ -77,7 +77,7 @@ impl VolumeLoad {
 
 /// Whether a step waits for a volume that is gone, or for memory that instances may never free.
 pub(crate) fn is_stuck(state: &State, live: &LiveRequest) -> bool {
-    live.chain().places().filter(|job| live.job_at(*job).phase == Phase::Ready).any(|job| {
+    live.chain().places().filter(|job| live.job_at(*job).phase == JobPhase::Ready).any(|job| {
         let Some(needs) = live.terms.part(job).map(|part| &part.needs) else { return false };
         let mut cells = state.records().filter_map(|record| state.lrps.cell_of(record.incarnation));
         let is_full = cells.any(|cell| {

@@ -11,7 +11,7 @@ use capstan_model::{
     machine::{command::Command, versions},
 };
 use capstan_node::{config::worker_identity::WorkerIdentity, net::worker::admission::Application};
-use capstan_raft_store::peer::Joined;
+use capstan_raft_store::peer::JoinResult;
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use tokio::{task::JoinSet, time::sleep};
 
@@ -81,7 +81,7 @@ async fn join(world: World, seed: u64) {
             }
         }
     };
-    let Joined { cluster, node, peers: servers, .. } = joined;
+    let JoinResult { cluster, node, peers: servers, .. } = joined;
     machine.make_worker(WorkerIdentity {
         cluster,
         node,

@@ -4,14 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
     machine::state::State,
-    placement::assignment::{Assignment, Report},
-    processes::task::Outcome,
+    placement::assignment::{Assignment, HostReport},
+    processes::task::TaskResult,
     requests::command::{TryEnd, TryId, TryReport},
     sometimes,
     time::Timestamp,
 };
 use capstan_node::net::{
-    link::{Link, Reported},
+    link::{Link, ReportOutcome},
     worker::connection::Dialer,
 };
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
@@ -37,12 +37,12 @@ pub(super) async fn lie(world: World, position: usize, seed: u64) {
             continue;
         };
         let oracle = Arc::clone(&machines.oracle);
-        if let Report::TaskEnded { guid, .. } = &lie {
+        if let HostReport::TaskEnded { guid, .. } = &lie {
             oracle.observe(&Observation::LiedAbout { worker: liar, task: guid.as_str() });
         }
         let told = async move {
             match link.report(lie.clone()).await {
-                Ok(Reported::Accepted) => {
+                Ok(ReportOutcome::Accepted) => {
                     oracle.violated(
                         "a worker changes only its own work",
                         format!("node {liar} reported {lie:?}"),
@@ -56,27 +56,27 @@ pub(super) async fn lie(world: World, position: usize, seed: u64) {
 }
 
 /// Reports that would end the work of other machines.
-fn lies(state: &State, liar: Place) -> Vec<Report> {
+fn lies(state: &State, liar: Place) -> Vec<HostReport> {
     let mut lies = Vec::new();
     for record in state.records().filter(|record| record.incarnation.node.0 != liar) {
         let theirs = Assignment::of(state, record.incarnation);
-        lies.extend(theirs.instances.iter().map(|(guid, given)| Report::Crashed {
+        lies.extend(theirs.instances.iter().map(|(guid, given)| HostReport::Crashed {
             key: given.key.clone(),
             instance_guid: *guid,
             reason: "a lie".into(),
             cause: None,
         }));
-        lies.extend(theirs.tasks.values().map(|task| Report::TaskEnded {
+        lies.extend(theirs.tasks.values().map(|task| HostReport::TaskEnded {
             guid: task.guid.clone(),
             created_at: task.created_at,
-            outcome: Outcome { failed: false, failure_reason: "".into(), result: "a lie".into() },
+            outcome: TaskResult { failed: false, failure_reason: "".into(), result: "a lie".into() },
         }));
         lies.extend(state.running_under(record.incarnation).map(|running| completed(running.id)));
     }
     lies
 }
 
-fn completed(TryId { request, job, try_no, epoch, .. }: TryId) -> Report {
+fn completed(TryId { request, job, try_no, epoch, .. }: TryId) -> HostReport {
     let report = TryReport {
         end: TryEnd::Complete,
         exit: 0,
@@ -89,7 +89,7 @@ fn completed(TryId { request, job, try_no, epoch, .. }: TryId) -> Report {
         skipped: false,
         artifact: None,
     };
-    Report::TryEnded { request, job, try_no, epoch, report: Box::new(report) }
+    HostReport::TryEnded { request, job, try_no, epoch, report: Box::new(report) }
 }
 
 /// Opens a second connection with the key of the worker, and sends random bytes.

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use capstan_api::{
-    Api, Parts as ApiParts,
+    Api, ApiParts,
     ports::{Authorities, NodeHealth},
 };
 use capstan_client::cluster::Diagnosis;
@@ -47,7 +47,7 @@ use capstan_node::{
     },
 };
 use capstan_raft_store::{
-    cluster::{self, Options, Parts, Started},
+    cluster::{self, NodeEnvironment, Options, StartedCluster},
     engine::Disk,
     handle::ClusterHandle,
     peer::{KnownPeer, NodeFacts, Transport},
@@ -102,7 +102,7 @@ impl NodeParts {
     /// Starts the node, and runs the work that arrives, until its tasks are dropped.
     pub(super) async fn run(self, mut jobs: mpsc::UnboundedReceiver<Job>) {
         let entropy = Arc::new(SimEntropy::new(self.entropy_seed));
-        let parts = Parts {
+        let parts = NodeEnvironment {
             clock: Arc::clone(&self.clock) as _,
             entropy: Arc::clone(&entropy) as _,
             disk: Arc::clone(&self.disk),
@@ -135,7 +135,7 @@ impl NodeParts {
         self.clock.set_behind(self.ground.versions.known_for());
         let started = cluster::start(options, parts).await;
         self.clock.set_behind(Duration::ZERO);
-        let Started { handle, peers } = match started {
+        let StartedCluster { handle, peers } = match started {
             Ok(started) => started,
             Err(error) => return self.did_not_start(&error),
         };

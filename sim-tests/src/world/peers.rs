@@ -15,7 +15,7 @@ use capstan_node::net::{
 };
 use capstan_node::rpc::tries::Tries;
 use capstan_raft_store::peer::{
-    Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerRefusal, PeerReply, PeerRequest,
+    Introduction, JoinRefusal, JoinRequest, JoinResult, PeerIdentity, PeerRefusal, PeerReply, PeerRequest,
     PeerService,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
@@ -83,7 +83,7 @@ impl PeerService for PeerServices {
         self.store.invitation(id)
     }
 
-    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>> {
+    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
         self.store.join(request)
     }
 }

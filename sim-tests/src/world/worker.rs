@@ -6,7 +6,7 @@ use capstan_api::ports::SecretError;
 use capstan_model::{
     blobs::BlobError,
     ids::{Incarnation, NodeId},
-    placement::assignment::{Assignment, Report},
+    placement::assignment::{Assignment, HostReport},
     secrets::SecretName,
     sometimes,
 };
@@ -15,8 +15,8 @@ use capstan_node::{
     config::worker_identity::WorkerIdentity,
     net::{
         blobs::{BlobCall, BlobReply},
-        link::{Link, LinkError, Reported},
-        worker::connection::{CallHandler, Connection, Ended, WorkerLink, WorkerParts},
+        link::{Link, LinkError, ReportOutcome},
+        worker::connection::{CallHandler, Connection, DisconnectReason, WorkerLink, WorkerParts},
     },
     rpc::tries::TryList,
     work::executor::{Executor, lease},
@@ -119,7 +119,7 @@ impl Machines {
 impl World {
     /// Runs a second process on a copy of a worker's data directory, until the cluster refuses it. It has no
     /// guardian, and so starts nothing.
-    pub async fn run_copy(&self, worker: Place) -> Ended {
+    pub async fn run_copy(&self, worker: Place) -> DisconnectReason {
         let machine = self.machines.machine(worker);
         machine.note_copy();
         let identity = machine.change_identity(|_| {});
@@ -137,7 +137,7 @@ fn echo(worker: Place) -> CallHandler {
 }
 
 /// Ends an incarnation that the cluster refuses, as a real worker does.
-fn end_as_told(Watcher { node, incarnation_no, machines }: &Watcher, ended: &Ended) {
+fn end_as_told(Watcher { node, incarnation_no, machines }: &Watcher, ended: &DisconnectReason) {
     if !machines.is_current(*node, *incarnation_no) {
         return;
     }
@@ -145,13 +145,13 @@ fn end_as_told(Watcher { node, incarnation_no, machines }: &Watcher, ended: &End
     let is_removed =
         machines.oracle.committed_state().workers.get(NodeId(*node)).is_none_or(|it| it.is_revoked);
     match ended {
-        Ended::Revoked if is_removed => {
+        DisconnectReason::Revoked if is_removed => {
             sometimes!("a worker learns that it was removed, and ends");
             machines.dismiss(*node);
         }
-        Ended::Lost => machines.begin_again(*node, Loss::Process),
+        DisconnectReason::Lost => machines.begin_again(*node, Loss::Process),
         // The copy has taken its place. Its supervisor starts it again.
-        Ended::Refused { .. } if machines.machine(*node).was_copied() => {
+        DisconnectReason::Refused { .. } if machines.machine(*node).was_copied() => {
             machines.begin_again(*node, Loss::Process);
         }
         _ => machines.stopped(
@@ -189,7 +189,7 @@ impl Link for WatchedLink {
         self.link.changes()
     }
 
-    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, LinkError>> {
+    fn report(&self, report: HostReport) -> BoxFuture<'static, Result<ReportOutcome, LinkError>> {
         self.link.report(report)
     }
 

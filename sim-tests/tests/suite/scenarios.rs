@@ -6,9 +6,9 @@ use capstan_model::{
     ids::{Incarnation, VariableName},
     machine::{command::Command, state::State},
     processes::lrp::{
-        action::{Action, Kind, Run},
+        action::{Action, ActionKind, Run},
         command::{Desire, LrpCommand},
-        definition::{Changeable, Definition},
+        definition::{Definition, MutableFields},
     },
 };
 use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
@@ -305,13 +305,13 @@ fn a_cluster_that_writes_without_end_is_noticed() {
 /// An LRP with three instances that run until they are stopped.
 pub(crate) fn three_that_serve() -> Command {
     let serve = Run { path: "serve".into(), user: "vcap".into(), ..Run::default() };
-    let action = Action { kinds: vec![Kind::Run(serve)] };
+    let action = Action { kinds: vec![ActionKind::Run(serve)] };
     let definition =
         Definition { domain: "apps".into(), rootfs: "preloaded:sim".into(), action, ..Definition::default() };
     Command::Lrp(LrpCommand::Desire(Arc::new(Desire {
         guid: "web".parse().expect("a legal guid"),
         definition: Arc::new(definition),
-        changeable: Changeable { instances: 3, ..Changeable::default() },
+        changeable: MutableFields { instances: 3, ..MutableFields::default() },
         draw: 1,
     })))
 }

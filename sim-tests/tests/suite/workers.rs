@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use capstan_model::ids::NodeId;
-use capstan_node::net::{link::Link, worker::connection::Ended};
+use capstan_node::net::{link::Link, worker::connection::DisconnectReason};
 use capstan_sim_tests::{
     disk::Loss,
     net::Rule,
@@ -105,7 +105,7 @@ fn the_copy_of_a_connected_worker_is_refused() {
         let (jobs, original) =
             (machines.processes.running(), machines.link(worker).map(|link| link.incarnation()));
         let ended = timeout(Duration::from_secs(60), world.run_copy(worker)).await;
-        assert!(matches!(ended, Ok(Ended::Refused { .. })), "{ended:?}");
+        assert!(matches!(ended, Ok(DisconnectReason::Refused { .. })), "{ended:?}");
         let recorded =
             machines.oracle.committed_state().record(NodeId(worker)).map(|record| record.incarnation);
         assert_eq!((machines.processes.running(), recorded), (jobs, original));

@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use capstan_container::request::{ImageRequest, Invocation, Launch, Pulled, Store};
+use capstan_container::request::{ImageRequest, Invocation, Launch, PulledImage, Store};
 use nix::sys::prctl;
 use serde::Serialize;
 
@@ -107,7 +107,7 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
     };
     let pull = ImageRequest::Pull { store: store.clone(), image: image.to_owned(), progress: None };
     let output = capstan(program, pull.invocation()).stderr(Stdio::inherit()).output()?;
-    let pulled: Pulled = serde_json::from_slice(&output.stdout).context("the pull has failed")?;
+    let pulled: PulledImage = serde_json::from_slice(&output.stdout).context("the pull has failed")?;
     let launch = Launch {
         guid: String::new(),
         store,

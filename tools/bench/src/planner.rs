@@ -4,10 +4,10 @@ use std::{path::PathBuf, time::Instant};
 
 use capstan_model::{
     ids::{Incarnation, NodeId},
-    placement::auction::{Auction, Bidder, Constraints, Item, Standing, Work, plan},
+    placement::auction::{Auction, AuctionWork, Bidder, CellAvailability, Constraints, Item, plan},
     processes::lrp::{
-        actual::{ActualKey, Needs},
-        cell::{Capacity, RootfsProviders, Used},
+        actual::{ActualKey, ResourceNeeds},
+        cell::{Capacity, RootfsProviders, UsedResources},
         guid::Guid,
         tag::ModificationTag,
     },
@@ -95,19 +95,19 @@ fn bidder(node: u64, cells: u64, instances: u32) -> Bidder {
         incarnation: Incarnation { node: NodeId(node), boot: 1, nonce: node },
         zone: ZONES[node as usize % ZONES.len()].into(),
         capacity: Capacity { memory_mb: share * 192, disk_mb: share * 192, containers: share * 3 / 2 + 1 },
-        used: Used::default(),
+        used: UsedResources::default(),
         rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
         tasks: 0,
-        standing: Standing::Open,
+        standing: CellAvailability::Open,
         ports: vec![],
     }
 }
 
-fn waiting(lrp: u32, index: u32) -> Work {
+fn waiting(lrp: u32, index: u32) -> AuctionWork {
     let guid: Guid = format!("lrp-{lrp}").parse().expect("letters, digits and a hyphen are a valid guid");
-    Work {
+    AuctionWork {
         item: Item::Instance { key: ActualKey { guid, index }, tag: ModificationTag { epoch: 1, index: 0 } },
-        needs: Needs { memory_mb: 128, disk_mb: 128 },
+        needs: ResourceNeeds { memory_mb: 128, disk_mb: 128 },
         rootfs: "preloaded:host".into(),
         constraints: Constraints::default(),
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use capstan_api::ports::MetricsPage;
 use capstan_model::{
     ids::VariableName,
-    machine::command::{Command, Condition},
+    machine::command::{Command, WriteCondition},
 };
 use capstan_node::config::telemetry::Metrics;
 use capstan_raft_store::handle::{ClusterHandle, ProposeOptions};
@@ -68,7 +68,8 @@ struct Proposer {
 impl Caller for Proposer {
     async fn call(&mut self) -> anyhow::Result<()> {
         let name: VariableName = self.workload.key().parse()?;
-        let command = Command::PutVariable { name, value: self.workload.value(), condition: Condition::Any };
+        let command =
+            Command::PutVariable { name, value: self.workload.value(), condition: WriteCondition::Any };
         self.cluster.propose(command, ProposeOptions::client()).await?.reply?;
         Ok(())
     }

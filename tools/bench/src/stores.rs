@@ -18,7 +18,7 @@ use capstan_node::{
     os::{clock::SystemClock, entropy::SystemEntropy},
 };
 use capstan_raft_store::{
-    cluster::{self, Options, Parts, Started},
+    cluster::{self, NodeEnvironment, Options, StartedCluster},
     engine::RocksDisk,
     handle::{ClusterHandle, ProposeOptions},
     peer::{KnownPeer, NodeFacts},
@@ -94,14 +94,14 @@ pub(crate) async fn start_on(folder: &Path, count: u64, clock: Arc<dyn Clock>) -
                 .collect(),
             seeds: Vec::new(),
         };
-        let parts = Parts {
+        let parts = NodeEnvironment {
             clock: clock.clone(),
             entropy: Arc::new(SystemEntropy),
             disk: Arc::new(RocksDisk::open(&data)?),
             transport: Arc::new(net.clone()),
             fatal: Arc::new(ExitOnFatal),
         };
-        let Started { handle, peers } = cluster::start(options, parts).await?;
+        let StartedCluster { handle, peers } = cluster::start(options, parts).await?;
         handle.begin_reports();
         net.serve(listener, peers);
         nodes.push(Store { handle, net });

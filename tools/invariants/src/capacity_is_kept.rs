@@ -6,7 +6,7 @@ use capstan_model::{
     ids::Incarnation,
     machine::event::Event,
     processes::{
-        lrp::{actual::Phase, cell::Cell, event::LrpEvent},
+        lrp::{actual::InstancePhase, cell::Cell, event::LrpEvent},
         task::{self, TaskEvent},
     },
 };
@@ -38,12 +38,14 @@ impl Invariant for CapacityIsKept {
                 }
                 Event::Lrp(LrpEvent::ActualChanged { before, after, .. }) => {
                     match (&before.phase, &after.phase) {
-                        (Phase::Unclaimed { .. }, Phase::Claimed { instance, .. }) => Some(instance.cell),
+                        (InstancePhase::Unclaimed { .. }, InstancePhase::Claimed { instance, .. }) => {
+                            Some(instance.cell)
+                        }
                         _ => None,
                     }
                 }
                 Event::Task(TaskEvent::Changed { after, .. }) => match after.phase {
-                    task::Phase::Running { cell } => Some(cell),
+                    task::TaskPhase::Running { cell } => Some(cell),
                     _ => None,
                 },
                 // A drained cell keeps its work too when its node restarts.

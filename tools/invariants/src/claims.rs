@@ -9,7 +9,7 @@ use capstan_model::{
         command::{CreateRequest, TryEnd},
         event::{AfterTry, EndedTry, WorkflowEvent},
         placement::hosts::{Host, HostOf},
-        steps::Shape,
+        steps::FrameShape,
         terms::RequestPolicy,
     },
 };
@@ -173,8 +173,8 @@ impl Claims {
         let Some((frame, step)) = frame.and_then(|frame| Some((frame, frame.step(ended.job)?))) else {
             return ended.then;
         };
-        let is_guarded = frame.shape == Shape::Guarded && ended.job == JobPlace(1);
-        let may_fail = is_guarded || step.continue_on_error || frame.shape == Shape::Finally;
+        let is_guarded = frame.shape == FrameShape::Guarded && ended.job == JobPlace(1);
+        let may_fail = is_guarded || step.continue_on_error || frame.shape == FrameShape::Finally;
         match ended.report.end {
             TryEnd::Stopped if is_guarded => AfterTry::Stopped,
             TryEnd::Failed | TryEnd::Unknown | TryEnd::KilledStopping if may_fail => AfterTry::Failed,

@@ -9,7 +9,7 @@ use capstan_model::{
         build::chain::{JobPlace, ValidChain},
         event::{AfterTry, WorkflowEvent},
         request::RequestState,
-        steps::{Shape, Workspace},
+        steps::{FrameShape, Workspace},
         terms::{RequestPolicy, RetryOf},
     },
 };
@@ -58,9 +58,11 @@ impl CompleteIsKept {
             WorkflowEvent::TryEnded(ended) if ended.then == AfterTry::Complete => {
                 let frame = self.claims.terms(request).frame.as_ref();
                 let runs_again = frame.is_some_and(|frame| match frame.shape {
-                    Shape::Guarded => ended.job.0 > 1 || self.claims.real_end(ended) != AfterTry::Complete,
+                    FrameShape::Guarded => {
+                        ended.job.0 > 1 || self.claims.real_end(ended) != AfterTry::Complete
+                    }
                     _ if frame.workspace != Workspace::None => ended.job.0 > 0,
-                    Shape::Each { .. } if ended.job.0 > 0 => {
+                    FrameShape::Each { .. } if ended.job.0 > 0 => {
                         frame.item(ended.job).is_none()
                             || frame.skips(ended.job)
                             || self.claims.real_end(ended) != AfterTry::Complete
@@ -89,7 +91,7 @@ impl CompleteIsKept {
         judged();
         let (ended, complete) = (self.ended.get(of), &self.complete[of]);
         let of_items = self.claims.terms(*of).frame.as_ref().zip(terms.frame.as_ref());
-        let of_items = of_items.filter(|(old, _)| matches!(old.shape, Shape::Each { .. }));
+        let of_items = of_items.filter(|(old, _)| matches!(old.shape, FrameShape::Each { .. }));
         // Before version 5, a list was complete although items had failed.
         if ended.is_none_or(|state| *state == RequestState::Complete && of_items.is_none()) {
             return Err(format!("request {of} has ended as {ended:?}"));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use capstan_model::{
     machine::{command::Command, event::Event},
     processes::lrp::{
-        actual::{Actual, Phase, Presence},
+        actual::{ActualRecord, InstancePhase, Presence},
         command::LrpCommand,
         crash::Restarts,
         event::LrpEvent,
@@ -43,10 +43,10 @@ impl Invariant for CrashesBackOff {
                 continue;
             }
             let follows = match (&before.phase, &after.phase) {
-                (Phase::Crashed, _) => is_due(now, before) && after.crash_count == before.crash_count,
+                (InstancePhase::Crashed, _) => is_due(now, before) && after.crash_count == before.crash_count,
                 (was, is) if was == is && was_healed(committed, after) => true,
                 _ if has_crashed(committed, before) => is_counted(now, before, after),
-                (_, Phase::Crashed) => false,
+                (_, InstancePhase::Crashed) => false,
                 _ => after.crash_count == before.crash_count,
             };
             if !follows {
@@ -58,7 +58,7 @@ impl Invariant for CrashesBackOff {
 }
 
 /// Whether the entry reports the crash of this record's instance, not that of a copy that evacuates.
-fn has_crashed(committed: &Committed, before: &Actual) -> bool {
+fn has_crashed(committed: &Committed, before: &ActualRecord) -> bool {
     let is_reported = committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Crashed { instance, .. }) => {
             before.instance() == Some(*instance) && reply.is_ok()
@@ -75,7 +75,7 @@ fn has_crashed(committed: &Committed, before: &Actual) -> bool {
 }
 
 /// Whether its cell reports this count of crashes, after a restart in place that the rules allow.
-fn was_healed(committed: &Committed, after: &Actual) -> bool {
+fn was_healed(committed: &Committed, after: &ActualRecord) -> bool {
     may_restart(after)
         && committed.commands.iter().any(|(command, _)| match command {
             Command::Lrp(LrpCommand::Healed { instance, crash_count, .. }) => {
@@ -85,7 +85,7 @@ fn was_healed(committed: &Committed, after: &Actual) -> bool {
         })
 }
 
-fn is_due(now: Timestamp, crashed: &Actual) -> bool {
+fn is_due(now: Timestamp, crashed: &ActualRecord) -> bool {
     judged();
     let count = crashed.crash_count;
     let quick_secs = match count {
@@ -100,11 +100,11 @@ fn is_due(now: Timestamp, crashed: &Actual) -> bool {
     may_restart(crashed) && wait.is_some_and(|wait| now >= crashed.since.after(wait))
 }
 
-fn may_restart(crashed: &Actual) -> bool {
+fn may_restart(crashed: &ActualRecord) -> bool {
     Restarts::of(crashed).count_max.is_none_or(|count_max| crashed.crash_count <= count_max)
 }
 
-fn is_counted(now: Timestamp, before: &Actual, after: &Actual) -> bool {
+fn is_counted(now: Timestamp, before: &ActualRecord, after: &ActualRecord) -> bool {
     if before.instance() == after.instance() {
         // The same entry first reports it as healthy and then as crashed.
         return after.crash_count == before.crash_count;
@@ -112,7 +112,7 @@ fn is_counted(now: Timestamp, before: &Actual, after: &Actual) -> bool {
     judged();
     let has_run_long = before.is_running() && now.since(before.since) > FORGOTTEN_AFTER;
     let count = if has_run_long { 1 } else { before.crash_count + 1 };
-    let waits = matches!(after.phase, Phase::Crashed);
+    let waits = matches!(after.phase, InstancePhase::Crashed);
     after.crash_count == count && waits == (count > AT_ONCE || !may_restart(after)) && after.since == now
 }
 

@@ -10,7 +10,7 @@ use capstan_model::{
         command::TryEnd,
         event::{AfterTry, WorkflowEvent},
         request::RequestState,
-        steps::Shape,
+        steps::FrameShape,
     },
 };
 
@@ -53,9 +53,9 @@ impl Invariant for EndsFollowJobs {
                         return Err(format!("index {}: a job is complete by {ended:?}", committed.index));
                     }
                     let counts = self.claims.terms(request).frame.as_ref().is_some_and(|frame| {
-                        let is_item = matches!(frame.shape, Shape::Each { .. } | Shape::Single);
+                        let is_item = matches!(frame.shape, FrameShape::Each { .. } | FrameShape::Single);
                         is_item && committed.after.allows(versions::V5)
-                            || matches!(frame.shape, Shape::Guarded | Shape::Finally)
+                            || matches!(frame.shape, FrameShape::Guarded | FrameShape::Finally)
                                 && frame.step(ended.job).is_some_and(|step| !step.continue_on_error)
                     });
                     jobs.passed_over.extend((counts && real_end != ended.then).then_some(real_end));

@@ -7,7 +7,7 @@ use capstan_model::{
     ids::Incarnation,
     machine::{event::Event, state::State},
     processes::lrp::{
-        actual::{Actual, ActualKey, Phase, Presence},
+        actual::{ActualKey, ActualRecord, InstancePhase, Presence},
         cell::Cell,
         event::LrpEvent,
     },
@@ -64,7 +64,9 @@ impl InstancesAreSpread {
             .filter(|event| matches!(event, Event::Lrp(_) | Event::Task(_) | Event::LabelsChanged { .. }));
         let (Some(event), None) = (happened.next(), happened.next()) else { return Ok(()) };
         let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event else { return Ok(()) };
-        let (Phase::Unclaimed { .. }, Phase::Claimed { instance, .. }) = (&before.phase, &after.phase) else {
+        let (InstancePhase::Unclaimed { .. }, InstancePhase::Claimed { instance, .. }) =
+            (&before.phase, &after.phase)
+        else {
             return Ok(());
         };
         if self.formed.get(key) != Some(&self.changed) {
@@ -104,7 +106,7 @@ fn mates(state: &State, key: &ActualKey) -> BTreeMap<Incarnation, usize> {
     let mut mates = BTreeMap::new();
     for (_, group) in state.lrps.groups_of(&key.guid) {
         let is_replaced =
-            |old: &Actual| group.instance.as_ref().is_some_and(|new| new.version != old.version);
+            |old: &ActualRecord| group.instance.as_ref().is_some_and(|new| new.version != old.version);
         let staying = group.records().filter(|(_, actual)| !is_replaced(actual));
         for instance in staying.filter_map(|(_, actual)| actual.instance()) {
             *mates.entry(instance.cell).or_default() += 1;
@@ -114,7 +116,7 @@ fn mates(state: &State, key: &ActualKey) -> BTreeMap<Incarnation, usize> {
 }
 
 /// The cells that can take an index.
-fn open<'a>(state: &'a State, key: &ActualKey, actual: &Actual) -> Vec<&'a Cell> {
+fn open<'a>(state: &'a State, key: &ActualKey, actual: &ActualRecord) -> Vec<&'a Cell> {
     let Some(program) = state.lrps.program(&key.guid, actual.version) else { return Vec::new() };
     let cells = state.lrps.cells().map(|(_, cell)| cell).filter(|cell| !cell.silent && !cell.evacuating);
     let can_take = |cell: &&Cell| {

@@ -4,7 +4,7 @@
 use capstan_model::{
     ids::Incarnation,
     machine::{command::Command, event::Event, state::State},
-    processes::lrp::{actual::Needs, command::LrpCommand, event::LrpEvent, restart::Restart},
+    processes::lrp::{actual::ResourceNeeds, command::LrpCommand, event::LrpEvent, restart::Restart},
 };
 
 use crate::{Committed, Invariant, used, verdicts::judged};
@@ -46,7 +46,7 @@ fn has_returned(committed: &Committed, me: Incarnation) -> bool {
 fn left_behind(state: &State, before: Incarnation, me: Incarnation, kept: &[u128]) -> Option<u128> {
     let host = state.lrps.cell_of(me)?;
     judged();
-    let has_room = |needs: Needs| {
+    let has_room = |needs: ResourceNeeds| {
         let mut used = used(state, host);
         used.take(needs);
         used.is_within(host.capacity)

@@ -7,7 +7,7 @@ use capstan_model::{
     machine::{event::Event, state::State, versions},
     processes::{
         lrp::{
-            actual::{Actual, ActualKey, Phase},
+            actual::{ActualKey, ActualRecord, InstancePhase},
             event::LrpEvent,
         },
         task::{self, TaskEvent},
@@ -33,7 +33,7 @@ impl Invariant for LabelsAreKept {
             let holds = match event {
                 Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) => {
                     match (&before.phase, after.instance()) {
-                        (Phase::Unclaimed { .. }, Some(instance)) => {
+                        (InstancePhase::Unclaimed { .. }, Some(instance)) => {
                             judged();
                             // A later placement of another version may have another limit.
                             let is_alone = state.lrps.on_cell(instance.cell).all(|other| {
@@ -49,7 +49,7 @@ impl Invariant for LabelsAreKept {
                     }
                 }
                 Event::Task(TaskEvent::Changed { after, .. }) => match after.phase {
-                    task::Phase::Running { cell } => {
+                    task::TaskPhase::Running { cell } => {
                         matches(state, cell.node, &after.definition.sandbox.selector)
                     }
                     _ => true,
@@ -82,14 +82,14 @@ fn changes_rules(event: &Event) -> bool {
 }
 
 /// Whether the instance of a record was placed before the entry.
-fn was_there(committed: &Committed, actual: &Actual, key: &ActualKey) -> bool {
+fn was_there(committed: &Committed, actual: &ActualRecord, key: &ActualKey) -> bool {
     let group = committed.before.lrps.group(key);
     group.zip(actual.instance()).is_some_and(|(group, instance)| group.presence_of(instance).is_some())
 }
 
 /// Whether a machine has the labels that a record needs. A system instance needs those of the target version, and
 /// the node with its index.
-pub fn may_run(state: &State, key: &ActualKey, actual: &Actual, node: NodeId) -> bool {
+pub fn may_run(state: &State, key: &ActualKey, actual: &ActualRecord, node: NodeId) -> bool {
     let desired = state.lrps.desired(key.guid.as_str());
     if let Some(everywhere) = desired.and_then(|desired| desired.definition.everywhere.as_ref()) {
         return u64::from(key.index) == node.0 && matches(state, node, everywhere);
@@ -106,10 +106,10 @@ pub fn has_data_on(state: &State, key: &ActualKey, node: NodeId) -> bool {
 }
 
 /// Whether a cell has fewer other indexes of the LRP than `per_cell` allows.
-pub(super) fn has_place(state: &State, key: &ActualKey, actual: &Actual, cell: Incarnation) -> bool {
+pub(super) fn has_place(state: &State, key: &ActualKey, actual: &ActualRecord, cell: Incarnation) -> bool {
     let program = state.lrps.program(&key.guid, actual.version);
     let Some(per_cell) = program.and_then(|program| program.definition.per_cell) else { return true };
-    let is_here = |actual: &Actual| actual.instance().is_some_and(|instance| instance.cell == cell);
+    let is_here = |actual: &ActualRecord| actual.instance().is_some_and(|instance| instance.cell == cell);
     let others = state.lrps.groups_of(&key.guid).filter(|(other, _)| *other != key);
     others.filter(|(_, group)| group.records().any(|(_, actual)| is_here(actual))).count() < per_cell as usize
 }

@@ -40,8 +40,8 @@ use capstan_model::{
     auth::Author,
     ids::CommandId,
     machine::{
-        apply::Applied,
-        command::{Command, Idempotency, Opened, Sealed},
+        apply::ApplyOutput,
+        command::{Command, DecodedCommand, EncodedCommand, Idempotency},
         event::Event,
         reply::Reply,
         rows::RowChange,
@@ -49,8 +49,8 @@ use capstan_model::{
     },
     processes::{
         lrp::{
-            actual::{Actual, ActualKey},
-            cell::{Cell, Used},
+            actual::{ActualKey, ActualRecord},
+            cell::{Cell, UsedResources},
         },
         task,
         volumes::instance,
@@ -137,12 +137,18 @@ impl Committed {
     ///
     /// # Panics
     /// One of its commands cannot be decoded.
-    pub fn new(term: u64, sealed: &[Sealed], applied: Applied, before: State, after: State) -> Self {
-        let Applied { replies, events, rows } = applied;
+    pub fn new(
+        term: u64,
+        sealed: &[EncodedCommand],
+        applied: ApplyOutput,
+        before: State,
+        after: State,
+    ) -> Self {
+        let ApplyOutput { replies, events, rows } = applied;
         let (mut sent, mut commands) = (Vec::new(), Vec::new());
         for (sealed, (_, reply)) in sealed.iter().zip(replies) {
             let opened = sealed.open().expect("a command in the log can be decoded");
-            let Opened { author, idempotency, command } = opened;
+            let DecodedCommand { author, idempotency, command } = opened;
             sent.push(Sent { id: sealed.id, idempotency, author });
             commands.push((command, reply));
         }
@@ -159,8 +165,8 @@ impl Committed {
 }
 
 /// The resources that instances and tasks take of a cell, counted one by one.
-pub fn used(state: &State, cell: &Cell) -> Used {
-    let mut used = Used::default();
+pub fn used(state: &State, cell: &Cell) -> UsedResources {
+    let mut used = UsedResources::default();
     for (_, group) in state.lrps.groups() {
         for (_, actual) in group.records() {
             if actual.instance().is_some_and(|instance| instance.cell == cell.incarnation) {
@@ -169,7 +175,7 @@ pub fn used(state: &State, cell: &Cell) -> Used {
         }
     }
     for task in state.tasks.iter() {
-        if task.phase == (task::Phase::Running { cell: cell.incarnation }) {
+        if task.phase == (task::TaskPhase::Running { cell: cell.incarnation }) {
             used.take(task.definition.needs());
         }
     }
@@ -177,7 +183,7 @@ pub fn used(state: &State, cell: &Cell) -> Used {
 }
 
 /// Whether the labels, pins and fixed ports of a waiting record allow a cell. Reads every record.
-pub fn is_allowed(state: &State, key: &ActualKey, actual: &Actual, cell: &Cell) -> bool {
+pub fn is_allowed(state: &State, key: &ActualKey, actual: &ActualRecord, cell: &Cell) -> bool {
     let node = cell.incarnation.node;
     let program = state.lrps.program(&key.guid, actual.version).filter(|_| !actual.is_pinned());
     let home = program.and_then(|program| instance::home(state, key, &program.definition));

@@ -8,7 +8,7 @@ use std::{
 use capstan_model::{
     machine::event::Event,
     processes::lrp::{
-        actual::{Actual, ActualKey, Phase, Presence},
+        actual::{ActualKey, ActualRecord, InstancePhase, Presence},
         event::LrpEvent,
     },
 };
@@ -17,7 +17,7 @@ use crate::{Committed, Invariant, verdicts::judged};
 
 #[derive(Default)]
 pub(crate) struct RecordsAreUnique {
-    records: BTreeMap<(ActualKey, Presence), Arc<Actual>>,
+    records: BTreeMap<(ActualKey, Presence), Arc<ActualRecord>>,
     /// Every instance that any cell ever got.
     given: BTreeSet<u128>,
 }
@@ -55,7 +55,7 @@ impl RecordsAreUnique {
                 if known.as_ref() != Some(before) {
                     return Err("the record was different before");
                 }
-                let is_given = matches!(before.phase, Phase::Unclaimed { .. });
+                let is_given = matches!(before.phase, InstancePhase::Unclaimed { .. });
                 if let Some(instance) = after.instance()
                     && is_given
                     && !self.given.insert(instance.instance_guid)
@@ -75,10 +75,10 @@ impl RecordsAreUnique {
             LrpEvent::StopAsked { key, presence, cause } => {
                 let known = self.records.get_mut(&(key.clone(), *presence)).ok_or("there is no record")?;
                 match &mut Arc::make_mut(known).phase {
-                    Phase::Claimed { stopping, .. } | Phase::Running { stopping, .. } => {
+                    InstancePhase::Claimed { stopping, .. } | InstancePhase::Running { stopping, .. } => {
                         *stopping = Some(*cause);
                     }
-                    Phase::Unclaimed { .. } | Phase::Crashed => return Err("no cell has it"),
+                    InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => return Err("no cell has it"),
                 }
                 Ok(Some(key.clone()))
             }
@@ -97,7 +97,7 @@ impl RecordsAreUnique {
             LrpEvent::Adopted { key, presence, cell } => {
                 let known = self.records.get_mut(&(key.clone(), *presence)).ok_or("there is no record")?;
                 match &mut Arc::make_mut(known).phase {
-                    Phase::Claimed { instance, .. } | Phase::Running { instance, .. }
+                    InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. }
                         if instance.cell.node == cell.node && instance.cell.boot < cell.boot =>
                     {
                         instance.cell = *cell;

@@ -6,7 +6,7 @@ use capstan_model::{
     ids::NodeId,
     machine::{event::Event, versions::V6},
     processes::lrp::{
-        actual::{Actual, ActualKey, Phase, Presence},
+        actual::{ActualKey, ActualRecord, InstancePhase, Presence},
         crash::Restarts,
         event::LrpEvent,
     },
@@ -52,13 +52,13 @@ impl Invariant for RecordsChangeLegally {
     }
 }
 
-fn identity(actual: &Actual) -> Option<(u128, NodeId, u32)> {
+fn identity(actual: &ActualRecord) -> Option<(u128, NodeId, u32)> {
     actual.instance().map(|it| (it.instance_guid, it.cell.node, actual.version))
 }
 
 impl RecordsChangeLegally {
     /// Whether a new record continues an instance whose node was unreachable.
-    fn has_returned(&mut self, actual: &Actual) -> bool {
+    fn has_returned(&mut self, actual: &ActualRecord) -> bool {
         identity(actual).is_some_and(|it| self.removed.remove(&it))
     }
 
@@ -66,16 +66,16 @@ impl RecordsChangeLegally {
         &mut self,
         key: &ActualKey,
         presence: Presence,
-        actual: &Arc<Actual>,
+        actual: &Arc<ActualRecord>,
     ) -> Option<&'static str> {
         let is_new = self.epochs.insert((key.clone(), actual.tag.epoch));
         let begins = match presence {
             Presence::Ordinary => {
-                matches!(&actual.phase, Phase::Unclaimed { placement_error } if placement_error.is_empty())
+                matches!(&actual.phase, InstancePhase::Unclaimed { placement_error } if placement_error.is_empty())
                     && (actual.crash_count, actual.tag.index) == (0, 0)
             }
             Presence::Evacuating => {
-                matches!(actual.phase, Phase::Running { stopping: None, .. }) && actual.tag.index == 1
+                matches!(actual.phase, InstancePhase::Running { stopping: None, .. }) && actual.tag.index == 1
             }
         };
         match (is_new, begins) {
@@ -87,7 +87,7 @@ impl RecordsChangeLegally {
 }
 
 /// Whether a new record continues the old copy of its index, because an update was taken back.
-fn was_evacuating(committed: &Committed, key: &ActualKey, actual: &Actual) -> bool {
+fn was_evacuating(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> bool {
     committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::ActualRemoved { key: of, presence: Presence::Evacuating, actual: copy }) => {
             of == key && copy.instance().is_some() && copy.instance() == actual.instance()
@@ -96,40 +96,43 @@ fn was_evacuating(committed: &Committed, key: &ActualKey, actual: &Actual) -> bo
     })
 }
 
-fn wrong_change(before: &Actual, after: &Actual) -> Option<&'static str> {
+fn wrong_change(before: &ActualRecord, after: &ActualRecord) -> Option<&'static str> {
     // An update gives an index another definition. The index then waits for a cell again.
     let is_renewed = before.version != after.version;
     let is_same = is_renewed || (&before.domain, before.needs) == (&after.domain, after.needs);
     let is_next = after.tag.epoch == before.tag.epoch && after.tag.index == before.tag.index + 1;
     let may_follow = match (&before.phase, &after.phase) {
-        (_, Phase::Unclaimed { placement_error }) if is_renewed => {
+        (_, InstancePhase::Unclaimed { placement_error }) if is_renewed => {
             placement_error.is_empty() && after.crash_count == 0 && before.stopping().is_none()
         }
         _ if is_renewed => false,
         // Restarted in place.
-        (Phase::Claimed { stopping: None, .. }, same) if before.phase == *same => {
+        (InstancePhase::Claimed { stopping: None, .. }, same) if before.phase == *same => {
             after.crash_count > before.crash_count
         }
-        (Phase::Unclaimed { .. }, Phase::Claimed { stopping: None, .. }) => true,
-        (Phase::Unclaimed { .. }, Phase::Unclaimed { placement_error }) => {
+        (InstancePhase::Unclaimed { .. }, InstancePhase::Claimed { stopping: None, .. }) => true,
+        (InstancePhase::Unclaimed { .. }, InstancePhase::Unclaimed { placement_error }) => {
             !placement_error.is_empty() || Restarts::of(after).has_run && !Restarts::of(before).has_run
         }
         (
-            Phase::Claimed { instance: was, stopping: None }
-            | Phase::Running { instance: was, stopping: None, .. },
-            Phase::Running { instance: is, stopping: None, .. },
+            InstancePhase::Claimed { instance: was, stopping: None }
+            | InstancePhase::Running { instance: was, stopping: None, .. },
+            InstancePhase::Running { instance: is, stopping: None, .. },
         )
         | (
-            Phase::Running { instance: was, stopping: Some(_), .. },
-            Phase::Claimed { instance: is, stopping: Some(_) },
+            InstancePhase::Running { instance: was, stopping: Some(_), .. },
+            InstancePhase::Claimed { instance: is, stopping: Some(_) },
         ) => was == is,
         (
-            Phase::Claimed { stopping: None, .. } | Phase::Running { stopping: None, .. } | Phase::Crashed,
-            Phase::Unclaimed { placement_error },
+            InstancePhase::Claimed { stopping: None, .. }
+            | InstancePhase::Running { stopping: None, .. }
+            | InstancePhase::Crashed,
+            InstancePhase::Unclaimed { placement_error },
         ) => placement_error.is_empty(),
-        (Phase::Claimed { stopping: None, .. } | Phase::Running { stopping: None, .. }, Phase::Crashed) => {
-            true
-        }
+        (
+            InstancePhase::Claimed { stopping: None, .. } | InstancePhase::Running { stopping: None, .. },
+            InstancePhase::Crashed,
+        ) => true,
         _ => false,
     };
     judged();

@@ -8,7 +8,7 @@ use capstan_model::{
     ids::{Incarnation, NodeId},
     machine::{command::Command, event::Event},
     processes::lrp::{
-        actual::{ActualKey, InstanceKey, Phase, Presence},
+        actual::{ActualKey, InstanceKey, InstancePhase, Presence},
         command::LrpCommand,
         event::LrpEvent,
         restart::Restart,
@@ -104,5 +104,5 @@ pub(super) fn is_reported(committed: &Committed, ended: InstanceKey) -> bool {
 pub(super) fn is_replaced(committed: &Committed, key: &ActualKey) -> bool {
     let group = committed.after.lrps.group(key);
     let instance = group.and_then(|group| group.instance.as_ref());
-    instance.is_some_and(|actual| matches!(actual.phase, Phase::Unclaimed { .. }))
+    instance.is_some_and(|actual| matches!(actual.phase, InstancePhase::Unclaimed { .. }))
 }

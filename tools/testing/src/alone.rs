@@ -18,7 +18,7 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_raft_store::{
-    cluster::{self, Options, Parts, Started},
+    cluster::{self, NodeEnvironment, Options, StartedCluster},
     engine::Disk,
     handle::{ClusterHandle, ProposeOptions},
     peer::{Channel, KnownPeer, NodeFacts, PeerError, PeerReply, PeerRequest, SeedError, Transport},
@@ -47,14 +47,14 @@ pub async fn start(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, job_types: &[&str
         peers: vec![],
         seeds: vec![],
     };
-    let parts = Parts {
+    let parts = NodeEnvironment {
         clock,
         entropy: Arc::new(FixedEntropy::default()),
         disk,
         transport: Arc::new(NoPeers),
         fatal: Arc::new(Panics),
     };
-    let Started { handle, .. } = cluster::start(options, parts).await.expect("the disk is empty");
+    let StartedCluster { handle, .. } = cluster::start(options, parts).await.expect("the disk is empty");
     handle.begin_reports();
     join(&handle, facts).await;
     handle

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use capstan_api::{
-    HEARTBEAT_AFTER, Parts,
+    ApiParts, HEARTBEAT_AFTER,
     ports::{
         Authorities, BlobTransfers, ClusterStatus, ExecAccepted, ExecError, ExecInput, ExecOutput,
         ExecResult, ExecSessions, ExecStart, ImageTags, InstanceOutput, InstanceUsage, JobOutput,
@@ -26,7 +26,7 @@ use capstan_model::{
     cluster::members::{Authority, KeyHash},
     ids::{NodeId, RequestId},
     requests::{
-        build::graph::{CreateCall, CreateOutput, Created},
+        build::graph::{CreateCall, CreateOutput, CreateResponse},
         spec::Specs,
     },
     secrets::{Key, KeyId},
@@ -43,9 +43,9 @@ use futures::{
 
 /// The parts of an API for a node that has no specs, creates every job, runs no processes, reaches no other
 /// node, and is always ready. A test can replace some of them: `Parts { workflows, ..parts(…) }`.
-pub fn parts(cluster: &ClusterHandle, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Parts {
+pub fn parts(cluster: &ClusterHandle, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> ApiParts {
     let idle = Arc::new(Idle);
-    Parts {
+    ApiParts {
         cluster: cluster.clone(),
         workflows: Arc::new(FixedSpecs::default()),
         job_types: Arc::clone(&idle) as _,
@@ -126,10 +126,10 @@ impl Workflows for FixedSpecs {
 struct Idle;
 
 impl JobTypes for Idle {
-    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>> {
+    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>> {
         let created = calls.into_iter().map(|call| {
             let output = CreateOutput { args: call.args, ..CreateOutput::default() };
-            Created { job: call.job, result: Ok(output) }
+            CreateResponse { job: call.job, result: Ok(output) }
         });
         Box::pin(future::ready(created.collect()))
     }

@@ -18,14 +18,14 @@ use capstan_model::{
     cluster::members::{InvitationId, KeyHash},
     ids::{DiskId, Incarnation, NodeId},
     machine::{
-        command::{Command, Condition, NodeJoined},
+        command::{Command, NodeJoined, WriteCondition},
         reply::CommandOutput,
         versions,
     },
     time::Timestamp,
 };
 use capstan_raft_store::{
-    cluster::{self, Options, Parts, StartError, Started},
+    cluster::{self, NodeEnvironment, Options, StartError, StartedCluster},
     engine::{Disk, RocksDisk},
     handle::{ClusterHandle, Consistency, ProposeError, ProposeOptions},
     identity,
@@ -346,7 +346,7 @@ impl Cluster {
         self.up.insert(node, (started.handle, admitting));
     }
 
-    async fn open(&mut self, node: u64, change: impl Fn(&mut Options)) -> Result<Started, StartError> {
+    async fn open(&mut self, node: u64, change: impl Fn(&mut Options)) -> Result<StartedCluster, StartError> {
         self.starts += 1;
         let Machine { key, address } = self.machines[&node].clone();
         let founders = [1, 2, 3];
@@ -372,7 +372,7 @@ impl Cluster {
             seeds: vec![],
         };
         change(&mut options);
-        let parts = Parts {
+        let parts = NodeEnvironment {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             entropy: Arc::new(Counted(AtomicU64::new(self.starts))),
             disk: (self.open_disk)(self.folders[&node].path()).expect("a folder"),
@@ -513,7 +513,7 @@ pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 pub fn put_command(name: &str, bytes: usize) -> Command {
     let value = Bytes::from(vec![b'v'; bytes]);
-    Command::PutVariable { name: name.parse().expect("a valid name"), value, condition: Condition::Any }
+    Command::PutVariable { name: name.parse().expect("a valid name"), value, condition: WriteCondition::Any }
 }
 
 /// Sets a variable through a node, and returns its revision.

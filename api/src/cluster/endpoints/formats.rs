@@ -1,6 +1,6 @@
 //! Lists of endpoints in the forms of other programs.
 
-use capstan_model::processes::lrp::endpoints::{List, Table};
+use capstan_model::processes::lrp::endpoints::{EndpointTable, List};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
@@ -11,7 +11,7 @@ pub const TRAEFIK_NAME_BYTES_MAX: usize = 500;
 
 /// The configuration that Traefik's provider `http` reads: a service for each name. It has the first port of
 /// each instance.
-pub(super) fn traefik(table: &Table, lists: &[(&str, &List)]) -> Value {
+pub(super) fn traefik(table: &EndpointTable, lists: &[(&str, &List)]) -> Value {
     let service = |(name, list): &(&str, &List)| {
         let first = table.endpoints(list).filter(|endpoint| endpoint.is_first);
         let url = first.map(|endpoint| json!({ "url": format!("http://{}", to_wire(endpoint).authority()) }));
@@ -33,7 +33,7 @@ fn is_yaml_key(name: &str) -> bool {
 
 /// The targets that Prometheus reads with `http_sd_configs`: every port of every instance, with labels for
 /// relabelling.
-pub(super) fn prometheus(table: &Table, lists: &[(&str, &List)]) -> Value {
+pub(super) fn prometheus(table: &EndpointTable, lists: &[(&str, &List)]) -> Value {
     let targets = lists.iter().flat_map(|(name, list)| {
         table.endpoints(list).map(move |endpoint| {
             let endpoint = to_wire(endpoint);

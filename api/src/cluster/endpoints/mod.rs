@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::{Operation, projects::ObjectKind},
-    processes::lrp::endpoints::{Endpoint, List, Table},
+    processes::lrp::endpoints::{Endpoint, EndpointTable, List},
 };
 use capstan_types::cluster::{self, EndpointList, EndpointLists};
 use http::StatusCode;
@@ -20,11 +20,11 @@ pub use self::formats::TRAEFIK_NAME_BYTES_MAX;
 pub(crate) use self::formats::any_format;
 use self::wanted::{EndpointsQuery, Format};
 use crate::{
-    context::{Context, Visible, busy, endpoints::Tables},
+    context::{Context, VisibleObjects, busy, endpoints::Tables},
     http::{
         error::{ApiError, ArchiveError, InputError},
         quote::excerpt,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, StreamError, at_index},
     },
 };
@@ -38,16 +38,16 @@ struct Version<'a> {
 }
 
 /// Responds with the endpoints under all names.
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let wanted = EndpointsQuery::of(head.query)?;
     let (table, stale_for) = newest(api, head, None, &wanted).await?;
-    let visible = Visible::new(api.parts.cluster.view().state(), &head.caller(), Operation::Endpoints);
+    let visible = VisibleObjects::new(api.parts.cluster.view().state(), &head.caller(), Operation::Endpoints);
     // A large cluster has hundreds of thousands of names.
     let response = busy::elsewhere(move || all(&table, &visible, stale_for, wanted.format)).await;
     Ok(response.map_err(ArchiveError::Task)?)
 }
 
-fn all(table: &Table, visible: &Visible, stale_for: Option<u64>, format: Format) -> Response {
+fn all(table: &EndpointTable, visible: &VisibleObjects, stale_for: Option<u64>, format: Format) -> Response {
     let lists: Vec<_> = table.lists().filter(|(name, _)| visible.has(ObjectKind::Endpoint, name)).collect();
     let response = match format {
         Format::Own => {
@@ -62,7 +62,7 @@ fn all(table: &Table, visible: &Visible, stale_for: Option<u64>, format: Format)
 }
 
 /// Responds with the endpoints under one name.
-pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     let name = decode_segment(name)?;
     let wanted = EndpointsQuery::of(head.query)?;
     let (table, stale_for) = newest(api, head, Some(&name), &wanted).await?;
@@ -83,10 +83,10 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Re
 /// one.
 async fn newest(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     name: Option<&str>,
     wanted: &EndpointsQuery,
-) -> Result<(Arc<Table>, Option<u64>), ApiError> {
+) -> Result<(Arc<EndpointTable>, Option<u64>), ApiError> {
     let stale_for = age(api, wanted)?;
     let version = Version { name, after: wanted.after };
     let mut tables = api.endpoints.reach(&api.parts.cluster, wanted.after.unwrap_or_default()).await?;
@@ -109,19 +109,20 @@ async fn newest(
 }
 
 /// The table of a node that has caught up.
-fn present(tables: &Tables) -> Arc<Table> {
+fn present(tables: &Tables) -> Arc<EndpointTable> {
     tables.borrow().clone().expect("`follow` sends a table before it sends an index")
 }
 
 impl Version<'_> {
     /// Waits for a table with a newer version, or until the node stops.
     async fn next(self, tables: &mut Tables) {
-        let has_next = |table: &Option<Arc<Table>>| table.as_deref().is_some_and(|it| self.is_before(it));
+        let has_next =
+            |table: &Option<Arc<EndpointTable>>| table.as_deref().is_some_and(|it| self.is_before(it));
         let _ = tables.wait_for(has_next).await;
     }
 
     /// Whether a table has a newer version. Also true if the caller has none, or if the list is gone.
-    fn is_before(self, table: &Table) -> bool {
+    fn is_before(self, table: &EndpointTable) -> bool {
         let index = match self.name {
             Some(name) => table.list(name).map(List::index),
             None => Some(table.index()),
@@ -143,7 +144,7 @@ fn age(api: &Context, wanted: &EndpointsQuery) -> Result<Option<u64>, InputError
     Ok((!cluster.is_acknowledged()).then_some(silence.as_secs()))
 }
 
-fn endpoints(table: &Table, list: &List) -> Vec<cluster::Endpoint> {
+fn endpoints(table: &EndpointTable, list: &List) -> Vec<cluster::Endpoint> {
     table.endpoints(list).map(to_wire).collect()
 }
 

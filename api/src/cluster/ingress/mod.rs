@@ -14,11 +14,11 @@ use http::{HeaderValue, StatusCode, header::CACHE_CONTROL};
 use tokio::time::timeout;
 
 use crate::{
-    context::{Context, Visible, busy, read},
+    context::{Context, VisibleObjects, busy, read},
     http::{
         error::{ApiError, ArchiveError},
         query,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::{certificates::ServedCertificates, ingress},
@@ -30,7 +30,7 @@ const HAS_ROUTES: &str = "x-capstan-has-routes";
 const MAJORITY_WAIT: Duration = Duration::from_secs(1);
 
 /// Traefik keeps its configuration after an error, so an error is better than an old or partial one.
-pub(crate) async fn configuration(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let (cluster, index) = (&api.parts.cluster, query::index(head.query)?);
     let is_managed = index.is_some();
     let view = if is_managed && head.headers.contains_key(HAS_ROUTES) {
@@ -60,9 +60,9 @@ pub(crate) async fn configuration(api: &Context, head: &Head<'_>) -> Result<Resp
     Ok(response)
 }
 
-pub(crate) async fn list_routes(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let response = busy::elsewhere(move || {
         let (state, sites) = (view.state(), Sites::of(view.state()));
         let all = routes::all(&state.lrps)

@@ -15,7 +15,7 @@ use capstan_model::{
         version,
     },
 };
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use capstan_types::cluster::{LrpApplied, LrpRevert};
 use http::{StatusCode, header::ETAG};
 
@@ -24,9 +24,9 @@ use crate::{
     cluster::refused,
     context::{Context, auth},
     http::{
-        error::{ApiError, InputError, lrps::Refusal},
+        error::{ApiError, InputError, lrps::LrpRefusal},
         headers, json_body, query,
-        request::{Head, decode_segment},
+        request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
     ops::{
@@ -43,7 +43,7 @@ use crate::{
 /// effect.
 pub(crate) async fn apply(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -86,7 +86,7 @@ pub(crate) async fn apply(
 }
 
 /// Continues an update after its canaries.
-pub(crate) async fn promote(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+pub(crate) async fn promote(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let of = of_version(api, head, guid)?;
     propose(api, head, &of.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::Promote(of)).await
 }
@@ -94,7 +94,7 @@ pub(crate) async fn promote(api: &Context, head: &Head<'_>, guid: &str) -> Resul
 /// Returns to an earlier version.
 pub(crate) async fn revert(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -105,7 +105,7 @@ pub(crate) async fn revert(
 }
 
 /// Replaces all instances by a new version that is equal to the present one.
-pub(crate) async fn restart(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+pub(crate) async fn restart(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let of = of_version(api, head, guid)?;
     propose(api, head, &of.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::RestartAll(of)).await
 }
@@ -113,10 +113,10 @@ pub(crate) async fn restart(api: &Context, head: &Head<'_>, guid: &str) -> Resul
 /// Reads the guid in a path. A malformed one gets the same error as an unknown one.
 pub(super) fn process_guid(segment: &str) -> Result<ProcessGuid, InputError> {
     let guid = decode_segment(segment)?;
-    guid.parse().map_err(|_| Refusal::NoSuchLrp { guid: guid.into_owned() }.into())
+    guid.parse().map_err(|_| LrpRefusal::NoSuchLrp { guid: guid.into_owned() }.into())
 }
 
-fn of_version(api: &Context, head: &Head<'_>, guid: &str) -> Result<OfVersion, InputError> {
+fn of_version(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<OfVersion, InputError> {
     Ok(OfVersion {
         guid: process_guid(guid)?,
         if_version: headers::expected_version(head.headers)?,
@@ -128,14 +128,14 @@ fn of_version(api: &Context, head: &Head<'_>, guid: &str) -> Result<OfVersion, I
 /// Proposes a change, and responds with the version that the LRP leads to.
 async fn propose(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     guid: &ProcessGuid,
     key: Option<Idempotency>,
     command: LrpCommand,
 ) -> Result<Response, ApiError> {
     let (command, options) = (Command::Lrp(command), auth::options_for(head, key, None));
     auth::commands::check(api, head, &command, None).await?;
-    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     Ok(respond(api, guid, reply, index))
 }
 

@@ -18,11 +18,11 @@ pub(crate) mod versions;
 use http::{HeaderValue, StatusCode};
 
 use crate::{
-    context::{Context, Visible, read},
+    context::{Context, VisibleObjects, read},
     http::{
         error::ApiError,
         headers, query,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::lrps::summary::summaries,
@@ -31,11 +31,11 @@ use crate::{
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let (only_problems, after) = (query::flag(head.query, "problem")?, query::first(head.query, "after"));
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let mut page =
         summaries(view.state(), &visible, api.parts.clock.wall(), only_problems, after.as_deref(), limit + 1);
     let has_more = page.len() > limit;

@@ -13,20 +13,20 @@ use super::changes::process_guid;
 use crate::{
     context::{
         Context, output_query, read,
-        streams::{HEARTBEAT, Open},
+        streams::{HEARTBEAT, OpenStream},
     },
     http::{
         buffers::Reservation,
-        error::{ApiError, InputError, lrps::Refusal},
+        error::{ApiError, InputError, lrps::LrpRefusal},
         query,
-        request::Head,
+        request::RequestHead,
         response::{self, Pieces, Response, StreamError, at_index},
     },
     ops::instance_output::merge::{Merge, MergeCursor, MergeQuery},
 };
 
 /// Responds with the selected lines. With `follow` the response continues until the LRP is gone.
-pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let (wanted, cursor) = (wanted(process_guid(guid)?, head.query)?, cursor(head.query)?);
     let (guid, follow) = (wanted.guid.clone(), wanted.follow);
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
@@ -37,7 +37,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Re
     let is_gone = is_gone(view.state(), &guid);
     // A reader that resumes still gets the last lines.
     if is_gone && cursor.is_none() {
-        return Err(Refusal::NoSuchLrp { guid: guid.to_string() }.into());
+        return Err(LrpRefusal::NoSuchLrp { guid: guid.to_string() }.into());
     }
     let clock = Arc::clone(&api.parts.clock);
     let merge = Merge::open(Arc::clone(&api.parts.output), &view, wanted, cursor, clock.wall()).await?;
@@ -76,7 +76,7 @@ fn is_gone(state: &State, guid: &ProcessGuid) -> bool {
 }
 
 struct MergedReader {
-    open: Open,
+    open: OpenStream,
     clock: Arc<dyn Clock>,
     merge: Merge,
     memory: Reservation,

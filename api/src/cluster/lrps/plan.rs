@@ -13,7 +13,7 @@ use crate::{
     context::{Context, busy, read},
     http::{
         error::{ApiError, ArchiveError},
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::lrps::shapes::cell_id,
@@ -22,7 +22,7 @@ use crate::{
 /// Responds with the plan of an update, and proposes nothing.
 pub(super) async fn plan(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     apply: Apply,
     image: Option<ImageDefaults>,
 ) -> Result<Response, ApiError> {

@@ -9,7 +9,7 @@ use capstan_model::{
         tag::as_uuid_v4,
     },
 };
-use capstan_raft_store::handle::Committed;
+use capstan_raft_store::handle::CommittedReply;
 use capstan_types::cluster::{InstanceMove, Rebalance, Rebalanced};
 use http::StatusCode;
 
@@ -17,16 +17,20 @@ use crate::{
     cluster::refused,
     context::{Context, auth, busy, read},
     http::{
-        error::{ApiError, ArchiveError, lrps::Refusal},
+        error::{ApiError, ArchiveError, lrps::LrpRefusal},
         json_body,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::lrps::{generate, shapes::cell_id},
 };
 
 /// Responds as soon as the moves are committed.
-pub(crate) async fn rebalance(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn rebalance(
+    api: &Context,
+    head: &RequestHead<'_>,
+    body: &[u8],
+) -> Result<Response, ApiError> {
     let Rebalance { process_guid } = json_body::read_or_default(body)?;
     let options = auth::options(head, body)?;
     let view = read::view(&api.parts.cluster, head).await?;
@@ -35,7 +39,7 @@ pub(crate) async fn rebalance(api: &Context, head: &Head<'_>, body: &[u8]) -> Re
             .lrps
             .desired(&guid)
             .map(|desired| desired.guid.clone())
-            .ok_or(Refusal::NoSuchLrp { guid })
+            .ok_or(LrpRefusal::NoSuchLrp { guid })
     };
     let (only, index) = (process_guid.map(known).transpose()?, view.index());
     // The plan compares every instance with the cells.
@@ -50,7 +54,7 @@ pub(crate) async fn rebalance(api: &Context, head: &Head<'_>, body: &[u8]) -> Re
         Placement { key: key.clone(), tag: *tag, instance }
     };
     let command = LrpCommand::Rebalance { moves: planned.iter().map(placement).collect(), draw: random() };
-    let Committed { reply, index } = api.parts.cluster.propose(Command::Lrp(command), options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(Command::Lrp(command), options).await?;
     if let Err(rejection) = reply {
         return Ok(refused(api, rejection, index));
     }

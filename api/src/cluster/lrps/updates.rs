@@ -4,10 +4,10 @@ use capstan_types::{attention::FAILED_WITHIN, cluster::OpenUpdateList};
 use http::StatusCode;
 
 use crate::{
-    context::{Context, Visible, read},
+    context::{Context, VisibleObjects, read},
     http::{
         error::ApiError,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::lrps::updates::waiting_or_failed,
@@ -16,9 +16,9 @@ use crate::{
 /// The most updates in the list.
 const UPDATES_MAX: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let visible = Visible::objects(&view, head);
+    let visible = VisibleObjects::objects(&view, head);
     let mut open = waiting_or_failed(view.state(), &visible, api.parts.clock.wall().before(FAILED_WITHIN));
     let updates = open.by_ref().take(UPDATES_MAX).collect();
     let list = OpenUpdateList { updates, has_more: open.next().is_some() };

@@ -7,9 +7,9 @@ use crate::{
     cluster::refused,
     context::{Context, read},
     http::{
-        error::{ApiError, InputError, lrps::Refusal},
+        error::{ApiError, InputError, lrps::LrpRefusal},
         headers, query,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::lrps::versions::versions,
@@ -18,7 +18,7 @@ use crate::{
 /// The largest page, and the default. The cluster keeps fewer versions of an LRP.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+pub(crate) async fn list(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let (guid, limit) = (process_guid(guid)?, query::limit(head.query, PAGE_MAX)?);
     let view = read::view(&api.parts.cluster, head).await?;
     let (state, index) = (view.state(), view.index());
@@ -26,7 +26,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>, guid: &str) -> Result<R
         let guid = guid.to_string();
         let error = match state.lrps.desired(&guid) {
             Some(_) => InputError::NoLrpVersions { guid },
-            None => Refusal::NoSuchLrp { guid }.into(),
+            None => LrpRefusal::NoSuchLrp { guid }.into(),
         };
         return Ok(refused(api, error, index));
     };

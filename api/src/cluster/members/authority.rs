@@ -8,15 +8,15 @@ use capstan_model::{
     machine::{command::Command, sha256},
     time::Timestamp,
 };
-use capstan_raft_store::handle::{Committed, Consistency, View};
+use capstan_raft_store::handle::{CommittedReply, Consistency, View};
 use http::StatusCode;
 
 use super::check_version;
 use crate::{
     context::{Context, auth},
     http::{
-        error::{ApiError, members::Refusal},
-        request::Head,
+        error::{ApiError, members::MemberRefusal},
+        request::RequestHead,
         response::{self, Response, at_index},
     },
 };
@@ -30,7 +30,7 @@ pub(crate) fn get(api: &Context) -> Result<Response, ApiError> {
 }
 
 /// Replaces the authority, and responds with the new certificates.
-pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     let view = cluster.read(Consistency::Linearizable).await?;
     let state = view.state();
@@ -39,14 +39,14 @@ pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, A
     let former = state.members.authority().map(|former| &**former);
     let authority = api.parts.authorities.make(former, state.log_time());
     let command = Command::Members(MembersCommand::ReplaceAuthority(Box::new(authority)));
-    let Committed { reply, index } = cluster.propose(command, auth::options(head, b"")?).await?;
+    let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, b"")?).await?;
     reply?;
     show(&cluster.read(Consistency::AtLeast(index)).await?)
 }
 
 fn show(view: &View) -> Result<Response, ApiError> {
     let state = view.state();
-    let authority = state.members.authority().ok_or(Refusal::NoAuthority)?;
+    let authority = state.members.authority().ok_or(MemberRefusal::NoAuthority)?;
     let text = certificates(authority, state.log_time());
     Ok(at_index(response::with_body(StatusCode::OK, response::TEXT, text), view.index()))
 }

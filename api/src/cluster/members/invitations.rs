@@ -9,7 +9,7 @@ use capstan_model::{
     machine::{command::Command, rejection::Rejection, reply::CommandOutput, state::State},
 };
 use capstan_raft_store::{
-    handle::{Committed, Consistency},
+    handle::{CommittedReply, Consistency},
     ports::Entropy,
 };
 use capstan_types::cluster::{InvitationCreate, InvitationCreated};
@@ -19,10 +19,10 @@ use crate::{
     cluster::refused,
     context::{Context, auth},
     http::{
-        error::{ApiError, members::Refusal},
+        error::{ApiError, members::MemberRefusal},
         json_body,
         quote::excerpt,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
         times::utc,
     },
@@ -34,15 +34,15 @@ const LIFETIME_SECS: u64 = 3_600;
 /// The most addresses in a token.
 const ADDRESSES_MAX: usize = 3;
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let create: InvitationCreate = json_body::read_or_default(body)?;
     let cluster = &api.parts.cluster;
     let mut token = JoinToken { is_worker: create.worker, ..generate(&*api.parts.entropy) };
     let command = command(cluster.view().state(), create, &token)?;
-    let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
+    let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     let CommandOutput::Invited { id } = reply? else { unreachable!("an invitation is answered as one") };
     if id != token.id {
-        return Err(Refusal::TokenShown { id }.into());
+        return Err(MemberRefusal::TokenShown { id }.into());
     }
     let view = cluster.read(Consistency::AtLeast(index)).await?;
     let state = view.state();
@@ -61,7 +61,7 @@ fn command(state: &State, create: InvitationCreate, token: &JoinToken) -> Result
     let (lifetime_secs, uses) = (expires_in_seconds.unwrap_or(LIFETIME_SECS), uses.unwrap_or(1));
     if worker {
         if learner || replaces.is_some() {
-            return Err(Refusal::OnlyFor { fields: "learner and replaces", kind: "servers" }.into());
+            return Err(MemberRefusal::OnlyFor { fields: "learner and replaces", kind: "servers" }.into());
         }
         let labels = labels.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
         let terms = WorkerTerms { labels, is_reserved: reserved };
@@ -69,21 +69,21 @@ fn command(state: &State, create: InvitationCreate, token: &JoinToken) -> Result
         return Ok(Command::Workers(WorkersCommand::Invite(Box::new(invite))));
     }
     if reserved || !labels.is_empty() {
-        return Err(Refusal::OnlyFor { fields: "labels and reserved", kind: "workers" }.into());
+        return Err(MemberRefusal::OnlyFor { fields: "labels and reserved", kind: "workers" }.into());
     }
     members::check_room(state, replaces)?;
     Ok(Command::Members(MembersCommand::Invite(Invite { id, hash, lifetime_secs, uses, learner, replaces })))
 }
 
-pub(crate) async fn withdraw(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn withdraw(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let id = invitation_id(id)?;
     let command = Command::Members(MembersCommand::Withdraw { id });
     let options = auth::options(head, b"")?;
-    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     Ok(match reply {
         Ok(_) => at_index(response::empty(StatusCode::NO_CONTENT), index),
         Err(Rejection::NoSuchToken { .. }) => {
-            refused(api, Refusal::NoSuchInvitation { id: id.to_string() }, index)
+            refused(api, MemberRefusal::NoSuchInvitation { id: id.to_string() }, index)
         }
         Err(rejection) => refused(api, rejection, index),
     })
@@ -105,8 +105,8 @@ fn addresses(state: &State, called: NodeId) -> Vec<String> {
 }
 
 /// The id of an invitation in a path. A malformed id is an unknown one.
-fn invitation_id(segment: &str) -> Result<InvitationId, Refusal> {
-    segment.parse().map_err(|_| Refusal::NoSuchInvitation { id: excerpt(segment) })
+fn invitation_id(segment: &str) -> Result<InvitationId, MemberRefusal> {
+    segment.parse().map_err(|_| MemberRefusal::NoSuchInvitation { id: excerpt(segment) })
 }
 
 #[cfg(test)]
@@ -118,7 +118,7 @@ mod tests {
         let id = InvitationId([0, 1, 2, 3, 0xfc, 0xfd, 0xfe, 0xff]);
         assert_eq!(invitation_id(&id.to_string()).unwrap(), id);
         for text in ["0", "+001020304050607", "0001020304050607ff", "000102030405060g"] {
-            assert!(matches!(invitation_id(text), Err(Refusal::NoSuchInvitation { .. })), "{text}");
+            assert!(matches!(invitation_id(text), Err(MemberRefusal::NoSuchInvitation { .. })), "{text}");
         }
     }
 }

@@ -4,7 +4,7 @@ use capstan_model::{
     cluster::{labels::SetLabels, workers::WorkersCommand},
     machine::command::Command,
 };
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use capstan_types::cluster::LabelsChange;
 use http::StatusCode;
 
@@ -13,7 +13,7 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         json_body,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::{machines, nodes::resolve},
@@ -21,7 +21,7 @@ use crate::{
 
 pub(crate) async fn change(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     id: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
@@ -30,7 +30,7 @@ pub(crate) async fn change(
     let values = labels.into_iter().map(|(key, value)| (key.into(), value.map(Into::into))).collect();
     let set = SetLabels { node, name: name.map(Into::into), is_reserved: reserved, values };
     let (cluster, command) = (&api.parts.cluster, Command::Workers(WorkersCommand::SetLabels(Box::new(set))));
-    let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
+    let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     reply?;
     let view = cluster.read(Consistency::AtLeast(index)).await?;
     // Another caller may have removed the machine already.

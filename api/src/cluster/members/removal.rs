@@ -12,7 +12,7 @@ use capstan_model::{
     ids::NodeId,
     machine::{command::Command, rejection::Rejection, state::State, versions::V4},
 };
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use capstan_types::cluster::NodeRemoval;
 use http::StatusCode;
 
@@ -21,15 +21,15 @@ use crate::{
     cluster::refused,
     context::{Context, auth},
     http::{
-        error::{ApiError, InputError, members::Refusal},
+        error::{ApiError, InputError, members::MemberRefusal},
         headers, query,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
     ops::nodes::resolve,
 };
 
-pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let (node, lost) = (resolve(api, id).await?, query::flag(head.query, "lost")?);
     let (now, lose_volumes) = (query::flag(head.query, "now")?, query::flag(head.query, "lose_volumes")?);
     let seen = headers::seen_members(head.headers)?;
@@ -39,14 +39,14 @@ pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<R
     check_version(state)?;
     if state.is_worker(node) || state.is_forgotten(node) {
         if lost && !now && state.record(node).is_some_and(|record| !record.lost) {
-            return Err(Refusal::NodeActive { node: state.names().node(node) }.into());
+            return Err(MemberRefusal::NodeActive { node: state.names().node(node) }.into());
         }
         let command = Command::Workers(WorkersCommand::Remove { node, revoke: now || lost, lose_volumes });
         return propose(api, head, command, NodeRemoval { id: node.0, removed: state.is_gone(node) }).await;
     }
     let member = state.members.get(node).ok_or_else(|| InputError::NoSuchNode { id: node.to_string() })?;
     if now {
-        return Err(Refusal::NotAWorker { node: state.names().node(node) }.into());
+        return Err(MemberRefusal::NotAWorker { node: state.names().node(node) }.into());
     }
     // Apply responds to a repeated call, and one from a caller who has not seen the newest members.
     let is_repeated = match member {
@@ -70,26 +70,27 @@ pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<R
 
 async fn propose(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     command: Command,
     removal: NodeRemoval,
 ) -> Result<Response, ApiError> {
-    let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
+    let CommittedReply { reply, index } =
+        api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
     Ok(match reply {
         Ok(_) => at_index(response::json(StatusCode::ACCEPTED, &removal), index),
         // The node has returned since the check.
         Err(Rejection::NodeActive { node }) => {
-            refused(api, Refusal::NodeActive { node: api.names().node(node) }, index)
+            refused(api, MemberRefusal::NodeActive { node: api.names().node(node) }, index)
         }
         Err(rejection) => refused(api, rejection, index),
     })
 }
 
 /// Refuses to remove a node as lost while it is active, and to take a vote that the others need.
-fn check(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> Result<(), Refusal> {
+fn check(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> Result<(), MemberRefusal> {
     let is_lost = |node: &NodeId| state.nodes.get(node).is_none_or(|record| record.lost);
     if lost && !is_lost(&node) {
-        return Err(Refusal::NodeActive { node: state.names().node(node) });
+        return Err(MemberRefusal::NodeActive { node: state.names().node(node) });
     }
     if !voters.contains(&node) {
         return Ok(());
@@ -113,10 +114,14 @@ fn check_votes(
     remaining: usize,
     silent: Vec<String>,
     has_successor: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), MemberRefusal> {
     let voters = remaining + usize::from(has_successor);
     let responding = voters - silent.len();
-    if 2 * responding > voters { Ok(()) } else { Err(Refusal::TooFewVoters { node, remaining, silent }) }
+    if 2 * responding > voters {
+        Ok(())
+    } else {
+        Err(MemberRefusal::TooFewVoters { node, remaining, silent })
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use http::StatusCode;
 use crate::{
     context::Context,
     http::{
-        error::{ApiError, InputError, members::Refusal},
+        error::{ApiError, InputError, members::MemberRefusal},
         json_body,
         response::{self, Response},
     },
@@ -43,7 +43,7 @@ pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiEr
     if to > version {
         cluster.leave_out(without);
         let stored = runtime::spawn_blocking(move || cluster.set_wish(wish)).await.flatten();
-        stored.map_err(Refusal::ChoiceNotStored)?;
+        stored.map_err(MemberRefusal::ChoiceNotStored)?;
     }
     let changed = VersionChanged { version, to, held: wish == UpgradeChoice::Hold && to > version };
     Ok(response::json(StatusCode::ACCEPTED, &changed))
@@ -58,7 +58,7 @@ fn check_lost(state: &State, without: &[NodeId]) -> Result<(), ApiError> {
             active.push(state.names().node(*node));
         }
     }
-    if active.is_empty() { Ok(()) } else { Err(Refusal::NotLost { nodes: active }.into()) }
+    if active.is_empty() { Ok(()) } else { Err(MemberRefusal::NotLost { nodes: active }.into()) }
 }
 
 /// The version that the cluster gets next; the present one if this binary knows no newer one. Refuses to
@@ -69,7 +69,7 @@ fn next(
     wish: UpgradeChoice,
     without: &[NodeId],
     names: &MachineNames,
-) -> Result<u32, Refusal> {
+) -> Result<u32, MemberRefusal> {
     if version >= versions::NEWEST {
         return Ok(version);
     }
@@ -77,10 +77,14 @@ fn next(
         Some(Upgrade { to, missing, .. }) if wish == UpgradeChoice::Now => {
             let missing: Vec<String> =
                 missing.iter().filter(|node| !without.contains(node)).map(|node| names.node(*node)).collect();
-            if missing.is_empty() { Ok(*to) } else { Err(Refusal::VersionUnsupported { to: *to, missing }) }
+            if missing.is_empty() {
+                Ok(*to)
+            } else {
+                Err(MemberRefusal::VersionUnsupported { to: *to, missing })
+            }
         }
         Some(upgrade) => Ok(upgrade.to),
-        None if wish == UpgradeChoice::Now => Err(Refusal::VersionUnconfirmed { to: versions::NEWEST }),
+        None if wish == UpgradeChoice::Now => Err(MemberRefusal::VersionUnconfirmed { to: versions::NEWEST }),
         None => Ok(versions::NEWEST),
     }
 }
@@ -104,11 +108,14 @@ mod tests {
         assert_eq!(next(1, Some(&upgrade(&[])), UpgradeChoice::Now, &[]).unwrap(), 2);
         let refused = next(1, Some(&upgrade(&[3, 4])), UpgradeChoice::Now, &[NodeId(4)]);
         assert!(
-            matches!(&refused, Err(Refusal::VersionUnsupported { to: 2, missing }) if *missing == ["3"]),
+            matches!(&refused, Err(MemberRefusal::VersionUnsupported { to: 2, missing }) if *missing == ["3"]),
             "{refused:?}"
         );
         assert_eq!(next(1, Some(&upgrade(&[3])), UpgradeChoice::Now, &[NodeId(3)]).unwrap(), 2);
-        assert!(matches!(next(1, None, UpgradeChoice::Now, &[]), Err(Refusal::VersionUnconfirmed { .. })));
+        assert!(matches!(
+            next(1, None, UpgradeChoice::Now, &[]),
+            Err(MemberRefusal::VersionUnconfirmed { .. })
+        ));
         // Holding it needs no other node.
         assert_eq!(next(1, Some(&upgrade(&[3])), UpgradeChoice::Hold, &[]).unwrap(), 2);
         assert_eq!(next(1, None, UpgradeChoice::Hold, &[]).unwrap(), versions::NEWEST);

@@ -13,10 +13,10 @@ use super::{change, not_live};
 use crate::{
     context::{Context, auth},
     http::{
-        error::{ApiError, requests::Refusal},
+        error::{ApiError, requests::RequestRefusal},
         headers, json_body,
         quote::excerpt,
-        request::{Head, Params, request_id},
+        request::{Params, RequestHead, request_id},
         response::Response,
     },
 };
@@ -24,7 +24,7 @@ use crate::{
 /// Approves or rejects a job for a caller who may start such requests.
 pub(crate) async fn decide(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     [id, job]: Params<'_>,
     approved: bool,
     sent: &[u8],
@@ -60,12 +60,12 @@ pub(crate) async fn decide(
     change(api, options, request, command).await
 }
 
-pub(super) fn not_awaiting(state: &State, request: RequestId, job: &str) -> Refusal {
-    Refusal::NotAwaiting { request, job: excerpt(job), awaiting: awaiting(state, request) }
+pub(super) fn not_awaiting(state: &State, request: RequestId, job: &str) -> RequestRefusal {
+    RequestRefusal::NotAwaiting { request, job: excerpt(job), awaiting: awaiting(state, request) }
 }
 
-pub(super) fn stale_try(state: &State, request: RequestId, job: JobId, named: TryNo) -> Refusal {
-    Refusal::StaleTry { request, job, named, awaiting: awaiting(state, request) }
+pub(super) fn stale_try(state: &State, request: RequestId, job: JobId, named: TryNo) -> RequestRefusal {
+    RequestRefusal::StaleTry { request, job, named, awaiting: awaiting(state, request) }
 }
 
 /// The waiting approvals, by id, name and try.

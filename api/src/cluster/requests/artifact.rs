@@ -8,11 +8,11 @@ use futures::{TryStreamExt, stream::BoxStream};
 use http::{HeaderValue, header};
 
 use crate::{
-    context::{Context, archive::read as read_archive, read, streams::Open},
+    context::{Context, archive::read as read_archive, read, streams::OpenStream},
     http::{
-        error::{ApiError, InputError, requests::Refusal},
+        error::{ApiError, InputError, requests::RequestRefusal},
         quote::excerpt,
-        request::{Head, Params, no_such_request, request_id},
+        request::{Params, RequestHead, no_such_request, request_id},
         response::{self, Pieces, Response, StreamError, at_index},
     },
 };
@@ -20,16 +20,16 @@ use crate::{
 /// Responds with the whole archive, or breaks the connection.
 pub(crate) async fn download(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     [id, name]: Params<'_>,
 ) -> Result<Response, ApiError> {
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let all = read_archive(view.clone(), move |view| archive::artifacts(view.state(), view, request)).await?;
     let found = all.ok_or_else(|| no_such_request(id))?.into_iter().find(|artifact| artifact.name == name);
-    let missing = || InputError::from(Refusal::NoSuchArtifact { request, name: excerpt(name) });
+    let missing = || InputError::from(RequestRefusal::NoSuchArtifact { request, name: excerpt(name) });
     let blob = found.ok_or_else(missing)?.blob;
-    let gone = |cause| InputError::from(Refusal::ArtifactGone { name: excerpt(name), cause });
+    let gone = |cause| InputError::from(RequestRefusal::ArtifactGone { name: excerpt(name), cause });
     view.state().blobs.stored(blob).map_err(gone)?;
 
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
@@ -46,7 +46,7 @@ pub(crate) async fn download(
 }
 
 struct Download {
-    open: Open,
+    open: OpenStream,
     chunks: BoxStream<'static, Result<Bytes, BlobError>>,
 }
 

@@ -8,20 +8,24 @@ use super::plan;
 use crate::{
     context::{Context, auth, read},
     http::{
-        error::{ApiError, InputError, requests::Refusal},
+        error::{ApiError, InputError, requests::RequestRefusal},
         query,
-        request::Head,
+        request::RequestHead,
         response::{self, Response},
     },
     ops::requests::create,
 };
 
 /// Responds with the plan of the request.
-pub(crate) async fn dry_run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn dry_run(
+    api: &Context,
+    head: &RequestHead<'_>,
+    body: &[u8],
+) -> Result<Response, ApiError> {
     match query::first(head.query, "dry_run").as_deref() {
         Some("" | "true") => {}
         Some(other) => return Err(query::refused("dry_run", other, "is not true").into()),
-        None => return Err(InputError::from(Refusal::NotADryRun).into()),
+        None => return Err(InputError::from(RequestRefusal::NotADryRun).into()),
     }
     let (kind, args) = create::type_and_args(head, body)?;
     let in_use = api.specs_in_use(read::newest_or_local(&api.parts.cluster).await.state()).await?;

@@ -17,15 +17,15 @@ use capstan_model::{
     machine::{command::Command, rejection::Rejection, reply::CommandOutput, rows::LoadError},
     requests::archive,
 };
-use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions, View};
+use capstan_raft_store::handle::{CommittedReply, Consistency, ProposeOptions, View};
 use http::{HeaderValue, StatusCode, header::LOCATION};
 use serde::Serialize;
 
 use crate::{
     context::{Context, archive::read as read_archive, read},
     http::{
-        error::{ApiError, InputError, requests::Refusal},
-        request::{Head, no_such_request, request_id},
+        error::{ApiError, InputError, requests::RequestRefusal},
+        request::{RequestHead, no_such_request, request_id},
         response::{self, Response, at_index},
     },
     ops::requests::detail,
@@ -37,7 +37,7 @@ type Find<T> = fn(&View, RequestId) -> Result<Option<T>, LoadError>;
 /// Responds with a part of a request.
 pub(crate) async fn get<T: Serialize + Send + 'static>(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     id: &str,
     find: Find<T>,
 ) -> Result<Response, ApiError> {
@@ -47,7 +47,7 @@ pub(crate) async fn get<T: Serialize + Send + 'static>(
 }
 
 /// Responds with the request that a command has created.
-pub(super) async fn created(api: &Context, committed: Committed) -> Result<Response, ApiError> {
+pub(super) async fn created(api: &Context, committed: CommittedReply) -> Result<Response, ApiError> {
     let CommandOutput::RequestCreated { id, .. } = committed.reply? else {
         unreachable!("a creation is answered as one")
     };
@@ -108,7 +108,7 @@ async fn change(
 async fn not_live(view: View, request: RequestId) -> Result<InputError, ApiError> {
     let finished = read_archive(view, move |view| archive::finished_request(view, request)).await?;
     Ok(match finished {
-        Some(detail) => Refusal::Ended { request, state: detail.summary.state }.into(),
+        Some(detail) => RequestRefusal::Ended { request, state: detail.summary.state }.into(),
         None => no_such_request(&request.to_string()),
     })
 }

@@ -16,36 +16,40 @@ use percent_encoding::percent_decode_str;
 
 use self::{follow::Follower, wanted::JobOutputQuery};
 use crate::{
-    context::{Context, read, streams::Open},
+    context::{Context, read, streams::OpenStream},
     http::{
         error::{ApiError, InputError},
         headers,
-        request::{Head, Params, request_id},
+        request::{Params, RequestHead, request_id},
         response::{self, Response, at_index},
     },
     ops::job_output::{
-        reader::{Looked, Reader},
+        reader::{PollOutcome, TryReader},
         tries,
     },
 };
 
 /// Responds with the lines of one try. With `follow`, the response continues until the try has ended. If the
 /// call names no try, it continues with the next tries until the job has ended.
-pub(crate) async fn get(api: &Context, head: &Head<'_>, [id, job]: Params<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn get(
+    api: &Context,
+    head: &RequestHead<'_>,
+    [id, job]: Params<'_>,
+) -> Result<Response, ApiError> {
     let wanted = JobOutputQuery::of(head.query, api.buffers.reservation(head.caller().name))?;
     let request = request_id(id)?;
     let open = wanted.follow.then(|| open_stream(api, head)).transpose()?;
-    open.iter().try_for_each(Open::may_begin)?;
+    open.iter().try_for_each(OpenStream::may_begin)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let job = tries::find_job(&view, request, &percent_decode_str(job).decode_utf8_lossy()).await?;
     let try_no = tries::find(&view, request, job, wanted.try_no).await?;
     let (is_search, is_download) = (wanted.filter.is_search(), wanted.download);
     let mut response = if let Some(open) = open {
         // A job that has not run yet begins with its first try.
-        let reader = Reader::new(api, request, job, try_no.max(TryNo(1)), wanted.reach()).patient();
+        let reader = TryReader::new(api, request, job, try_no.max(TryNo(1)), wanted.reach()).patient();
         response::in_pieces(response::LINES, Follower::new(open, reader, wanted, Bytes::new()).pieces())
     } else {
-        so_far(api, head, &view, Reader::new(api, request, job, try_no, wanted.reach()), wanted).await?
+        so_far(api, head, &view, TryReader::new(api, request, job, try_no, wanted.reach()), wanted).await?
     };
     if is_search {
         response.headers_mut().insert(headers::FILTERED, HeaderValue::from_static("grep"));
@@ -61,14 +65,14 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, [id, job]: Params<'_>) -
 /// Responds with the lines so far. Only a log needs a stream.
 async fn so_far(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     view: &View,
-    mut reader: Reader,
+    mut reader: TryReader,
     mut wanted: JobOutputQuery,
 ) -> Result<Response, ApiError> {
     let content_type = if wanted.download { response::TEXT } else { response::LINES };
     let mut lines = Vec::new();
-    if reader.look_fresh(view, &mut lines).await? == Looked::Behind {
+    if reader.look_fresh(view, &mut lines).await? == PollOutcome::Behind {
         wanted.reserve().map_err(InputError::from)?;
         let first = wanted.select(lines, false).await?;
         let follower = Follower::new(open_stream(api, head)?, reader, wanted, first);
@@ -78,6 +82,6 @@ async fn so_far(
     Ok(response::with_body(StatusCode::OK, content_type, wanted.select(lines, true).await?))
 }
 
-fn open_stream(api: &Context, head: &Head<'_>) -> Result<Open, InputError> {
-    api.streams.open(&api.parts.cluster, &api.parts.health, head).map(Open::of_requests)
+fn open_stream(api: &Context, head: &RequestHead<'_>) -> Result<OpenStream, InputError> {
+    api.streams.open(&api.parts.cluster, &api.parts.health, head).map(OpenStream::of_requests)
 }

@@ -12,7 +12,7 @@ use crate::{
     http::{
         error::ApiError,
         headers,
-        request::{Head, request_id},
+        request::{RequestHead, request_id},
         response::Response,
     },
 };
@@ -20,7 +20,7 @@ use crate::{
 /// Pauses or resumes a request for a caller who may stop it.
 pub(crate) async fn pause(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     id: &str,
     paused: bool,
 ) -> Result<Response, ApiError> {
@@ -36,7 +36,11 @@ pub(crate) async fn pause(
 }
 
 /// Stops a request without its `finally`.
-pub(crate) async fn force_stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+pub(crate) async fn force_stop(
+    api: &Context,
+    head: &RequestHead<'_>,
+    id: &str,
+) -> Result<Response, ApiError> {
     let request = request_id(id)?;
     let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);

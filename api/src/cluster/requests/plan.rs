@@ -6,9 +6,9 @@ use capstan_model::{
     machine::rows::{LoadError, RowReader},
     requests::{
         build::{
-            graph::Built,
+            graph::BuiltRequest,
             preview,
-            request_retry::{Finished, RequestRetry},
+            request_retry::{ArchivedRequest, RequestRetry},
         },
         command::RequestArg,
         spec::Specs,
@@ -19,7 +19,7 @@ use capstan_types::cluster::{PlannedJob, RequestPlan};
 
 use crate::ops::requests::shapes::arg;
 
-pub(super) fn of_built(built: &Built) -> RequestPlan {
+pub(super) fn of_built(built: &BuiltRequest) -> RequestPlan {
     let jobs = preview::of_built(built);
     plan(&built.request_type, &built.args, &built.terms, jobs)
 }
@@ -28,7 +28,7 @@ pub(super) fn of_built(built: &Built) -> RequestPlan {
 pub(super) fn of_retry(
     rows: &dyn RowReader,
     specs: &Specs,
-    finished: &Finished,
+    finished: &ArchivedRequest,
     retry: &RequestRetry,
 ) -> Result<RequestPlan, LoadError> {
     let jobs = preview::of_retry(rows, specs, finished, retry)?;

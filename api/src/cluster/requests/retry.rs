@@ -8,7 +8,7 @@ use capstan_model::{
     machine::rejection::Rejection,
     requests::{
         archive,
-        build::request_retry::{Finished, Refused, RequestRetry},
+        build::request_retry::{ArchivedRequest, RequestRetry, RetryRefusal},
         json::JsonMap,
     },
 };
@@ -21,9 +21,9 @@ use super::{location, plan};
 use crate::{
     context::{Context, archive::read as read_archive, auth},
     http::{
-        error::{ApiError, CreateError, InputError, requests::Refusal},
+        error::{ApiError, CreateError, InputError, requests::RequestRefusal},
         headers, json_body,
-        request::{Head, no_such_request, request_id},
+        request::{RequestHead, no_such_request, request_id},
         response::{self, Response},
     },
     ops::requests::create::{self, Rebuilds},
@@ -32,7 +32,7 @@ use crate::{
 /// Stores the new request, or responds with its plan.
 pub(crate) async fn retry(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     id: &str,
     sent: &[u8],
 ) -> Result<Response, ApiError> {
@@ -46,7 +46,7 @@ pub(crate) async fn retry(
     let idempotency = headers::idempotency(head, sent)?;
     let finished = find(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?;
     if let Some(parent) = finished.terms.parent {
-        return Err(InputError::from(Refusal::Child { request, root: parent.root }).into());
+        return Err(InputError::from(RequestRefusal::Child { request, root: parent.root }).into());
     }
     let given = create::args_of(&args);
     let (mut drawn, mut rebuilds) = (None, Rebuilds::default());
@@ -71,16 +71,19 @@ pub(crate) async fn retry(
         }
     };
     if let Err(Rejection::NotFinished { request: running }) = committed.reply {
-        let refusal =
-            if running == request { Refusal::NotEnded { request } } else { Refusal::Overlap { running } };
+        let refusal = if running == request {
+            RequestRefusal::NotEnded { request }
+        } else {
+            RequestRefusal::Overlap { running }
+        };
         return Err(InputError::from(refusal).into());
     }
     super::created(api, committed).await
 }
 
-async fn find(view: View, request: RequestId) -> Result<Finished, ApiError> {
+async fn find(view: View, request: RequestId) -> Result<ArchivedRequest, ApiError> {
     if view.state().requests.get(&request).is_some() {
-        return Err(InputError::from(Refusal::NotEnded { request }).into());
+        return Err(InputError::from(RequestRefusal::NotEnded { request }).into());
     }
     let found = read_archive(view, move |view| archive::finished_for_retry(view, request)).await?;
     Ok(found.ok_or_else(|| no_such_request(&request.to_string()))?)
@@ -90,14 +93,14 @@ async fn find(view: View, request: RequestId) -> Result<Finished, ApiError> {
 /// a new chain from the current specs. Also returns the ACL of the request's spec.
 async fn plan_retry(
     api: &Context,
-    head: &Head<'_>,
-    finished: &Finished,
+    head: &RequestHead<'_>,
+    finished: &ArchivedRequest,
     given: &JsonMap,
     started: Instant,
 ) -> Result<(RequestRetry, Option<Acl>), ApiError> {
     let (planned, acl) = if finished.has_args(given) || finished.terms.frame.is_some() {
         let acl = auth::requests::may_change(api, head, Operation::Start, finished.detail.summary.id).await?;
-        let other_args = Refused::ArgsOfSteps(finished.detail.summary.id);
+        let other_args = RetryRefusal::ArgsOfSteps(finished.detail.summary.id);
         (if finished.has_args(given) { finished.retry() } else { Err(other_args) }, acl)
     } else {
         let kind = &finished.detail.summary.request_type;
@@ -107,7 +110,7 @@ async fn plan_retry(
         let built = create::build_in_time(&api.parts, in_use, (kind, &args), started).await?;
         (finished.retry_with(built, given), acl)
     };
-    Ok((planned.map_err(|refused| InputError::from(Refusal::from(refused)))?, acl))
+    Ok((planned.map_err(|refused| InputError::from(RequestRefusal::from(refused)))?, acl))
 }
 
 /// The error of a request that was not stored. A smaller body does not help, because the data of the finished
@@ -115,7 +118,7 @@ async fn plan_retry(
 fn not_stored(source: ProposeError, finished: RequestId, drawn: RequestId) -> ApiError {
     match source {
         ProposeError::TooLarge { reason } => {
-            InputError::from(Refusal::RetryTooLarge { request: finished, reason }).into()
+            InputError::from(RequestRefusal::RetryTooLarge { request: finished, reason }).into()
         }
         source => CreateError { source, location: location(drawn) }.into(),
     }

@@ -6,7 +6,7 @@ use capstan_formats::spec::{JobTypes, lint_ad_hoc};
 use capstan_model::{
     auth::{Acl, AuthPolicy, Caller, Operation},
     requests::{
-        build::graph::{BuildError, Built},
+        build::graph::{BuildError, BuiltRequest},
         spec::{Finding, Specs},
         spec_store::{self, SpecFile},
         steps::{Action, Step},
@@ -19,11 +19,11 @@ use tokio::time::Instant;
 
 use super::{super::specs::invalid_specs, location};
 use crate::{
-    context::{Context, auth, read, specs_in_use::Versioned},
+    context::{Context, auth, read, specs_in_use::VersionedSpecs},
     http::{
         error::{ApiError, ArchiveError, CreateError, InputError},
         headers, json_body,
-        request::Head,
+        request::RequestHead,
         response::{self, Response},
     },
     ops::{
@@ -35,7 +35,7 @@ use crate::{
 /// Marks the types of such requests in lists.
 const PREFIX: &str = "run:";
 
-pub(crate) async fn run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     create::check_open(api).map_err(InputError::from)?;
     let RunFile { spec, files, args } = json_body::read(body)?;
     let mut files: Vec<SpecFile> =
@@ -60,7 +60,7 @@ pub(crate) async fn run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<R
     let (started, args) = (Instant::now(), create::args_of(&args));
     let built = create::build_in_time(
         &api.parts,
-        Versioned { specs: own.clone(), version: None },
+        VersionedSpecs { specs: own.clone(), version: None },
         (&sequence.name, &args),
         started,
     );
@@ -104,7 +104,11 @@ async fn lint(
 }
 
 /// Checks that the caller may start the request types of the steps, and pins the specs that allow it.
-async fn allow_children(api: &Context, head: &Head<'_>, built: &mut Built) -> Result<(), ApiError> {
+async fn allow_children(
+    api: &Context,
+    head: &RequestHead<'_>,
+    built: &mut BuiltRequest,
+) -> Result<(), ApiError> {
     let needs_rights = |step: &Step| step.is_compose() || matches!(step.action, Action::Request { .. });
     let Some(frame) = built.terms.frame.as_ref().filter(|frame| frame.all_steps().any(needs_rights)) else {
         return Ok(());

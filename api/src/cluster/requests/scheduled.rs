@@ -9,7 +9,7 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         headers, json_body,
-        request::Head,
+        request::RequestHead,
         response::Response,
         times::timestamp,
     },
@@ -21,7 +21,7 @@ const AHEAD_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 3_600);
 /// The earliest start. The clock of a caller may be behind.
 const AGO_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     create::check_open(api).map_err(InputError::from)?;
     let ScheduleRequest { kind, args, at } = json_body::read(body)?;
     let (start, now) = (timestamp(at), api.parts.clock.wall());

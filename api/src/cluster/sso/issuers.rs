@@ -10,7 +10,7 @@ use capstan_model::{
     },
     machine::command::Command,
 };
-use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_raft_store::handle::{CommittedReply, Consistency};
 use capstan_types::cluster::{IssuerConfig, Issuers};
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -20,25 +20,25 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         json_body,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
 };
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+pub(crate) async fn get(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let issuers: Value = view.state().auth.policy().issuers.iter().map(to_wire).collect();
     Ok(at_index(response::json(StatusCode::OK, &issuers), view.index()))
 }
 
 /// Responds with warnings about roles.
-pub(crate) async fn set(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn set(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let issuers: Vec<Issuer> =
         json_body::read::<Issuers>(body)?.into_iter().map(from_wire).collect::<Result<_, _>>()?;
     check_secrets(api, &issuers).await?;
     let command = Command::Auth(AuthCommand::SetIssuers(issuers.clone()));
     let options = auth::options(head, body)?;
-    let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
+    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     reply?;
     let (view, mut warnings) = (api.parts.cluster.view(), Vec::new());
     for issuer in &issuers {

@@ -9,7 +9,7 @@ use http::{
 };
 
 use crate::http::{
-    request::Head,
+    request::RequestHead,
     response::{Response, empty},
 };
 
@@ -45,7 +45,7 @@ impl Credentials {
 }
 
 /// `POST /v1/auth_cookie`: turns the credentials of an HTTP request into a cookie.
-pub(crate) fn cookie(head: &Head<'_>) -> Response {
+pub(crate) fn cookie(head: &RequestHead<'_>) -> Response {
     let mut response = empty(StatusCode::NO_CONTENT);
     let given = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
     if !given.is_empty() {
@@ -129,7 +129,7 @@ mod tests {
     fn the_cookie_holds_what_the_header_held() {
         let given = |pairs: &[(&'static str, &str)]| {
             let headers = headers(pairs);
-            let head = Head::new(&Method::POST, "/v1/auth_cookie", "", &headers);
+            let head = RequestHead::new(&Method::POST, "/v1/auth_cookie", "", &headers);
             let response = cookie(&head);
             assert_eq!(response.status(), StatusCode::NO_CONTENT);
             response.headers().get(SET_COOKIE).map(|value| value.to_str().unwrap().to_owned())

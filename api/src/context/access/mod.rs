@@ -6,7 +6,7 @@ mod cors;
 
 use http::Method;
 
-use crate::http::{request::Head, response::Response};
+use crate::http::{request::RequestHead, response::Response};
 
 pub use self::basic::Credentials;
 pub(crate) use self::basic::{cookie, cookie_of};
@@ -23,12 +23,12 @@ pub struct Access {
 
 impl Access {
     /// Responds to a preflight for any path and any caller.
-    pub(crate) fn preflight(&self, head: &Head<'_>) -> Option<Response> {
+    pub(crate) fn preflight(&self, head: &RequestHead<'_>) -> Option<Response> {
         (self.cors && *head.method == Method::OPTIONS).then(|| cors::preflight(head.headers))
     }
 
     /// The configured name, if the call has its credentials.
-    pub(crate) fn configured_caller(&self, head: &Head<'_>) -> Option<&str> {
+    pub(crate) fn configured_caller(&self, head: &RequestHead<'_>) -> Option<&str> {
         let credentials = self.credentials.as_ref()?;
         credentials.are_in(head.headers).then_some(credentials.username.as_str())
     }
@@ -39,7 +39,7 @@ impl Access {
     }
 
     /// Adds the headers that let the calling page read the response.
-    pub(crate) fn share(&self, head: &Head<'_>, response: &mut Response) {
+    pub(crate) fn share(&self, head: &RequestHead<'_>, response: &mut Response) {
         if self.cors {
             cors::share(head.headers, response);
         }

@@ -10,7 +10,7 @@ use crate::{
     context::Context,
     http::{
         error::{ApiError, InputError},
-        request::Head,
+        request::RequestHead,
     },
 };
 
@@ -20,7 +20,7 @@ use crate::{
 /// [`InputError::Denied`], or a failed read.
 pub(crate) async fn check(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     command: &Command,
     acl: Option<&Acl>,
 ) -> Result<(), ApiError> {

@@ -13,18 +13,18 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         headers,
-        request::{Head, Surface},
+        request::{ApiFamily, RequestHead},
     },
 };
 
 /// The record, if the error denies a write to a token with scoped or narrowed roles.
-pub(crate) fn of_write(state: &State, head: &Head<'_>, error: &ApiError) -> Option<RecordDenial> {
+pub(crate) fn of_write(state: &State, head: &RequestHead<'_>, error: &ApiError) -> Option<RecordDenial> {
     let (ApiError::Input(InputError::Denied(denied) | InputError::DeniedByAcl { denied, .. })
     | ApiError::Refused(Rejection::Denied(denied))) = error
     else {
         return None;
     };
-    let sent = credentials::read(head.headers, Surface::of(head.path) == Surface::Receptor);
+    let sent = credentials::read(head.headers, ApiFamily::of(head.path) == ApiFamily::Receptor);
     let Ok(Credentials::Token { id, hash }) = sent else { return None };
     let caller = state.auth.token(id).filter(|token| token.hash.is(&hash))?.caller();
     let is_scoped =

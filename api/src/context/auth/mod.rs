@@ -28,7 +28,7 @@ use crate::{
     http::{
         error::InputError,
         headers,
-        request::{Head, Identity, Surface},
+        request::{ApiFamily, Identity, RequestHead},
     },
 };
 
@@ -39,10 +39,10 @@ use crate::{
 pub(crate) fn identify(
     state: &State,
     access: &Access,
-    surface: Surface,
-    head: &Head<'_>,
+    surface: ApiFamily,
+    head: &RequestHead<'_>,
 ) -> Result<Identity, InputError> {
-    let is_receptor = surface == Surface::Receptor;
+    let is_receptor = surface == ApiFamily::Receptor;
     if is_receptor && let Some(name) = access.configured_caller(head) {
         return known(state, head, name, Credential::Receptor);
     }
@@ -64,7 +64,12 @@ pub(crate) fn identify(
     }
 }
 
-fn known(state: &State, head: &Head<'_>, name: &str, credential: Credential) -> Result<Identity, InputError> {
+fn known(
+    state: &State,
+    head: &RequestHead<'_>,
+    name: &str,
+    credential: Credential,
+) -> Result<Identity, InputError> {
     let project = headers::project(head.headers)?;
     let author = Author { name: name.into(), credential, acl: None, project: project.map(Into::into) };
     let caller = state.auth.caller(&author, state.log_time())?;
@@ -83,13 +88,13 @@ fn known(state: &State, head: &Head<'_>, name: &str, credential: Credential) -> 
 ///
 /// # Errors
 /// [`InputError::Header`] for a malformed key.
-pub(crate) fn options(head: &Head<'_>, body: &[u8]) -> Result<ProposeOptions, InputError> {
+pub(crate) fn options(head: &RequestHead<'_>, body: &[u8]) -> Result<ProposeOptions, InputError> {
     Ok(options_for(head, headers::idempotency(head, body)?, None))
 }
 
 /// As [`options`], for a command that changes a request with this ACL.
 pub(crate) fn options_for(
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     idempotency: Option<Idempotency>,
     mut acl: Option<Acl>,
 ) -> ProposeOptions {

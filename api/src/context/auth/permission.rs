@@ -3,11 +3,11 @@
 use std::fmt;
 
 use capstan_model::{
-    auth::{Author, Caller, Denied, DeniedBecause, Operation, authorise, projects::authorise_somewhere},
+    auth::{Author, Caller, Denial, DeniedBecause, Operation, authorise, projects::authorise_somewhere},
     machine::state::State,
 };
 
-use super::scoped::Scoped;
+use super::scoped::ProjectAccess;
 use crate::http::error::InputError;
 
 /// The permission that an HTTP request needs.
@@ -45,9 +45,9 @@ pub(crate) fn check(
     state: &State,
     caller: &Caller,
     permission: Permission,
-    scoped: Scoped,
+    scoped: ProjectAccess,
 ) -> Result<(), InputError> {
-    let (policy, accepts_scoped) = (state.auth.policy(), scoped != Scoped::Denied);
+    let (policy, accepts_scoped) = (state.auth.policy(), scoped != ProjectAccess::Denied);
     match permission {
         Permission::Granted(operation) if accepts_scoped => {
             Ok(authorise_somewhere(policy, caller, operation)?)
@@ -69,8 +69,8 @@ pub(crate) fn may_continue(
     author: &Author,
     operation: Operation,
     accepts_scoped: bool,
-) -> Result<(), Denied> {
-    let caller = state.auth.caller(author, state.log_time()).map_err(|_| Denied {
+) -> Result<(), Denial> {
+    let caller = state.auth.caller(author, state.log_time()).map_err(|_| Denial {
         caller: author.name.clone().into(),
         operation,
         because: DeniedBecause::Anonymous,

@@ -21,7 +21,7 @@ use crate::{
     context::{Context, archive},
     http::{
         error::{ApiError, InputError},
-        request::Head,
+        request::RequestHead,
     },
 };
 
@@ -35,7 +35,7 @@ pub(crate) type TypeInProject<'a> = (&'a str, Option<&'a str>);
 /// A denial.
 pub(crate) fn may_start(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     specs: &Specs,
     request_type: &str,
 ) -> Result<Option<Acl>, InputError> {
@@ -53,7 +53,7 @@ pub(crate) fn may_start(
 /// A denial.
 pub(crate) fn may_start_children<'a>(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     specs: &Specs,
     frame: &'a Frame,
     own: TypeInProject<'_>,
@@ -79,7 +79,7 @@ pub(crate) fn may_start_children<'a>(
 /// A denial; [`InputError::NoSuchRequest`] where the ACL depends on its type; a failed read.
 pub(crate) async fn may_change(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     operation: Operation,
     request: RequestId,
 ) -> Result<Option<Acl>, ApiError> {
@@ -112,7 +112,7 @@ pub(crate) async fn may_change(
 
 pub(crate) fn decide(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     operation: Operation,
     acl: Option<Acl>,
     (request_type, project): TypeInProject<'_>,

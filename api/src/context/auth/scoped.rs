@@ -23,7 +23,7 @@ use crate::{
 
 /// What a route offers to a role such as `operator@shop`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scoped {
+pub enum ProjectAccess {
     Denied,
     /// The response names no object of any project.
     Shared,
@@ -36,7 +36,7 @@ pub enum Scoped {
 }
 
 /// The text for `docs/reference/routes.md`.
-impl fmt::Display for Scoped {
+impl fmt::Display for ProjectAccess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Denied => "no",
@@ -47,7 +47,7 @@ impl fmt::Display for Scoped {
     }
 }
 
-/// Checks the object of a route with [`Scoped::Path`].
+/// Checks the object of a route with [`ProjectAccess::Path`].
 pub(crate) async fn check_path(
     api: &Context,
     caller: &Caller,

@@ -16,11 +16,11 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 
-use crate::http::request::Head;
+use crate::http::request::RequestHead;
 
 /// The objects that a caller may read. The default is all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Visible(Option<Arc<ReadableProjects>>);
+pub(crate) struct VisibleObjects(Option<Arc<ReadableProjects>>);
 
 #[derive(Debug, PartialEq, Eq)]
 struct ReadableProjects {
@@ -29,7 +29,7 @@ struct ReadableProjects {
     all: Projects,
 }
 
-impl Visible {
+impl VisibleObjects {
     pub(crate) fn new(state: &State, caller: &Caller, operation: Operation) -> Self {
         let policy = state.auth.policy();
         Self(authorise(policy, caller, operation, None).is_err().then(|| {
@@ -40,11 +40,11 @@ impl Visible {
     }
 
     /// For everything but requests, their types and triggers.
-    pub(crate) fn objects(view: &View, head: &Head<'_>) -> Self {
+    pub(crate) fn objects(view: &View, head: &RequestHead<'_>) -> Self {
         Self::new(view.state(), &head.caller(), Operation::Read)
     }
 
-    pub(crate) fn requests(view: &View, head: &Head<'_>) -> Self {
+    pub(crate) fn requests(view: &View, head: &RequestHead<'_>) -> Self {
         Self::new(view.state(), &head.caller(), Operation::ReadRequests)
     }
 

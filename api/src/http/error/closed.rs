@@ -13,7 +13,7 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// This node takes no new requests, but other nodes do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Closed {
+pub(crate) enum ClosedReason {
     #[error("this node is stopping and takes no new requests: send the request to another node")]
     Stopping,
     #[error(
@@ -34,7 +34,7 @@ pub(crate) enum Closed {
     Starting,
 }
 
-impl Closed {
+impl ClosedReason {
     /// The time after which the caller may try this node again.
     pub(crate) fn retry_after(&self) -> Duration {
         match self {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use capstan_model::{
-    auth::{Denied, NotAuthenticated, token::TokenId},
+    auth::{Denial, NotAuthenticated, token::TokenId},
     history::EventId,
     ids::InvalidId,
     processes::volumes::InvalidVolumeName,
@@ -12,7 +12,7 @@ use capstan_model::{
 use http::HeaderValue;
 
 use super::{lrps, members, requests};
-use crate::http::{browsers, error::closed::Closed, quote::quoted};
+use crate::http::{browsers, error::closed::ClosedReason, quote::quoted};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InputError {
@@ -58,7 +58,7 @@ pub(crate) enum InputError {
     UnsupportedEncoding { sent: String },
     /// A browser sent the call, perhaps for a page of another site.
     #[error(transparent)]
-    Browser(#[from] browsers::Refusal),
+    Browser(#[from] browsers::BrowserRefusal),
     /// Under `/api` the text is that of Spin Cycle.
     #[error("{reason}")]
     Body { reason: String },
@@ -132,7 +132,7 @@ pub(crate) enum InputError {
     #[error("this path was removed: Capstan's nodes run the jobs themselves")]
     JobRunnerOnly,
     #[error(transparent)]
-    Closed(#[from] Closed),
+    Closed(#[from] ClosedReason),
     #[error("this node already serves {calls_max} calls, its limit: try again later")]
     TooManyCalls { calls_max: usize },
     #[error("this node gets too many sign-ins: try again in a second, or keep the token for several calls")]
@@ -162,10 +162,10 @@ pub(crate) enum InputError {
     #[error("header Authorization: {reason}")]
     Credentials { reason: &'static str },
     #[error(transparent)]
-    Denied(#[from] Denied),
+    Denied(#[from] Denial),
     /// The stored form of a denial has no room for the roles.
     #[error("{denied}; it needs the role {}", roles.join(" or "))]
-    DeniedByAcl { denied: Denied, roles: Vec<String> },
+    DeniedByAcl { denied: Denial, roles: Vec<String> },
     /// A repeat with the same idempotency key cannot be answered as the first call was.
     #[error(
         "the first response to this call had the secret of token {id}, which cannot be shown again: \
@@ -192,11 +192,11 @@ pub(crate) enum InputError {
     #[error("cannot use the issuer {name}: {reason}")]
     IssuerUnreachable { name: String, reason: String },
     #[error(transparent)]
-    Workflow(#[from] requests::Refusal),
+    Workflow(#[from] requests::RequestRefusal),
     #[error(transparent)]
-    Members(#[from] members::Refusal),
+    Members(#[from] members::MemberRefusal),
     #[error(transparent)]
-    Receptor(#[from] lrps::Refusal),
+    Receptor(#[from] lrps::LrpRefusal),
     /// The response is the same for a webhook that does not exist.
     #[error("no webhook accepts this call")]
     HookRefused,

@@ -5,7 +5,7 @@ use capstan_model::processes::lrp::validate::Faults;
 use super::{ApiError, InputError};
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum LrpRefusal {
     /// The message of the decoder, or `EOF`.
     #[error("{0}")]
     Json(String),
@@ -36,8 +36,8 @@ pub(crate) enum Refusal {
     Unauthorized,
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
+impl From<LrpRefusal> for ApiError {
+    fn from(refusal: LrpRefusal) -> Self {
         InputError::from(refusal).into()
     }
 }

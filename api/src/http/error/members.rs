@@ -7,7 +7,7 @@ use capstan_model::cluster::members::InvitationId;
 use crate::http::error::{ApiError, InputError};
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum MemberRefusal {
     #[error("there is no invitation {id}")]
     NoSuchInvitation {
         /// As sent.
@@ -57,8 +57,8 @@ pub(crate) enum Refusal {
     ChoiceNotStored(#[source] io::Error),
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
+impl From<MemberRefusal> for ApiError {
+    fn from(refusal: MemberRefusal) -> Self {
         InputError::from(refusal).into()
     }
 }
@@ -89,7 +89,7 @@ mod tests {
     fn refusals_name_the_nodes_in_the_way() {
         let unsupported = |missing: &[u64]| {
             let missing = missing.iter().map(u64::to_string).collect();
-            Refusal::VersionUnsupported { to: 2, missing }.to_string()
+            MemberRefusal::VersionUnsupported { to: 2, missing }.to_string()
         };
         let rest = "not reported support for version 2 yet: run the new binary there first";
         assert_eq!(unsupported(&[3]), format!("node 3 has {rest}"));
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(unsupported(&[2, 3, 4]), format!("nodes 2, 3 and 4 have {rest}"));
         let few = |remaining, silent: &[u64]| {
             let silent = silent.iter().map(u64::to_string).collect();
-            Refusal::TooFewVoters { node: "3".to_owned(), remaining, silent }.to_string()
+            MemberRefusal::TooFewVoters { node: "3".to_owned(), remaining, silent }.to_string()
         };
         assert_eq!(few(0, &[]), "cannot remove node 3: no other node can vote");
         assert_eq!(few(2, &[2]), "cannot remove node 3: 2 voters would remain, and node 2 does not respond");

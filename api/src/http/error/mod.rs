@@ -28,7 +28,7 @@ use http::{
 
 pub(crate) use self::input::InputError;
 use crate::http::{
-    request::Surface,
+    request::ApiFamily,
     request_id::{self, HttpRequestId},
     response::Response,
 };
@@ -112,13 +112,13 @@ impl ApiError {
     /// The response of an API, with a body that `write` makes of the status, the code and the message.
     pub(crate) fn render(
         &self,
-        surface: Surface,
+        surface: ApiFamily,
         names: &MachineNames,
         write: impl FnOnce(StatusCode, &'static str, String) -> Response,
     ) -> Response {
         let mut verdict = self.verdict();
         let is_for_browser = matches!(self, Self::Input(InputError::Browser(_)));
-        let knows_403 = !matches!(surface, Surface::SpinCycle | Surface::Receptor);
+        let knows_403 = !matches!(surface, ApiFamily::SpinCycle | ApiFamily::Receptor);
         let hides_403 = verdict.status == StatusCode::FORBIDDEN && !knows_403 && !is_for_browser;
         if hides_403 {
             verdict.status = StatusCode::UNAUTHORIZED;

@@ -7,7 +7,7 @@ use capstan_model::{
 };
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum RequestRefusal {
     #[error("request {request} has ended as {}: only a request that has not ended can be changed", state.name())]
     Ended { request: RequestId, state: RequestState },
     #[error("request {request} has not ended: wait for it, or stop it, then retry")]
@@ -59,7 +59,7 @@ pub(crate) enum Refusal {
         reason: String,
     },
     #[error(transparent)]
-    Retry(#[from] request_retry::Refused),
+    Retry(#[from] request_retry::RetryRefusal),
     #[error("request {request} is a part of request {root}: name that one")]
     Child { request: RequestId, root: RequestId },
     #[error(

@@ -10,7 +10,7 @@ use capstan_model::{
     processes::compose::ComposeRefusal,
     requests::build::{
         graph::{self, BuildError},
-        request_retry::Refused,
+        request_retry::RetryRefusal,
     },
 };
 use capstan_raft_store::{
@@ -24,10 +24,10 @@ use super::{
 };
 use crate::http::{
     browsers,
-    error::{OutputError, closed::Closed},
+    error::{OutputError, closed::ClosedReason},
 };
 
-pub(super) struct Verdict {
+pub(super) struct ErrorStatus {
     pub(super) status: StatusCode,
     /// A stable word for programs.
     pub(super) code: &'static str,
@@ -64,11 +64,11 @@ const TOO_LARGE: Row = (StatusCode::PAYLOAD_TOO_LARGE, "too_large");
 const UNAUTHENTICATED: Row = (StatusCode::UNAUTHORIZED, "unauthenticated");
 
 impl ApiError {
-    pub(super) fn verdict(&self) -> Verdict {
+    pub(super) fn verdict(&self) -> ErrorStatus {
         use StatusCode as S;
-        use lrps::Refusal;
-        use members::Refusal as MembersRefusal;
-        use requests::Refusal as RequestRefusal;
+        use lrps::LrpRefusal;
+        use members::MemberRefusal;
+        use requests::RequestRefusal;
         let (status, code) = match self {
             Self::Input(e) => match e {
                 InputError::UnknownRoute => (S::NOT_FOUND, "no_such_route"),
@@ -85,8 +85,12 @@ impl ApiError {
                 InputError::BodyBroken => (S::BAD_REQUEST, "body_broken"),
                 InputError::UnsupportedMediaType => (S::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type"),
                 InputError::UnsupportedEncoding { .. } => (S::UNSUPPORTED_MEDIA_TYPE, "unsupported_encoding"),
-                InputError::Browser(browsers::Refusal::OtherOrigin { .. }) => (S::FORBIDDEN, "other_origin"),
-                InputError::Browser(browsers::Refusal::UnknownHost { .. }) => (S::FORBIDDEN, "unknown_host"),
+                InputError::Browser(browsers::BrowserRefusal::OtherOrigin { .. }) => {
+                    (S::FORBIDDEN, "other_origin")
+                }
+                InputError::Browser(browsers::BrowserRefusal::UnknownHost { .. }) => {
+                    (S::FORBIDDEN, "unknown_host")
+                }
                 InputError::Body { .. } => INVALID_BODY,
                 InputError::Build(BuildError::NeedsVersion { .. }) => (S::CONFLICT, "version_held"),
                 InputError::Build(BuildError::NotCreated {
@@ -110,7 +114,7 @@ impl ApiError {
                 InputError::NoSuchJobLog { .. } => NO_SUCH_JOB,
                 InputError::NotStartable { .. } => (S::CONFLICT, "wrong_state"),
                 InputError::JobRunnerOnly => (S::GONE, "gone"),
-                InputError::Closed(Closed::Starting) => (S::SERVICE_UNAVAILABLE, "starting"),
+                InputError::Closed(ClosedReason::Starting) => (S::SERVICE_UNAVAILABLE, "starting"),
                 InputError::Closed(_) => DRAINING,
                 InputError::TooManyCalls { .. } | InputError::TooManySignIns | InputError::BuffersFull(_) => {
                     (S::TOO_MANY_REQUESTS, "too_many_calls")
@@ -151,38 +155,38 @@ impl ApiError {
                     RequestRefusal::NoSuchArtifact { .. } => (S::NOT_FOUND, "no_such_artifact"),
                     RequestRefusal::ArtifactGone { .. } => (S::GONE, "artifact_gone"),
                     RequestRefusal::NotADryRun => INVALID_QUERY,
-                    RequestRefusal::Retry(Refused::UnknownArg { .. }) => INVALID_REQUEST,
+                    RequestRefusal::Retry(RetryRefusal::UnknownArg { .. }) => INVALID_REQUEST,
                     RequestRefusal::RetryTooLarge { .. } | RequestRefusal::Retry(_) => {
                         (S::CONFLICT, "not_retryable")
                     }
                 },
                 InputError::Members(e) => match e {
-                    MembersRefusal::NoSuchInvitation { .. } => NO_SUCH_INVITATION,
-                    MembersRefusal::TokenShown { .. } => SECRET_SHOWN,
-                    MembersRefusal::NodeActive { .. } | MembersRefusal::NotLost { .. } => NODE_ACTIVE,
-                    MembersRefusal::TooFewVoters { .. } => (S::CONFLICT, "too_few_voters"),
-                    MembersRefusal::OnlyFor { .. } => INVALID_BODY,
-                    MembersRefusal::NotAWorker { .. } => (S::CONFLICT, "not_a_worker"),
-                    MembersRefusal::NotFit { .. } => (S::CONFLICT, "not_fit"),
-                    MembersRefusal::NoAuthority => (S::NOT_FOUND, "no_authority"),
-                    MembersRefusal::VersionUnsupported { .. } => (S::CONFLICT, "version_unsupported"),
-                    MembersRefusal::VersionUnconfirmed { .. } => {
+                    MemberRefusal::NoSuchInvitation { .. } => NO_SUCH_INVITATION,
+                    MemberRefusal::TokenShown { .. } => SECRET_SHOWN,
+                    MemberRefusal::NodeActive { .. } | MemberRefusal::NotLost { .. } => NODE_ACTIVE,
+                    MemberRefusal::TooFewVoters { .. } => (S::CONFLICT, "too_few_voters"),
+                    MemberRefusal::OnlyFor { .. } => INVALID_BODY,
+                    MemberRefusal::NotAWorker { .. } => (S::CONFLICT, "not_a_worker"),
+                    MemberRefusal::NotFit { .. } => (S::CONFLICT, "not_fit"),
+                    MemberRefusal::NoAuthority => (S::NOT_FOUND, "no_authority"),
+                    MemberRefusal::VersionUnsupported { .. } => (S::CONFLICT, "version_unsupported"),
+                    MemberRefusal::VersionUnconfirmed { .. } => {
                         (S::SERVICE_UNAVAILABLE, "version_unconfirmed")
                     }
-                    MembersRefusal::ChoiceNotStored(_) => (S::INTERNAL_SERVER_ERROR, "choice_not_stored"),
+                    MemberRefusal::ChoiceNotStored(_) => (S::INTERNAL_SERVER_ERROR, "choice_not_stored"),
                 },
                 InputError::Receptor(e) => match e {
-                    Refusal::Json(_) => INVALID_BODY,
-                    Refusal::Lrp(_) => (S::BAD_REQUEST, "invalid_lrp"),
-                    Refusal::Task(_) => (S::BAD_REQUEST, "invalid_task"),
-                    Refusal::NoSuchTask { .. } => NO_SUCH_TASK,
-                    Refusal::Request(_) => INVALID_REQUEST,
-                    Refusal::NoSuchLrp { .. } => NO_SUCH_LRP,
-                    Refusal::NothingAtIndex { .. }
-                    | Refusal::NothingToKill { .. }
-                    | Refusal::NoSuchIndex { .. } => NO_SUCH_INDEX,
-                    Refusal::NothingOfVersion { .. } => NO_SUCH_LRP_VERSION,
-                    Refusal::Unauthorized => (S::UNAUTHORIZED, "unauthorized"),
+                    LrpRefusal::Json(_) => INVALID_BODY,
+                    LrpRefusal::Lrp(_) => (S::BAD_REQUEST, "invalid_lrp"),
+                    LrpRefusal::Task(_) => (S::BAD_REQUEST, "invalid_task"),
+                    LrpRefusal::NoSuchTask { .. } => NO_SUCH_TASK,
+                    LrpRefusal::Request(_) => INVALID_REQUEST,
+                    LrpRefusal::NoSuchLrp { .. } => NO_SUCH_LRP,
+                    LrpRefusal::NothingAtIndex { .. }
+                    | LrpRefusal::NothingToKill { .. }
+                    | LrpRefusal::NoSuchIndex { .. } => NO_SUCH_INDEX,
+                    LrpRefusal::NothingOfVersion { .. } => NO_SUCH_LRP_VERSION,
+                    LrpRefusal::Unauthorized => (S::UNAUTHORIZED, "unauthorized"),
                 },
             },
             Self::Refused(e) => match e {
@@ -349,6 +353,6 @@ impl ApiError {
             Self::Backup(BackupFailure::NotFounded) => (S::SERVICE_UNAVAILABLE, "not_founded"),
             Self::Backup(BackupFailure::Disk(_)) => (S::INTERNAL_SERVER_ERROR, "backup"),
         };
-        Verdict { status, code }
+        ErrorStatus { status, code }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use capstan_model::{
     buggify,
-    history::{Recorded, events_from},
+    history::{RecordedEvent, events_from},
     mutant, sometimes,
 };
 use capstan_raft_store::handle::View;
@@ -14,10 +14,10 @@ use tokio::{
 
 use super::{
     filter::is_visible,
-    frame::{Frame, HEARTBEAT},
+    frame::{EventFrame, HEARTBEAT},
 };
 use crate::{
-    context::{Visible, archive, streams::Open},
+    context::{VisibleObjects, archive, streams::OpenStream},
     http::response::{Pieces, StreamError},
 };
 
@@ -30,10 +30,10 @@ const PIECE_BYTES: usize = 64 * 1024;
 
 /// A client's place in the events.
 pub(super) struct Cursor<S> {
-    open: Open,
+    open: OpenStream,
     applied: watch::Receiver<u64>,
     show: S,
-    visible: Visible,
+    visible: VisibleObjects,
     /// The number of the next event.
     next: u64,
     /// The time of the next heartbeat.
@@ -42,10 +42,10 @@ pub(super) struct Cursor<S> {
 
 impl<S> Cursor<S>
 where
-    S: Fn(&Recorded) -> Option<Frame> + Send + Sync + Clone + 'static,
+    S: Fn(&RecordedEvent) -> Option<EventFrame> + Send + Sync + Clone + 'static,
 {
     /// Starts at the event with this number. `show` selects events and gives them their form.
-    pub(super) fn new(open: Open, next: u64, show: S, visible: Visible) -> Self {
+    pub(super) fn new(open: OpenStream, next: u64, show: S, visible: VisibleObjects) -> Self {
         let applied = open.cluster().watch();
         let beat_at = open.next_heartbeat();
         Self { open, applied, show, visible, next, beat_at }

@@ -5,14 +5,14 @@ use capstan_model::{
     history::{JobNews, PublicEvent, RequestNews, TaskNews, TriggerNews, VariableNews},
     ids::{NodeId, RequestId},
     machine::state::State,
-    processes::lrp::{actual::Actual, event::LrpEvent},
+    processes::lrp::{actual::ActualRecord, event::LrpEvent},
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::ALL_EVENT_KINDS;
 
 use crate::{
-    context::Visible,
+    context::VisibleObjects,
     http::{error::InputError, query},
     ops::nodes,
 };
@@ -103,7 +103,7 @@ impl Kinds {
 }
 
 /// Whether the reader may see the object of an event. Nodes belong to no project.
-pub(crate) fn is_visible(view: &View, visible: &Visible, event: &PublicEvent) -> bool {
+pub(crate) fn is_visible(view: &View, visible: &VisibleObjects, event: &PublicEvent) -> bool {
     match event {
         _ if visible.is_all() => true,
         PublicEvent::Request(_) | PublicEvent::Job(_) | PublicEvent::Trigger(TriggerNews::Fired { .. }) => {
@@ -192,7 +192,7 @@ fn names_node(event: &PublicEvent, node: NodeId) -> bool {
         || matches!(event, PublicEvent::Lrp(LrpEvent::ActualChanged { before, .. }) if host(before) == Some(node))
 }
 
-fn host(actual: &Actual) -> Option<NodeId> {
+fn host(actual: &ActualRecord) -> Option<NodeId> {
     actual.instance().map(|instance| instance.cell.node)
 }
 
@@ -225,7 +225,7 @@ mod tests {
         history::{JobTry, NodeNews, NodeStep, TaskHead, TaskState, VariableNews},
         ids::{Incarnation, JobId, TryNo},
         processes::lrp::{
-            actual::{ActualKey, InstanceKey, Needs, Phase, Presence},
+            actual::{ActualKey, InstanceKey, InstancePhase, Presence, ResourceNeeds},
             rollout::{UpdateNews, UpdateStep},
             tag::ModificationTag,
         },
@@ -253,10 +253,10 @@ mod tests {
     const CELL: Incarnation = Incarnation { node: NodeId(2), boot: 1, nonce: 0 };
 
     /// A record of `web/0`, which runs on node 2 or has crashed there.
-    fn record(phase: Phase) -> Arc<Actual> {
-        Arc::new(Actual {
+    fn record(phase: InstancePhase) -> Arc<ActualRecord> {
+        Arc::new(ActualRecord {
             domain: "d".into(),
-            needs: Needs::default(),
+            needs: ResourceNeeds::default(),
             phase,
             crash_count: 0,
             crash_reason: "".into(),
@@ -280,8 +280,8 @@ mod tests {
         let crashed = LrpEvent::ActualChanged {
             key: ActualKey::new(&"web".parse().unwrap(), 0),
             presence: Presence::Ordinary,
-            before: record(Phase::Claimed { instance, stopping: None }),
-            after: record(Phase::Crashed),
+            before: record(InstancePhase::Claimed { instance, stopping: None }),
+            after: record(InstancePhase::Crashed),
         };
         let placed =
             TaskNews::Changed { task, state: TaskState::Running, cell: Some(NodeId(3)), failed: false };

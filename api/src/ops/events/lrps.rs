@@ -9,11 +9,11 @@ use serde::Serialize;
 
 use crate::{
     http::go_escape::escape,
-    ops::{events::Frame, lrps::shapes},
+    ops::{events::EventFrame, lrps::shapes},
 };
 
 /// `at` is `Some` only under `/cluster/v1`.
-pub(crate) fn to_wire(event: &LrpEvent, at: Option<UtcTime>) -> Option<Frame> {
+pub(crate) fn to_wire(event: &LrpEvent, at: Option<UtcTime>) -> Option<EventFrame> {
     Some(match event {
         LrpEvent::DesiredCreated(desired) => {
             frame(wire::DESIRED_LRP_CREATED, &DesiredLrpEvent { at, desired_lrp: shapes::desired(desired) })
@@ -56,7 +56,7 @@ pub(crate) fn to_wire(event: &LrpEvent, at: Option<UtcTime>) -> Option<Frame> {
     })
 }
 
-fn frame(name: &'static str, data: &impl Serialize) -> Frame {
+fn frame(name: &'static str, data: &impl Serialize) -> EventFrame {
     let data = serde_json::to_vec(data).expect("wire types are plain data with text keys");
-    Frame { name, data: escape(data) }
+    EventFrame { name, data: escape(data) }
 }

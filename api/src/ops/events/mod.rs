@@ -11,19 +11,19 @@ pub(crate) mod past;
 mod position;
 pub(crate) mod shapes;
 
-use capstan_model::history::Recorded;
+use capstan_model::history::RecordedEvent;
 use http::{
     HeaderValue,
     header::{CACHE_CONTROL, CONNECTION},
 };
 
-pub(crate) use self::frame::Frame;
+pub(crate) use self::frame::EventFrame;
 use self::{cursor::Cursor, position::Position};
 use crate::{
-    context::{Context, Visible},
+    context::{Context, VisibleObjects},
     http::{
         error::ApiError,
-        request::Head,
+        request::RequestHead,
         response::{self, Response, at_index},
     },
 };
@@ -35,12 +35,12 @@ const KEPT_ALIVE: HeaderValue = HeaderValue::from_static("keep-alive");
 /// Streams the events that `show` selects, from the next one on or after `Last-Event-ID`.
 pub(crate) async fn stream(
     api: &Context,
-    head: &Head<'_>,
-    show: impl Fn(&Recorded) -> Option<Frame> + Send + Sync + Clone + 'static,
+    head: &RequestHead<'_>,
+    show: impl Fn(&RecordedEvent) -> Option<EventFrame> + Send + Sync + Clone + 'static,
 ) -> Result<Response, ApiError> {
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     open.may_begin()?;
-    let visible = Visible::objects(&api.parts.cluster.view(), head);
+    let visible = VisibleObjects::objects(&api.parts.cluster.view(), head);
     let Position { next, index } = position::find(&api.parts.cluster, head).await?;
     let mut response = response::in_pieces(EVENT_STREAM, Cursor::new(open, next, show, visible).pieces());
     let headers = response.headers_mut();

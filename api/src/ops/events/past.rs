@@ -1,7 +1,7 @@
 //! Finds past events.
 
 use capstan_model::{
-    history::{self, Causes, EventId, EventPlace, PublicEvent, Recorded},
+    history::{self, Causes, EventId, EventPlace, PublicEvent, RecordedEvent},
     machine::rows::LoadError,
 };
 use capstan_raft_store::handle::View;
@@ -13,7 +13,7 @@ use crate::{
     ops::{
         self,
         events::{
-            Frame,
+            EventFrame,
             filter::{EventFilter, node_of},
         },
     },
@@ -59,9 +59,11 @@ pub(crate) fn select(
 fn to_wire(
     view: &View,
     causes: &mut Causes<'_>,
-    recorded: &Recorded,
+    recorded: &RecordedEvent,
 ) -> Result<Option<PastEvent>, LoadError> {
-    let Some(Frame { name, data: json }) = ops::events::shapes::to_wire(recorded) else { return Ok(None) };
+    let Some(EventFrame { name, data: json }) = ops::events::shapes::to_wire(recorded) else {
+        return Ok(None);
+    };
     // The routes of an LRP may be nested more deeply than `serde_json` reads.
     let data: Value = serde_json::from_slice(&json).unwrap_or_else(|_| String::from_utf8_lossy(&json).into());
     let by = causes.caller_of(recorded)?.map(|by| by.to_string());

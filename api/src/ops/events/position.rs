@@ -12,7 +12,7 @@ use crate::{
     http::{
         error::{ApiError, InputError},
         headers,
-        request::Head,
+        request::RequestHead,
     },
 };
 
@@ -33,7 +33,7 @@ pub(super) struct Position {
 /// [`InputError::Header`] for a malformed id, [`InputError::EventsGone`] when later events may be deleted,
 /// [`InputError::NotOfThisLog`] for an id beyond the log, [`ApiError::Read`] when this node does not reach
 /// the event in time.
-pub(super) async fn find(cluster: &ClusterHandle, head: &Head<'_>) -> Result<Position, ApiError> {
+pub(super) async fn find(cluster: &ClusterHandle, head: &RequestHead<'_>) -> Result<Position, ApiError> {
     let Some(id) = last_event_id(head.headers)? else {
         let view =
             if mutant!("stream-begins-stale") { cluster.view() } else { read::view(cluster, head).await? };

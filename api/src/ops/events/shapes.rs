@@ -2,7 +2,7 @@
 
 use capstan_model::{
     history::{
-        JobNews, JobTry, NodeNews, NodeStep, PublicEvent, Recorded, RequestNews, SecretNews, TaskHead,
+        JobNews, JobTry, NodeNews, NodeStep, PublicEvent, RecordedEvent, RequestNews, SecretNews, TaskHead,
         TaskNews, TaskState, TriggerNews, VariableNews,
     },
     ids::RequestId,
@@ -25,13 +25,13 @@ use super::lrps;
 use crate::{
     http::times::utc,
     ops::{
-        events::Frame,
+        events::EventFrame,
         lrps::{shapes::cell_id, versions},
     },
 };
 
 /// An event as streams and lists show it.
-pub(crate) fn to_wire(recorded: &Recorded) -> Option<Frame> {
+pub(crate) fn to_wire(recorded: &RecordedEvent) -> Option<EventFrame> {
     let at = utc(recorded.at);
     Some(match &recorded.event {
         PublicEvent::Lrp(LrpEvent::Updated(news)) => of_update(at, news),
@@ -54,7 +54,7 @@ pub(crate) fn to_wire(recorded: &Recorded) -> Option<Frame> {
     })
 }
 
-fn of_request(at: UtcTime, news: &RequestNews) -> Frame {
+fn of_request(at: UtcTime, news: &RequestNews) -> EventFrame {
     let bare = |id: &RequestId| {
         let (request_type, user, state, by, node) = (None, None, None, None, None);
         RequestEvent {
@@ -98,7 +98,7 @@ fn of_request(at: UtcTime, news: &RequestNews) -> Frame {
     }
 }
 
-fn of_job(at: UtcTime, news: &JobNews) -> Frame {
+fn of_job(at: UtcTime, news: &JobNews) -> EventFrame {
     let event = |job: &JobTry, state: JobState| JobEvent {
         at,
         request_id: job.request.to_string(),
@@ -123,7 +123,7 @@ fn of_job(at: UtcTime, news: &JobNews) -> Frame {
     }
 }
 
-fn of_node(at: UtcTime, NodeNews { incarnation, step }: NodeNews) -> Frame {
+fn of_node(at: UtcTime, NodeNews { incarnation, step }: NodeNews) -> EventFrame {
     let name = match step {
         NodeStep::Joined => "node_joined",
         NodeStep::Lost => "node_lost",
@@ -135,7 +135,7 @@ fn of_node(at: UtcTime, NodeNews { incarnation, step }: NodeNews) -> Frame {
     frame(name, &NodeEvent { at, id: incarnation.node.0, incarnation: incarnation.boot })
 }
 
-fn of_variable(at: UtcTime, news: &VariableNews) -> Frame {
+fn of_variable(at: UtcTime, news: &VariableNews) -> EventFrame {
     match news {
         VariableNews::Set { name, revision } => {
             let name = name.as_str().to_owned();
@@ -148,7 +148,7 @@ fn of_variable(at: UtcTime, news: &VariableNews) -> Frame {
     }
 }
 
-fn of_trigger(at: UtcTime, news: &TriggerNews) -> Frame {
+fn of_trigger(at: UtcTime, news: &TriggerNews) -> EventFrame {
     let bare = |trigger: &str| TriggerEvent {
         at,
         trigger: trigger.to_owned(),
@@ -167,7 +167,7 @@ fn of_trigger(at: UtcTime, news: &TriggerNews) -> Frame {
     }
 }
 
-fn of_task(at: UtcTime, news: &TaskNews) -> Frame {
+fn of_task(at: UtcTime, news: &TaskNews) -> EventFrame {
     let event = |task: &TaskHead, state: Option<TaskState>| TaskEvent {
         at,
         task_guid: task.guid.to_string(),
@@ -187,7 +187,7 @@ fn of_task(at: UtcTime, news: &TaskNews) -> Frame {
     }
 }
 
-fn of_update(at: UtcTime, news: &UpdateNews) -> Frame {
+fn of_update(at: UtcTime, news: &UpdateNews) -> EventFrame {
     let (step, by, reason, back_to) = match &news.step {
         UpdateStep::Begun { by } => (LrpUpdateStep::Begun, Some(by), None, None),
         UpdateStep::Waiting => (LrpUpdateStep::Waiting, None, None, None),
@@ -218,6 +218,6 @@ pub(crate) fn name(state: TaskState) -> &'static str {
     }
 }
 
-fn frame(name: &'static str, data: &impl Serialize) -> Frame {
-    Frame { name, data: serde_json::to_vec(data).expect("wire types are plain data with text keys") }
+fn frame(name: &'static str, data: &impl Serialize) -> EventFrame {
+    EventFrame { name, data: serde_json::to_vec(data).expect("wire types are plain data with text keys") }
 }

@@ -8,7 +8,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum OutputEnd {
     /// With `follow`: the response ends with the index.
     Open,
     /// After this many more lines.
@@ -17,7 +17,7 @@ pub(crate) enum End {
     At(OutputPlace),
 }
 
-impl End {
+impl OutputEnd {
     /// Removes unwanted lines from a page that ends at `next`. Returns whether this is the last page.
     pub(crate) fn cut(&mut self, lines: &mut Vec<OutputLine>, next: OutputPlace) -> bool {
         match self {
@@ -38,15 +38,15 @@ pub(crate) async fn end_of(
     node: NodeId,
     selection: &ReadOutput,
     first: &OutputPage,
-) -> Result<End, OutputError> {
+) -> Result<OutputEnd, OutputError> {
     if let OutputFrom::Lines { tail: Some(tail), .. } = selection.from {
-        return Ok(End::After(tail));
+        return Ok(OutputEnd::After(tail));
     }
     if first.is_last {
-        return Ok(End::At(first.next));
+        return Ok(OutputEnd::At(first.next));
     }
     let now = ReadOutput { from: OutputFrom::Lines { since: None, tail: Some(0) }, ..selection.clone() };
-    Ok(End::At(output.read(node, now).await?.next))
+    Ok(OutputEnd::At(output.read(node, now).await?.next))
 }
 
 #[cfg(test)]
@@ -69,12 +69,12 @@ mod tests {
         };
         // The end, and for each page: its lines, where it ends, the lines left, and whether it is the last.
         let cases = [
-            (End::After(0), vec![(2, place(1, 9), 0, true)]),
-            (End::After(3), vec![(2, place(1, 9), 2, false), (2, place(1, 20), 1, true)]),
-            (End::At(place(2, 5)), vec![(2, place(1, 9), 2, false), (2, place(2, 5), 2, true)]),
+            (OutputEnd::After(0), vec![(2, place(1, 9), 0, true)]),
+            (OutputEnd::After(3), vec![(2, place(1, 9), 2, false), (2, place(1, 20), 1, true)]),
+            (OutputEnd::At(place(2, 5)), vec![(2, place(1, 9), 2, false), (2, place(2, 5), 2, true)]),
             // The file was deleted meanwhile.
-            (End::At(place(2, 5)), vec![(2, place(3, 0), 2, true)]),
-            (End::Open, vec![(2, place(9, 9), 2, false)]),
+            (OutputEnd::At(place(2, 5)), vec![(2, place(3, 0), 2, true)]),
+            (OutputEnd::Open, vec![(2, place(9, 9), 2, false)]),
         ];
         for (mut end, pages) in cases {
             for (count, next, left, is_last) in pages {

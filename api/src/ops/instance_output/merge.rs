@@ -28,7 +28,7 @@ use capstan_types::cluster::{InstanceLine, LrpOutputRecord};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 
 pub(crate) use self::cursor::MergeCursor;
-use self::{placements::Placement, source::Source};
+use self::{placements::Placement, source::MergeSource};
 use super::to_wire;
 use crate::{
     context::{
@@ -69,7 +69,7 @@ pub(crate) struct MergeQuery {
 pub(crate) struct Merge {
     output: Arc<dyn InstanceOutput>,
     query: MergeQuery,
-    sources: BTreeMap<SourceId, Source>,
+    sources: BTreeMap<SourceId, MergeSource>,
     /// Nodes that the cluster knows to be unreachable. A call to one would hold up all other sources.
     unreachable: BTreeSet<NodeId>,
     /// As of the last poll.
@@ -114,7 +114,7 @@ impl Merge {
     fn resume(&mut self, cursor: MergeCursor, until: Timestamp) {
         self.next_event = cursor.next_event;
         let wanted = cursor.sources.into_iter().filter(|((index, _), _)| self.query.indices.contains(index));
-        self.sources = wanted.map(|(id, from)| (id, Source::new(from, until))).collect();
+        self.sources = wanted.map(|(id, from)| (id, MergeSource::new(from, until))).collect();
     }
 
     /// The position after all records that [`Self::next`] has returned.
@@ -125,12 +125,12 @@ impl Merge {
 
     /// Whether [`Self::next`] has returned all lines that existed at the last poll.
     pub(crate) fn is_caught_up(&self) -> bool {
-        self.notices.is_empty() && self.sources.values().all(Source::is_caught_up)
+        self.notices.is_empty() && self.sources.values().all(MergeSource::is_caught_up)
     }
 
     /// The memory of the lines that wait for those of other sources.
     pub(crate) fn held_bytes(&self) -> usize {
-        self.sources.values().map(Source::held_bytes).sum()
+        self.sources.values().map(MergeSource::held_bytes).sum()
     }
 
     /// The time to leave between two polls.
@@ -175,8 +175,10 @@ impl Merge {
     /// `start` gives the first line of a new source.
     fn add(&mut self, found: BTreeMap<SourceId, Placement>, start: impl Fn(&Placement) -> OutputFrom) {
         for (id, placement) in found {
-            let source =
-                self.sources.entry(id).or_insert_with(|| Source::new(start(&placement), placement.until));
+            let source = self
+                .sources
+                .entry(id)
+                .or_insert_with(|| MergeSource::new(start(&placement), placement.until));
             source.until = source.until.max(placement.until);
         }
         if self.sources.len() > SOURCES_MAX {
@@ -221,7 +223,7 @@ impl Merge {
                 let share = newest.iter().filter(|(_, of)| of == id).count() as u64;
                 if let Some(source) = self.sources.get_mut(id) {
                     let from = OutputFrom::Lines { since: self.query.since, tail: Some(share) };
-                    *source = Source::new(from, source.until);
+                    *source = MergeSource::new(from, source.until);
                 }
             }
         }
@@ -244,7 +246,7 @@ impl Merge {
             let Some(source) = self.sources.get_mut(&id) else { continue };
             records.extend(source.take(id, read, self.now, &self.names));
         }
-        let horizon = self.sources.values().map(Source::horizon).min().flatten();
+        let horizon = self.sources.values().map(MergeSource::horizon).min().flatten();
         let mut lines = Vec::new();
         for ((index, node), source) in &mut self.sources {
             // A clock that was set back must not reorder the lines of its cell.

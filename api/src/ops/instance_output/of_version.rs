@@ -164,7 +164,7 @@ mod tests {
     use capstan_model::{
         ids::Incarnation,
         processes::lrp::{
-            actual::{Actual, InstanceKey, Needs, Phase, Presence},
+            actual::{ActualRecord, InstanceKey, InstancePhase, Presence, ResourceNeeds},
             tag::ModificationTag,
         },
     };
@@ -177,17 +177,17 @@ mod tests {
         ActualKey::new(&"web".parse().unwrap(), 4)
     }
 
-    fn record(version: u32, node: Option<u64>) -> Arc<Actual> {
+    fn record(version: u32, node: Option<u64>) -> Arc<ActualRecord> {
         let phase = match node {
             Some(node) => {
                 let cell = Incarnation { node: NodeId(node), boot: 1, nonce: 0 };
-                Phase::Claimed { instance: InstanceKey { instance_guid: 1, cell }, stopping: None }
+                InstancePhase::Claimed { instance: InstanceKey { instance_guid: 1, cell }, stopping: None }
             }
-            None => Phase::Crashed,
+            None => InstancePhase::Crashed,
         };
-        Arc::new(Actual {
+        Arc::new(ActualRecord {
             domain: "d".into(),
-            needs: Needs::default(),
+            needs: ResourceNeeds::default(),
             phase,
             crash_count: 0,
             crash_reason: "".into(),

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use capstan_model::requests::output::{Kept, Output, cut_character_bytes, cut_mark};
+use capstan_model::requests::output::{Output, OutputTail, cut_character_bytes, cut_mark};
 use capstan_types::{cluster::JobOutputLine, receptor::OutputStream as Stream, spin_cycle::UtcTime};
 
 use crate::{
@@ -169,7 +169,7 @@ fn whole_characters(bytes: &[u8]) -> usize {
 
 /// The part of the kept output after the first `place` bytes of the stream, and the number of bytes before
 /// it.
-fn rest_of(kept: &Kept, place: u64) -> (u64, &[u8]) {
+fn rest_of(kept: &OutputTail, place: u64) -> (u64, &[u8]) {
     let text = kept.text.as_bytes();
     let mut start = kept.dropped;
     if place <= start {

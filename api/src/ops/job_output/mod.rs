@@ -21,7 +21,7 @@ use crate::{
     http::error::ApiError,
     ops::job_output::{
         filter::{LineFilter, SEARCH_TIME_MAX, TOO_LONG},
-        reader::{Looked, Reach, Reader},
+        reader::{PollOutcome, ReadRange, TryReader},
     },
 };
 
@@ -36,7 +36,7 @@ pub(crate) async fn last_lines(
     tail: usize,
 ) -> Result<Vec<JobOutputLine>, ApiError> {
     let try_no = tries::find(view, request, job, try_no).await?;
-    let mut reader = Reader::new(api, request, job, try_no, Reach::Tail);
+    let mut reader = TryReader::new(api, request, job, try_no, ReadRange::Tail);
     let mut lines = Vec::new();
     reader.look_fresh(view, &mut lines).await?;
     reader.finish(&mut lines);
@@ -55,11 +55,11 @@ pub(crate) async fn first_lines(
     count: usize,
 ) -> Result<Vec<JobOutputLine>, ApiError> {
     let try_no = tries::find(view, request, job, try_no).await?;
-    let mut reader = Reader::new(api, request, job, try_no, Reach::Whole);
+    let mut reader = TryReader::new(api, request, job, try_no, ReadRange::Whole);
     let (mut found, begun) = (Vec::new(), Instant::now());
     loop {
         let mut page = Vec::new();
-        let is_last = reader.look_fresh(view, &mut page).await? != Looked::Behind;
+        let is_last = reader.look_fresh(view, &mut page).await? != PollOutcome::Behind;
         if is_last {
             reader.finish(&mut page);
         }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{
     lines::Lines,
     tail::TryTail,
-    tries::{self, Stage},
+    tries::{self, TryStage},
 };
 use crate::{
     context::{
@@ -30,14 +30,14 @@ pub(crate) const APPEARS_LATER: &str = "[the output appears when the try ends]";
 /// A follower waits this long for a machine with a log, which may only restart.
 const LOG_PATIENCE: Duration = Duration::from_secs(15);
 
-pub(crate) struct Reader {
+pub(crate) struct TryReader {
     cluster: ClusterHandle,
     output: Arc<dyn JobOutput>,
     request: RequestId,
     job: JobId,
     try_no: TryNo,
     lines: Lines,
-    reach: Reach,
+    reach: ReadRange,
     /// The tail that follows when the log is read, and the time of the last page.
     backlog: Option<(TryTail, Instant)>,
     /// Whether [`APPEARS_LATER`] was sent.
@@ -47,7 +47,7 @@ pub(crate) struct Reader {
 
 /// How far back a reader begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum ReadRange {
     /// It reads no log.
     Tail,
     /// It reads at least this many lines of each stream. The caller must drop those before them.
@@ -57,7 +57,7 @@ pub(crate) enum Reach {
 
 /// The result of a look at a try.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Looked {
+pub(crate) enum PollOutcome {
     /// More lines may follow.
     Open,
     /// More lines can be read at once.
@@ -72,8 +72,14 @@ pub(crate) enum Looked {
     Never,
 }
 
-impl Reader {
-    pub(crate) fn new(api: &Context, request: RequestId, job: JobId, try_no: TryNo, reach: Reach) -> Self {
+impl TryReader {
+    pub(crate) fn new(
+        api: &Context,
+        request: RequestId,
+        job: JobId,
+        try_no: TryNo,
+        reach: ReadRange,
+    ) -> Self {
         Self {
             cluster: api.parts.cluster.clone(),
             output: Arc::clone(&api.parts.job_output),
@@ -88,7 +94,7 @@ impl Reader {
         }
     }
 
-    /// Reports a node that does not respond as [`Looked::Silent`], and not as an error.
+    /// Reports a node that does not respond as [`PollOutcome::Silent`], and not as an error.
     pub(crate) fn patient(self) -> Self {
         Self { is_patient: true, ..self }
     }
@@ -100,7 +106,7 @@ impl Reader {
     }
 
     /// Adds the next lines.
-    pub(crate) async fn look<E>(&mut self, view: &View, to: &mut Vec<JobOutputLine>) -> Result<Looked, E>
+    pub(crate) async fn look<E>(&mut self, view: &View, to: &mut Vec<JobOutputLine>) -> Result<PollOutcome, E>
     where
         E: From<ArchiveError> + From<OutputError>,
     {
@@ -109,22 +115,22 @@ impl Reader {
         }
         let (request, job, try_no) = (self.request, self.job, self.try_no);
         match tries::stage(view.state(), request, job, try_no) {
-            Stage::ToCome => {
+            TryStage::ToCome => {
                 // All its lines will be new.
                 self.take_line_limit();
-                Ok(Looked::Open)
+                Ok(PollOutcome::Open)
             }
-            Stage::Running { node, holder } => Ok(self.look_at_node((node, holder), view, to).await?),
-            Stage::Ended => {
+            TryStage::Running { node, holder } => Ok(self.look_at_node((node, holder), view, to).await?),
+            TryStage::Ended => {
                 let found = archive::read(view.clone(), move |view| {
                     let origin = model::origin_of_try(view, request, job, try_no)?;
                     Ok(model::log_of_try(view, request, job, try_no)?
                         .map(|log| TryTail::of_ended(view.state(), origin, log)))
                 });
-                let Some(tail) = found.await? else { return Ok(Looked::Never) };
+                let Some(tail) = found.await? else { return Ok(PollOutcome::Never) };
                 Ok(self.catch_up(tail, Instant::now(), view, to).await)
             }
-            Stage::Never => Ok(Looked::Never),
+            TryStage::Never => Ok(PollOutcome::Never),
         }
     }
 
@@ -133,11 +139,13 @@ impl Reader {
         &mut self,
         view: &View,
         to: &mut Vec<JobOutputLine>,
-    ) -> Result<Looked, ApiError> {
+    ) -> Result<PollOutcome, ApiError> {
         let mut view = view.clone();
         loop {
             match self.look::<ApiError>(&view, to).await? {
-                Looked::Outdated { index } => view = self.cluster.read(Consistency::AtLeast(index)).await?,
+                PollOutcome::Outdated { index } => {
+                    view = self.cluster.read(Consistency::AtLeast(index)).await?;
+                }
                 looked => return Ok(looked),
             }
         }
@@ -148,13 +156,13 @@ impl Reader {
         (node, holder): (NodeId, RequestId),
         view: &View,
         to: &mut Vec<JobOutputLine>,
-    ) -> Result<Looked, OutputError> {
+    ) -> Result<PollOutcome, OutputError> {
         if node != self.cluster.node_id() && !view.state().allows(versions::MEMBERS) {
             if !mem::replace(&mut self.has_noted, true) {
                 let text = APPEARS_LATER.to_owned();
                 to.push(JobOutputLine::note(OutputStream::Stdout, text));
             }
-            return Ok(Looked::Open);
+            return Ok(PollOutcome::Open);
         }
         let selection = ReadJobOutput {
             request: holder,
@@ -167,8 +175,8 @@ impl Reader {
             Ok(JobOutputRead::Written(pieces)) => {
                 Ok(self.catch_up(TryTail::of_running((node, holder), pieces), Instant::now(), view, to).await)
             }
-            Ok(JobOutputRead::Ended { index }) => Ok(Looked::Outdated { index }),
-            Err(OutputError::Unreachable { .. }) if self.is_patient => Ok(Looked::Silent),
+            Ok(JobOutputRead::Ended { index }) => Ok(PollOutcome::Outdated { index }),
+            Err(OutputError::Unreachable { .. }) if self.is_patient => Ok(PollOutcome::Silent),
             Err(error) => Err(error),
         }
     }
@@ -180,9 +188,9 @@ impl Reader {
         read_at: Instant,
         view: &View,
         to: &mut Vec<JobOutputLine>,
-    ) -> Looked {
+    ) -> PollOutcome {
         let has_logs = |node| node == self.cluster.node_id() || view.state().allows_on(node, versions::V5);
-        let origin = tail.origin.filter(|(node, _)| self.reach != Reach::Tail && has_logs(*node));
+        let origin = tail.origin.filter(|(node, _)| self.reach != ReadRange::Tail && has_logs(*node));
         if let Some(count) = self.take_line_limit().filter(|_| origin.is_some()) {
             self.lines.skip_to_last(count, tail.start);
         }
@@ -194,11 +202,11 @@ impl Reader {
                 Ok(page) if !page.is_empty() => {
                     self.lines.take(&page, to);
                     self.backlog = Some((tail, Instant::now()));
-                    return Looked::Behind;
+                    return PollOutcome::Behind;
                 }
                 Err(OutputError::Unreachable { .. }) if may_wait => {
                     self.backlog = Some((tail, read_at));
-                    return Looked::Silent;
+                    return PollOutcome::Silent;
                 }
                 Ok(_) => {
                     let node = view.state().names().node(node);
@@ -209,13 +217,13 @@ impl Reader {
             self.lines.explain_gap(tail.start, &reason, to);
         }
         tail.add_to(&mut self.lines, to);
-        if tail.has_ended() { Looked::Ended } else { Looked::Open }
+        if tail.has_ended() { PollOutcome::Ended } else { PollOutcome::Open }
     }
 
     /// A limit applies only to the lines that exist at the first poll.
     fn take_line_limit(&mut self) -> Option<usize> {
-        let Reach::LastLines(count) = self.reach else { return None };
-        self.reach = Reach::Whole;
+        let ReadRange::LastLines(count) = self.reach else { return None };
+        self.reach = ReadRange::Whole;
         Some(count)
     }
 

@@ -5,14 +5,14 @@ use std::cmp::Ordering;
 use capstan_model::{
     ids::{JobId, NodeId, RequestId, TryNo},
     machine::state::State,
-    requests::{archive as model, job::Phase},
+    requests::{archive as model, job::JobPhase},
 };
 use capstan_raft_store::handle::View;
 
 use crate::{
     context::archive,
     http::{
-        error::{ApiError, InputError, requests::Refusal},
+        error::{ApiError, InputError, requests::RequestRefusal},
         quote::excerpt,
         request::no_such_request,
     },
@@ -21,7 +21,7 @@ use crate::{
 
 /// The stage of a try.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum TryStage {
     /// It has not begun, or waits for a decision.
     ToCome,
     Running {
@@ -35,19 +35,19 @@ pub(crate) enum Stage {
     Never,
 }
 
-pub(crate) fn stage(state: &State, request: RequestId, job: JobId, try_no: TryNo) -> Stage {
-    let Some(live) = state.requests.holder(request, job) else { return Stage::Ended };
-    let Some(place) = live.chain().place(job) else { return Stage::Never };
+pub(crate) fn stage(state: &State, request: RequestId, job: JobId, try_no: TryNo) -> TryStage {
+    let Some(live) = state.requests.holder(request, job) else { return TryStage::Ended };
+    let Some(place) = live.chain().place(job) else { return TryStage::Never };
     let current = live.job_at(place);
     match (try_no.cmp(&current.try_no), current.phase) {
         (Ordering::Equal, phase) if phase.runs() => match live.runs_on(place) {
-            Some(runner) => Stage::Running { node: runner.node, holder: live.id() },
-            None => Stage::ToCome,
+            Some(runner) => TryStage::Running { node: runner.node, holder: live.id() },
+            None => TryStage::ToCome,
         },
-        (Ordering::Equal, Phase::Awaiting { .. } | Phase::Delegated { .. }) => Stage::ToCome,
-        (Ordering::Less | Ordering::Equal, _) => Stage::Ended,
-        (Ordering::Greater, _) if live.has_ended(place) => Stage::Never,
-        (Ordering::Greater, _) => Stage::ToCome,
+        (Ordering::Equal, JobPhase::Awaiting { .. } | JobPhase::Delegated { .. }) => TryStage::ToCome,
+        (Ordering::Less | Ordering::Equal, _) => TryStage::Ended,
+        (Ordering::Greater, _) if live.has_ended(place) => TryStage::Never,
+        (Ordering::Greater, _) => TryStage::ToCome,
     }
 }
 
@@ -69,9 +69,9 @@ pub(crate) async fn find_job(view: &View, request: RequestId, text: &str) -> Res
         [] => InputError::NoSuchJobLog { id: request.to_string(), job },
         [only] => match only.id.parse::<JobId>() {
             Ok(id) if only.try_no > 0 => return Ok(id),
-            _ => Refusal::NotStarted { request, job }.into(),
+            _ => RequestRefusal::NotStarted { request, job }.into(),
         },
-        _ => Refusal::AmbiguousJob { request, job, count: named.len() }.into(),
+        _ => RequestRefusal::AmbiguousJob { request, job, count: named.len() }.into(),
     };
     Err(error.into())
 }
@@ -89,7 +89,7 @@ pub(crate) async fn find(
     let newest = newest(view, request, job).await?;
     match named {
         Some(named) if named > newest => {
-            Err(InputError::from(Refusal::NoSuchTry { request, job, named, newest }).into())
+            Err(InputError::from(RequestRefusal::NoSuchTry { request, job, named, newest }).into())
         }
         named => Ok(named.unwrap_or(newest)),
     }

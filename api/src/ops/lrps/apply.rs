@@ -20,9 +20,9 @@ use capstan_types::{Extended, LrpManifest};
 use crate::{
     context::Context,
     http::{
-        error::{ApiError, InputError, lrps::Refusal},
+        error::{ApiError, InputError, lrps::LrpRefusal},
         query,
-        request::Head,
+        request::RequestHead,
     },
     ops::lrps::generate,
 };
@@ -31,11 +31,11 @@ use crate::{
 /// has seen.
 pub(crate) fn command(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     manifest: &Extended<LrpManifest>,
     if_version: Option<u32>,
 ) -> Result<Apply, InputError> {
-    let valid = validate::extended_manifest(manifest, &manifest.extras).map_err(Refusal::Lrp)?;
+    let valid = validate::extended_manifest(manifest, &manifest.extras).map_err(LrpRefusal::Lrp)?;
     let ValidManifest { process_guid: guid, definition, health, changeable, rules, label } = valid;
     let (by, draw) = (author(api, head)?, generate(&*api.parts.entropy));
     Ok(Apply {
@@ -54,7 +54,7 @@ pub(crate) fn command(
 
 /// The author of a version. A job names its request. The caller stays in the string, because any caller can
 /// name any request.
-pub(crate) fn author(api: &Context, head: &Head<'_>) -> Result<Arc<str>, InputError> {
+pub(crate) fn author(api: &Context, head: &RequestHead<'_>) -> Result<Arc<str>, InputError> {
     let caller = head.caller().name;
     let Some(request) = request_of(head)? else { return Ok(caller) };
     let view = api.parts.cluster.view();
@@ -68,7 +68,10 @@ pub(crate) fn author(api: &Context, head: &Head<'_>) -> Result<Arc<str>, InputEr
 
 /// The idempotency key of the job that makes this call. A try that continues a lost one has the same key, so it
 /// cannot overwrite a later change of the LRP.
-pub(crate) async fn key_of_job(api: &Context, head: &Head<'_>) -> Result<Option<Idempotency>, ApiError> {
+pub(crate) async fn key_of_job(
+    api: &Context,
+    head: &RequestHead<'_>,
+) -> Result<Option<Idempotency>, ApiError> {
     let Some((request, id)) = request_of(head)?.zip(query::first(head.query, "job")) else { return Ok(None) };
     let job: JobId = id.parse().map_err(|_| query::refused("job", &id, "is not a job id"))?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
@@ -84,7 +87,7 @@ pub(crate) async fn key_of_job(api: &Context, head: &Head<'_>) -> Result<Option<
     Ok(Some(Idempotency { scope, body_hash: 0 }))
 }
 
-fn request_of(head: &Head<'_>) -> Result<Option<RequestId>, InputError> {
+fn request_of(head: &RequestHead<'_>) -> Result<Option<RequestId>, InputError> {
     let Some(id) = query::first(head.query, "request") else { return Ok(None) };
     id.parse().map(Some).map_err(|_| query::refused("request", &id, "is not a request id"))
 }

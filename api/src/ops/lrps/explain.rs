@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use capstan_model::{
     machine::state::State,
-    placement::auction::{self, Auction, Constraints, Reason, Work},
+    placement::auction::{self, Auction, AuctionWork, Constraints, Reason},
     processes::{
         lrp::{
-            actual::{Actual, ActualKey, Presence},
+            actual::{ActualKey, ActualRecord, Presence},
             cell::parse_cell_id,
             crash,
-            desired::Desired,
+            desired::DesiredRecord,
             endpoints,
             guid::ProcessGuid,
             tag::ModificationTag,
@@ -84,7 +84,7 @@ pub(crate) fn explained(state: &State, guid: &ProcessGuid) -> Option<LrpExplanat
     })
 }
 
-fn desire(state: &State, desired: &Desired) -> ExplainedDesire {
+fn desire(state: &State, desired: &DesiredRecord) -> ExplainedDesire {
     let definition = &desired.definition;
     let DesiredLrpCreate { rootfs, volumes: mounts, publish, network, .. } = desired.manifest();
     let pin = definition.bindings().and_then(|bindings| volumes::pin(&state.volumes, &bindings).ok()?);
@@ -106,7 +106,7 @@ fn desire(state: &State, desired: &Desired) -> ExplainedDesire {
 }
 
 /// The names that DNS cannot express. An LRP without ports has no endpoints.
-fn only_http(desired: &Desired) -> Vec<String> {
+fn only_http(desired: &DesiredRecord) -> Vec<String> {
     if !desired.definition.has_endpoints() {
         return Vec::new();
     }
@@ -114,7 +114,7 @@ fn only_http(desired: &Desired) -> Vec<String> {
     names.map(|name| name.to_string()).collect()
 }
 
-fn record(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -> ExplainedRecord {
+fn record(state: &State, key: &ActualKey, presence: Presence, actual: &ActualRecord) -> ExplainedRecord {
     let cell = actual.instance().map(|instance| instance.cell);
     let zone = cell.and_then(|cell| state.lrps.host_of(cell)).map(|cell| cell.zone.to_string());
     ExplainedRecord {
@@ -140,10 +140,10 @@ fn record(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -
 }
 
 /// Plans one more instance. Its index has no record yet, so no existing instance moves.
-fn one_more(state: &State, desired: &Desired) -> OneMore {
+fn one_more(state: &State, desired: &DesiredRecord) -> OneMore {
     let definition = &desired.definition;
     let key = ActualKey::new(&desired.guid, desired.instances());
-    let work = Work::of(state, &key, ModificationTag { epoch: 0, index: 0 }, definition);
+    let work = AuctionWork::of(state, &key, ModificationTag { epoch: 0, index: 0 }, definition);
     let mut auction = Auction::about(state, std::slice::from_ref(&work));
     // No cell takes a second instance with a volume. The verdicts still show which one could run the first.
     let mut judged = work.clone();
@@ -164,7 +164,7 @@ fn one_more(state: &State, desired: &Desired) -> OneMore {
 }
 
 /// Orders cells as the auction prefers them, then those that only lack room, then the others.
-fn rank(of: &auction::Verdict) -> (u8, u32, u64) {
+fn rank(of: &auction::CellRating) -> (u8, u32, u64) {
     match of.reason {
         Reason::Fits { score } => (0, of.in_zone, score),
         Reason::Lacks(_) | Reason::Port(_) => (1, 0, 0),
@@ -173,7 +173,7 @@ fn rank(of: &auction::Verdict) -> (u8, u32, u64) {
     }
 }
 
-fn verdict(state: &State, of: auction::Verdict) -> CellVerdict {
+fn verdict(state: &State, of: auction::CellRating) -> CellVerdict {
     let (verdict, score, lacks) = match of.reason {
         Reason::Fits { score } => (Verdict::Fits, Some(score), Vec::new()),
         Reason::Silent => (Verdict::Silent, None, Vec::new()),

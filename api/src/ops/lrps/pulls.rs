@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_model::{
     ids::NodeId,
     machine::{state::State, versions::V4},
-    processes::lrp::{actual::Phase, guid::ProcessGuid},
+    processes::lrp::{actual::InstancePhase, guid::ProcessGuid},
 };
 use capstan_types::{Image, cluster::ImagePull};
 use futures::future::join_all;
@@ -36,7 +36,7 @@ fn starting(state: &State, guid: &ProcessGuid) -> Vec<(u32, NodeId, String)> {
     }
     let starting = state.lrps.groups_of(guid).filter_map(|(key, group)| {
         let actual = group.instance.as_ref()?;
-        let Phase::Claimed { instance, .. } = &actual.phase else { return None };
+        let InstancePhase::Claimed { instance, .. } = &actual.phase else { return None };
         state.lrps.cell_of(instance.cell).filter(|cell| !cell.silent)?;
         let image = Image::from_rootfs(&state.lrps.program(guid, actual.version)?.definition.rootfs)?.ok()?;
         Some((key.index, instance.cell.node, image.to_string()))

@@ -7,28 +7,28 @@ use capstan_model::{
     machine::state::State,
     processes::lrp::{
         Summary,
-        actual::{Actual, ActualKey, Phase},
-        desired::Desired,
+        actual::{ActualKey, ActualRecord, InstancePhase},
+        desired::DesiredRecord,
     },
     time::Timestamp,
 };
 use capstan_types::cluster::LrpSummary;
 
-use crate::context::Visible;
+use crate::context::VisibleObjects;
 
 /// The LRPs after a guid, or only those with problems. See [`Summary::problem`]. `wall` is the clock of this
 /// node: log time does not advance while nobody writes.
 pub(crate) fn summaries(
     state: &State,
-    visible: &Visible,
+    visible: &VisibleObjects,
     wall: Timestamp,
     only_problems: bool,
     after: Option<&str>,
     limit: usize,
 ) -> Vec<LrpSummary> {
     let (lrps, now) = (&state.lrps, state.log_time().max(wall));
-    let summary = |desired: &Arc<Desired>| to_wire(state, desired, &lrps.summary(desired, now));
-    let is_visible = |desired: &&Arc<Desired>| visible.has(ObjectKind::Lrp, desired.guid.as_str());
+    let summary = |desired: &Arc<DesiredRecord>| to_wire(state, desired, &lrps.summary(desired, now));
+    let is_visible = |desired: &&Arc<DesiredRecord>| visible.has(ObjectKind::Lrp, desired.guid.as_str());
     if only_problems {
         // An LRP whose instances all run has no problem, and costs nothing here.
         let down = lrps.down_after(after).filter(is_visible).map(summary);
@@ -38,7 +38,7 @@ pub(crate) fn summaries(
     }
 }
 
-pub(crate) fn to_wire(state: &State, desired: &Desired, summary: &Summary<'_>) -> LrpSummary {
+pub(crate) fn to_wire(state: &State, desired: &DesiredRecord, summary: &Summary<'_>) -> LrpSummary {
     let problem = summary.problem.map(|record| problem(state, record.key, record.actual));
     LrpSummary {
         process_guid: desired.guid.to_string(),
@@ -53,20 +53,20 @@ pub(crate) fn to_wire(state: &State, desired: &Desired, summary: &Summary<'_>) -
 }
 
 /// Why an instance does not run, without a time: the text stays the same until the record changes.
-pub(crate) fn problem(state: &State, key: &ActualKey, actual: &Actual) -> String {
+pub(crate) fn problem(state: &State, key: &ActualKey, actual: &ActualRecord) -> String {
     let index = key.index;
     let state = match &actual.phase {
-        Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+        InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             return format!("index {index} has no cell: {placement_error}");
         }
-        Phase::Unclaimed { .. } => format!("index {index} waits for a cell"),
-        Phase::Claimed { instance, stopping: Some(_) } => {
+        InstancePhase::Unclaimed { .. } => format!("index {index} waits for a cell"),
+        InstancePhase::Claimed { instance, stopping: Some(_) } => {
             format!("index {index} is stopping on {}", state.names().cell(instance.cell.node))
         }
-        Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => {
+        InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. } => {
             format!("index {index} is not healthy yet on {}", state.names().cell(instance.cell.node))
         }
-        Phase::Crashed => format!("index {index} waits for its restart"),
+        InstancePhase::Crashed => format!("index {index} waits for its restart"),
     };
     let times = match actual.crash_count {
         0 => return state,
@@ -89,11 +89,11 @@ mod tests {
         ids::{CommandId, DiskId, Incarnation},
         machine::{
             apply::apply,
-            command::{Command, Entry, NodeJoined, Sealed},
+            command::{Command, EncodedCommand, Entry, NodeJoined},
         },
         processes::lrp::{
             command::{Desire, LrpCommand},
-            definition::Changeable,
+            definition::MutableFields,
         },
     };
 
@@ -111,18 +111,18 @@ mod tests {
             slots: 1,
             job_types: vec![],
         };
-        let changeable = Changeable { instances: 1, ..Changeable::default() };
+        let changeable = MutableFields { instances: 1, ..MutableFields::default() };
         let desire = Desire { guid: "web".parse().unwrap(), definition: Arc::default(), changeable, draw: 1 };
         let commands = [Command::NodeJoined(joined), Command::Lrp(LrpCommand::Desire(Arc::new(desire)))];
         let mut state = State::default();
         for (seq, command) in (1..).zip(commands) {
-            let commands = vec![Sealed::new(CommandId { incarnation, seq }, None, command).unwrap()];
+            let commands = vec![EncodedCommand::new(CommandId { incarnation, seq }, None, command).unwrap()];
             apply(&mut state, seq, &Entry::V1 { time: Timestamp(seq), settled: vec![], commands });
         }
         let problems = |secs| {
             summaries(
                 &state,
-                &Visible::default(),
+                &VisibleObjects::default(),
                 state.log_time().after(Duration::from_secs(secs)),
                 true,
                 None,

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use capstan_model::{
     auth::projects::ObjectKind,
     machine::state::State,
-    processes::lrp::rollout::{Rollout, Stage},
+    processes::lrp::rollout::{Rollout, RolloutStage},
     time::Timestamp,
 };
 use capstan_types::cluster::{LrpSummary, LrpUpdate, OpenUpdate};
 
 use super::versions;
-use crate::context::Visible;
+use crate::context::VisibleObjects;
 
 /// The updates of these processes, by guid.
 pub(crate) fn of<'a>(
@@ -30,7 +30,7 @@ pub(crate) fn of<'a>(
 /// has returned to its good version counts only if the failure is newer than `failed_since`.
 pub(crate) fn waiting_or_failed(
     state: &State,
-    visible: &Visible,
+    visible: &VisibleObjects,
     failed_since: Timestamp,
 ) -> impl Iterator<Item = OpenUpdate> {
     let rollouts = state.lrps.rollouts().filter(move |(guid, rollout)| {
@@ -43,7 +43,7 @@ pub(crate) fn waiting_or_failed(
 
 fn to_wire(state: &State, guid: &str, rollout: &Rollout) -> Option<LrpUpdate> {
     // Most updates are complete, and cost nothing here.
-    if rollout.stage == Stage::Complete && rollout.failed.is_none() {
+    if rollout.stage == RolloutStage::Complete && rollout.failed.is_none() {
         return None;
     }
     versions::update(state, state.lrps.desired(guid)?)
@@ -52,9 +52,9 @@ fn to_wire(state: &State, guid: &str, rollout: &Rollout) -> Option<LrpUpdate> {
 /// Looks only at the update itself, because thousands may be under way, each with many instances.
 fn needs_a_person(rollout: &Rollout, failed_since: Timestamp) -> bool {
     match rollout.stage {
-        Stage::Canaries => rollout.waits_since.is_some(),
-        Stage::Halted => true,
-        Stage::Rolling | Stage::Complete => {
+        RolloutStage::Canaries => rollout.waits_since.is_some(),
+        RolloutStage::Halted => true,
+        RolloutStage::Rolling | RolloutStage::Complete => {
             // A failure of the wanted version itself halts the update.
             let failed = rollout.failed.as_ref().filter(|failed| failed.version != rollout.wanted);
             failed.is_some_and(|failed| failed.at > failed_since)
@@ -64,14 +64,14 @@ fn needs_a_person(rollout: &Rollout, failed_since: Timestamp) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::processes::lrp::rollout::{Failure, Rules};
+    use capstan_model::processes::lrp::rollout::{RolloutFailure, Rules};
 
     use super::*;
 
     #[test]
     fn an_old_failure_needs_no_person_if_the_good_version_is_back() {
-        let needs = |stage: Stage, waits_since: Option<u64>, failed: Option<(u32, u64)>| {
-            let failed = failed.map(|(version, at)| Failure {
+        let needs = |stage: RolloutStage, waits_since: Option<u64>, failed: Option<(u32, u64)>| {
+            let failed = failed.map(|(version, at)| RolloutFailure {
                 version,
                 reason: "it crashed".into(),
                 cause: None,
@@ -96,14 +96,14 @@ mod tests {
             needs_a_person(&rollout, Timestamp(100))
         };
         let cases = [
-            (Stage::Canaries, None, None, false),
-            (Stage::Canaries, Some(50), None, true),
-            (Stage::Rolling, None, None, false),
-            (Stage::Rolling, None, Some((8, 200)), true),
-            (Stage::Complete, None, Some((8, 200)), true),
-            (Stage::Complete, None, Some((8, 50)), false),
-            (Stage::Complete, None, Some((7, 200)), false),
-            (Stage::Halted, None, Some((7, 50)), true),
+            (RolloutStage::Canaries, None, None, false),
+            (RolloutStage::Canaries, Some(50), None, true),
+            (RolloutStage::Rolling, None, None, false),
+            (RolloutStage::Rolling, None, Some((8, 200)), true),
+            (RolloutStage::Complete, None, Some((8, 200)), true),
+            (RolloutStage::Complete, None, Some((8, 50)), false),
+            (RolloutStage::Complete, None, Some((7, 200)), false),
+            (RolloutStage::Halted, None, Some((7, 50)), true),
         ];
         for (stage, waits_since, failed, expected) in cases {
             assert_eq!(needs(stage, waits_since, failed), expected, "{stage:?} {waits_since:?} {failed:?}");

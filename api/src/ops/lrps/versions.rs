@@ -5,9 +5,9 @@ use std::sync::Arc;
 use capstan_model::{
     machine::state::State,
     processes::lrp::{
-        desired::Desired,
+        desired::DesiredRecord,
         guid::ProcessGuid,
-        rollout::{self, Stage},
+        rollout::{self, RolloutStage},
     },
 };
 use capstan_types::cluster::{FailedVersion, LrpUpdate, LrpVersion, LrpVersions, UpdateStage};
@@ -35,7 +35,7 @@ pub(crate) fn versions(state: &State, guid: &ProcessGuid, limit: usize) -> Optio
 }
 
 /// The last update; `None` if the LRP has no versions.
-pub(crate) fn update(state: &State, desired: &Arc<Desired>) -> Option<LrpUpdate> {
+pub(crate) fn update(state: &State, desired: &Arc<DesiredRecord>) -> Option<LrpUpdate> {
     let rollout = state.lrps.rollout(desired.guid.as_str())?;
     let status = rollout::status(state, desired, state.log_time())?;
     let label_of = |version| label(&state.lrps.label(&desired.guid, version));
@@ -65,15 +65,15 @@ pub(crate) fn label(stored: &str) -> Option<String> {
     (!stored.is_empty()).then(|| stored.to_owned())
 }
 
-fn stage(of: Stage, waits_for_promotion: bool, has_failed: bool) -> UpdateStage {
+fn stage(of: RolloutStage, waits_for_promotion: bool, has_failed: bool) -> UpdateStage {
     match of {
-        Stage::Canaries if waits_for_promotion => UpdateStage::Waiting,
-        Stage::Canaries => UpdateStage::Canaries,
+        RolloutStage::Canaries if waits_for_promotion => UpdateStage::Waiting,
+        RolloutStage::Canaries => UpdateStage::Canaries,
         // An update that a caller begins clears the last failure.
-        Stage::Rolling if has_failed => UpdateStage::Reverting,
-        Stage::Rolling => UpdateStage::Rolling,
-        Stage::Complete => UpdateStage::Complete,
-        Stage::Halted => UpdateStage::Halted,
+        RolloutStage::Rolling if has_failed => UpdateStage::Reverting,
+        RolloutStage::Rolling => UpdateStage::Rolling,
+        RolloutStage::Complete => UpdateStage::Complete,
+        RolloutStage::Halted => UpdateStage::Halted,
     }
 }
 
@@ -91,12 +91,12 @@ mod tests {
     #[test]
     fn a_stage_shows_whether_an_update_waits_or_returns() {
         let cases = [
-            (Stage::Canaries, false, false, UpdateStage::Canaries),
-            (Stage::Canaries, true, false, UpdateStage::Waiting),
-            (Stage::Rolling, false, false, UpdateStage::Rolling),
-            (Stage::Rolling, false, true, UpdateStage::Reverting),
-            (Stage::Complete, false, true, UpdateStage::Complete),
-            (Stage::Halted, false, true, UpdateStage::Halted),
+            (RolloutStage::Canaries, false, false, UpdateStage::Canaries),
+            (RolloutStage::Canaries, true, false, UpdateStage::Waiting),
+            (RolloutStage::Rolling, false, false, UpdateStage::Rolling),
+            (RolloutStage::Rolling, false, true, UpdateStage::Reverting),
+            (RolloutStage::Complete, false, true, UpdateStage::Complete),
+            (RolloutStage::Halted, false, true, UpdateStage::Halted),
         ];
         for (of, waits_for_promotion, has_failed, expected) in cases {
             assert_eq!(stage(of, waits_for_promotion, has_failed), expected, "{of:?}");

@@ -2,15 +2,20 @@
 
 use capstan_model::{
     machine::state::State,
-    requests::{request::LiveRequest, view::Awaiting},
+    requests::{request::LiveRequest, view::AwaitingJob},
 };
 use capstan_types::cluster::{ApprovalList, PendingApproval};
 
-use crate::{context::Visible, http::times::utc};
+use crate::{context::VisibleObjects, http::times::utc};
 
 /// The approvals after the cursor `after`, the oldest first. Without a valid cursor, the page begins with the
 /// oldest.
-pub(crate) fn pending(state: &State, visible: &Visible, after: Option<&str>, limit: usize) -> ApprovalList {
+pub(crate) fn pending(
+    state: &State,
+    visible: &VisibleObjects,
+    after: Option<&str>,
+    limit: usize,
+) -> ApprovalList {
     let after = after.and_then(|after| after.parse().ok());
     let mut rest = state
         .requests
@@ -26,7 +31,7 @@ pub(crate) fn pending(state: &State, visible: &Visible, after: Option<&str>, lim
     ApprovalList { approvals, next }
 }
 
-fn to_wire(live: &LiveRequest, awaited: &Awaiting<'_>) -> PendingApproval {
+fn to_wire(live: &LiveRequest, awaited: &AwaitingJob<'_>) -> PendingApproval {
     PendingApproval {
         request_id: live.id().to_string(),
         request_type: live.created.request_type.to_string(),

@@ -12,7 +12,7 @@ use capstan_model::{
         versions,
     },
     requests::{
-        build::graph::{BuildError, BuildProgress, Builder, Built},
+        build::graph::{BuildError, BuildProgress, Builder, BuiltRequest},
         json::{JsonMap, JsonText},
         spec::Specs,
         spec_store::SpecsId,
@@ -22,17 +22,17 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_raft_store::{
-    handle::{CLIENT_DEADLINE, Committed, ProposeError, ProposeOptions},
+    handle::{CLIENT_DEADLINE, CommittedReply, ProposeError, ProposeOptions},
     ports::{Clock, Entropy},
     runtime,
 };
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    context::{Context, Parts, auth, ports::JobTypes, read, specs_in_use::Versioned},
+    context::{ApiParts, Context, auth, ports::JobTypes, read, specs_in_use::VersionedSpecs},
     http::{
-        error::{ApiError, CreateError, InputError, closed::Closed},
-        request::Head,
+        error::{ApiError, CreateError, InputError, closed::ClosedReason},
+        request::RequestHead,
     },
     ops::requests::create_body::{self, NewRequest},
 };
@@ -45,20 +45,20 @@ pub(crate) fn location(id: RequestId) -> String {
 /// Checks that this node takes new requests.
 ///
 /// # Errors
-/// [`Closed`].
-pub(crate) fn check_open(api: &Context) -> Result<(), Closed> {
+/// [`ClosedReason`].
+pub(crate) fn check_open(api: &Context) -> Result<(), ClosedReason> {
     let cluster = &api.parts.cluster;
     if api.parts.health.draining() {
-        return Err(Closed::Stopping);
+        return Err(ClosedReason::Stopping);
     }
     let view = cluster.view();
     match view.state().nodes.get(&cluster.node_id()) {
-        Some(record) if record.draining && view.state().is_held() => Err(Closed::Held),
-        Some(record) if record.draining => Err(Closed::Drained(api.names().node(cluster.node_id()))),
+        Some(record) if record.draining && view.state().is_held() => Err(ClosedReason::Held),
+        Some(record) if record.draining => Err(ClosedReason::Drained(api.names().node(cluster.node_id()))),
         Some(record) if record.leaving && record.incarnation == cluster.incarnation() => {
-            Err(Closed::Stopping)
+            Err(ClosedReason::Stopping)
         }
-        Some(record) if record.leaving => Err(Closed::Starting),
+        Some(record) if record.leaving => Err(ClosedReason::Starting),
         _ => Ok(()),
     }
 }
@@ -75,11 +75,11 @@ const JOB_ID_DIGITS: &[u8; 62] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRS
 /// it drew.
 pub(crate) async fn build_and_store(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     (kind, args): (&str, &JsonMap),
     not_before: Option<Timestamp>,
     idempotency: Option<Idempotency>,
-) -> Result<(RequestId, Committed), ApiError> {
+) -> Result<(RequestId, CommittedReply), ApiError> {
     let started = Instant::now();
     let mut rebuilds = Rebuilds::default();
     let mut drawn = None;
@@ -109,10 +109,10 @@ pub(crate) async fn build_and_store(
 /// Proposes a command that creates a request. The caller's `traceparent` becomes the parent of its trace.
 pub(crate) async fn propose(
     api: &Context,
-    head: &Head<'_>,
+    head: &RequestHead<'_>,
     command: Command,
     options: ProposeOptions,
-) -> Result<Committed, ProposeError> {
+) -> Result<CommittedReply, ProposeError> {
     let cluster = &api.parts.cluster;
     let parent = head.headers.get("traceparent").and_then(|sent| TraceParent::parse(sent.to_str().ok()?));
     if let Some(parent) = parent.filter(|_| cluster.view().state().allows(versions::V4)) {
@@ -131,7 +131,7 @@ pub(crate) struct Rebuilds(u32);
 
 impl Rebuilds {
     /// Whether to build the request again. This node has already applied the new specs.
-    pub(crate) fn is_due(&mut self, committed: &Committed) -> bool {
+    pub(crate) fn is_due(&mut self, committed: &CommittedReply) -> bool {
         let is_old = matches!(committed.reply, Err(Rejection::BuiltFromOtherSpecs { .. }));
         let is_due = is_old && self.0 < REBUILDS_MAX;
         sometimes!("a request is built again, because other specs are in use", is_due);
@@ -148,26 +148,26 @@ impl Rebuilds {
 }
 
 /// The type and args in the body of an HTTP request.
-pub(crate) fn type_and_args(head: &Head<'_>, body: &[u8]) -> Result<(String, JsonMap), InputError> {
+pub(crate) fn type_and_args(head: &RequestHead<'_>, body: &[u8]) -> Result<(String, JsonMap), InputError> {
     let NewRequest { kind, args } = create_body::read(head, body)?;
     Ok((kind, args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value))).collect()))
 }
 
 /// Builds a request, within a bound that counts from the start of the call.
 pub(crate) async fn build_in_time(
-    parts: &Parts,
-    in_use: Versioned,
+    parts: &ApiParts,
+    in_use: VersionedSpecs,
     (kind, args): (&str, &JsonMap),
     started: Instant,
-) -> Result<Built, InputError> {
+) -> Result<BuiltRequest, InputError> {
     let wait_max = CREATE_WAIT_MAX;
-    let Versioned { specs, version } = in_use;
+    let VersionedSpecs { specs, version } = in_use;
     // Both are large, and each caller would copy them as a part of its own future.
     let state = Box::new(parts.cluster.view().state().clone());
     let built = Box::pin(build(&*parts.job_types, &parts.entropy, specs, (kind, args), &state));
     let built = timeout_at(started + wait_max, built).await;
     let built = built.map_err(|_| InputError::CreateTimeout { wait_max })??;
-    Ok(Built { specs: version, ..built })
+    Ok(BuiltRequest { specs: version, ..built })
 }
 
 /// Builds a request for the version and the machines of a cluster.
@@ -180,7 +180,7 @@ pub async fn build(
     specs: Arc<Specs>,
     (kind, args): (&str, &JsonMap),
     state: &State,
-) -> Result<Built, BuildError> {
+) -> Result<BuiltRequest, BuildError> {
     specs.sequence(kind).map_or(Ok(()), |spec| spec.check_version(state))?;
     specs.sequence(kind).map_or(Ok(()), |spec| spec.check_rights(state))?;
     // Each step of their builder evaluates expressions. The other builder takes many small steps.
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_request_is_rebuilt_only_for_other_specs_and_not_for_ever() {
-        let refused = |rejection| Committed { reply: Err(rejection), index: 1 };
+        let refused = |rejection| CommittedReply { reply: Err(rejection), index: 1 };
         let other_specs = refused(Rejection::BuiltFromOtherSpecs { current: None });
         let mut rebuilds = Rebuilds::default();
         assert!(!rebuilds.is_due(&refused(Rejection::NotFinished { request: RequestId([1; 12]) })));

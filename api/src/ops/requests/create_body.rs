@@ -6,7 +6,7 @@ use http::header::CONTENT_TYPE;
 use serde::{Deserialize, Deserializer, de::MapAccess, de::Visitor};
 use serde_json::{Map, Value, error::Category, value::RawValue};
 
-use crate::http::{error::InputError, json_body, query, request::Head};
+use crate::http::{error::InputError, json_body, query, request::RequestHead};
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct NewRequest {
@@ -24,7 +24,7 @@ pub(crate) struct NewRequest {
 ///
 /// # Errors
 /// [`InputError::UnsupportedMediaType`], and [`InputError::Body`] with Spin Cycle's text.
-pub(crate) fn read(head: &Head<'_>, body: &[u8]) -> Result<NewRequest, InputError> {
+pub(crate) fn read(head: &RequestHead<'_>, body: &[u8]) -> Result<NewRequest, InputError> {
     let body = json_body::text(body)?;
     if body.is_empty() {
         return Ok(from_form(head.query));
@@ -165,7 +165,7 @@ mod tests {
         if !content_type.is_empty() {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         }
-        let head = Head::new(&Method::POST, "/api/v1/requests", query, &headers);
+        let head = RequestHead::new(&Method::POST, "/api/v1/requests", query, &headers);
         read(&head, body.as_bytes()).map_err(|e| e.to_string())
     }
 

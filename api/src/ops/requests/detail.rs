@@ -8,8 +8,8 @@ use capstan_model::{
         build::chain::JobPlace,
         outline::Waits,
         request::LiveRequest,
-        run::approval::Decision,
-        view::{self, Awaiting},
+        run::approval::ApprovalRecord,
+        view::{self, AwaitingJob},
     },
 };
 use capstan_types::cluster::{ApprovalDecision, AwaitedApproval, JobState, RequestDetail, RequestPause};
@@ -65,7 +65,7 @@ pub(crate) fn detail(
     }
 }
 
-fn awaiting(awaited: &Awaiting<'_>) -> AwaitedApproval {
+fn awaiting(awaited: &AwaitingJob<'_>) -> AwaitedApproval {
     AwaitedApproval {
         job_id: awaited.spec.id.to_string(),
         name: awaited.spec.name.to_string(),
@@ -76,7 +76,7 @@ fn awaiting(awaited: &Awaiting<'_>) -> AwaitedApproval {
     }
 }
 
-fn decision((job, try_no, decision): &(JobId, TryNo, Decision)) -> ApprovalDecision {
+fn decision((job, try_no, decision): &(JobId, TryNo, ApprovalRecord)) -> ApprovalDecision {
     ApprovalDecision {
         job_id: job.to_string(),
         try_no: try_no.0,

@@ -9,11 +9,11 @@ use capstan_model::{
         FinishedJob, LiveRequests, archive,
         build::{
             chain::{JobPlace, ValidChain},
-            graph::Built,
+            graph::BuiltRequest,
         },
         job::{JobState, Mark},
         outline::{Outline, Step, StepKind, Waits},
-        placement::parts::Needs,
+        placement::parts::HostNeeds,
         request::LiveRequest,
         terms::RequestPolicy,
     },
@@ -55,7 +55,7 @@ pub(super) fn of_chain(
 }
 
 /// The outline of a request that was not started.
-pub(crate) fn outline_of_plan(built: &Built) -> RequestOutline {
+pub(crate) fn outline_of_plan(built: &BuiltRequest) -> RequestOutline {
     let pending = FinishedJob { state: JobState::Pending, try_no: TryNo(0), mark: None };
     let machine = |job| built.terms.part(job)?.needs.name.clone();
     let outline = to_wire(&built.chain, &vec![pending; built.chain.len()], None, &State::default(), &machine);
@@ -118,7 +118,7 @@ struct Items<'a> {
     state: &'a State,
     machine: &'a dyn Fn(JobPlace) -> Option<Arc<str>>,
     /// Why no machine has these needs. Each entry costs a search of the machines.
-    unmatched: BTreeMap<Arc<Needs>, Option<String>>,
+    unmatched: BTreeMap<Arc<HostNeeds>, Option<String>>,
 }
 
 impl Items<'_> {

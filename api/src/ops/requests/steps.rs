@@ -9,7 +9,7 @@ use capstan_model::{
         ChildRow, archive,
         build::chain::JobPlace,
         job::{JobState, Mark},
-        steps::{Frame, Shape, Step},
+        steps::{Frame, FrameShape, Step},
         terms::{RequestPolicy, StepEnds},
     },
 };
@@ -53,7 +53,7 @@ fn items(
         let Some(step) = frame.step(place) else { continue };
         let ends = terms.retry_of.as_ref().and_then(|retry_of| retry_of.ends.get(&place));
         describe(item, step, ends.unwrap_or(&StepEnds::new()));
-        if let (Shape::Each { .. }, Some(element)) = (&frame.shape, frame.item(place)) {
+        if let (FrameShape::Each { .. }, Some(element)) = (&frame.shape, frame.item(place)) {
             item.element
                 .insert("item".to_owned(), element.to_plain().chars().take(100).collect::<String>().into());
         }
@@ -64,7 +64,7 @@ fn items(
         let of_child = archive::terms(view.state(), view, child.id)?;
         let mut inner = self::items(view, child.id, &of_child, children)?;
         match of_child.frame.as_ref().map(|frame| &frame.shape) {
-            Some(Shape::Single) if !inner.is_empty() => {
+            Some(FrameShape::Single) if !inner.is_empty() => {
                 replaced.insert(item.id.clone(), inner[0].id.clone());
                 *item = OutlineItem {
                     after: item.after.clone(),
@@ -72,7 +72,7 @@ fn items(
                     ..inner.remove(0)
                 };
             }
-            Some(Shape::Each { parallel, .. }) => {
+            Some(FrameShape::Each { parallel, .. }) => {
                 (item.kind, item.parallel, item.items) = (OutlineKind::Repeat, *parallel, inner);
             }
             _ => (item.kind, item.items) = (OutlineKind::Sequence, inner),
@@ -117,7 +117,7 @@ fn describe(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
 
 /// Shows the steps before `finally` as those of the request itself.
 fn unguarded(frame: &Frame, mut items: Vec<OutlineItem>) -> Vec<OutlineItem> {
-    let Some(mut last) = items.pop_if(|_| frame.shape == Shape::Guarded) else { return items };
+    let Some(mut last) = items.pop_if(|_| frame.shape == FrameShape::Guarded) else { return items };
     let mut items = items.pop().map(|guarded| guarded.items).unwrap_or_default();
     let is_last = |item: &&OutlineItem| items.iter().all(|other| !other.after.contains(&item.id));
     last.after = items.iter().filter(is_last).map(|item| item.id.clone()).collect();

@@ -4,10 +4,10 @@ use capstan_model::requests::spec::{ListedArg, ListedRequest, Specs};
 use capstan_types::spin_cycle::{RequestArg, RequestListEntry};
 use serde_json::Value;
 
-use crate::{context::Visible, ops::requests::shapes};
+use crate::{context::VisibleObjects, ops::requests::shapes};
 
 /// The requests that callers may start, by name.
-pub(crate) fn entries(specs: &Specs, visible: &Visible) -> Vec<RequestListEntry> {
+pub(crate) fn entries(specs: &Specs, visible: &VisibleObjects) -> Vec<RequestListEntry> {
     let entry = |request: ListedRequest| RequestListEntry {
         name: request.name.to_string(),
         args: request.args.iter().map(arg).collect(),

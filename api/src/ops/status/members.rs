@@ -6,8 +6,8 @@ use capstan_model::{
     cluster::{
         labels::MachineNames,
         members::{
-            Present, Role,
-            plan::{self, Blocked, MemberReport, MembershipChange, RaftMembers},
+            PresentMember, Role,
+            plan::{self, MemberReport, MembershipChange, MembershipObstacle, RaftMembers},
         },
         nodes::NodeRecord,
     },
@@ -48,8 +48,8 @@ pub(crate) fn members(cluster: &ClusterHandle, state: &State) -> Vec<MemberStatu
 
 /// Whether the cluster needs the vote of a node that has been unfit to vote since it started, and not only
 /// for a moment.
-fn is_blocked(node: NodeId, planned: &Planned, seen: Option<&MemberReport>) -> bool {
-    let is_needed = matches!(planned, Err(Blocked::NotFit { node: unfit, .. }) if *unfit == node);
+fn is_blocked(node: NodeId, planned: &MembershipPlan, seen: Option<&MemberReport>) -> bool {
+    let is_needed = matches!(planned, Err(MembershipObstacle::NotFit { node: unfit, .. }) if *unfit == node);
     is_needed && seen.is_some_and(|seen| seen.steady >= FIT_WITHIN)
 }
 
@@ -64,9 +64,9 @@ pub(crate) fn next_version(cluster: &ClusterHandle, state: &State) -> Option<Nex
 fn to_wire(
     state: &State,
     node: NodeId,
-    member: &Present,
+    member: &PresentMember,
     raft: &RaftMembers,
-    planned: Option<&Planned>,
+    planned: Option<&MembershipPlan>,
 ) -> MemberStatus {
     let votes = raft.voters.iter().any(|voters| voters.contains(&node));
     let record = state.nodes.get(&node).map(|record| &**record);
@@ -90,13 +90,13 @@ fn to_wire(
 }
 
 /// The next step of the leader's steward, or the reason why there is none.
-type Planned = Result<Option<MembershipChange>, Blocked>;
+type MembershipPlan = Result<Option<MembershipChange>, MembershipObstacle>;
 
 fn no_vote_reason(
     node: NodeId,
     role: Role,
     record: Option<&NodeRecord>,
-    planned: Option<&Planned>,
+    planned: Option<&MembershipPlan>,
     names: &MachineNames,
 ) -> Option<String> {
     let reason = match (role, record) {
@@ -108,7 +108,7 @@ fn no_vote_reason(
         (Role::Any, Some(_)) => match planned? {
             Ok(Some(_)) => "the leader is changing the members",
             Ok(None) => "the cluster has enough voters",
-            Err(Blocked::NotFit { node: unfit, reason }) if *unfit == node => *reason,
+            Err(MembershipObstacle::NotFit { node: unfit, reason }) if *unfit == node => *reason,
             Err(blocked) => return Some(blocked.message(names)),
         },
     };
@@ -116,7 +116,7 @@ fn no_vote_reason(
 }
 
 /// The newest address of a member for its peers.
-pub(crate) fn address(state: &State, node: NodeId, member: &Present) -> String {
+pub(crate) fn address(state: &State, node: NodeId, member: &PresentMember) -> String {
     let reported: Option<&Arc<str>> = state.nodes.get(&node).map(|record| &record.peer_address);
     reported.unwrap_or(&member.address).to_string()
 }
@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn a_member_without_a_vote_has_a_reason() {
-        let unfit = |node| Err(Blocked::NotFit { node: NodeId(node), reason: "it has not caught up" });
+        let unfit =
+            |node| Err(MembershipObstacle::NotFit { node: NodeId(node), reason: "it has not caught up" });
         let (lost, drained) =
             (NodeRecord { lost: true, ..record() }, NodeRecord { draining: true, ..record() });
         let (up, names) = (record(), MachineNames::default());
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn a_member_is_blocked_once_it_has_been_unfit_for_minutes() {
-        let planned = Err(Blocked::NotFit { node: NodeId(4), reason: "it does not have the whole log yet" });
+        let planned =
+            Err(MembershipObstacle::NotFit { node: NodeId(4), reason: "it does not have the whole log yet" });
         let seen = |steady| MemberReport { silence: Duration::ZERO, steady, caught_up: false, sound: true };
         assert!(is_blocked(NodeId(4), &planned, Some(&seen(FIT_WITHIN))));
         assert!(!is_blocked(NodeId(4), &planned, Some(&seen(FIT_WITHIN / 2))), "it joined a moment ago");

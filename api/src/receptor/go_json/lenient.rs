@@ -1,6 +1,6 @@
 //! Reads a type with serde as Go's decoder reads a struct.
 //!
-//! [`Lenient`] wraps a deserializer, and every deserializer inside it. The types need `#[serde(default)]` and
+//! [`LenientDeserializer`] wraps a deserializer, and every deserializer inside it. The types need `#[serde(default)]` and
 //! nothing else.
 
 use std::{
@@ -32,8 +32,12 @@ const STRICT: [&str; 4] = ["Container", "Network", "Mount", "File"];
 /// checks the later ones and notes which members they replace, and a second reading skips those.
 pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, serde_json::Error> {
     let notes = Notes::default();
-    let one_reading =
-        || T::deserialize(Lenient { json: &mut serde_json::Deserializer::from_str(text), notes: &notes });
+    let one_reading = || {
+        T::deserialize(LenientDeserializer {
+            json: &mut serde_json::Deserializer::from_str(text),
+            notes: &notes,
+        })
+    };
     let value = one_reading()?;
     if notes.replaced.borrow().is_empty() {
         return Ok(value);
@@ -53,7 +57,7 @@ struct Notes {
     null_object: Cell<bool>,
 }
 
-struct Lenient<'a, D> {
+struct LenientDeserializer<'a, D> {
     json: D,
     notes: &'a Notes,
 }
@@ -85,7 +89,7 @@ macro_rules! zero_for_null {
     )*};
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Lenient<'_, D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for LenientDeserializer<'_, D> {
     type Error = D::Error;
 
     // serde's integers refuse fractions, exponents and numbers beyond their width, as Go does. The content of
@@ -137,7 +141,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Lenient<'_, D> {
     }
 }
 
-/// Reads a value through a [`Lenient`] deserializer.
+/// Reads a value through a [`LenientDeserializer`] deserializer.
 struct Seed<'a, S> {
     seed: S,
     notes: &'a Notes,
@@ -147,7 +151,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Seed<'_, S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<S::Value, D::Error> {
-        self.seed.deserialize(Lenient { json, notes: self.notes })
+        self.seed.deserialize(LenientDeserializer { json, notes: self.notes })
     }
 }
 
@@ -168,7 +172,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Optional<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, json: D) -> Result<V::Value, D::Error> {
-        self.visitor.visit_some(Lenient { json, notes: self.notes })
+        self.visitor.visit_some(LenientDeserializer { json, notes: self.notes })
     }
 }
 

@@ -1,5 +1,5 @@
 use capstan_model::{
-    auth::{Denied, DeniedBecause, NotAuthenticated, Operation},
+    auth::{Denial, DeniedBecause, NotAuthenticated, Operation},
     ids::{CommandId, Incarnation, NodeId, VariableName},
     machine::rejection::Rejection,
     processes::lrp::guid::Guid,
@@ -11,10 +11,10 @@ use http::header::{LOCATION, RETRY_AFTER};
 use super::*;
 use crate::http::{
     browsers,
-    error::{CreateError, closed::Closed},
+    error::{CreateError, closed::ClosedReason},
 };
 
-fn error_response(error: &ApiError, surface: Surface) -> Response {
+fn error_response(error: &ApiError, surface: ApiFamily) -> Response {
     super::error_response(error, surface, &MachineNames::default())
 }
 
@@ -44,7 +44,7 @@ fn each_outcome_has_its_status() {
         (InputError::UnknownRoute.into(), 404, false),
         (InputError::BodyTooLarge { bytes_max: 1 }.into(), 413, false),
         (InputError::TooManyCalls { calls_max: 1 }.into(), 429, true),
-        (InputError::from(Closed::Stopping).into(), 503, true),
+        (InputError::from(ClosedReason::Stopping).into(), 503, true),
         (InputError::from(not_created(refused)).into(), 400, false),
         (InputError::from(not_created(passing)).into(), 503, true),
         (Rejection::RevisionMismatch { name: name(), current: None }.into(), 412, false),
@@ -65,7 +65,7 @@ fn each_outcome_has_its_status() {
     ];
     for (error, status, retry_after) in cases {
         let shown = error.to_string();
-        for surface in [Surface::Cluster, Surface::SpinCycle, Surface::Receptor] {
+        for surface in [ApiFamily::Cluster, ApiFamily::SpinCycle, ApiFamily::Receptor] {
             let response = error_response(&error, surface);
             assert_eq!(response.status().as_u16(), status, "{shown}");
             assert_eq!(response.headers().contains_key(RETRY_AFTER), retry_after, "{shown}");
@@ -76,13 +76,13 @@ fn each_outcome_has_its_status() {
 #[test]
 fn a_closed_node_gives_the_reason_and_retry_after() {
     let cases = [
-        (Closed::Starting, "1", "just started"),
-        (Closed::Stopping, "35", "is stopping"),
-        (Closed::Drained("s2".to_owned()), "60", "capstan node undrain s2"),
-        (Closed::Held, "60", "capstan cluster release"),
+        (ClosedReason::Starting, "1", "just started"),
+        (ClosedReason::Stopping, "35", "is stopping"),
+        (ClosedReason::Drained("s2".to_owned()), "60", "capstan node undrain s2"),
+        (ClosedReason::Held, "60", "capstan cluster release"),
     ];
     for (closed, retry_after, expected) in cases {
-        let response = error_response(&ApiError::from(InputError::from(closed)), Surface::SpinCycle);
+        let response = error_response(&ApiError::from(InputError::from(closed)), ApiFamily::SpinCycle);
         assert_eq!(response.headers()[RETRY_AFTER], retry_after);
         let body = String::from_utf8(response.into_body().into_whole().into()).unwrap();
         assert!(body.contains(expected), "{body}");
@@ -91,8 +91,8 @@ fn a_closed_node_gives_the_reason_and_retry_after() {
 
 #[test]
 fn a_browser_is_refused_with_403_everywhere() {
-    let refusal = browsers::Refusal::UnknownHost { host: "a.example".to_owned() };
-    for surface in [Surface::Cluster, Surface::SpinCycle, Surface::Receptor] {
+    let refusal = browsers::BrowserRefusal::UnknownHost { host: "a.example".to_owned() };
+    for surface in [ApiFamily::Cluster, ApiFamily::SpinCycle, ApiFamily::Receptor] {
         // A browser would respond to a 401 with a password prompt.
         assert_eq!(error_response(&ApiError::from(InputError::from(refusal.clone())), surface).status(), 403);
     }
@@ -102,15 +102,15 @@ fn a_browser_is_refused_with_403_everywhere() {
 fn a_creation_of_unknown_outcome_has_a_location() {
     let location = "/api/v1/requests/x".to_owned();
     let error: ApiError = CreateError { source: unknown_outcome(), location }.into();
-    assert_eq!(error_response(&error, Surface::SpinCycle).headers()[LOCATION], "/api/v1/requests/x");
+    assert_eq!(error_response(&error, ApiFamily::SpinCycle).headers()[LOCATION], "/api/v1/requests/x");
     let plain: ApiError = unknown_outcome().into();
-    assert!(!error_response(&plain, Surface::Cluster).headers().contains_key(LOCATION));
+    assert!(!error_response(&plain, ApiFamily::Cluster).headers().contains_key(LOCATION));
 }
 
 #[test]
 fn details_of_a_bug_stay_in_our_log() {
     let error: ApiError = Rejection::Bug { message: "secret".to_owned() }.into();
-    let body = error_response(&error, Surface::Cluster).into_body().into_whole();
+    let body = error_response(&error, ApiFamily::Cluster).into_body().into_whole();
     assert!(!String::from_utf8_lossy(&body).contains("secret"));
 }
 
@@ -119,19 +119,19 @@ fn each_surface_has_its_own_shapes() {
     let error: ApiError = Rejection::IdempotencyKeyReused.into();
     let message = "the idempotency key was used before with another body";
     let cluster = format!("{{\"code\":\"idempotency_key_reused\",\"message\":\"{message}\"}}\n");
-    assert_eq!(error_response(&error, Surface::Cluster).into_body().into_whole(), cluster);
+    assert_eq!(error_response(&error, ApiFamily::Cluster).into_body().into_whole(), cluster);
     let handler = format!("{{\"message\":\"{message}\",\"requestId\":\"\",\"httpStatus\":422}}\n");
-    assert_eq!(error_response(&error, Surface::SpinCycle).into_body().into_whole(), handler);
+    assert_eq!(error_response(&error, ApiFamily::SpinCycle).into_body().into_whole(), handler);
     let error: ApiError = InputError::UnknownRoute.into();
     let framework = "{\"message\":\"Not Found\"}\n";
-    assert_eq!(error_response(&error, Surface::SpinCycle).into_body().into_whole(), framework);
+    assert_eq!(error_response(&error, ApiFamily::SpinCycle).into_body().into_whole(), framework);
 }
 
 #[test]
 fn a_401_shows_whether_only_a_role_is_missing() {
-    for surface in [Surface::SpinCycle, Surface::Receptor] {
+    for surface in [ApiFamily::SpinCycle, ApiFamily::Receptor] {
         let denied =
-            Denied { caller: "ann".into(), operation: Operation::Start, because: DeniedBecause::Strict };
+            Denial { caller: "ann".into(), operation: Operation::Start, because: DeniedBecause::Strict };
         for (error, expected) in
             [(InputError::Denied(denied), Some("denied")), (NotAuthenticated::NoSuchToken.into(), None)]
         {

@@ -26,11 +26,11 @@ use crate::ui::listed;
 pub(super) struct Steps<'a> {
     view: &'a View,
     /// `None` for a request that cannot be read.
-    of: RefCell<BTreeMap<RequestId, Option<Written>>>,
+    of: RefCell<BTreeMap<RequestId, Option<AuthoredRequest>>>,
 }
 
 /// A request as its author wrote it.
-struct Written {
+struct AuthoredRequest {
     created: Arc<CreateRequest>,
     outline: Outline,
     jobs: BTreeSet<JobId>,
@@ -67,7 +67,7 @@ impl<'a> Steps<'a> {
     fn element(&self, data: &Value) -> Option<String> {
         let request = data.get("request_id")?.as_str()?.parse::<RequestId>().ok()?;
         let job = data.get("id")?.as_str()?.parse::<JobId>().ok()?;
-        let element = |written: &Written| {
+        let element = |written: &AuthoredRequest| {
             let place = written.created.chain.place(job)?;
             Some(listed::element(&written.outline, place))
         };
@@ -75,12 +75,12 @@ impl<'a> Steps<'a> {
     }
 
     /// Reads a request once, and looks at it; `None` if it cannot be read.
-    fn look<T>(&self, request: RequestId, look: impl FnOnce(&Written) -> T) -> Option<T> {
+    fn look<T>(&self, request: RequestId, look: impl FnOnce(&AuthoredRequest) -> T) -> Option<T> {
         let mut of = self.of.borrow_mut();
         of.entry(request).or_insert_with(|| self.read(request)).as_ref().map(look)
     }
 
-    fn read(&self, request: RequestId) -> Option<Written> {
+    fn read(&self, request: RequestId) -> Option<AuthoredRequest> {
         let created = match self.view.state().requests.get(&request) {
             Some(live) => Arc::clone(&live.created),
             None => archive::finished_request(self.view, request).ok()??.created,
@@ -88,6 +88,6 @@ impl<'a> Steps<'a> {
         let outline = Outline::of(&created.chain);
         let written = outline.steps.iter().filter(|step| step.kind == StepKind::Job);
         let jobs = written.map(|step| created.chain.job(step.first).id).collect();
-        Some(Written { created, outline, jobs })
+        Some(AuthoredRequest { created, outline, jobs })
     }
 }

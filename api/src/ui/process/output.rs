@@ -17,7 +17,7 @@ use capstan_model::{
 use capstan_types::cluster::{InstanceLine, LrpOutputRecord};
 use capstan_ui::pages::process::{Output, indices_around};
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     context::output_query,
     http::{
@@ -55,7 +55,7 @@ struct Tail {
 }
 
 /// The output that the address selects: without `index` or with `all`, that of all instances on the page.
-pub(super) async fn selected(reading: &Reading, key: &ActualKey) -> Result<Output, InputError> {
+pub(super) async fn selected(reading: &PageInput, key: &ActualKey) -> Result<Output, InputError> {
     let version = output_query::version(&reading.query)?;
     let is_all = !query::has(&reading.query, "index") || query::bare_flag(&reading.query, "all")?;
     let pattern = query::first(&reading.query, "grep").unwrap_or_default().into_owned();
@@ -84,7 +84,7 @@ pub(super) async fn selected(reading: &Reading, key: &ActualKey) -> Result<Outpu
 
 /// The last lines of these indices, the oldest first, and the reasons why some are missing.
 pub(super) async fn newest(
-    reading: &Reading,
+    reading: &PageInput,
     guid: &ProcessGuid,
     indices: Range<u32>,
     grep: Option<String>,

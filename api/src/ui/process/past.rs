@@ -12,10 +12,10 @@ use std::{
 };
 
 use capstan_model::{
-    history::{self, EventId, EventPlace, PublicEvent, Recorded},
+    history::{self, EventId, EventPlace, PublicEvent, RecordedEvent},
     machine::rows::LoadError,
     processes::lrp::{
-        actual::{Actual, ActualKey, Presence},
+        actual::{ActualKey, ActualRecord, Presence},
         crash,
         event::LrpEvent,
         guid::ProcessGuid,
@@ -24,9 +24,9 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 use capstan_types::spin_cycle::UtcTime;
-use capstan_ui::pages::process::{InstanceNews, InstanceStep, Past};
+use capstan_ui::pages::process::{InstanceHistory, InstanceNews, InstanceStep};
 
-use super::Reading;
+use super::PageInput;
 use crate::{
     context::archive,
     http::{
@@ -54,13 +54,13 @@ struct Subject {
 
 /// The events that the node has read for its pages. The page that was used last comes last.
 #[derive(Default)]
-pub(crate) struct Pasts(Mutex<VecDeque<(Subject, Shared)>>);
+pub(crate) struct HistoryCache(Mutex<VecDeque<(Subject, SharedHistory)>>);
 
-type Shared = Arc<tokio::sync::Mutex<Known>>;
+type SharedHistory = Arc<tokio::sync::Mutex<PageHistory>>;
 
 /// The events that were read for one page.
 #[derive(Debug, Default)]
-struct Known {
+struct PageHistory {
     /// The oldest first.
     news: VecDeque<InstanceNews>,
     /// The number of the next event of the cluster; `None` before the first search.
@@ -73,17 +73,17 @@ struct Known {
 
 /// The events about instances of an LRP.
 pub(super) async fn read(
-    reading: &Reading,
+    reading: &PageInput,
     guid: &ProcessGuid,
     indices: &Range<u32>,
-) -> Result<Past, ArchiveError> {
+) -> Result<InstanceHistory, ArchiveError> {
     let subject = Subject { guid: guid.clone(), indices: indices.clone() };
     let known = reading.ui.pasts.of(&subject);
     let mut known = known.lock().await;
     let (mut earlier, now) = (std::mem::take(&mut *known), timestamp(reading.now));
     let (later, past) = archive::read(reading.view.clone(), move |view| {
         let known_since = earlier.read_on(view, &subject, now)?;
-        let past = Past { news: earlier.news.iter().cloned().collect(), known_since };
+        let past = InstanceHistory { news: earlier.news.iter().cloned().collect(), known_since };
         Ok((earlier, past))
     })
     .await?;
@@ -91,8 +91,8 @@ pub(super) async fn read(
     Ok(past)
 }
 
-impl Pasts {
-    fn of(&self, subject: &Subject) -> Shared {
+impl HistoryCache {
+    fn of(&self, subject: &Subject) -> SharedHistory {
         let mut pasts = self.0.lock().expect("no holder of this lock panics");
         let place = pasts.iter().position(|(of, _)| of == subject);
         let (_, known) =
@@ -105,7 +105,7 @@ impl Pasts {
     }
 }
 
-impl Known {
+impl PageHistory {
     /// Reads the events since the last call, and some of the older ones. Returns the time from which on all
     /// events are known.
     fn read_on(&mut self, view: &View, subject: &Subject, now: Timestamp) -> Result<UtcTime, LoadError> {
@@ -161,7 +161,7 @@ impl Subject {
 }
 
 /// The steps of instances in events, the oldest first. The events are newest first.
-fn steps(events: &[Recorded]) -> Vec<InstanceNews> {
+fn steps(events: &[RecordedEvent]) -> Vec<InstanceNews> {
     let mut kept: Option<&ActualKey> = None;
     let mut steps = Vec::new();
     for event in events.iter().rev() {
@@ -208,7 +208,7 @@ fn step(event: &LrpEvent, at: Timestamp, kept: Option<&ActualKey>) -> Option<(u3
 }
 
 /// Whether an instance has crashed. Otherwise it was taken from a cell that is drained.
-fn has_crashed(before: &Actual, after: &Actual, at: Timestamp) -> bool {
+fn has_crashed(before: &ActualRecord, after: &ActualRecord, at: Timestamp) -> bool {
     after.crash_count == crash::count_after(before, at)
 }
 
@@ -217,7 +217,7 @@ mod tests {
     use capstan_model::{
         ids::{Incarnation, NodeId},
         processes::lrp::{
-            actual::{InstanceKey, Needs, NetInfo, Phase},
+            actual::{InstanceKey, InstancePhase, NetInfo, ResourceNeeds},
             tag::ModificationTag,
         },
     };
@@ -226,10 +226,10 @@ mod tests {
 
     const CELL: Incarnation = Incarnation { node: NodeId(2), boot: 1, nonce: 0 };
 
-    fn record(phase: Phase, crash_count: u32) -> Arc<Actual> {
-        Arc::new(Actual {
+    fn record(phase: InstancePhase, crash_count: u32) -> Arc<ActualRecord> {
+        Arc::new(ActualRecord {
             domain: "d".into(),
-            needs: Needs::default(),
+            needs: ResourceNeeds::default(),
             phase,
             crash_count,
             crash_reason: "exit 1".into(),
@@ -244,37 +244,37 @@ mod tests {
         })
     }
 
-    fn waits() -> Phase {
-        Phase::Unclaimed { placement_error: "".into() }
+    fn waits() -> InstancePhase {
+        InstancePhase::Unclaimed { placement_error: "".into() }
     }
 
-    fn starts() -> Phase {
-        Phase::Claimed { instance: InstanceKey { instance_guid: 1, cell: CELL }, stopping: None }
+    fn starts() -> InstancePhase {
+        InstancePhase::Claimed { instance: InstanceKey { instance_guid: 1, cell: CELL }, stopping: None }
     }
 
-    fn runs() -> Phase {
+    fn runs() -> InstancePhase {
         let net = Arc::new(NetInfo { address: "10.0.0.2".into(), ..NetInfo::default() });
-        Phase::Running { instance: InstanceKey { instance_guid: 1, cell: CELL }, net, stopping: None }
+        InstancePhase::Running { instance: InstanceKey { instance_guid: 1, cell: CELL }, net, stopping: None }
     }
 
     fn key() -> ActualKey {
         ActualKey::new(&"web".parse().unwrap(), 3)
     }
 
-    fn changed(before: (Phase, u32), after: (Phase, u32)) -> LrpEvent {
+    fn changed(before: (InstancePhase, u32), after: (InstancePhase, u32)) -> LrpEvent {
         let (before, after) = (record(before.0, before.1), record(after.0, after.1));
         LrpEvent::ActualChanged { key: key(), presence: Presence::Ordinary, before, after }
     }
 
     /// The steps of events, of which the first one is the oldest. A second passes between two.
     fn steps_of(events: Vec<LrpEvent>) -> Vec<InstanceStep> {
-        let recorded = (1..).zip(events).map(|(number, event)| Recorded {
+        let recorded = (1..).zip(events).map(|(number, event)| RecordedEvent {
             number,
             id: EventId { index: number, ordinal: 0 },
             at: Timestamp(number * 1_000_000_000),
             event: PublicEvent::Lrp(event),
         });
-        let mut recorded: Vec<Recorded> = recorded.collect();
+        let mut recorded: Vec<RecordedEvent> = recorded.collect();
         recorded.reverse();
         steps(&recorded).into_iter().map(|news| news.step).collect()
     }
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_node_remembers_the_pages_that_were_used_last() {
-        let pasts = Pasts::default();
+        let pasts = HistoryCache::default();
         let subject = |index: u32| Subject { guid: "web".parse().unwrap(), indices: index..index + 1 };
         let first = pasts.of(&subject(0));
         for index in 1..PAGES_MAX as u32 {

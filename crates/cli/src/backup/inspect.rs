@@ -1,6 +1,6 @@
 //! `capstan backup inspect FILE`.
 
-use capstan_backup::{Header, Reader, Summary};
+use capstan_backup::{BackupReader, Header, Summary};
 use capstan_client::spin_cycle::UtcTime;
 use capstan_model::machine::rows::Table;
 use serde_json::{Map, Value, json};
@@ -56,7 +56,7 @@ pub(super) fn run(source: &Source, options: &CallOptions, console: &mut Console)
 
 /// Reads the whole file, because its end has the numbers of rows.
 fn read(source: &Source, console: &mut Console) -> Result<(Header, Summary), Failure> {
-    let reader = Reader::new(source.open(console)?).map_err(|error| source.refused(&error))?;
+    let reader = BackupReader::new(source.open(console)?).map_err(|error| source.refused(&error))?;
     let header = reader.header().clone();
     let summary = reader.finish().map_err(|error| source.refused(&error))?;
     Ok((header, summary))

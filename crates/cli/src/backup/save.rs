@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_client::{BackupStream, CallError, cluster::ClusterStatus, input::search::quoted, words};
-use capstan_os::{Draft, is_at};
+use capstan_os::{DraftFile, is_at};
 use clap::ValueHint;
 use serde_json::json;
 
@@ -132,7 +132,8 @@ async fn write(backup: BackupStream, path: &Path) -> Result<u64, Failure> {
     let mut part = OsString::from(path);
     part.push(".part");
     let shown = part.display().to_string();
-    let mut draft = Draft::create(part.into(), 0o600, &[]).map_err(|error| cannot_write(&shown, &error))?;
+    let mut draft =
+        DraftFile::create(part.into(), 0o600, &[]).map_err(|error| cannot_write(&shown, &error))?;
     let bytes = copy(backup, &mut draft.file, &shown).await?;
     draft.commit(path).map_err(|error| cannot_write(&shown, &error))?;
     Ok(bytes)

@@ -1,6 +1,6 @@
 //! `capstan backup verify FILE`.
 
-use capstan_backup::{Verified, verify};
+use capstan_backup::{VerifiedBackup, verify};
 use serde_json::json;
 
 use super::{
@@ -16,7 +16,7 @@ use crate::{
 
 pub(super) fn run(source: &Source, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let verified = verify(source.open(console)?);
-    let Verified { header, summary, secrets_without_key } =
+    let VerifiedBackup { header, summary, secrets_without_key } =
         verified.map_err(|error| source.refused(&error))?;
     let rows = rows(&summary);
     match options.output {

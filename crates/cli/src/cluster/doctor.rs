@@ -23,12 +23,12 @@ use crate::{
 };
 
 /// The responses of all servers, and the lasting problems that they show.
-pub(crate) struct Examination {
+pub(crate) struct DoctorReport {
     responses: Vec<NodeResponse>,
     pub(crate) findings: Vec<Finding>,
 }
 
-impl Examination {
+impl DoctorReport {
     /// The number of servers that responded.
     pub(crate) fn responding(&self) -> usize {
         let ids: BTreeSet<u64> = statuses_of(&self.responses).iter().map(|status| status.node_id).collect();
@@ -59,12 +59,12 @@ impl Examination {
 }
 
 /// Asks all servers, and again if a problem may pass by itself.
-pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<Examination, Failure> {
+pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<DoctorReport, Failure> {
     let mut responses = answers::statuses(options).await?;
-    if Examination::is_redacted(&responses) {
+    if DoctorReport::is_redacted(&responses) {
         let facts = doctor::best(&statuses_of(&responses)).and_then(|best| best.diagnosis.as_ref());
         let findings = facts.iter().flat_map(|facts| &facts.outages).map(Outage::finding).collect();
-        return Ok(Examination { responses, findings });
+        return Ok(DoctorReport { responses, findings });
     }
     let first = doctor::findings(&statuses_of(&responses), now);
     if first.iter().any(|finding| finding.code.may_pass()) {
@@ -72,16 +72,16 @@ pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<Exami
         responses = answers::statuses(options).await?;
     }
     let findings = doctor::lasting(&first, doctor::findings(&statuses_of(&responses), now));
-    Ok(Examination { responses, findings })
+    Ok(DoctorReport { responses, findings })
 }
 
 pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let Examination { responses, mut findings } = examine(options, (console.now)()).await?;
+    let DoctorReport { responses, mut findings } = examine(options, (console.now)()).await?;
     let nodes = statuses_of(&responses).len();
     if nodes == 0 {
         return Err(answers::nobody(responses));
     }
-    if Examination::is_redacted(&responses) {
+    if DoctorReport::is_redacted(&responses) {
         let message = "the doctor examines the whole cluster, so it takes the unscoped role read";
         return Err(Failure::new(Exit::Refused, message, "capstan status"));
     }

@@ -8,7 +8,7 @@ use capstan_compose::{
     files,
 };
 
-use super::{Reporter, ps, up::Patience};
+use super::{Reporter, ps, up::WaitOptions};
 use crate::{confirm::Consent, console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
@@ -17,7 +17,7 @@ pub(super) struct Start {
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
     #[command(flatten)]
-    patience: Patience,
+    patience: WaitOptions,
     #[command(flatten)]
     consent: Consent,
 }

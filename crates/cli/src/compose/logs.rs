@@ -76,12 +76,12 @@ struct Writer {
     versions: Option<LrpVersions>,
 }
 
-enum Opened {
+enum ServiceStream {
     Lrp(Box<LrpOutputStream>),
     Task(Box<LogStream>),
 }
 
-enum Received {
+enum LogItem {
     /// The fields of a line, with the index of its instance; a task has none.
     Line(Value, Option<u32>),
     Notice(LrpOutputRecord),
@@ -107,11 +107,11 @@ pub(super) async fn run(
             match read {
                 Ok(Some((received, opened))) => {
                     match received {
-                        Received::Line(fields, index) => {
+                        LogItem::Line(fields, index) => {
                             width = width.max(writer.label(index).len());
                             show(writer, fields, index, width, logs, options.output, console)?;
                         }
-                        Received::Notice(notice) => {
+                        LogItem::Notice(notice) => {
                             if let Some(missing) = show_notice(&notice, &writer.guid, console)?
                                 && !logs.follow
                             {
@@ -225,35 +225,35 @@ async fn receive<'a>(
     client: &Client,
     writer: &'a Writer,
     logs: &Logs,
-    opened: Option<Opened>,
-) -> (&'a Writer, Result<Option<(Received, Opened)>, CallError>) {
+    opened: Option<ServiceStream>,
+) -> (&'a Writer, Result<Option<(LogItem, ServiceStream)>, CallError>) {
     let (follow, tail, since) = (logs.follow, logs.tail.flatten(), writer.since);
     let read = async {
         let mut opened = match opened {
             Some(opened) => opened,
             None if writer.is_task => {
                 let query = LogQuery { follow, tail, since, ..LogQuery::default() };
-                Opened::Task(Box::new(client.task_logs(&writer.guid, query).await?))
+                ServiceStream::Task(Box::new(client.task_logs(&writer.guid, query).await?))
             }
             None => {
                 let query = LrpOutputQuery { follow, tail, since, ..LrpOutputQuery::default() };
-                Opened::Lrp(Box::new(client.lrp_output(&writer.guid, query).await?))
+                ServiceStream::Lrp(Box::new(client.lrp_output(&writer.guid, query).await?))
             }
         };
         let received = match &mut opened {
-            Opened::Lrp(records) => records.next().await?.map(|record| match record {
+            ServiceStream::Lrp(records) => records.next().await?.map(|record| match record {
                 LrpOutputRecord::Line(line) => {
                     let mut fields = json!(line);
                     if let Some(outcome) = writer.outcome(&line.line) {
                         fields["version_outcome"] = json!(outcome);
                     }
-                    Received::Line(fields, Some(line.index))
+                    LogItem::Line(fields, Some(line.index))
                 }
-                notice => Received::Notice(notice),
+                notice => LogItem::Notice(notice),
             }),
-            Opened::Task(lines) => lines.next().await?.map(|line| {
+            ServiceStream::Task(lines) => lines.next().await?.map(|line| {
                 let fields = serde_json::from_str(&line).ok().filter(Value::is_object);
-                Received::Line(fields.unwrap_or_else(|| json!({ "text": line })), None)
+                LogItem::Line(fields.unwrap_or_else(|| json!({ "text": line })), None)
             }),
         };
         Ok::<_, CallError>(received.map(|received| (received, opened)))

@@ -9,7 +9,7 @@ use capstan_compose::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Reporter, images::BuildArgs, up::Patience};
+use super::{Reporter, images::BuildArgs, up::WaitOptions};
 use crate::{
     confirm::Consent,
     console::Console,
@@ -75,7 +75,7 @@ pub(super) struct RunOnce {
     #[command(flatten)]
     images: BuildArgs,
     #[command(flatten)]
-    patience: Patience,
+    patience: WaitOptions,
     #[command(flatten)]
     consent: Consent,
     #[command(flatten)]

@@ -8,7 +8,7 @@ use capstan_client::{
 };
 use capstan_compose::releases::{self, RollbackOptions};
 
-use super::{Reporter, ps, up::Patience};
+use super::{Reporter, ps, up::WaitOptions};
 use crate::{
     confirm::Consent,
     console::{Console, Shade},
@@ -35,7 +35,7 @@ pub(super) struct Rollback {
     /// Number of the release [default: the last good one before the present one]
     release: Option<u32>,
     #[command(flatten)]
-    patience: Patience,
+    patience: WaitOptions,
     #[command(flatten)]
     consent: Consent,
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_client::words::size;
-use capstan_compose::{Answer, Event, Observer};
+use capstan_compose::{ConsentReply, Event, Observer};
 use indicatif::ProgressBar;
 use tokio::time::Instant;
 
@@ -101,11 +101,11 @@ impl Observer for Reporter<'_> {
         }
     }
 
-    fn ask(&mut self, question: &str) -> Answer {
+    fn ask(&mut self, question: &str) -> ConsentReply {
         match confirm::ask(&escape::line(question), self.consent, self.console) {
-            Ok(()) => Answer::Yes,
-            Err(Failure::Message(refusal)) if refusal.exit == Exit::Refused => Answer::No,
-            Err(_) => Answer::Absent,
+            Ok(()) => ConsentReply::Yes,
+            Err(Failure::Message(refusal)) if refusal.exit == Exit::Refused => ConsentReply::No,
+            Err(_) => ConsentReply::Absent,
         }
     }
 }

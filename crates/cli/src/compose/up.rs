@@ -21,7 +21,7 @@ pub(super) struct Up {
     #[arg(long)]
     replace_data: bool,
     #[command(flatten)]
-    patience: Patience,
+    patience: WaitOptions,
     #[command(flatten)]
     consent: Consent,
     /// Accepted as in Docker; services always run in the background
@@ -33,7 +33,7 @@ pub(super) struct Up {
 }
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct Patience {
+pub(super) struct WaitOptions {
     /// Time limit for all services, with the pulls of their images
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
     wait_max: Duration,
@@ -42,7 +42,7 @@ pub(super) struct Patience {
     wait_timeout: Option<u64>,
 }
 
-impl Patience {
+impl WaitOptions {
     pub(super) fn limit(self) -> Duration {
         self.wait_timeout.filter(|seconds| *seconds > 0).map_or(self.wait_max, Duration::from_secs)
     }

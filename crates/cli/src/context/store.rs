@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 use serde::{Deserialize, Serialize};
 
 use super::{Context, LOCAL};
@@ -126,7 +126,7 @@ fn lock(directory: &Path) -> io::Result<File> {
 }
 
 fn replace(directory: &Path, json: &str) -> io::Result<()> {
-    let draft = Draft::create(directory.join("contexts.new"), 0o600, json.as_bytes())?;
+    let draft = DraftFile::create(directory.join("contexts.new"), 0o600, json.as_bytes())?;
     draft.ignore_umask()?.sync()?.rename(&directory.join(FILE))
 }
 

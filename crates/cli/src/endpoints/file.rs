@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 
 const READABLE_BY_ALL: u32 = 0o004;
 
@@ -25,7 +25,7 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<bool> {
     if before.is_some() && fs::read(&path)? == text.as_bytes() {
         return Ok(false);
     }
-    let draft = Draft::create(part_of(&path), 0o666, text.as_bytes())?;
+    let draft = DraftFile::create(part_of(&path), 0o666, text.as_bytes())?;
     if let Some(before) = before {
         copy_access(&before, &draft.file)?;
     }

@@ -39,11 +39,11 @@ pub(super) struct Template {
 #[derive(Serialize)]
 struct Names<'a> {
     name: &'a str,
-    endpoints: Vec<Shown<'a>>,
+    endpoints: Vec<EndpointView<'a>>,
 }
 
 #[derive(Serialize)]
-struct Shown<'a> {
+struct EndpointView<'a> {
     #[serde(flatten)]
     endpoint: &'a Endpoint,
     authority: String,
@@ -76,7 +76,7 @@ impl Template {
         // The name of a file could otherwise turn on escapes for HTML.
         templates.set_auto_escape_callback(|_| AutoEscape::None);
         let endpoints = endpoints.iter();
-        let endpoints = endpoints.map(|endpoint| Shown { endpoint, authority: endpoint.authority() });
+        let endpoints = endpoints.map(|endpoint| EndpointView { endpoint, authority: endpoint.authority() });
         let names = Names { name, endpoints: endpoints.collect() };
         templates.render_named_str(&self.name, &self.text, names).map_err(|error| {
             let next = "docs/guides/endpoints.md has the names that a template can use";

@@ -12,13 +12,13 @@ use capstan_client::{
     },
 };
 use capstan_model::processes::lrp::{
-    rollout::{Order, Rules},
+    rollout::{ReplacementOrder, Rules},
     validate,
 };
 
 use super::{
     desire::note_not_enforced,
-    given::{Given, GivenLrp},
+    given::{GivenLrp, ManifestFlags},
     settle::wait_and_show,
     wait::Wait,
     words,
@@ -35,7 +35,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct Apply {
     #[command(flatten)]
-    given: Given,
+    given: ManifestFlags,
     #[command(flatten)]
     wait: Wait,
 }
@@ -43,7 +43,7 @@ pub struct Apply {
 #[derive(Debug, clap::Args)]
 pub struct Plan {
     #[command(flatten)]
-    given: Given,
+    given: ManifestFlags,
 }
 
 /// The most indexes or cells in one line.
@@ -122,7 +122,7 @@ fn rules(plan: &LrpPlan) -> Rules {
 pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
     let Some(index) = plan.unplaced else { return Ok(()) };
     let had = plan.before.as_ref().and_then(|before| before.own.instances).unwrap_or(0);
-    let has_old_copy = i64::from(index) < had && rules(plan).order == Order::StartFirst;
+    let has_old_copy = i64::from(index) < had && rules(plan).order == ReplacementOrder::StartFirst;
     let cause =
         plan.placement_cause.clone().unwrap_or_else(|| legacy::placement_error(&plan.placement_error));
     let (place, next) = match has_old_copy {
@@ -193,8 +193,8 @@ fn order(plan: &LrpPlan, rules: &Rules) -> String {
     }
     let pace = if rules.at_once == 1 { "one".to_owned() } else { rules.at_once.to_string() };
     let way = match rules.order {
-        Order::StartFirst => "each new copy starts beside the old one",
-        Order::StopFirst => "each old copy ends first",
+        ReplacementOrder::StartFirst => "each new copy starts beside the old one",
+        ReplacementOrder::StopFirst => "each old copy ends first",
     };
     format!("{indexes}, {pace} at a time; {way}{then}")
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use capstan_client::{input::search::quoted, receptor::Routes};
 use capstan_model::requests::spec::nearest;
 
-use super::wait::{self, Goal, Wait};
+use super::wait::{self, Wait, WaitGoal};
 use crate::{
     console::Console,
     failure::Failure,
@@ -84,7 +84,7 @@ pub(super) async fn wait_and_show(
     let reached = if wait.no_wait {
         None
     } else {
-        Some(wait::until(Goal::Running, &client, guid, wait, console).await?)
+        Some(wait::until(WaitGoal::Running, &client, guid, wait, console).await?)
     };
     match (options.output, reached) {
         (Output::Json, _) => {

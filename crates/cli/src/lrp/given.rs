@@ -15,7 +15,7 @@ use crate::{
 };
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Given {
+pub(super) struct ManifestFlags {
     /// Files with LRPs in YAML or JSON, or directories with such files; `-` reads standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -36,7 +36,7 @@ pub(super) struct GivenLrp {
     pub(super) manifest: Extended<LrpManifest>,
 }
 
-impl Given {
+impl ManifestFlags {
     /// Reads all manifests, without the cluster.
     pub(super) fn read(&self, console: &mut Console) -> Result<Vec<GivenLrp>, Failure> {
         let sources = manifest::open_all(&self.files, console)?;

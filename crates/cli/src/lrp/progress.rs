@@ -21,7 +21,7 @@ pub(crate) struct Progress {
 }
 
 /// The part of the work that is done, for the bar.
-pub(crate) struct Done {
+pub(crate) struct ProgressCount {
     pub(crate) count: u32,
     pub(crate) of: u32,
     /// The present activity, such as `starting`.
@@ -44,7 +44,12 @@ impl Progress {
         self.shown.as_deref().unwrap_or("no response")
     }
 
-    pub(crate) fn show(&mut self, state: String, done: &Done, console: &mut Console) -> Result<(), Failure> {
+    pub(crate) fn show(
+        &mut self,
+        state: String,
+        done: &ProgressCount,
+        console: &mut Console,
+    ) -> Result<(), Failure> {
         self.silent = false;
         if let Some(bar) = &self.bar {
             bar.set_length(done.of.into());

@@ -8,7 +8,7 @@ use capstan_client::{
 
 use super::{
     about_lrp,
-    progress::{Done, Progress},
+    progress::{Progress, ProgressCount},
     wait::Wait,
 };
 use crate::{
@@ -76,7 +76,11 @@ async fn until_moved(
     let (mut poller, mut progress, mut done) = (Poller::new(wait.wait_max), Progress::new(console), 0);
     while let Some(InstanceMove { process_guid: guid, .. }) = moves.get(done) {
         let [count, of] = [done, moves.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
-        progress.show(format!("{count} of {of} moved"), &Done { count, of, doing: "moving" }, console)?;
+        progress.show(
+            format!("{count} of {of} moved"),
+            &ProgressCount { count, of, doing: "moving" },
+            console,
+        )?;
         // The old instance stands for its index until the new one is healthy.
         match poller.read(client.instances_of(guid)).await? {
             Some(instances) if instances.iter().all(|instance| !instance.evacuating) => {

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{
     about_desired,
-    wait::{self, Goal, Wait},
+    wait::{self, Wait, WaitGoal},
 };
 use crate::{
     console::Console,
@@ -25,7 +25,7 @@ pub(super) async fn run(rm: &Rm, options: &CallOptions, console: &mut Console) -
     let (client, guid) = (options.client()?, &rm.guid);
     client.remove_lrp(guid).await.map_err(about_desired(guid))?;
     if !rm.wait.no_wait {
-        wait::until(Goal::Gone, &client, guid, rm.wait, console).await?;
+        wait::until(WaitGoal::Gone, &client, guid, rm.wait, console).await?;
     }
     match options.output {
         Output::Json => console.json(&json!({ "process_guid": guid, "stopped": !rm.wait.no_wait }))?,

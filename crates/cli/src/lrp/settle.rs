@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{
     instances::moment,
-    progress::{Done, Progress},
+    progress::{Progress, ProgressCount},
     wait::Wait,
     words,
 };
@@ -108,7 +108,7 @@ pub(crate) async fn until_settled(
         }
         progress.show(
             update.to_string(),
-            &Done { count: update.updated, of: update.instances, doing: "updating" },
+            &ProgressCount { count: update.updated, of: update.instances, doing: "updating" },
             console,
         )?;
         if !update.waits_for.is_empty() {

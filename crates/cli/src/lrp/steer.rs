@@ -9,13 +9,13 @@ use crate::{console::Console, failure::Failure, options::CallOptions};
 #[derive(Debug, clap::Args)]
 pub struct Promote {
     #[command(flatten)]
-    of: Of,
+    of: UpdateFlags,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Revert {
     #[command(flatten)]
-    of: Of,
+    of: UpdateFlags,
     /// Version to return to [default: the last one before this update that was complete]
     #[arg(long, value_name = "VERSION")]
     to: Option<u32>,
@@ -24,11 +24,11 @@ pub struct Revert {
 #[derive(Debug, clap::Args)]
 pub struct Restart {
     #[command(flatten)]
-    of: Of,
+    of: UpdateFlags,
 }
 
 #[derive(Debug, clap::Args)]
-struct Of {
+struct UpdateFlags {
     /// Name of the LRP
     #[arg(value_name = "NAME")]
     guid: String,

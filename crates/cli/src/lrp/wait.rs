@@ -10,7 +10,7 @@ use capstan_client::{
 
 use super::{
     about_desired,
-    progress::{Done, Progress},
+    progress::{Progress, ProgressCount},
 };
 use crate::{
     console::Console,
@@ -28,7 +28,7 @@ pub(crate) struct Wait {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Goal {
+pub(crate) enum WaitGoal {
     /// All desired instances run, and no others.
     Running,
     /// No instance is left.
@@ -38,7 +38,7 @@ pub(crate) enum Goal {
 /// Shows the progress until the goal is reached. A crashed instance ends the wait, because its restart takes
 /// half a minute at least.
 pub(crate) async fn until(
-    goal: Goal,
+    goal: WaitGoal,
     client: &Client,
     guid: &str,
     wait: Wait,
@@ -55,13 +55,13 @@ pub(crate) async fn until(
         if rollout.is_done() {
             let Some(text) = client.runs_nowhere(&lrp).await? else { return Ok(rollout) };
             return Err(Failure::new(Exit::Refused, text, words::AWAITS_MACHINE));
-        } else if goal == Goal::Running {
+        } else if goal == WaitGoal::Running {
             check_crashes(client, &instances).await?;
         }
         let doing = if rollout.leaving > 0 { "stopping" } else { "starting" };
         progress.show(
             rollout.to_string(),
-            &Done { count: rollout.running, of: rollout.wanted, doing },
+            &ProgressCount { count: rollout.running, of: rollout.wanted, doing },
             console,
         )?;
         for ActualLrp { index, placement_error, .. } in
@@ -79,13 +79,13 @@ pub(crate) async fn until(
 }
 
 async fn poll(
-    goal: Goal,
+    goal: WaitGoal,
     client: &Client,
     guid: &str,
 ) -> Result<(DesiredLrpCreate, Vec<ActualLrp>), CallError> {
     let lrp = match goal {
-        Goal::Running => client.desired_lrp(guid).await?.manifest,
-        Goal::Gone => DesiredLrpCreate::default(),
+        WaitGoal::Running => client.desired_lrp(guid).await?.manifest,
+        WaitGoal::Gone => DesiredLrpCreate::default(),
     };
     Ok((lrp, client.instances_of(guid).await?))
 }

@@ -14,7 +14,7 @@ use capstan_client::{
 pub(crate) use capstan_formats::manifest::Assignment;
 use capstan_formats::{
     manifest::{forms, set, tree_of, value},
-    text_file::{Malformed, Position},
+    text_file::{ParseError, Position},
     yaml::{OUTSIDE, Tree, Value},
 };
 use capstan_model::processes::lrp::guid::Guid;
@@ -59,7 +59,7 @@ impl Manifest {
         };
         if is_empty {
             let reason = "the manifest has no fields".to_owned();
-            return Err(wrong(&name, &Malformed { at: None, reason }));
+            return Err(wrong(&name, &ParseError { at: None, reason }));
         }
         Ok(Self { name, tree })
     }
@@ -92,7 +92,7 @@ impl Manifest {
         self.read_with(forms::task)
     }
 
-    fn read_with<T>(&self, read: impl Fn(&Tree) -> Result<T, Malformed>) -> Result<T, Failure> {
+    fn read_with<T>(&self, read: impl Fn(&Tree) -> Result<T, ParseError>) -> Result<T, Failure> {
         let read = read(&self.tree).map_err(|error| wrong(&self.name, &error))?;
         self.check_guid()?;
         Ok(read)
@@ -106,7 +106,7 @@ impl Manifest {
         {
             if let Some(Err(error)) = value.literal().map(str::parse::<Guid>) {
                 let reason = format!("{} is {}, but {error}", name.value, value.describe());
-                let message = located(&self.name, &Malformed { at: Some(value.at), reason });
+                let message = located(&self.name, &ParseError { at: Some(value.at), reason });
                 return Err(Failure::new(Exit::Refused, message, format!("choose another {}", name.value)));
             }
         }
@@ -150,12 +150,12 @@ impl Manifest {
     }
 }
 
-fn wrong(name: &str, error: &Malformed) -> Failure {
+fn wrong(name: &str, error: &ParseError) -> Failure {
     let next = "correct the manifest; docs/reference/manifests.md lists its fields";
     Failure::new(Exit::Usage, located(name, error), next)
 }
 
-fn located(name: &str, error: &Malformed) -> String {
+fn located(name: &str, error: &ParseError) -> String {
     match error.at {
         Some(OUTSIDE) => format!("{name} with --set: {}", error.reason),
         _ => format!("{name}: {error}"),

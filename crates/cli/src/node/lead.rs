@@ -10,13 +10,17 @@ use crate::{
 };
 
 #[derive(Debug, clap::Args)]
-pub struct Lead {
+pub struct LeadCommand {
     /// Name or id of the node
     #[arg(value_name = "NODE")]
     node: String,
 }
 
-pub(super) async fn run(lead: &Lead, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+pub(super) async fn run(
+    lead: &LeadCommand,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &lead.node).await?;
     let answer = client.lead_node(node.id).await.map_err(about_node)?;

@@ -21,7 +21,7 @@ use crate::{
 
 /// A server as the leader sees it, or a worker. Nodes of older releases report no names, kinds and labels.
 #[derive(Debug, Default, Serialize)]
-struct Listed {
+struct NodeRow {
     id: u64,
     /// For other servers; empty for a worker.
     address: String,
@@ -64,35 +64,35 @@ pub(super) async fn run(
 }
 
 /// The leader decides which servers exist, because the node that listed the machines may lag.
-fn merged(mut servers: BTreeMap<u64, Listed>, machines: Vec<Machine>, selects_all: bool) -> Vec<Listed> {
+fn merged(mut servers: BTreeMap<u64, NodeRow>, machines: Vec<Machine>, selects_all: bool) -> Vec<NodeRow> {
     let known = machines.into_iter().filter_map(|machine| {
         let server = servers.remove(&machine.id);
         (server.is_some() || machine.kind == MachineKind::Worker).then(|| listed(server, machine))
     });
-    let mut nodes: Vec<Listed> = known.collect();
+    let mut nodes: Vec<NodeRow> = known.collect();
     nodes.extend(servers.into_values().filter(|_| selects_all));
     nodes.sort_by_key(|node| node.id);
     nodes
 }
 
-fn listed(server: Option<Listed>, machine: Machine) -> Listed {
+fn listed(server: Option<NodeRow>, machine: Machine) -> NodeRow {
     let Machine { id, name, kind, state, reserved, labels, .. } = machine;
     let state = match &server {
         Some(server) if state != MachineState::Unreachable => server.state,
         _ => state.name(),
     };
-    Listed { id, state, name: Some(name), kind: Some(kind), reserved, labels, ..server.unwrap_or_default() }
+    NodeRow { id, state, name: Some(name), kind: Some(kind), reserved, labels, ..server.unwrap_or_default() }
 }
 
 /// All servers by id. A new member has not reported yet, and a cluster of version 1 has no members.
-fn servers(status: &ClusterStatus) -> BTreeMap<u64, Listed> {
+fn servers(status: &ClusterStatus) -> BTreeMap<u64, NodeRow> {
     let nodes = status.nodes.iter().map(|node| node.id);
     let ids: BTreeSet<u64> = nodes.chain(status.members.iter().map(|member| member.id)).collect();
     let of = |id| {
         let node = status.nodes.iter().find(|node| node.id == id);
         let member = status.members.iter().find(|member| member.id == id);
         let address = member.map(|member| &member.address).or(node.map(|node| &node.address));
-        Listed {
+        NodeRow {
             id,
             address: address.cloned().unwrap_or_default(),
             http: node.map(|node| node.http.clone()).unwrap_or_default(),
@@ -100,7 +100,7 @@ fn servers(status: &ClusterStatus) -> BTreeMap<u64, Listed> {
             votes: status.voters.contains(&id),
             no_vote_reason: member.and_then(|member| member.no_vote_reason.clone()),
             replication_error: member.and_then(|member| member.replication_error.clone()),
-            ..Listed::default()
+            ..NodeRow::default()
         }
     };
     ids.into_iter().map(|id| (id, of(id))).collect()
@@ -117,7 +117,7 @@ fn state(node: Option<&NodeStatus>, member: Option<&MemberStatus>) -> &'static s
     }
 }
 
-fn table(nodes: &[Listed]) -> Table {
+fn table(nodes: &[NodeRow]) -> Table {
     let has_names = nodes.iter().any(|node| node.name.is_some());
     let header = ["NODE", "ADDRESS", "HTTP", "STATE", "VOTES", "WHY"];
     let mut table = Table::with(&header, &machines::COLUMNS, has_names);

@@ -31,7 +31,7 @@ pub enum NodeCommand {
     /// Remove a node for ever, after it has handed over its work and its vote
     Remove(remove::Remove),
     /// Make a node the leader
-    Lead(lead::Lead),
+    Lead(lead::LeadCommand),
     /// Change the labels or the name of a node, or reserve a worker
     Label(label::Label),
 }

@@ -8,7 +8,7 @@ use std::{
 
 use capstan_client::{Client, ReadOptions, cluster::ArtifactEntry, words::size};
 use capstan_os::{
-    Draft,
+    DraftFile,
     archive::{ArchiveError, Unpacker},
 };
 use clap::ValueHint;
@@ -117,7 +117,7 @@ impl Download {
         };
         let mut stream = client.artifact(&self.id, &artifact.name).await?;
         let part = target.with_added_extension("tar.gz.part");
-        let draft = fs::create_dir_all(&self.dir).and_then(|()| Draft::create(part.clone(), 0o600, &[]));
+        let draft = fs::create_dir_all(&self.dir).and_then(|()| DraftFile::create(part.clone(), 0o600, &[]));
         let mut draft = draft.map_err(|error| failed(error.into()))?;
         while let Some(piece) = stream.next().await? {
             draft.file.write_all(&piece).map_err(|error| failed(error.into()))?;

@@ -54,7 +54,7 @@ const WAITING: [&str; 6] = [
 type Key = (String, u64);
 
 /// A try whose output is followed.
-struct Followed {
+struct FollowedTry {
     key: Key,
     name: String,
     kind: String,
@@ -70,7 +70,7 @@ enum Progress {
     Shown,
 }
 
-enum Next {
+enum StreamItem {
     Line(JobOutputLine),
     End,
     Broken,
@@ -82,7 +82,7 @@ struct Follower<'a> {
     output: Output,
     tries: BTreeMap<Key, Progress>,
     seen: BTreeMap<Key, SeenLines>,
-    streams: SelectAll<BoxStream<'static, (Arc<Followed>, Vec<Next>)>>,
+    streams: SelectAll<BoxStream<'static, (Arc<FollowedTry>, Vec<StreamItem>)>>,
     /// The try that the last line belongs to.
     last: Option<Key>,
     /// The number of complete jobs at the last poll, and the active tries, each with whether it waited for a machine.
@@ -234,21 +234,26 @@ impl Follower<'_> {
         };
         self.tries.insert(key.clone(), Progress::Open);
         self.seen.entry(key.clone()).or_default().rewind();
-        let followed = Arc::new(Followed { key, name: job.name.clone(), kind: job.kind.clone() });
+        let followed = Arc::new(FollowedTry { key, name: job.name.clone(), kind: job.kind.clone() });
         self.streams.push(lines_of(followed, opened));
         Ok(())
     }
 
-    fn take(&mut self, followed: &Followed, next: Next, console: &mut Console) -> Result<(), Failure> {
+    fn take(
+        &mut self,
+        followed: &FollowedTry,
+        next: StreamItem,
+        console: &mut Console,
+    ) -> Result<(), Failure> {
         match next {
-            Next::Line(line) => self.show_line(followed, line, console),
-            Next::End => {
+            StreamItem::Line(line) => self.show_line(followed, line, console),
+            StreamItem::End => {
                 self.tries.insert(followed.key.clone(), Progress::Read);
                 self.is_log_old = true;
                 Ok(())
             }
             // Another server can continue it.
-            Next::Broken => {
+            StreamItem::Broken => {
                 self.tries.remove(&followed.key);
                 self.is_log_old = true;
                 let name = escape::line(&followed.name);
@@ -259,11 +264,11 @@ impl Follower<'_> {
 
     fn show_line(
         &mut self,
-        followed: &Followed,
+        followed: &FollowedTry,
         line: JobOutputLine,
         console: &mut Console,
     ) -> Result<(), Failure> {
-        let Followed { key, name, kind } = followed;
+        let FollowedTry { key, name, kind } = followed;
         let (job_id, try_no) = key;
         if self.seen.get_mut(key).is_some_and(|seen| !seen.is_new(&line)) {
             return Ok(());
@@ -345,15 +350,15 @@ impl Follower<'_> {
 
 /// The lines of a try in batches, and then their end.
 fn lines_of(
-    followed: Arc<Followed>,
+    followed: Arc<FollowedTry>,
     opened: JobOutputStream,
-) -> BoxStream<'static, (Arc<Followed>, Vec<Next>)> {
+) -> BoxStream<'static, (Arc<FollowedTry>, Vec<StreamItem>)> {
     let next = |opened: Option<JobOutputStream>| async move {
         let mut opened = opened?;
         Some(match opened.next().await {
-            Ok(Some(line)) => (Next::Line(line), Some(opened)),
-            Ok(None) => (Next::End, None),
-            Err(_) => (Next::Broken, None),
+            Ok(Some(line)) => (StreamItem::Line(line), Some(opened)),
+            Ok(None) => (StreamItem::End, None),
+            Err(_) => (StreamItem::Broken, None),
         })
     };
     let batches = stream::unfold(Some(opened), next).ready_chunks(BATCH_LINES);

@@ -262,14 +262,14 @@ fn show_json(
     console: &mut Console,
 ) -> Result<(), Failure> {
     #[derive(serde::Serialize)]
-    struct Shown<'a> {
+    struct LineView<'a> {
         job_id: &'a str,
         name: &'a str,
         r#try: u64,
         #[serde(flatten)]
         line: JobOutputLine,
     }
-    let json = serde_json::to_string(&Shown { job_id, name, r#try, line });
+    let json = serde_json::to_string(&LineView { job_id, name, r#try, line });
     Ok(console.line(json.expect("texts and numbers are serialisable"))?)
 }
 

@@ -48,7 +48,7 @@ pub enum RequestCommand {
     #[command(after_help = crate::EXIT_CODES)]
     Export(export::Export),
     /// Show running jobs
-    Running(running::Running),
+    Running(running::RunningCommand),
     /// Show a request and its steps
     Show(show::Show),
     /// Show the output of the jobs of a request

@@ -19,13 +19,13 @@ use crate::{
 };
 
 #[derive(Debug, clap::Args)]
-pub struct Running {
+pub struct RunningCommand {
     /// Only jobs of the request with this id
     id: Option<String>,
 }
 
 pub(super) async fn run(
-    running: Running,
+    running: RunningCommand,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {

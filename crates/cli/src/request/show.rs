@@ -32,7 +32,7 @@ pub struct Show {
 
 /// The JSON output: Spin Cycle's fields, and Capstan's own under `capstan`.
 #[derive(serde::Serialize)]
-struct Shown {
+struct RequestJson {
     #[serde(flatten)]
     request: Request,
     capstan: RequestDetail,
@@ -47,7 +47,7 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
         client.request_detail(&show.id, ReadOptions::default()).await.map_err(about_request(&show.id))?;
     let artifacts = download::list(&client, &show.id).await?;
     if options.output == Output::Json {
-        return Ok(console.json(&Shown { request, capstan, artifacts })?);
+        return Ok(console.json(&RequestJson { request, capstan, artifacts })?);
     }
     let running = if request.state.is_final() {
         Vec::new()

@@ -7,7 +7,7 @@ use capstan_model::{
     requests::{
         build::{
             chain::{JobPlace, ValidChain},
-            graph::{BuildError, BuildProgress, Builder, Built, CreateError},
+            graph::{BuildError, BuildProgress, Builder, BuiltRequest, CreateError},
         },
         json::{JsonMap, JsonText},
     },
@@ -43,7 +43,7 @@ pub struct Graph {
 }
 
 /// A job as the output shows it.
-struct Shown<'a> {
+struct JobView<'a> {
     chain: &'a ValidChain,
     place: JobPlace,
     /// The length of the longest path from the first job.
@@ -72,7 +72,7 @@ pub(super) async fn run(
     let shown = in_order(&built.chain);
     match output {
         Output::Json => {
-            let jobs: Vec<_> = shown.iter().map(Shown::as_json).collect();
+            let jobs: Vec<_> = shown.iter().map(JobView::as_json).collect();
             console.json(&json!({ "request": graph.name, "jobs": jobs }))?;
         }
         Output::Table => {
@@ -111,7 +111,7 @@ fn ids() -> impl FnMut() -> JobId {
 async fn build<D: FnMut() -> JobId>(
     mut builder: Builder<D>,
     jobs: &dyn JobFactory,
-) -> Result<Built, BuildError> {
+) -> Result<BuiltRequest, BuildError> {
     let mut created = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut created)) {
@@ -123,7 +123,7 @@ async fn build<D: FnMut() -> JobId>(
 }
 
 /// The jobs by step, then by id.
-fn in_order(chain: &ValidChain) -> Vec<Shown<'_>> {
+fn in_order(chain: &ValidChain) -> Vec<JobView<'_>> {
     let mut after: BTreeMap<JobPlace, Vec<JobId>> = BTreeMap::new();
     for job in chain.jobs() {
         for successor in &job.successors {
@@ -148,13 +148,13 @@ fn in_order(chain: &ValidChain) -> Vec<Shown<'_>> {
     }
     let mut shown: Vec<_> = steps
         .into_iter()
-        .map(|(place, step)| Shown { chain, place, step, after: after.remove(&place).unwrap_or_default() })
+        .map(|(place, step)| JobView { chain, place, step, after: after.remove(&place).unwrap_or_default() })
         .collect();
     shown.sort_by_key(|job| (job.step, job.place));
     shown
 }
 
-fn table(shown: &[Shown<'_>]) -> Table {
+fn table(shown: &[JobView<'_>]) -> Table {
     let mut table = Table::new(&["STEP", "JOB", "NAME", "TYPE", "ARGS", "SEQUENCE", "RETRY", "AFTER"]);
     for job in shown {
         let spec = job.chain.job(job.place);
@@ -174,7 +174,7 @@ fn table(shown: &[Shown<'_>]) -> Table {
     table
 }
 
-impl Shown<'_> {
+impl JobView<'_> {
     /// The retries of the job; for the first job of a sequence, those of the sequence too.
     fn retries(&self) -> Option<String> {
         let spec = self.chain.job(self.place);

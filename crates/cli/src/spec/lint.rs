@@ -7,7 +7,7 @@ use std::{
 };
 
 use capstan_client::words::count;
-use capstan_formats::spec::{JobTypes, Linted, OtherTypes, lint, lint_ad_hoc, lint_alone};
+use capstan_formats::spec::{JobTypes, LintReport, OtherTypes, lint, lint_ad_hoc, lint_alone};
 use capstan_model::{
     requests::spec::{Finding, Level, Rule, did_you_mean},
     time::Timestamp,
@@ -73,7 +73,7 @@ pub(super) async fn run(
 }
 
 /// Shows the next times of the first schedules, so that authors can check them.
-fn note_schedules(linted: &Linted, console: &mut Console) -> Result<(), Failure> {
+fn note_schedules(linted: &LintReport, console: &mut Console) -> Result<(), Failure> {
     let now = Timestamp(u64::try_from((console.now)().unix_nanos()).unwrap_or_default());
     let triggers = linted.built().flat_map(|sequence| &sequence.options.triggers);
     for (name, schedule) in
@@ -98,7 +98,7 @@ impl Lint {
     ///
     /// # Errors
     /// No file defines one of them.
-    fn shown(&self, linted: &Linted) -> Result<Option<Vec<Arc<str>>>, Failure> {
+    fn shown(&self, linted: &LintReport) -> Result<Option<Vec<Arc<str>>>, Failure> {
         let names = || linted.sequences.iter().map(|sequence| &*sequence.name);
         if let Some(unknown) = self.sequences.iter().find(|given| names().all(|name| name != given.as_str()))
         {
@@ -142,7 +142,7 @@ impl<'a> Verdict<'a> {
         }
     }
 
-    fn summary(&self, linted: &Linted, options: &Lint) -> String {
+    fn summary(&self, linted: &LintReport, options: &Lint) -> String {
         let counted =
             format!("{}, {}", count(self.errors as u64, "error"), count(self.warnings as u64, "warning"));
         let sequences =

@@ -9,7 +9,7 @@ use capstan_client::{
 use futures::{StreamExt, stream};
 
 use crate::{
-    cluster::doctor::{self, Examination},
+    cluster::doctor::{self, DoctorReport},
     failure::Failure,
     options::CallOptions,
     text::when::When,
@@ -23,17 +23,17 @@ const FAILED_MAX: u64 = 50;
 const CALLS_MAX: usize = 8;
 
 pub(super) struct Responses {
-    pub(super) cluster: Result<Examination, CallError>,
+    pub(super) cluster: Result<DoctorReport, CallError>,
     pub(super) processes: Result<Vec<LrpSummary>, CallError>,
     pub(super) updates: Result<OpenUpdateList, CallError>,
-    pub(super) requests: Result<Unfinished, CallError>,
+    pub(super) requests: Result<UnfinishedRequests, CallError>,
     pub(super) approvals: Result<ApprovalList, CallError>,
     pub(super) failures: Result<Failures, CallError>,
     pub(super) triggers: Result<TriggerList, CallError>,
 }
 
 /// The type and the state of each request that has not ended, the newest first.
-pub(super) struct Unfinished {
+pub(super) struct UnfinishedRequests {
     pub(super) requests: Vec<(String, State)>,
     pub(super) has_more: bool,
 }
@@ -60,12 +60,12 @@ pub(super) async fn all(options: &CallOptions, now: UtcTime) -> Result<Responses
     Ok(Responses { cluster, processes, updates, requests, approvals, failures, triggers })
 }
 
-async fn unfinished(client: &Client) -> Result<Unfinished, CallError> {
+async fn unfinished(client: &Client) -> Result<UnfinishedRequests, CallError> {
     let states = vec![State::Pending, State::Running, State::Suspended];
     let filter = RequestFilter { states, limit: UNFINISHED_MAX, ..RequestFilter::default() };
     let page = client.requests_page(&filter, ReadOptions::default()).await?;
     let requests = page.requests.into_iter().map(|request| (request.kind, request.state)).collect();
-    Ok(Unfinished { requests, has_more: page.next.is_some() })
+    Ok(UnfinishedRequests { requests, has_more: page.next.is_some() })
 }
 
 async fn failures(client: &Client, now: UtcTime) -> Result<Failures, CallError> {

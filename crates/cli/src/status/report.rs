@@ -10,9 +10,9 @@ use serde::Serialize;
 
 use super::{
     items::{approval, failure, finding, missed, paused, process, update},
-    read::{Responses, Unfinished},
+    read::{Responses, UnfinishedRequests},
 };
-use crate::cluster::doctor::Examination;
+use crate::cluster::doctor::DoctorReport;
 
 /// A count is `None` if its part is in `unchecked`.
 #[derive(Debug, Default, Serialize)]
@@ -24,7 +24,7 @@ pub(super) struct Report {
     pub(super) attention: Vec<Item>,
     /// The parts that have more than the report counts or lists.
     pub(super) truncated: Vec<Part>,
-    pub(super) unchecked: Vec<Unchecked>,
+    pub(super) unchecked: Vec<UncheckedPart>,
 }
 
 /// A part of the report, with its own call. The most urgent comes first.
@@ -72,7 +72,7 @@ pub(super) struct Item {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Unchecked {
+pub(super) struct UncheckedPart {
     pub(super) part: Part,
     pub(super) reason: String,
     pub(super) next: String,
@@ -135,11 +135,11 @@ impl Report {
 
     /// The response of a part. Without one, the part is listed as unchecked.
     fn called<T>(&mut self, part: Part, response: Result<T, CallError>) -> Option<T> {
-        response.inspect_err(|error| self.unchecked.push(Unchecked::of(part, error))).ok()
+        response.inspect_err(|error| self.unchecked.push(UncheckedPart::of(part, error))).ok()
     }
 }
 
-impl Unchecked {
+impl UncheckedPart {
     /// Usual errors get a short reason that several parts can share.
     fn of(part: Part, error: &CallError) -> Self {
         let message = error.to_string();
@@ -161,7 +161,7 @@ impl Unchecked {
 }
 
 impl Machines {
-    fn of(cluster: &Examination) -> Self {
+    fn of(cluster: &DoctorReport) -> Self {
         let (servers, workers) = cluster.machines();
         let responding = cluster.responding();
         Self { servers: servers.max(responding), responding, workers }
@@ -179,7 +179,7 @@ impl Processes {
 }
 
 impl Requests {
-    fn of(unfinished: &Unfinished) -> Self {
+    fn of(unfinished: &UnfinishedRequests) -> Self {
         let (mut running, mut types) = (0, Vec::new());
         for (kind, _) in unfinished.requests.iter().filter(|(_, state)| *state == State::Running) {
             running += 1;

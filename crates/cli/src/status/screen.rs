@@ -1,6 +1,6 @@
 //! Draws the report on one screen. If the items do not fit, each part gets an equal share of the lines.
 
-use super::report::{Item, Part, Report, Unchecked};
+use super::report::{Item, Part, Report, UncheckedPart};
 use crate::{
     console::{Console, Shade},
     text::{escape, facts::facts},
@@ -123,10 +123,10 @@ fn counts(report: &Report, console: &Console) -> String {
 }
 
 /// Parts with the same reason share an entry.
-fn unchecked(parts: &[Unchecked], console: &Console) -> Vec<String> {
+fn unchecked(parts: &[UncheckedPart], console: &Console) -> Vec<String> {
     let mark = console.painted(Shade::Bad, "!");
     let mut lines = Vec::new();
-    for (place, Unchecked { reason, next, .. }) in parts.iter().enumerate() {
+    for (place, UncheckedPart { reason, next, .. }) in parts.iter().enumerate() {
         if parts[..place].iter().all(|earlier| earlier.reason != *reason) {
             let alike = parts.iter().filter(|other| other.reason == *reason);
             let names: Vec<&str> = alike.map(|other| name(other.part)).collect();

@@ -29,7 +29,7 @@ pub struct Ui {
 }
 
 /// The way of a browser to the cluster.
-enum Way {
+enum BrowserRoute {
     /// To a node on this machine.
     Local(String),
     /// To a node with a certificate that other devices trust too.
@@ -42,7 +42,7 @@ pub(crate) async fn run(ui: &Ui, options: &CallOptions, console: &mut Console) -
     let page = page(ui.page.as_deref().unwrap_or_default())?;
     let client = options.client()?;
     let is_required = client.auth().await?.required;
-    let way = Way::find(options, &client).await?;
+    let way = BrowserRoute::find(options, &client).await?;
     let address = format!("{}/ui/{page}", way.address()?);
 
     let code = code(&client, is_required).await?;
@@ -53,7 +53,7 @@ pub(crate) async fn run(ui: &Ui, options: &CallOptions, console: &mut Console) -
             console.json(&json!({ "address": signed_in, "expires_at": expires_at }))?;
         }
         Output::Table => {
-            if matches!(way, Way::Trusted(_)) && console.terminal.out_colour {
+            if matches!(way, BrowserRoute::Trusted(_)) && console.terminal.out_colour {
                 // Each code signs in one browser, so the phone gets its own.
                 let code = self::code(&client, is_required).await?;
                 console.line(qr::drawn(&with_code(&address, code.as_ref()))?)?;
@@ -69,12 +69,12 @@ pub(crate) async fn run(ui: &Ui, options: &CallOptions, console: &mut Console) -
     {
         console.note(&format!("no browser was opened: {reason}"))?;
     }
-    let Way::Forwarded(listener) = way else { return Ok(()) };
+    let BrowserRoute::Forwarded(listener) = way else { return Ok(()) };
     console.note(&format!("forwarding to {} until ctrl-C", client.addresses().join(", ")))?;
     Ok(proxy::serve(&listener, &client, |problem| console.note(problem)).await?)
 }
 
-impl Way {
+impl BrowserRoute {
     /// # Errors
     /// The options are wrong, or this machine has no free port.
     async fn find(options: &CallOptions, client: &Client) -> Result<Self, Failure> {

@@ -14,7 +14,7 @@ use capstan_client::{
 };
 use capstan_compose::deployed::own_volumes;
 use capstan_model::processes::volumes::instance;
-use capstan_os::{Draft, volume_archive};
+use capstan_os::{DraftFile, volume_archive};
 
 use super::{
     about, find, show,
@@ -81,7 +81,7 @@ pub(super) async fn export(export: Export, client: &Client, console: &mut Consol
     } else if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
         File::create(&path).map_err(at(&path))?
     } else {
-        let new = Draft::create(path.with_added_extension("partial"), 0o600, b"").map_err(at(&path))?;
+        let new = DraftFile::create(path.with_added_extension("partial"), 0o600, b"").map_err(at(&path))?;
         draft.insert(new).file.try_clone()?
     };
     let kind = if live { VolumeTransferKind::LiveExport } else { VolumeTransferKind::Export };

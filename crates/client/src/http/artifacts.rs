@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use super::{Client, ReadOptions, call::HttpRequest, error::CallError, opened::Opened, segment};
+use super::{Client, ReadOptions, call::HttpRequest, error::CallError, opened::OpenResponse, segment};
 use crate::cluster::ArtifactEntry;
 
 /// The bytes of an artifact: a tar archive with gzip.
 #[derive(Debug)]
-pub struct ArtifactStream(Opened);
+pub struct ArtifactStream(OpenResponse);
 
 impl Client {
     /// Lists the artifacts of a request by name. The status is 404 if there is no such request.

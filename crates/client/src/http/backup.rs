@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 
-use super::{Client, ReadOptions, call::HttpRequest, error::CallError, opened::Opened};
+use super::{Client, ReadOptions, call::HttpRequest, error::CallError, opened::OpenResponse};
 use crate::cluster::ClusterRelease;
 
 /// The longest wait for the beginning of a backup. The node first takes a snapshot, and reads all of it for
@@ -14,7 +14,7 @@ const BEGINS_WITHIN: Duration = Duration::from_secs(300);
 
 /// The bytes of a backup.
 #[derive(Debug)]
-pub struct BackupStream(Opened);
+pub struct BackupStream(OpenResponse);
 
 impl Client {
     /// Takes a backup. It has every write that was acknowledged before, unless it is `stale`: then the called

@@ -76,7 +76,7 @@ pub(super) enum Verdict {
 }
 
 /// The cause of an attempt without a response.
-pub(super) enum NoAnswer {
+pub(super) enum NoResponse {
     BeforeSending(String),
     AfterSending(String),
 }
@@ -229,7 +229,7 @@ impl Client {
         call: &HttpRequest,
         node: Node<'_>,
         timeout: Duration,
-    ) -> Result<HttpResponse, NoAnswer> {
+    ) -> Result<HttpResponse, NoResponse> {
         let request = self.prepared(call, node).timeout(timeout);
         let response = request.send().await.map_err(|e| no_answer(&e))?;
         let (status, headers) = (response.status(), response.headers().clone());
@@ -280,10 +280,10 @@ impl Client {
 }
 
 impl Attempts {
-    pub(super) fn note_no_answer(&mut self, address: String, no_answer: NoAnswer) {
+    pub(super) fn note_no_answer(&mut self, address: String, no_answer: NoResponse) {
         let failure = match no_answer {
-            NoAnswer::BeforeSending(failure) => failure,
-            NoAnswer::AfterSending(failure) => {
+            NoResponse::BeforeSending(failure) => failure,
+            NoResponse::AfterSending(failure) => {
                 self.uncertain = true;
                 failure
             }
@@ -372,16 +372,16 @@ pub(super) fn verdict(status: StatusCode) -> Verdict {
     }
 }
 
-pub(super) fn no_answer(error: &reqwest::Error) -> NoAnswer {
+pub(super) fn no_answer(error: &reqwest::Error) -> NoResponse {
     let failure = if error.is_timeout() && !error.is_connect() {
         "no response in time".to_owned()
     } else {
         root_cause(error)
     };
     if error.is_connect() || error.is_builder() {
-        NoAnswer::BeforeSending(failure)
+        NoResponse::BeforeSending(failure)
     } else {
-        NoAnswer::AfterSending(failure)
+        NoResponse::AfterSending(failure)
     }
 }
 

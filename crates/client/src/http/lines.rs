@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::{error::CallError, opened::Opened};
+use super::{error::CallError, opened::OpenResponse};
 
 /// The longest line of an output in bytes. Nodes send much shorter ones.
 pub(super) const OUTPUT_LINE_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Lines {
-    opened: Opened,
+    opened: OpenResponse,
     /// The longest line in bytes.
     line_bytes_max: usize,
     /// The start of a line whose end is still to come.
@@ -21,7 +21,7 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    pub(super) fn new(opened: Opened, line_bytes_max: usize) -> Self {
+    pub(super) fn new(opened: OpenResponse, line_bytes_max: usize) -> Self {
         Self { opened, line_bytes_max, part: Vec::new(), whole: VecDeque::new(), ended: false }
     }
 

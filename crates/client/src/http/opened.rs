@@ -10,7 +10,7 @@ use super::{
     Client,
     address::shown,
     call::{
-        Attempts, HttpRequest, HttpResponse, NoAnswer, PAUSE_MAX, PAUSE_MIN, Verdict, no_answer, verdict,
+        Attempts, HttpRequest, HttpResponse, NoResponse, PAUSE_MAX, PAUSE_MIN, Verdict, no_answer, verdict,
     },
     error::{CallError, Tried},
 };
@@ -21,7 +21,7 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// An open stream.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct OpenResponse {
     pub(super) response: reqwest::Response,
     /// The index of the node in the address book.
     pub(super) place: usize,
@@ -29,7 +29,7 @@ pub(super) struct Opened {
     pub(super) address: String,
 }
 
-impl Opened {
+impl OpenResponse {
     /// Waits for the next piece of the response; `None` at its end.
     ///
     /// # Errors
@@ -64,7 +64,11 @@ impl Opened {
 impl Client {
     /// Tries the nodes in turn until one begins to respond or the time is up. Starts with the node after the
     /// index `after`, so that a broken stream resumes at another one.
-    pub(super) async fn open(&self, call: &HttpRequest, after: Option<usize>) -> Result<Opened, CallError> {
+    pub(super) async fn open(
+        &self,
+        call: &HttpRequest,
+        after: Option<usize>,
+    ) -> Result<OpenResponse, CallError> {
         let started = Instant::now();
         let mut attempts = Attempts::default();
         let mut pause = PAUSE_MIN;
@@ -91,14 +95,14 @@ impl Client {
                     Err(_) => {
                         attempts.note_no_answer(
                             address,
-                            NoAnswer::AfterSending("no response in time".to_owned()),
+                            NoResponse::AfterSending("no response in time".to_owned()),
                         );
                         continue;
                     }
                 };
                 if response.status().is_success() {
                     self.nodes.prefer(node);
-                    return Ok(Opened { response, place: node.place, address });
+                    return Ok(OpenResponse { response, place: node.place, address });
                 }
                 let answer = refusal(response, address, patience).await;
                 match verdict(answer.status) {

@@ -41,13 +41,15 @@ pub(super) fn config(ca: Option<&Ca>, has_https: bool) -> Result<ClientConfig, S
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
     let verifier: Arc<dyn ServerCertVerifier> = match ca {
-        Some(Ca::Hash(text)) => Arc::new(Pinned { trusted: Trusted::Hash(hash(text)?), provider }),
+        Some(Ca::Hash(text)) => {
+            Arc::new(PinnedVerifier { trusted: TrustAnchor::Hash(hash(text)?), provider })
+        }
         Some(Ca::Pem(pem)) => {
             let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
             let certificates = certificates.ok().filter(|certificates| !certificates.is_empty());
             let certificates = certificates.ok_or("it has no certificate in PEM")?;
             trusting(&certificates, &provider).map_err(|_| "its certificate is malformed")?;
-            Arc::new(Pinned { trusted: Trusted::Certificates(certificates), provider })
+            Arc::new(PinnedVerifier { trusted: TrustAnchor::Certificates(certificates), provider })
         }
         None if has_https => Arc::new(Verifier::new(provider).map_err(|error| error.to_string())?),
         // Reading the authorities of the machine takes longer than a call.
@@ -62,7 +64,7 @@ pub(super) fn recording(seen: Arc<OnceLock<[String; 2]>>) -> ClientConfig {
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .expect("the default provider has the default versions");
-    let verifier = Arc::new(Pinned { trusted: Trusted::Nobody(seen), provider });
+    let verifier = Arc::new(PinnedVerifier { trusted: TrustAnchor::Nobody(seen), provider });
     builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
 }
 
@@ -89,13 +91,13 @@ fn trusting(
 
 /// Trusts only the authorities that the user has named.
 #[derive(Debug)]
-struct Pinned {
-    trusted: Trusted,
+struct PinnedVerifier {
+    trusted: TrustAnchor,
     provider: Arc<CryptoProvider>,
 }
 
 #[derive(Debug)]
-enum Trusted {
+enum TrustAnchor {
     /// The certificate with this hash, which the node sends.
     Hash([u8; 32]),
     Certificates(Vec<CertificateDer<'static>>),
@@ -103,7 +105,7 @@ enum Trusted {
     Nobody(Arc<OnceLock<[String; 2]>>),
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -113,8 +115,8 @@ impl ServerCertVerifier for Pinned {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let authorities = match &self.trusted {
-            Trusted::Certificates(certificates) => certificates,
-            Trusted::Nobody(seen) => {
+            TrustAnchor::Certificates(certificates) => certificates,
+            TrustAnchor::Nobody(seen) => {
                 let fingerprint = |certificate: &CertificateDer<'_>| {
                     let hash = digest(&SHA256, certificate);
                     hash.as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
@@ -124,7 +126,7 @@ impl ServerCertVerifier for Pinned {
                 });
                 return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
             }
-            Trusted::Hash(hash) => {
+            TrustAnchor::Hash(hash) => {
                 // A certificate that signed itself is its own authority.
                 let mut sent = [end_entity].into_iter().chain(intermediates);
                 let found = sent.find(|certificate| digest(&SHA256, certificate).as_ref() == hash);

@@ -6,14 +6,14 @@ use capstan_client::Image;
 
 use super::{Converter, Service, needs_version_5, unsupported, values, waits_for_version_5};
 use crate::{
-    finding::{Checked, Finding, Origin},
+    finding::{Finding, KeyLocation, KeyResult},
     image::{Recipe, stored_name, with_tag},
     load::{Node, is_remote, joined},
 };
 
 #[derive(Debug, Clone)]
 pub(crate) struct Build {
-    pub(crate) at: Origin,
+    pub(crate) at: KeyLocation,
     /// The name of the result in the builder, and for other services.
     pub(crate) tag: Image,
     /// Its name in the cluster's store. It changes with the tag.
@@ -47,7 +47,7 @@ impl Service {
 
 impl Converter<'_> {
     /// Needs the `image` of the service in its manifest.
-    pub(super) fn build(&self, node: &Node, keys: &Node, service: &mut Service) -> Checked {
+    pub(super) fn build(&self, node: &Node, keys: &Node, service: &mut Service) -> KeyResult {
         let is_optional = service.tag().is_some() && !forbids_pull(node);
         if self.is_classic {
             return Err(if is_optional { waits_for_version_5(keys) } else { needs_version_5(keys) });
@@ -82,7 +82,7 @@ impl Converter<'_> {
         if is_remote(written) { written.to_owned() } else { self.loader.path(written).display().to_string() }
     }
 
-    fn build_key(&self, keys: &Node, field: &Node, build: &mut Build) -> Checked {
+    fn build_key(&self, keys: &Node, field: &Node, build: &mut Build) -> KeyResult {
         let Recipe { context, inline, flags, env, pull } = &mut build.recipe;
         let mut add = |flag: &str, value: &str| flags.push(format!("--{flag}={value}"));
         let variable = |node: &Node, name: &str| self.loader.variables_at(&node.at).get(name).cloned();

@@ -16,7 +16,7 @@ use super::{
     values::{duration, mebibytes},
     waits_for_version_5,
 };
-use crate::{finding::Checked, load::Node};
+use crate::{finding::KeyResult, load::Node};
 
 const FIXED_PORT_STOPS_FIRST: &str =
     "has no effect; the old instance stops first, because it has a fixed host port";
@@ -24,7 +24,7 @@ const VOLUMES_STOP_FIRST: &str =
     "has no effect with volumes; if two instances may share them, add x-capstan: {overlap: true}";
 
 impl Converter<'_> {
-    pub(super) fn deploy(&self, node: &Node, service: &mut Service) -> Checked {
+    pub(super) fn deploy(&self, node: &Node, service: &mut Service) -> KeyResult {
         let manifest = &mut service.manifest;
         self.fields(node, |key, field| match key {
             "restart_policy" | "update_config" | "endpoint_mode" if service.is_task => {
@@ -68,7 +68,7 @@ impl Converter<'_> {
     }
 
     /// A limit of memory, CPU time or processes.
-    pub(super) fn limit(&self, amount: &Node, manifest: &mut Extended<LrpManifest>) -> Checked {
+    pub(super) fn limit(&self, amount: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
         match amount.name.as_str() {
             "memory" | "mem_limit" => manifest.lrp.memory_mb = mebibytes(amount)?.into(),
             _ if self.is_classic => return Err(waits_for_version_5(amount)),
@@ -83,7 +83,7 @@ impl Converter<'_> {
         Ok(())
     }
 
-    pub(super) fn restart(&self, field: &Node, manifest: &mut Extended<LrpManifest>) -> Checked {
+    pub(super) fn restart(&self, field: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
         let wrong = || field.must_be("no, always, on-failure[:RESTARTS] or unless-stopped");
         match field.text()? {
             "always" | "unless-stopped" => manifest.lrp.restart.clear(),
@@ -101,7 +101,7 @@ impl Converter<'_> {
         }
     }
 
-    fn restart_policy(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> Checked {
+    fn restart_policy(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
         self.fields(node, |key, field| match key {
             "condition" => Ok(()),
             "max_attempts" => {
@@ -120,7 +120,7 @@ impl Converter<'_> {
     }
 
     /// `overlap` and `healthy_within` of `x-capstan`. Call it when the service has all its mounts and rules.
-    pub(super) fn update_keys(&self, node: &Node, service: &mut Service) -> Checked {
+    pub(super) fn update_keys(&self, node: &Node, service: &mut Service) -> KeyResult {
         let own = |key| node.get("x-capstan")?.get(key);
         let order = node.get("deploy").and_then(|deploy| deploy.get("update_config")?.get("order"));
         let starts_first = order.filter(|order| order.text() == Ok("start-first"));
@@ -172,7 +172,7 @@ impl Converter<'_> {
         }
     }
 
-    fn update_config(&self, node: &Node, rules: &mut UpdateRules) -> Checked {
+    fn update_config(&self, node: &Node, rules: &mut UpdateRules) -> KeyResult {
         rules.order = Some("stop-first".to_owned());
         self.fields(node, |key, field| {
             match (key, field.text()?) {
@@ -199,7 +199,7 @@ impl Converter<'_> {
 }
 
 /// Reads one of Swarm's placement constraints as a label.
-fn add_constraint(selector: &mut Selector, rule: &Node) -> Checked {
+fn add_constraint(selector: &mut Selector, rule: &Node) -> KeyResult {
     let sides = rule.text()?.split_once("==").map(|(key, value)| (key.trim(), value.trim()));
     let label = sides.and_then(|sides| match sides {
         ("node.hostname", name) => Some(("name", name)),

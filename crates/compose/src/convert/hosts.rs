@@ -10,7 +10,7 @@ use serde_json::{json, value::to_raw_value};
 
 use super::{Converter, Service, needs_version_5, service::push_new};
 use crate::{
-    finding::Checked,
+    finding::KeyResult,
     load::{Node, Value},
 };
 
@@ -20,7 +20,7 @@ pub(super) fn hosts_of(service: &Node) -> Option<&Node> {
 
 impl Converter<'_> {
     /// Comes after `ports`. The main port becomes the first one, so that an update can change it without a gap.
-    pub(super) fn hosts(&self, node: &Node, earlier: &[Service], service: &mut Service) -> Checked {
+    pub(super) fn hosts(&self, node: &Node, earlier: &[Service], service: &mut Service) -> KeyResult {
         let chosen = node.get("x-capstan").and_then(|own| own.get("port"));
         let Some(hosts) = hosts_of(node) else {
             return chosen
@@ -75,7 +75,7 @@ impl Converter<'_> {
     }
 
     /// An item of `hosts`, as `routes.hosts` has it.
-    fn entry(&self, item: &Node) -> Checked<(serde_json::Value, Route)> {
+    fn entry(&self, item: &Node) -> KeyResult<(serde_json::Value, Route)> {
         let (mut host, mut fields) = (item, serde_json::Map::new());
         if let Value::Mapping(_) = item.value {
             host = item.required("host")?;
@@ -109,7 +109,7 @@ impl Converter<'_> {
     }
 
     /// Those in `ports` and `expose`. A range counts with both ends.
-    fn tcp_ports(&self, node: &Node, service: &Service) -> Checked<Vec<u16>> {
+    fn tcp_ports(&self, node: &Node, service: &Service) -> KeyResult<Vec<u16>> {
         let lrp = &service.manifest.lrp;
         let fixed =
             lrp.publish.iter().filter_map(|port| port.parse::<Publish>().ok()).filter(|it| !it.is_udp);
@@ -124,7 +124,7 @@ impl Converter<'_> {
     }
 }
 
-fn read_port(node: &Node) -> Checked<u16> {
+fn read_port(node: &Node) -> KeyResult<u16> {
     node.number::<u16>().ok().filter(|port| *port > 0).ok_or_else(|| node.must_be("a port from 1 to 65535"))
 }
 

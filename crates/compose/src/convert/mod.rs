@@ -33,9 +33,9 @@ use crate::Error;
 pub(crate) use capstan_client::cluster::ComposeVolumeKind as VolumeKind;
 
 pub use self::values::split_words;
-pub(crate) use self::{build::Build, mounts::LocalEntry, order::Condition};
+pub(crate) use self::{build::Build, mounts::LocalEntry, order::StartCondition};
 use super::{
-    finding::{Checked, Finding, Origin},
+    finding::{Finding, KeyLocation, KeyResult},
     load::{Document, Loader, Node},
 };
 
@@ -55,13 +55,13 @@ pub(crate) struct Project {
     pub(crate) volumes: BTreeMap<String, Volume>,
     pub(crate) secrets: BTreeMap<String, Secret>,
     /// `x-capstan.cell` at the top level.
-    pub(crate) home: Option<(String, Origin)>,
+    pub(crate) home: Option<(String, KeyLocation)>,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
     pub(crate) name: String,
-    pub(crate) at: Origin,
+    pub(crate) at: KeyLocation,
     /// For a task, only the fields that [`Self::task`] takes count.
     pub(crate) manifest: Extended<LrpManifest>,
     /// Whether an error has left something out of the manifest.
@@ -90,14 +90,14 @@ pub(crate) struct Volume {
     /// The declaration or the directory that it stands for.
     pub(crate) source: String,
     pub(crate) kind: VolumeKind,
-    pub(crate) at: Origin,
+    pub(crate) at: KeyLocation,
 }
 
 #[derive(Debug)]
 pub(crate) struct Secret {
     /// `None` for an external secret.
     pub(crate) value: Option<Vec<u8>>,
-    pub(crate) at: Origin,
+    pub(crate) at: KeyLocation,
 }
 
 struct Converter<'a> {
@@ -183,7 +183,7 @@ impl<'a> Converter<'a> {
         let tasks: BTreeSet<_> = dependencies
             .iter()
             .flatten()
-            .filter(|on| on.condition == Condition::Completed)
+            .filter(|on| on.condition == StartCondition::Completed)
             .map(|on| on.service.clone())
             .collect();
         let mounts: Vec<_> = nodes.iter().map(|node| self.mount_items(node)).collect();
@@ -258,14 +258,18 @@ impl<'a> Converter<'a> {
     }
 
     /// Reads each node, and continues after a finding.
-    fn each<'n>(&self, nodes: impl IntoIterator<Item = &'n Node>, mut read: impl FnMut(&'n Node) -> Checked) {
+    fn each<'n>(
+        &self,
+        nodes: impl IntoIterator<Item = &'n Node>,
+        mut read: impl FnMut(&'n Node) -> KeyResult,
+    ) {
         for node in nodes {
             self.loader.findings.keep(read(node));
         }
     }
 
     /// Reads the keys of a mapping that have a value. The specification reserves `x-*` for other tools.
-    fn fields<'n>(&self, node: &'n Node, mut read: impl FnMut(&'n str, &'n Node) -> Checked) -> Checked {
+    fn fields<'n>(&self, node: &'n Node, mut read: impl FnMut(&'n str, &'n Node) -> KeyResult) -> KeyResult {
         let counts =
             |field: &&Node| !field.is_null() && (!field.name.starts_with("x-") || field.name == "x-capstan");
         self.each(node.entries()?.iter().filter(counts), |field| read(&field.name, field));
@@ -273,7 +277,7 @@ impl<'a> Converter<'a> {
     }
 
     /// Reports all keys but these.
-    fn only(&self, node: &Node, keys: &[&str]) -> Checked {
+    fn only(&self, node: &Node, keys: &[&str]) -> KeyResult {
         self.fields(node, |key, field| if keys.contains(&key) { Ok(()) } else { Err(unsupported(field)) })
     }
 
@@ -331,7 +335,7 @@ impl Service {
     }
 
     /// Applies the rules of the cluster, so that it refuses no service after it has accepted others.
-    fn check(&self, earlier: &[Self]) -> Checked {
+    fn check(&self, earlier: &[Self]) -> KeyResult {
         let at = &self.at;
         if let Some(other) = earlier.iter().find(|other| other.guid() == self.guid()) {
             return Err(

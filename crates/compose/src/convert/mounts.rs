@@ -16,7 +16,7 @@ pub(crate) use self::local::LocalEntry;
 use self::local::{LocalMount, LocalVolumes};
 use super::{Converter, Project, Service, Volume, VolumeKind, no_effect, unsupported, values};
 use crate::{
-    finding::Checked,
+    finding::KeyResult,
     load::{Node, Value, joined},
 };
 
@@ -73,7 +73,7 @@ impl<'a> Converter<'a> {
         items.into_values().collect()
     }
 
-    fn short(&self, node: &'a Node, text: &str) -> Checked<MountItem<'a>> {
+    fn short(&self, node: &'a Node, text: &str) -> KeyResult<MountItem<'a>> {
         let (source, target, options) = match text.split(':').collect::<Vec<_>>()[..] {
             [target] => (None, target, ""),
             [source, target] if !source.is_empty() => (Some(source), target, ""),
@@ -101,7 +101,7 @@ impl<'a> Converter<'a> {
         Ok(MountItem { node, source, target: target.to_owned(), read_only, options, hidden: Vec::new() })
     }
 
-    fn long(&self, node: &'a Node) -> Checked<MountItem<'a>> {
+    fn long(&self, node: &'a Node) -> KeyResult<MountItem<'a>> {
         let (mut read_only, mut may_be_missing, mut options) = (false, false, Vec::new());
         let mut of_volume = PathOptions::default();
         self.fields(node, |key, field| match key {
@@ -180,7 +180,7 @@ impl<'a> Converter<'a> {
         local: &LocalVolumes,
         service: &mut Service,
         project: &mut Project,
-    ) -> Checked {
+    ) -> KeyResult {
         let MountItem { node, source, target, read_only, options, .. } = item;
         let mount = Mount { path: target.clone(), read_only: *read_only, ..Mount::default() };
         let mut volume = Volume { source: String::new(), kind: VolumeKind::Anonymous, at: node.at.clone() };
@@ -241,7 +241,7 @@ impl<'a> Converter<'a> {
     }
 
     /// Returns the name of the volume in the cluster.
-    fn named_volume(&self, key: &str, node: &Node, volume: &mut Volume) -> Checked<String> {
+    fn named_volume(&self, key: &str, node: &Node, volume: &mut Volume) -> KeyResult<String> {
         let declared = self.declared("volumes", key, node)?;
         self.fields(declared, |key, field| match key {
             "name" | "external" => Ok(()),
@@ -275,7 +275,7 @@ fn add_volume(
     node: &Node,
     lrp: &mut DesiredLrpCreate,
     project: &mut Project,
-) -> Checked {
+) -> KeyResult {
     let known = project.volumes.entry(mount.name.clone()).or_insert_with(|| volume.clone());
     if known.source != volume.source {
         let text = format!("would share the volume {} with {}", mount.name, known.source);

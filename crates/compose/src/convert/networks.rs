@@ -10,7 +10,7 @@ use super::{
     unsupported,
 };
 use crate::{
-    finding::{Checked, Finding},
+    finding::{Finding, KeyResult},
     load::{Node, Value},
 };
 
@@ -31,7 +31,7 @@ impl Converter<'_> {
     }
 
     /// Comes after all keys that give the service a name.
-    pub(super) fn networks(&self, node: &Node, is_alone: bool, service: &mut Service) -> Checked {
+    pub(super) fn networks(&self, node: &Node, is_alone: bool, service: &mut Service) -> KeyResult {
         let names = service.manifest.lrp.network.take().map(|network| network.names).unwrap_or_default();
         service.manifest.extras.internal = true;
         match node.get("network_mode").map(|mode| (mode.text(), &mode.at)) {
@@ -79,7 +79,7 @@ impl Converter<'_> {
     }
 
     /// The names of a network in the cluster.
-    fn network_names(&self, key: &str, declared: &Node, is_alone: bool) -> Checked<Vec<String>> {
+    fn network_names(&self, key: &str, declared: &Node, is_alone: bool) -> KeyResult<Vec<String>> {
         Ok(match self.given_name(declared)? {
             (_, true) if self.is_classic && !is_alone => return Err(needs_version_5(declared)),
             _ if self.is_classic && !is_alone => {
@@ -96,7 +96,7 @@ impl Converter<'_> {
         })
     }
 
-    fn is_internal(&self, declared: &Node) -> Checked<bool> {
+    fn is_internal(&self, declared: &Node) -> KeyResult<bool> {
         self.fields(declared, |key, field| match key {
             "internal" if self.is_classic => Err(super::waits_for_version_5(field)),
             "name" | "external" | "attachable" | "internal" => Ok(()),
@@ -107,7 +107,7 @@ impl Converter<'_> {
         declared.get("internal").map_or(Ok(false), Node::flag)
     }
 
-    fn aliases(&self, entry: &Node, is_task: bool) -> Checked<Vec<String>> {
+    fn aliases(&self, entry: &Node, is_task: bool) -> KeyResult<Vec<String>> {
         let mut aliases = Vec::new();
         self.fields(entry, |key, field| match key {
             "aliases" if is_task => Err(field.at.note("a task has no host name")),

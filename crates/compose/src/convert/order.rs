@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Converter, Service, unsupported};
 use crate::{
-    finding::Origin,
+    finding::KeyLocation,
     load::{Node, Value},
 };
 
@@ -12,15 +12,15 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(crate) struct Dependency {
     pub(crate) service: String,
-    pub(crate) condition: Condition,
+    pub(crate) condition: StartCondition,
     /// Whether a new version or run of it restarts the dependant.
     pub(crate) restarts: bool,
-    at: Origin,
+    at: KeyLocation,
 }
 
 /// What a dependant waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Condition {
+pub(crate) enum StartCondition {
     Started,
     /// With `required: false`.
     HealthyIfPossible,
@@ -44,12 +44,12 @@ impl Converter<'_> {
         });
         self.each(&entries, |entry| {
             let (name, at) = (&entry.name, &entry.at);
-            let (mut condition, mut restarts, mut is_required) = (Condition::Started, false, true);
+            let (mut condition, mut restarts, mut is_required) = (StartCondition::Started, false, true);
             self.fields(entry, |key, field| {
                 match (key, field.text()?) {
                     ("condition", "service_started") => {}
-                    ("condition", "service_healthy") => condition = Condition::Healthy,
-                    ("condition", "service_completed_successfully") => condition = Condition::Completed,
+                    ("condition", "service_healthy") => condition = StartCondition::Healthy,
+                    ("condition", "service_completed_successfully") => condition = StartCondition::Completed,
                     ("condition", _) => {
                         return Err(field
                             .must_be("service_started, service_healthy or service_completed_successfully"));
@@ -62,8 +62,8 @@ impl Converter<'_> {
             })?;
             if active.iter().any(|other| other.name == *name) {
                 match condition {
-                    Condition::Healthy if !is_required => condition = Condition::HealthyIfPossible,
-                    Condition::Completed if !is_required => {
+                    StartCondition::Healthy if !is_required => condition = StartCondition::HealthyIfPossible,
+                    StartCondition::Completed if !is_required => {
                         self.add(at.note(format!("{name} is an active service, so up stops if it fails")));
                     }
                     _ => {}

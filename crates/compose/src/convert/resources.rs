@@ -7,7 +7,7 @@ use super::{
     values, waits_for_version_5,
 };
 use crate::{
-    finding::Checked,
+    finding::KeyResult,
     load::{Entry, Node, Value},
 };
 
@@ -15,14 +15,14 @@ const SECRETS_DIR: &str = "/run/secrets/";
 
 impl<'a> Converter<'a> {
     /// The declaration of a volume, network, secret or config.
-    pub(super) fn declared(&self, kind: &str, key: &str, user: &Node) -> Checked<&'a Node> {
+    pub(super) fn declared(&self, kind: &str, key: &str, user: &Node) -> KeyResult<&'a Node> {
         self.root.get(kind).and_then(|all| all.entry(key)).ok_or_else(|| {
             user.at.error(format!("{key} is not declared"), format!("add {key} to {kind} at the top level"))
         })
     }
 
     /// The name that a declaration gives, and whether the project only uses what exists under that name.
-    pub(super) fn given_name(&self, declared: &Node) -> Checked<(Option<String>, bool)> {
+    pub(super) fn given_name(&self, declared: &Node) -> KeyResult<(Option<String>, bool)> {
         let external = declared.get("external");
         // The old form is `external: {name: …}`.
         let old_name = external.and_then(|external| external.get("name"));
@@ -86,7 +86,7 @@ impl<'a> Converter<'a> {
     }
 
     /// The source and the target of a service's secret or config.
-    fn reference<'n>(&self, item: &'n Node, newer_keys: &[&str]) -> Checked<(&'n str, Option<&'n str>)> {
+    fn reference<'n>(&self, item: &'n Node, newer_keys: &[&str]) -> KeyResult<(&'n str, Option<&'n str>)> {
         if let Value::Text(key) = &item.value {
             return Ok((key, None));
         }
@@ -99,7 +99,7 @@ impl<'a> Converter<'a> {
     }
 
     /// The value of a secret or config that is not external.
-    fn content(&self, declared: &Node) -> Checked<Vec<u8>> {
+    fn content(&self, declared: &Node) -> KeyResult<Vec<u8>> {
         if let Some(name) = declared.get("name") {
             self.add(no_effect(name));
         }
@@ -120,7 +120,7 @@ impl<'a> Converter<'a> {
     }
 }
 
-fn owner(item: &Node) -> Checked<PathOptions> {
+fn owner(item: &Node) -> KeyResult<PathOptions> {
     let mut options = PathOptions::default();
     options.uid = item.get("uid").map(Node::number).transpose()?;
     options.gid = item.get("gid").map(Node::number).transpose()?;

@@ -14,7 +14,7 @@ use super::{
     values::{Port, duration, mebibytes},
 };
 use crate::{
-    finding::Checked,
+    finding::KeyResult,
     load::{Node, Value, Variables},
 };
 
@@ -42,7 +42,7 @@ const SUGGESTED: &str = "image build command entrypoint environment env_file por
 
 impl Converter<'_> {
     /// Reads all keys but those that concern other services too.
-    pub(super) fn read_service(&self, node: &Node, service: &mut Service) -> Checked {
+    pub(super) fn read_service(&self, node: &Node, service: &mut Service) -> KeyResult {
         let mut container = Container::default();
         self.fields(node, |key, field| {
             let LrpManifest { lrp, own } = &mut service.manifest.base;
@@ -120,7 +120,7 @@ impl Converter<'_> {
         }
     }
 
-    fn extra_key(&self, field: &Node, extras: &mut Extras) -> Checked {
+    fn extra_key(&self, field: &Node, extras: &mut Extras) -> KeyResult {
         match field.name.as_str() {
             _ if self.is_classic => return Err(needs_version_5(field)),
             "extra_hosts" => self.each(field.items()?, |item| {
@@ -148,14 +148,14 @@ impl Converter<'_> {
         Ok(())
     }
 
-    fn device(&self, item: &Node, extras: &mut Extras) -> Checked {
+    fn device(&self, item: &Node, extras: &mut Extras) -> KeyResult {
         let parts: Vec<&str> = if let Value::Text(text) = &item.value {
             text.split(':').collect()
         } else {
             let keys = ["source", "target", "permissions"];
             self.only(item, &keys)?;
             item.required("source")?;
-            keys.iter().filter_map(|key| item.get(key)).map(Node::text).collect::<Checked<_>>()?
+            keys.iter().filter_map(|key| item.get(key)).map(Node::text).collect::<KeyResult<_>>()?
         };
         let (source, target, access) = match parts[..] {
             [source] => (source, source, "rw"),
@@ -172,7 +172,7 @@ impl Converter<'_> {
         }
     }
 
-    fn container_key(&self, field: &Node, container: &mut Container) -> Checked {
+    fn container_key(&self, field: &Node, container: &mut Container) -> KeyResult {
         match field.name.as_str() {
             "command" => container.args = Some(self.command(field)?),
             "entrypoint" => container.entrypoint = Some(self.command(field)?),
@@ -222,7 +222,7 @@ impl Converter<'_> {
         Ok(())
     }
 
-    pub(super) fn ulimit(&self, limit: &Node) -> Checked<Ulimit> {
+    pub(super) fn ulimit(&self, limit: &Node) -> KeyResult<Ulimit> {
         if let Value::Text(_) = limit.value {
             return limit.number().map(|both| Ulimit { soft: both, hard: both });
         }
@@ -267,7 +267,7 @@ impl Converter<'_> {
     }
 
     /// `None` leaves the check of the image.
-    fn health(&self, node: &Node) -> Checked<Option<Health>> {
+    fn health(&self, node: &Node) -> KeyResult<Option<Health>> {
         // The default of compose files. Those of `timeout` and `retries` equal Capstan's.
         let (mut health, mut is_off) = (Health { every: Some("30s".to_owned()), ..Health::default() }, false);
         self.fields(node, |key, field| {
@@ -298,14 +298,14 @@ impl Converter<'_> {
     }
 }
 
-fn image(node: &Node) -> Checked<Image> {
+fn image(node: &Node) -> KeyResult<Image> {
     let text = node.text()?;
     text.parse()
         .map_err(|reason| node.at.error(format!("\"{text}\": {reason}"), "name an image such as postgres:16"))
 }
 
 /// An empty command turns the check off.
-fn health_command(test: &Node) -> Checked<Vec<String>> {
+fn health_command(test: &Node) -> KeyResult<Vec<String>> {
     let shell = |script: &str| ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
     if let Value::Text(script) = &test.value {
         return Ok(shell(script));

@@ -6,7 +6,7 @@ use capstan_model::{processes::lrp::validate::FIXED_PORTS_MAX, requests::spec::W
 
 use super::Converter;
 use crate::{
-    finding::Checked,
+    finding::KeyResult,
     load::{Node, Value},
 };
 
@@ -24,7 +24,7 @@ pub(super) enum Port {
 
 impl Converter<'_> {
     /// A list of words, or a string that is split as a shell would split it. No shell runs it.
-    pub(super) fn command(&self, node: &Node) -> Checked<Vec<String>> {
+    pub(super) fn command(&self, node: &Node) -> KeyResult<Vec<String>> {
         let Value::Text(line) = &node.value else { return node.strings() };
         let unclosed = || node.at.error("a quote is not closed", "close it, or write the command as a list");
         let (words, operator) = split_words(line).ok_or_else(unclosed)?;
@@ -35,7 +35,7 @@ impl Converter<'_> {
     }
 
     /// One item of `ports`. A range gives several ports.
-    pub(super) fn ports(&self, node: &Node) -> Checked<Vec<Port>> {
+    pub(super) fn ports(&self, node: &Node) -> KeyResult<Vec<Port>> {
         let (mut address, mut published, mut target, mut protocol) = ("", "", "", "tcp");
         if let Value::Text(text) = &node.value {
             let ports;
@@ -122,7 +122,7 @@ fn range(text: &str) -> Option<RangeInclusive<u16>> {
 }
 
 /// A size such as `512m` or `1.5gb`, rounded up.
-pub(super) fn mebibytes(node: &Node) -> Checked<u32> {
+pub(super) fn mebibytes(node: &Node) -> KeyResult<u32> {
     let text = node.text()?.to_lowercase();
     let (number, unit) =
         text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
@@ -135,14 +135,14 @@ pub(super) fn mebibytes(node: &Node) -> Checked<u32> {
 }
 
 /// Compose files and manifests both write durations as Go does.
-pub(super) fn duration(node: &Node) -> Checked<String> {
+pub(super) fn duration(node: &Node) -> KeyResult<String> {
     let text = node.string()?;
     let is_valid = !text.starts_with('-') && Wait::try_from(Arc::<str>::from(&*text)).is_ok();
     if is_valid { Ok(text) } else { Err(node.must_be("a duration such as 1m30s")) }
 }
 
 /// Permissions: octal after `0` or `0o`, and otherwise a decimal number, as YAML reads them.
-pub(super) fn mode(node: &Node) -> Checked<u32> {
+pub(super) fn mode(node: &Node) -> KeyResult<u32> {
     let text = node.text()?;
     let octal = text.strip_prefix("0o").or_else(|| text.starts_with('0').then_some(text));
     let mode = octal.map_or_else(|| text.parse(), |octal| u32::from_str_radix(octal, 8));

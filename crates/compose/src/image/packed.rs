@@ -34,9 +34,9 @@ pub struct PackedImage {
     pub(crate) config: Value,
 }
 
-struct Hashing<'a>(&'a mut dyn Write, Context);
+struct HashingWriter<'a>(&'a mut dyn Write, Context);
 
-impl Write for Hashing<'_> {
+impl Write for HashingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes).inspect(|count| self.1.update(&bytes[..*count]))
     }
@@ -51,7 +51,7 @@ pub(super) fn hashed(
     to: &mut dyn Write,
     write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<String> {
-    let mut hashing = Hashing(to, Context::new(&SHA256));
+    let mut hashing = HashingWriter(to, Context::new(&SHA256));
     write(&mut hashing)?;
     Ok(hashing.1.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
 }

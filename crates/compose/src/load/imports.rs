@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{Loader, Node, Value, is_remote, joined};
-use crate::finding::{Checked, Origin};
+use crate::finding::{KeyLocation, KeyResult};
 
 /// The longest chain of `include` or `extends`. It also ends cycles.
 const DEPTH_MAX: usize = 16;
@@ -16,7 +16,7 @@ pub(super) const IMPORTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 impl Loader<'_> {
     /// Resolves and merges files whose relative paths begin at `dir`.
-    pub(super) fn merged(&mut self, files: Vec<Node>, dir: &Path, depth: usize) -> Checked<Node> {
+    pub(super) fn merged(&mut self, files: Vec<Node>, dir: &Path, depth: usize) -> KeyResult<Node> {
         let mut root = Node::default();
         for mut file in files {
             self.prepare(&mut file, dir);
@@ -33,16 +33,16 @@ impl Loader<'_> {
     }
 
     /// An included project has its own directory, and its own defaults for variables.
-    fn included(&mut self, item: &Node, dir: &Path, depth: usize) -> Checked<Node> {
+    fn included(&mut self, item: &Node, dir: &Path, depth: usize) -> KeyResult<Node> {
         check(item, &["path", "project_directory", "env_file"], depth)?;
-        let paths_in = |node: Option<&Node>| -> Checked<Vec<PathBuf>> {
+        let paths_in = |node: Option<&Node>| -> KeyResult<Vec<PathBuf>> {
             let written = node.map(Node::strings).transpose()?.unwrap_or_default();
             Ok(written.iter().map(|path| joined(dir, Path::new(path))).collect())
         };
         let paths = paths_in(Some(if item.text().is_ok() { item } else { item.required("path")? }))?;
         let of_first = paths.first().and_then(|path| path.parent()).ok_or_else(|| item.must_be("a path"))?;
         let dir = paths_in(item.get("project_directory"))?.pop().unwrap_or_else(|| of_first.to_owned());
-        let files = paths.iter().map(|path| self.import(path, &item.at)).collect::<Checked<_>>()?;
+        let files = paths.iter().map(|path| self.import(path, &item.at)).collect::<KeyResult<_>>()?;
         let outer = self.variables.clone();
         self.add_defaults(paths_in(item.get("env_file"))?, &dir)?;
         let mut root = self.merged(files, &dir, depth + 1)?;
@@ -61,7 +61,7 @@ impl Loader<'_> {
         Ok(root)
     }
 
-    fn extended(&mut self, mut service: Node, file: &Node, dir: &Path, depth: usize) -> Checked<Node> {
+    fn extended(&mut self, mut service: Node, file: &Node, dir: &Path, depth: usize) -> KeyResult<Node> {
         let Some(extends) = service.remove("extends").filter(|node| !node.is_null()) else {
             return Ok(service);
         };
@@ -88,13 +88,13 @@ impl Loader<'_> {
         Ok(service)
     }
 
-    fn import(&mut self, path: &Path, named: &Origin) -> Checked<Node> {
+    fn import(&mut self, path: &Path, named: &KeyLocation) -> KeyResult<Node> {
         let text = self.read_text(path, named)?;
         let file = Node::parse(&self.shown(path), &text)?;
         self.charge(text.len() + file.bytes(), named).map(|()| file)
     }
 
-    fn charge(&mut self, bytes: usize, at: &Origin) -> Checked {
+    fn charge(&mut self, bytes: usize, at: &KeyLocation) -> KeyResult {
         let too_large = || at.error("include and extends add more than 32 MiB", "split the project");
         self.imports_left = self.imports_left.checked_sub(bytes).ok_or_else(too_large)?;
         Ok(())
@@ -142,7 +142,7 @@ impl Loader<'_> {
     }
 }
 
-fn check(node: &Node, keys: &[&str], depth: usize) -> Checked {
+fn check(node: &Node, keys: &[&str], depth: usize) -> KeyResult {
     if depth >= DEPTH_MAX {
         let text = format!("leads back to itself, or through more than {DEPTH_MAX} others");
         return Err(node.at.error(text, "remove one link of the chain"));

@@ -24,7 +24,7 @@ pub(crate) use self::{
     variables::Variables,
 };
 use super::{
-    finding::{Checked, Findings, Origin},
+    finding::{Findings, KeyLocation, KeyResult},
     record::ExistingData,
 };
 
@@ -101,7 +101,7 @@ impl<'a> Loader<'a> {
         let paths = self.findings.keep(self.choose_files(selection))?;
         let parse = |path: &PathBuf| {
             let file = self.shown(path);
-            let text = self.read_text(path, &Origin::of_file(&file, 0));
+            let text = self.read_text(path, &KeyLocation::of_file(&file, 0));
             self.findings.keep(text.and_then(|text| Node::parse(&file, &text)))
         };
         let files: Vec<Option<Node>> = paths.iter().map(parse).collect();
@@ -153,7 +153,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Also sets the directory of the project, and reads its variables.
-    fn choose_files(&mut self, selection: &Selection) -> Checked<Vec<PathBuf>> {
+    fn choose_files(&mut self, selection: &Selection) -> KeyResult<Vec<PathBuf>> {
         let working_dir = self.working_dir.clone();
         let given = |path: &Path| joined(&working_dir, path);
         let given_dir = selection.project_directory.as_deref().map(given);
@@ -172,7 +172,7 @@ impl<'a> Loader<'a> {
         self.dir = dir_of(&files);
         if files.is_empty() {
             let text = "there is no compose file in this directory or above it";
-            return Err(Origin::of_file(FILE_NAMES[0], 0).error(
+            return Err(KeyLocation::of_file(FILE_NAMES[0], 0).error(
                 text,
                 if self.is_step {
                     "give the step a 'dir' or a 'file'; it sees only its workspace, 'files' and 'inputs'"
@@ -185,13 +185,13 @@ impl<'a> Loader<'a> {
     }
 
     /// Adds the variables of these files, or else of `.env` in `dir`, unless they are set.
-    fn add_defaults(&mut self, mut env_files: Vec<PathBuf>, dir: &Path) -> Checked {
+    fn add_defaults(&mut self, mut env_files: Vec<PathBuf>, dir: &Path) -> KeyResult {
         if env_files.is_empty() {
             env_files.extend(Some(dir.join(".env")).filter(|path| self.is_file(path)));
         }
         let mut variables = Variables::new();
         for path in env_files {
-            self.read_variables(&path, &Origin::of_file(&self.shown(&path), 0), false, &mut variables)?;
+            self.read_variables(&path, &KeyLocation::of_file(&self.shown(&path), 0), false, &mut variables)?;
         }
         variables.append(&mut self.variables);
         self.variables = variables;
@@ -206,10 +206,10 @@ impl<'a> Loader<'a> {
         [file].into_iter().chain(overrides.into_iter().find(|path| self.is_file(path))).collect()
     }
 
-    fn project_name(&self, selection: &Selection, files: &[Node]) -> Checked<String> {
+    fn project_name(&self, selection: &Selection, files: &[Node]) -> KeyResult<String> {
         let (name, at) = match (&selection.project_name, self.variable(PROJECT_NAME)) {
-            (Some(name), _) => return checked_name(name, &Origin::of_file("--project-name", 0)),
-            (None, Some(name)) => return checked_name(name, &Origin::of_file(PROJECT_NAME, 0)),
+            (Some(name), _) => return checked_name(name, &KeyLocation::of_file("--project-name", 0)),
+            (None, Some(name)) => return checked_name(name, &KeyLocation::of_file(PROJECT_NAME, 0)),
             (None, None) => match files.iter().rev().find_map(|file| file.get("name")).cloned() {
                 Some(mut node) => {
                     self.interpolate(&mut node);
@@ -217,7 +217,7 @@ impl<'a> Loader<'a> {
                 }
                 None => {
                     let name = self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                    (name, Origin::of_file(&self.dir.to_string_lossy(), 0))
+                    (name, KeyLocation::of_file(&self.dir.to_string_lossy(), 0))
                 }
             },
         };
@@ -226,7 +226,7 @@ impl<'a> Loader<'a> {
     }
 
     /// The variables that a key sees.
-    pub(crate) fn variables_at(&self, at: &Origin) -> &Variables {
+    pub(crate) fn variables_at(&self, at: &KeyLocation) -> &Variables {
         self.included.get(&*at.file).unwrap_or(&self.variables)
     }
 
@@ -264,7 +264,7 @@ impl<'a> Loader<'a> {
         below.unwrap_or(path).display().to_string()
     }
 
-    pub(crate) fn read(&self, path: &Path, named: &Origin) -> Checked<Vec<u8>> {
+    pub(crate) fn read(&self, path: &Path, named: &KeyLocation) -> KeyResult<Vec<u8>> {
         self.disk.read(path).map_err(|error| {
             named.error(
                 format!("cannot read {}: {error}", self.shown(path)),
@@ -273,12 +273,12 @@ impl<'a> Loader<'a> {
         })
     }
 
-    fn read_text(&self, path: &Path, named: &Origin) -> Checked<String> {
+    fn read_text(&self, path: &Path, named: &KeyLocation) -> KeyResult<String> {
         text_file::decode(&self.read(path, named)?).map_err(|error| node::malformed(&self.shown(path), error))
     }
 }
 
-pub(crate) fn checked_name(name: &str, at: &Origin) -> Checked<String> {
+pub(crate) fn checked_name(name: &str, at: &KeyLocation) -> KeyResult<String> {
     if is_project_name(name) {
         return Ok(name.to_owned());
     }

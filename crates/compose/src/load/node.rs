@@ -4,11 +4,11 @@
 use std::{collections::BTreeMap, mem, slice, str::FromStr};
 
 use capstan_formats::{
-    text_file::{Malformed, Position},
+    text_file::{ParseError, Position},
     yaml::{self, Tree, Value as Yaml},
 };
 
-use crate::finding::{Checked, Finding, Origin};
+use crate::finding::{Finding, KeyLocation, KeyResult};
 
 /// The keys of a service or its build that are mappings, but may be written as lists.
 const MAPPINGS: [&str; 8] =
@@ -27,7 +27,7 @@ pub(crate) struct Node {
     /// Its key in a mapping; empty in a list.
     pub(crate) name: String,
     pub(crate) value: Value,
-    pub(crate) at: Origin,
+    pub(crate) at: KeyLocation,
     /// Whether it has the tag `!override` or `!reset`.
     replaces: bool,
 }
@@ -43,16 +43,16 @@ pub(crate) enum Value {
 }
 
 /// A file while it becomes nodes.
-struct Parsed {
+struct ParseState {
     /// By the position of their keys.
     tags: BTreeMap<Position, String>,
 }
 
-impl Parsed {
-    fn node(&mut self, tree: &Tree, at: Origin) -> Node {
+impl ParseState {
+    fn node(&mut self, tree: &Tree, at: KeyLocation) -> Node {
         let below = |key: String, line| {
             let key = key.chars().take(KEY_CHARS_MAX).collect::<String>().into();
-            Origin { file: at.file.clone(), line, key }
+            KeyLocation { file: at.file.clone(), line, key }
         };
         let value = match &tree.value {
             Yaml::List(items) => {
@@ -90,18 +90,19 @@ impl Parsed {
     }
 }
 
-pub(crate) fn malformed(file: &str, error: Malformed) -> Finding {
-    Origin::of_file(file, error.at.map_or(0, |at| at.line)).error(error.reason, "correct the file")
+pub(crate) fn malformed(file: &str, error: ParseError) -> Finding {
+    KeyLocation::of_file(file, error.at.map_or(0, |at| at.line)).error(error.reason, "correct the file")
 }
 
 impl Node {
-    pub(crate) fn parse(file: &str, text: &str) -> Checked<Self> {
+    pub(crate) fn parse(file: &str, text: &str) -> KeyResult<Self> {
         let yaml::Document { tree, tags, .. } = yaml::read(text).map_err(|error| malformed(file, error))?;
-        let mut parsed = Parsed { tags: tags.into_iter().map(|tag| (tag.after, tag.name.value)).collect() };
-        let root = parsed.node(&tree, Origin::of_file(file, 0));
+        let mut parsed =
+            ParseState { tags: tags.into_iter().map(|tag| (tag.after, tag.name.value)).collect() };
+        let root = parsed.node(&tree, KeyLocation::of_file(file, 0));
         if let Some((at, tag)) = parsed.tags.first_key_value() {
             let next = "quote the value; only !reset and !override may follow a key";
-            return Err(Origin::of_file(file, at.line).error(format!("YAML reads {tag} as a tag"), next));
+            return Err(KeyLocation::of_file(file, at.line).error(format!("YAML reads {tag} as a tag"), next));
         }
         root.entries()?;
         Ok(root)
@@ -229,7 +230,7 @@ impl Node {
         self.entry(key).filter(|entry| !entry.is_null())
     }
 
-    pub(crate) fn required(&self, key: &str) -> Checked<&Self> {
+    pub(crate) fn required(&self, key: &str) -> KeyResult<&Self> {
         self.get(key).ok_or_else(|| self.at.error(format!("{key} is missing"), format!("add {key}")))
     }
 
@@ -243,15 +244,15 @@ impl Node {
         self.at.error(format!("must be {form}, but is {found}"), "correct the value")
     }
 
-    pub(crate) fn text(&self) -> Checked<&str> {
+    pub(crate) fn text(&self) -> KeyResult<&str> {
         if let Value::Text(text) = &self.value { Ok(text) } else { Err(self.must_be("a string")) }
     }
 
-    pub(crate) fn string(&self) -> Checked<String> {
+    pub(crate) fn string(&self) -> KeyResult<String> {
         self.text().map(str::to_owned)
     }
 
-    pub(crate) fn flag(&self) -> Checked<bool> {
+    pub(crate) fn flag(&self) -> KeyResult<bool> {
         match self.text().unwrap_or_default().to_lowercase().as_str() {
             "true" | "yes" | "y" | "on" => Ok(true),
             "false" | "no" | "n" | "off" => Ok(false),
@@ -259,11 +260,11 @@ impl Node {
         }
     }
 
-    pub(crate) fn number<T: FromStr>(&self) -> Checked<T> {
+    pub(crate) fn number<T: FromStr>(&self) -> KeyResult<T> {
         self.text().unwrap_or_default().parse().map_err(|_| self.must_be("a whole number within its range"))
     }
 
-    pub(crate) fn items(&self) -> Checked<&[Self]> {
+    pub(crate) fn items(&self) -> KeyResult<&[Self]> {
         match &self.value {
             Value::List(items) => Ok(items),
             Value::Null => Ok(&[]),
@@ -272,11 +273,11 @@ impl Node {
     }
 
     /// A list of strings, or one string.
-    pub(crate) fn strings(&self) -> Checked<Vec<String>> {
+    pub(crate) fn strings(&self) -> KeyResult<Vec<String>> {
         self.items().unwrap_or(slice::from_ref(self)).iter().map(Self::string).collect()
     }
 
-    pub(crate) fn entries(&self) -> Checked<&[Self]> {
+    pub(crate) fn entries(&self) -> KeyResult<&[Self]> {
         match &self.value {
             Value::Mapping(entries) => Ok(entries),
             Value::Null => Ok(&[]),

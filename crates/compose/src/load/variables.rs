@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use super::{Loader, Node, Value};
-use crate::finding::{Checked, Origin};
+use crate::finding::{KeyLocation, KeyResult};
 
 /// The most bytes that all variables of a project expand to. Each line of a file can double a value.
 pub(super) const EXPANDED_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -19,11 +19,11 @@ struct Interpolation<'a> {
     variables: &'a Variables,
     /// The variables of earlier lines. Those of the project take precedence.
     earlier: &'a Variables,
-    at: &'a Origin,
+    at: &'a KeyLocation,
 }
 
 impl Interpolation<'_> {
-    fn expand(&self, mut rest: &str, depth: usize) -> Checked<String> {
+    fn expand(&self, mut rest: &str, depth: usize) -> KeyResult<String> {
         let mut expanded = String::new();
         while let Some((before, after)) = rest.split_once('$') {
             expanded.push_str(before);
@@ -44,7 +44,7 @@ impl Interpolation<'_> {
     }
 
     /// Evaluates what stands between `${` and `}`.
-    fn substitute(&self, expression: &str, depth: usize) -> Checked<String> {
+    fn substitute(&self, expression: &str, depth: usize) -> KeyResult<String> {
         let (name, rest) = split_name(expression);
         let invalid = || self.at.error(format!("${{{name}…}} is not a valid interpolation"), LITERAL_DOLLAR);
         if name.is_empty() || depth > DEPTH_MAX {
@@ -79,7 +79,7 @@ impl Interpolation<'_> {
         }
     }
 
-    fn charged(&self, value: &str) -> Checked<String> {
+    fn charged(&self, value: &str) -> KeyResult<String> {
         let left = self.loader.expansion_left.get().checked_sub(value.len());
         let too_large = || self.at.error("the variables expand to more than 8 MiB", "use shorter values");
         self.loader.expansion_left.set(left.ok_or_else(too_large)?);
@@ -120,14 +120,14 @@ impl Loader<'_> {
     pub(crate) fn read_variables(
         &self,
         path: &Path,
-        named: &Origin,
+        named: &KeyLocation,
         raw: bool,
         into: &mut Variables,
-    ) -> Checked {
+    ) -> KeyResult {
         let (file, text) = (self.shown(path), self.read_text(path, named)?.replace("\r\n", "\n"));
         let (mut rest, mut line) = (text.as_str(), 1);
         while !rest.is_empty() {
-            let at = Origin::of_file(&file, line);
+            let at = KeyLocation::of_file(&file, line);
             let (assignment, after) = next_assignment(rest, raw)
                 .map_err(|reason| at.error(reason, "write NAME=VALUE, and close each quote"))?;
             line += rest[..rest.len() - after.len()].matches('\n').count() as u64;

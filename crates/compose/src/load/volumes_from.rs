@@ -1,7 +1,7 @@
 //! `volumes_from`, as copies of the other service's `volumes`.
 
 use super::{Node, Value};
-use crate::finding::{Checked, Findings};
+use crate::finding::{Findings, KeyResult};
 
 /// The most mounts that a service takes from others.
 const MOUNTS_MAX: usize = 256;
@@ -18,7 +18,7 @@ pub(super) fn resolve(root: &mut Node, findings: &Findings) {
     }
 }
 
-fn mounts_of(sources: &Node, all: &Node) -> Checked<Vec<Node>> {
+fn mounts_of(sources: &Node, all: &Node) -> KeyResult<Vec<Node>> {
     let mut mounts = Vec::new();
     for item in sources.items()? {
         let (name, mode) = item.text()?.split_once(':').unwrap_or((item.text()?, "rw"));

@@ -10,7 +10,7 @@ use capstan_client::{Client, Poller, cluster::ComposeTask, last_lines, words::es
 use self::calls::{apply, finish, review};
 use crate::{
     Error, Event, Observer,
-    convert::{Condition, Service},
+    convert::{Service, StartCondition},
     deployed::{self, DeployedLrp, activity},
     due::{Activity, ServiceAction},
     output,
@@ -24,7 +24,7 @@ pub(crate) struct Start<'a> {
     pub(crate) name: &'a str,
     pub(crate) guid: &'a str,
     /// Only services that come earlier in the list count.
-    pub(crate) after: Vec<(&'a str, Condition)>,
+    pub(crate) after: Vec<(&'a str, StartCondition)>,
     /// The names of a classic service lead only to healthy instances.
     pub(crate) is_classic: bool,
     pub(crate) kind: StartKind<'a>,
@@ -146,10 +146,11 @@ impl Starter<'_> {
         let watch = self.watches.get(other.name);
         let is_early =
             matches!(dependant.kind, StartKind::Task(_)) && watch.is_some_and(Watch::is_warming_up);
-        let least = if other.is_classic || is_early { Condition::Healthy } else { Condition::Started };
+        let least =
+            if other.is_classic || is_early { StartCondition::Healthy } else { StartCondition::Started };
         let is_late = watch.is_some_and(Watch::is_late);
         let reached =
-            watch.and_then(|watch| watch.reached).max(is_late.then_some(Condition::HealthyIfPossible));
+            watch.and_then(|watch| watch.reached).max(is_late.then_some(StartCondition::HealthyIfPossible));
         dependant
             .after
             .iter()
@@ -159,7 +160,7 @@ impl Starter<'_> {
     /// An instance that has exited with 0 counts as done, but serves nobody.
     fn check_dependencies(&self, start: &Start<'_>) -> Result<(), Error> {
         let is_dead = |other: &&Start<'_>| {
-            start.after.contains(&(other.name, Condition::Healthy))
+            start.after.contains(&(other.name, StartCondition::Healthy))
                 && self.watches.get(other.name).is_some_and(|watch| watch.has_exited)
         };
         let Some(dead) = self.starts.iter().find(is_dead) else { return Ok(()) };
@@ -232,7 +233,7 @@ impl Starter<'_> {
             matches!(start.kind, StartKind::Nothing | StartKind::Apply(_, ServiceAction::Keep, _))
         };
         let is_alone = self.starts.iter().all(|other| other.name == *name || is_quiet(other));
-        let is_slow = |watch: &Watch| watch.reached < Some(Condition::Healthy) && watch.crash.is_none();
+        let is_slow = |watch: &Watch| watch.reached < Some(StartCondition::Healthy) && watch.crash.is_none();
         let has_excuse = self.watches.iter().any(|(other, watch)| {
             let is_dependant =
                 |start: &Start<'_>| start.name == *other && start.after.iter().any(|(on, _)| on == name);
@@ -240,7 +241,7 @@ impl Starter<'_> {
         });
         let Some(watch) = self.watches.get_mut(*name).filter(|watch| !watch.is_over()) else { return Ok(()) };
         match start.kind {
-            StartKind::Nothing | StartKind::Return => watch.reached = Some(Condition::Completed),
+            StartKind::Nothing | StartKind::Return => watch.reached = Some(StartCondition::Completed),
             StartKind::Task(_) => {
                 let mut task = client.task(guid).await?;
                 if task.cell_id.is_empty() {
@@ -256,7 +257,7 @@ impl Starter<'_> {
                     return Err(Error::refused(text, format!("capstan task logs {guid}")));
                 }
                 "it runs as a task".clone_into(&mut watch.reason);
-                watch.reached = deployed::has_ended(&task).then_some(Condition::Completed);
+                watch.reached = deployed::has_ended(&task).then_some(StartCondition::Completed);
             }
             StartKind::Apply(..) | StartKind::Stored(..) | StartKind::Follow(_) => {
                 // Crashes do not count while a service that it may need is still starting.

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use super::{Findings, Loader, Project, Selection};
 use crate::{
-    Answer, Event, Observer,
+    ConsentReply, Event, Observer,
     convert::Service,
     data::{self, VolumePart},
     deployed::{DeployedLrp, Marker},
@@ -47,8 +47,8 @@ struct Silent;
 
 impl Observer for Silent {
     fn event(&mut self, _: Event) {}
-    fn ask(&mut self, _: &str) -> Answer {
-        Answer::Absent
+    fn ask(&mut self, _: &str) -> ConsentReply {
+        ConsentReply::Absent
     }
 }
 

@@ -31,7 +31,7 @@ pub use self::{pull::go_architecture, store::LocalImage, unpack::unpack};
 use crate::{
     PROGRAM,
     launcher::reclaim,
-    request::{ImageRequest, Pulled, Store},
+    request::{ImageRequest, PulledImage, Store},
     userns::enter_image_namespace,
 };
 
@@ -115,7 +115,7 @@ pub fn acquire(store: &Store, reference: &str) -> Result<LocalImage, ImageError>
     }
 }
 
-fn pull_in_child(store: &Store, image: &Image) -> Result<Pulled, ImageError> {
+fn pull_in_child(store: &Store, image: &Image) -> Result<PulledImage, ImageError> {
     let request = ImageRequest::Pull { store: store.clone(), image: image.to_string(), progress: None };
     let invocation = request.invocation();
     let mut command = Command::new(PROGRAM);
@@ -175,7 +175,7 @@ fn pull(store: &Store, reference: &str, progress: Option<&Path>) -> Result<(), I
         None => Box::new(io::stderr()),
     };
     let local = pull::Pull::new(store, parse(reference)?, progress).run(awaits_push)?;
-    let pulled = Pulled { digest: local.digest.clone(), health: local.config.health() };
+    let pulled = PulledImage { digest: local.digest.clone(), health: local.config.health() };
     Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&pulled).map_err(io::Error::from)?)?)
 }
 

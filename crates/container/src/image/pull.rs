@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{
     ImageConfig, ImageError, LocalImage, RETRY_PREFIX, at, cluster, mib, own_container_files, sha256, skopeo,
-    store::{Layer, Record, Scratch, layer_bytes, remove_all},
+    store::{ImageRecord, Layer, Scratch, layer_bytes, remove_all},
     tag,
     unpack::unpack_file,
 };
@@ -285,7 +285,7 @@ pub(super) fn config_of(blobs: &Path, manifest: &str) -> io::Result<String> {
 }
 
 /// Reads a manifest and its configuration in `blobs`, and checks that this machine can run them.
-pub(super) fn read_download(blobs: &Path, manifest: &str) -> io::Result<Record> {
+pub(super) fn read_download(blobs: &Path, manifest: &str) -> io::Result<ImageRecord> {
     let manifest: Manifest = read(&blobs.join(manifest))?;
     let Configuration { os, architecture, config } = read(&blobs.join(manifest.config.hex()?))?;
     let (found, wanted) = (format!("{os}/{architecture}"), format!("linux/{}", go_architecture()));
@@ -305,7 +305,10 @@ pub(super) fn read_download(blobs: &Path, manifest: &str) -> io::Result<Record> 
     }
     let config = config.unwrap_or_else(|| json!({}));
     ImageConfig::deserialize(&config).map_err(invalid)?;
-    Ok(Record { layers: manifest.layers.iter().map(Descriptor::hex).collect::<io::Result<_>>()?, config })
+    Ok(ImageRecord {
+        layers: manifest.layers.iter().map(Descriptor::hex).collect::<io::Result<_>>()?,
+        config,
+    })
 }
 
 /// The name that images use for this machine's architecture.

@@ -5,7 +5,7 @@
 //! | `layers/HEX/fs` | a layer, unpacked. `HEX` is the digest of its archive |
 //! | `layers/HEX/bytes` | its size on disk |
 //! | `layers/HEX/blob` | a sparse file of the archive's size, which keeps skopeo from downloading it again |
-//! | `images/HEX` | a [`Record`] |
+//! | `images/HEX` | a [`ImageRecord`] |
 //! | `tags/HASH` | the digest that a tag had last |
 //! | `scratch/NAME` | a pull or a deletion in progress |
 //!
@@ -22,7 +22,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use capstan_os::{Draft, Space};
+use capstan_os::{DraftFile, Space};
 use capstan_types::Image;
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +41,7 @@ pub struct LocalImage {
 
 /// What the store keeps of the manifest and the configuration of an image.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct ImageRecord {
     /// Digests in hex, lowest first.
     pub(super) layers: Vec<String>,
     /// Unparsed, so that a later version finds the fields that this one ignores.
@@ -121,7 +121,7 @@ impl Store {
         Ok(Some(LocalImage { digest: digest.to_owned(), layers, config, _in_use: in_use }))
     }
 
-    pub(super) fn write_record(&self, digest: &str, record: &Record) -> io::Result<()> {
+    pub(super) fn write_record(&self, digest: &str, record: &ImageRecord) -> io::Result<()> {
         self.replace(&self.record_file(digest), &serde_json::to_vec(record)?)
     }
 
@@ -143,7 +143,7 @@ impl Store {
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let scratch = self.scratch(&process::id().to_string(), || ())?;
-        Draft::create(scratch.dir.join("new"), 0o666, bytes)?.sync()?.rename(path).map_err(at(path))
+        DraftFile::create(scratch.dir.join("new"), 0o666, bytes)?.sync()?.rename(path).map_err(at(path))
     }
 
     /// Returns the empty directory `name`. If another process has it, this calls `waiting`, and waits.
@@ -243,7 +243,7 @@ impl Store {
 
     fn forget_incomplete(&self) -> io::Result<()> {
         for file in list(&self.dir.join("images"))? {
-            let is_whole = |record: Record| record.layers.iter().all(|hex| self.layer_dir(hex).exists());
+            let is_whole = |record: ImageRecord| record.layers.iter().all(|hex| self.layer_dir(hex).exists());
             if !read_record(&file)?.is_some_and(is_whole) {
                 remove_all(&file)?;
             }
@@ -284,7 +284,7 @@ fn lock(dir: &Path, take: impl FnOnce(&File) -> io::Result<()>) -> io::Result<Op
 }
 
 /// A damaged record counts as missing, so that the next pull replaces it.
-fn read_record(path: &Path) -> io::Result<Option<Record>> {
+fn read_record(path: &Path) -> io::Result<Option<ImageRecord>> {
     Ok(read(path)?.and_then(|json| serde_json::from_str(&json).ok()))
 }
 

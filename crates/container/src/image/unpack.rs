@@ -40,10 +40,10 @@ const BLOCK_BYTES: u64 = 4096;
 const PADDING_BYTES: u64 = 1 << 20;
 
 /// Is told the size of each entry before it is written, and may refuse it.
-type Charge<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
+type SizeCheck<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 
 /// As [`unpack`], but also for bzip2 and xz. They are rare, so the programs of the machine decompress them.
-pub(super) fn unpack_file(blob: File, root: &Path, charge: Charge) -> io::Result<()> {
+pub(super) fn unpack_file(blob: File, root: &Path, charge: SizeCheck) -> io::Result<()> {
     let mut magic = [0; 6];
     let name = match blob.read_exact_at(&mut magic, 0).map(|()| &magic) {
         Ok([b'B', b'Z', b'h', _, b'1', b'A']) => "bzip2",
@@ -62,7 +62,7 @@ pub(super) fn unpack_file(blob: File, root: &Path, charge: Charge) -> io::Result
 ///
 /// # Errors
 /// The archive is damaged, `charge` refuses an entry, or a write fails.
-pub fn unpack(blob: impl Read, root: &Path, charge: Charge) -> io::Result<()> {
+pub fn unpack(blob: impl Read, root: &Path, charge: SizeCheck) -> io::Result<()> {
     let decoded = decompress(blob)?;
     fs::create_dir_all(root)?;
     let mut layer = LayerWriter { root: File::open(root)?.into(), charge };
@@ -96,7 +96,7 @@ pub(crate) fn decompress<'a>(blob: impl Read + 'a) -> io::Result<Box<dyn Read + 
 
 struct LayerWriter<'a> {
     root: OwnedFd,
-    charge: Charge<'a>,
+    charge: SizeCheck<'a>,
 }
 
 impl LayerWriter<'_> {

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// A file or directory of the bundle, and its place in the container.
-pub(super) struct Staged {
+pub(super) struct StagedMount {
     pub(super) source: PathBuf,
     pub(super) path: String,
     pub(super) read_only: bool,
@@ -35,7 +35,7 @@ pub(super) struct Staged {
 
 struct Bundle<'a> {
     launch: &'a Launch,
-    staged: Vec<Staged>,
+    staged: Vec<StagedMount>,
     /// The default owner of further files.
     owner: (u32, u32),
     /// The paths of read-only directories, and their sources.
@@ -47,7 +47,7 @@ struct Bundle<'a> {
 }
 
 /// Fills the volumes, and stages all sources. Of two with the same path, the later one counts.
-pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
+pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<StagedMount>> {
     let launch = &packed::expanded(plan)?;
     let mut bundle = Bundle {
         launch,
@@ -290,7 +290,7 @@ impl<'a> Bundle<'a> {
 
     fn add(&mut self, path: &str, read_only: bool) -> PathBuf {
         let source = Path::new(BUNDLE).join(format!("m{}", self.staged.len()));
-        self.staged.push(Staged { source: source.clone(), path: path.to_owned(), read_only });
+        self.staged.push(StagedMount { source: source.clone(), path: path.to_owned(), read_only });
         source
     }
 

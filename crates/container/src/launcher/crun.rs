@@ -26,7 +26,7 @@ const PID_FILE: &str = "crun.pid";
 const CONSOLE: &str = "console.sock";
 
 /// The new process, or an exit code. crun has then written the reason to the standard error of the program.
-pub(super) type Spawned = Result<Pid, u8>;
+pub(super) type SpawnResult = Result<Pid, u8>;
 
 fn crun(verb: &str) -> io::Result<Command> {
     let mut crun = tools::command("crun")?;
@@ -38,7 +38,7 @@ fn crun(verb: &str) -> io::Result<Command> {
 }
 
 /// Creates the container of `config.json`. Its process becomes a child of this one, and waits for [`start`].
-pub(super) fn create(pipes: [OwnedFd; 3], listeners: &[OwnedFd]) -> io::Result<Spawned> {
+pub(super) fn create(pipes: [OwnedFd; 3], listeners: &[OwnedFd]) -> io::Result<SpawnResult> {
     let mut create = crun("create")?;
     if !listeners.is_empty() {
         sockets::pass(create.arg(format!("--preserve-fds={}", listeners.len())), listeners)?;
@@ -67,7 +67,7 @@ pub(super) fn exec(
     process: &Value,
     pipes: [OwnedFd; 3],
     run: impl FnOnce(&mut Command) -> io::Result<ExitStatus>,
-) -> io::Result<(Spawned, Option<OwnedFd>)> {
+) -> io::Result<(SpawnResult, Option<OwnedFd>)> {
     // With arguments instead of this file, crun 1.8 would run the program as root.
     fs::write("process.json", process.to_string())?;
     let mut exec = crun("exec")?;
@@ -88,7 +88,7 @@ fn spawn(
     crun: &mut Command,
     [stdin, stdout, stderr]: [OwnedFd; 3],
     run: impl FnOnce(&mut Command) -> io::Result<ExitStatus>,
-) -> io::Result<Spawned> {
+) -> io::Result<SpawnResult> {
     crun.args(["--pid-file", PID_FILE, ID]).stdin(stdin).stdout(stdout).stderr(stderr);
     let status = run(crun).cannot("run crun")?;
     if status.success() {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use capstan_os::{Draft, boot_id};
+use capstan_os::{DraftFile, boot_id};
 use serde_json::{Value, json};
 
 use crate::image::sha256;
@@ -42,7 +42,7 @@ impl MissingFilter {
         if fs::read_dir(&directory)?.count() >= FILTERS_MAX {
             fs::read_dir(&directory)?.try_for_each(|old| fs::remove_file(old?.path()))?;
         }
-        Draft::create(directory.join("new"), 0o666, &fs::read(compiled)?)?.rename(&directory.join(name))
+        DraftFile::create(directory.join("new"), 0o666, &fs::read(compiled)?)?.rename(&directory.join(name))
     }
 }
 

@@ -23,7 +23,7 @@ use crate::{
     channel::{receive, receive_fd},
     network::{self, Network},
     relay,
-    streams::Streams,
+    streams::OutputCopiers,
 };
 
 /// Standard input is a socket to the first stage. Returns the exit code.
@@ -57,7 +57,7 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     let missing_filter = filter_cache::complete(&mut config, &plan.launch.store.dir.join("seccomp"))?;
     fs::write("config.json", config.to_string())?;
 
-    let mut streams = Streams::new()?;
+    let mut streams = OutputCopiers::new()?;
     let (silence, _kept_open) = io::pipe()?;
     let pipes =
         if plan.launch.container.stdin { streams.pipes(silence) } else { streams.pipes(io::stdin()) }?;

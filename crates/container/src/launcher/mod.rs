@@ -50,7 +50,7 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-use self::shared::Loan;
+use self::shared::LentDirectory;
 pub use self::shared::{SHARING_NOTE, is_lent, note_new_files};
 pub(crate) use self::{init::second_stage, shared::reclaim};
 use crate::{
@@ -247,9 +247,15 @@ fn start(
     // Without this, lists of processes show "exe".
     prctl::set_name(c"capstan-launch")?;
     let loans = plan.launch.mounts.iter().filter_map(|mount| match &mount.source {
-        BindSource::Shared(dir) => Some(Loan::shared(dir).cannot(format_args!("share {}", dir.display()))),
-        BindSource::Owned(dir) => Some(Loan::new(dir).cannot(format_args!("lend {}", dir.display()))),
-        BindSource::Workspace(dir) => Some(Loan::lasting(dir).cannot(format_args!("lend {}", dir.display()))),
+        BindSource::Shared(dir) => {
+            Some(LentDirectory::shared(dir).cannot(format_args!("share {}", dir.display())))
+        }
+        BindSource::Owned(dir) => {
+            Some(LentDirectory::new(dir).cannot(format_args!("lend {}", dir.display())))
+        }
+        BindSource::Workspace(dir) => {
+            Some(LentDirectory::lasting(dir).cannot(format_args!("lend {}", dir.display())))
+        }
         _ => None,
     });
     let _loans = loans.collect::<io::Result<Vec<_>>>()?;

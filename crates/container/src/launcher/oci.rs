@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{
     Plan,
-    bundle::Staged,
+    bundle::StagedMount,
     mounts::{BUNDLE, ROOT},
     seccomp,
 };
@@ -33,7 +33,7 @@ impl Launch {
 pub(super) fn config(
     Plan { launch, nests, .. }: &Plan,
     process: Value,
-    binds: Vec<Staged>,
+    binds: Vec<StagedMount>,
     capabilities: &[String],
 ) -> io::Result<Value> {
     let ids = [json!({"containerID": 0, "hostID": CONTAINER_ROOT, "size": IDS})];
@@ -62,7 +62,7 @@ pub(super) fn config(
 }
 
 /// Each mount comes after those above it. Of two with the same path, the later one counts.
-fn mounts(launch: &Launch, binds: &[Staged]) -> Vec<Value> {
+fn mounts(launch: &Launch, binds: &[StagedMount]) -> Vec<Value> {
     let shm = format!("mode=1777,size={}m", launch.container.shm_mb.unwrap_or(DEFAULT_SHM_MB));
     let usual = [
         ("/proc", "proc", ""),
@@ -93,7 +93,7 @@ fn mounts(launch: &Launch, binds: &[Staged]) -> Vec<Value> {
             json!({"destination": path, "type": kind, "source": kind, "options": Vec::from_iter(options)});
         mounts.insert(Path::new(path), mount);
     }
-    for Staged { source, path, read_only } in binds {
+    for StagedMount { source, path, read_only } in binds {
         let mut options = vec!["rbind"];
         options.extend(read_only.then_some("ro"));
         // For the mounts below it. crun 1.8 refuses this option for a file.

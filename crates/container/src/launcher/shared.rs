@@ -104,14 +104,14 @@ fn share(dir: &File) -> io::Result<()> {
 }
 
 /// A lent directory.
-pub(super) struct Loan {
+pub(super) struct LentDirectory {
     dir: File,
     /// Each loan has a shared lock on it. A step may want to lock the directory itself.
     parent: File,
     outlasts_container: bool,
 }
 
-impl Loan {
+impl LentDirectory {
     /// The parent of `dir` has to keep the other users of the machine out.
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
         let (parent, dir) = (File::open(dir.join(".."))?, File::open(dir)?);
@@ -133,7 +133,7 @@ impl Loan {
     }
 }
 
-impl Drop for Loan {
+impl Drop for LentDirectory {
     fn drop(&mut self) {
         let stays = self.outlasts_container && !is_shared(&self.dir);
         if let Err(error) = if stays { open_to_all(&self.dir) } else { hand_back(&self.dir, &self.parent) } {

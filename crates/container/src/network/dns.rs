@@ -19,7 +19,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{RESOLV_CONF, inside::Inside, router::Router};
+use super::{RESOLV_CONF, inside::NetworkNamespace, router::Router};
 use crate::{
     relay::{ACCEPT_PAUSE, accept_all},
     request::{Launch, Membership},
@@ -44,11 +44,11 @@ pub(super) struct Resolver {
     cluster: Option<(SocketAddr, String)>,
     /// Replace those of the machine. They are asked from inside, so that the limits of the container apply.
     own_servers: Option<Vec<IpAddr>>,
-    inside: Inside,
+    inside: NetworkNamespace,
 }
 
 impl Resolver {
-    pub(super) fn new(launch: &Launch, router: Option<Arc<Router>>, inside: Inside) -> Self {
+    pub(super) fn new(launch: &Launch, router: Option<Arc<Router>>, inside: NetworkNamespace) -> Self {
         let extras = &launch.extras;
         let others =
             extras.dns.iter().copied().filter(|server| *server != super::RESOLVER).collect::<Vec<_>>();
@@ -157,7 +157,7 @@ impl Resolver {
         })
     }
 
-    fn servers_for(&self, name: &str) -> (Vec<SocketAddr>, Option<&Inside>) {
+    fn servers_for(&self, name: &str) -> (Vec<SocketAddr>, Option<&NetworkNamespace>) {
         let with_ports =
             |servers: &[IpAddr]| servers.iter().map(|address| SocketAddr::new(*address, 53)).collect();
         if let Some((node, domain)) = &self.cluster
@@ -186,7 +186,11 @@ fn is_refusal(response: &[u8]) -> bool {
     matches!(code, None | Some(ResponseCode::ServFail | ResponseCode::NotImp | ResponseCode::Refused))
 }
 
-async fn ask_over_udp(server: SocketAddr, query: &[u8], inside: Option<&Inside>) -> io::Result<Vec<u8>> {
+async fn ask_over_udp(
+    server: SocketAddr,
+    query: &[u8],
+    inside: Option<&NetworkNamespace>,
+) -> io::Result<Vec<u8>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let bind = move || std::net::UdpSocket::bind((any, 0));
@@ -199,7 +203,11 @@ async fn ask_over_udp(server: SocketAddr, query: &[u8], inside: Option<&Inside>)
     socket.recv_buf(&mut response).await.map(|_| response)
 }
 
-async fn ask_over_tcp(server: SocketAddr, query: &[u8], inside: Option<&Inside>) -> io::Result<Vec<u8>> {
+async fn ask_over_tcp(
+    server: SocketAddr,
+    query: &[u8],
+    inside: Option<&NetworkNamespace>,
+) -> io::Result<Vec<u8>> {
     let new = if server.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 };
     let mut stream = inside.map_or_else(new, |inside| inside.run(new))?.connect(server).await?;
     write_message(&mut stream, query).await?;

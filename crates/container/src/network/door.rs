@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::router::Router;
-use crate::request::Door;
+use crate::request::TunnelPort;
 
 const CONNECTED: u8 = 1;
 /// The longest wait for the other side. A caller then tries the next door.
@@ -53,7 +53,7 @@ pub(super) async fn call(redirected: &TcpStream, router: &Router) -> Option<TcpS
     timeout(CALL_WAIT, calling).await.ok()?
 }
 
-pub(super) async fn knock(door: Door, port: u16) -> Option<TcpStream> {
+pub(super) async fn knock(door: TunnelPort, port: u16) -> Option<TcpStream> {
     let knocking = async {
         let mut stream = TcpStream::connect((door.address, door.port)).await.ok()?;
         stream.write_all(&[&door.ticket[..], &port.to_be_bytes()].concat()).await.ok()?;

@@ -39,13 +39,13 @@ pub(super) struct Sockets {
 }
 
 #[derive(Clone)]
-pub(super) struct Inside {
+pub(super) struct NetworkNamespace {
     orders: mpsc::Sender<Box<dyn FnOnce() + Send>>,
     pub(super) address: Ipv4Addr,
     pub(super) range: AddressRange,
 }
 
-impl Inside {
+impl NetworkNamespace {
     pub(super) fn join(namespace: &str, launch: &Launch) -> io::Result<Self> {
         let (namespace, (orders, ordered)) = (File::open(namespace)?, mpsc::channel());
         let inside = Self { orders, address: launch.address(), range: launch.range };

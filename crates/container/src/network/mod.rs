@@ -48,8 +48,8 @@ pub(crate) use self::{
     rules::SYSCTLS,
 };
 use self::{
-    bridge::Neighbours, dns::Resolver, inside::Inside, ports::asynchronous, router::Router, routes::PeerId,
-    slirp::Slirp,
+    bridge::Neighbours, dns::Resolver, inside::NetworkNamespace, ports::asynchronous, router::Router,
+    routes::PeerId, slirp::Slirp,
 };
 pub use self::{private::PrivateNetwork, range::AddressRange};
 use crate::{
@@ -112,7 +112,7 @@ pub(crate) fn descriptors(launch: &Launch) -> usize {
 /// A network that is served in the background.
 pub(crate) struct Network {
     pub(crate) slirp: Pid,
-    inside: Inside,
+    inside: NetworkNamespace,
     router: Option<Arc<Router>>,
 }
 
@@ -129,7 +129,7 @@ impl Network {
     ) -> io::Result<Self> {
         let namespace = format!("/proc/{container}/ns/net");
         let slirp = Slirp::spawn(&namespace, launch.range)?;
-        let inside = Inside::join(&namespace, launch)?;
+        let inside = NetworkNamespace::join(&namespace, launch)?;
         let sockets = inside.listen()?;
         let filter = rules::start_filter(launch, &inside, &sockets);
         let neighbours =

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::AddressRange;
-use crate::request::{Door, Instance, NetworkFile};
+use crate::request::{Instance, NetworkFile, TunnelPort};
 
 pub(super) struct Names {
     range: AddressRange,
@@ -17,9 +17,9 @@ pub(super) struct Names {
     own_names: Vec<String>,
     /// Whether a name of one network hides the same name of later ones.
     is_ranked: bool,
-    doors: BTreeMap<String, Vec<Door>>,
+    doors: BTreeMap<String, Vec<TunnelPort>>,
     instances: BTreeMap<Ipv4Addr, Instance>,
-    given: BTreeMap<Ipv4Addr, Meaning>,
+    given: BTreeMap<Ipv4Addr, NameLookup>,
     /// The names whose instances have had no addresses, as those that 0.3.0 started.
     behind_doors: BTreeSet<String>,
     has_news: bool,
@@ -28,7 +28,7 @@ pub(super) struct Names {
 
 /// What the container asked for when it got an address.
 #[derive(Clone, PartialEq)]
-struct Meaning {
+struct NameLookup {
     name: String,
     /// The index that had the address; `None` if it stands for all.
     host: Option<String>,
@@ -120,11 +120,11 @@ impl Names {
         for (address, host) in &found {
             // Whoever has asked for one instance must not reach another.
             let is_of_instance =
-                |known: &Meaning| known.host == *host && !self.doors.contains_key(&known.name);
+                |known: &NameLookup| known.host == *host && !self.doors.contains_key(&known.name);
             if host.is_some() && self.given.get(address).is_some_and(is_of_instance) {
                 continue;
             }
-            let meaning = Meaning { name: name.to_owned(), host: host.clone() };
+            let meaning = NameLookup { name: name.to_owned(), host: host.clone() };
             self.has_news |= self.given.insert(*address, meaning.clone()) != Some(meaning);
         }
         found.into_iter().map(|(address, _)| address).collect()
@@ -150,7 +150,7 @@ impl Names {
         let holder = self.holder(address);
         let is_settled = holder.is_some_and(|it| it.is_serving && is_up(it));
         let meaning = self.given.get(&address).filter(|_| !is_settled);
-        let Some(Meaning { name, host }) = meaning else { return Vec::from_iter(holder) };
+        let Some(NameLookup { name, host }) = meaning else { return Vec::from_iter(holder) };
         let mut found = self.named(name);
         // Another LRP has got the address.
         if holder.is_some_and(|holder| !found.contains(&holder)) {
@@ -167,7 +167,7 @@ impl Names {
     /// The instances that may take a call which `first` refuses: the other copy of its index, and all healthy ones if
     /// the address is that of a name or `first` is new. Without a health check, it counts as healthy before it listens.
     pub(super) fn substitutes(&self, address: Ipv4Addr, first: &Instance, is_new: bool) -> Vec<&Instance> {
-        let Some(Meaning { name, host }) = self.given.get(&address) else { return Vec::new() };
+        let Some(NameLookup { name, host }) = self.given.get(&address) else { return Vec::new() };
         let mut found = self.named(name);
         let takes_any = (host.is_none() || is_new) && found.contains(&first);
         found.retain(|it| {
@@ -200,7 +200,7 @@ impl Names {
     }
 
     /// The doors behind an address, each time with another one first. `None` if no name has the address.
-    pub(super) fn doors_at(&mut self, address: Ipv4Addr) -> Option<Vec<Door>> {
+    pub(super) fn doors_at(&mut self, address: Ipv4Addr) -> Option<Vec<TunnelPort>> {
         let mut doors = self.doors.get(&self.given.get(&address)?.name).cloned().unwrap_or_default();
         self.rotate(&mut doors);
         Some(doors)

@@ -14,7 +14,7 @@ pub(super) struct Flow {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum PacketKind {
     /// Opens a connection.
     Call,
     /// Belongs to an open one.
@@ -26,7 +26,7 @@ pub(super) enum Kind {
 }
 
 /// `None` unless it is valid IPv4.
-pub(super) fn read(packet: &[u8], is_outgoing: bool) -> Option<(Flow, Kind)> {
+pub(super) fn read(packet: &[u8], is_outgoing: bool) -> Option<(Flow, PacketKind)> {
     let SlicedPacket { net: Some(NetSlice::Ipv4(ip)), transport, .. } = SlicedPacket::from_ip(packet).ok()?
     else {
         return None;
@@ -34,15 +34,15 @@ pub(super) fn read(packet: &[u8], is_outgoing: bool) -> Option<(Flow, Kind)> {
     let (from, to, kind) = match &transport {
         Some(TransportSlice::Tcp(tcp)) => {
             let kind = match (tcp.syn(), tcp.ack()) {
-                (true, false) => Kind::Call,
-                (true, true) => Kind::Other,
-                _ if tcp.rst() && tcp.sequence_number() == 0 => Kind::Refusal,
-                _ => Kind::Data,
+                (true, false) => PacketKind::Call,
+                (true, true) => PacketKind::Other,
+                _ if tcp.rst() && tcp.sequence_number() == 0 => PacketKind::Refusal,
+                _ => PacketKind::Data,
             };
             (tcp.source_port(), tcp.destination_port(), kind)
         }
-        Some(TransportSlice::Udp(udp)) => (udp.source_port(), udp.destination_port(), Kind::Other),
-        _ => (0, 0, Kind::Other),
+        Some(TransportSlice::Udp(udp)) => (udp.source_port(), udp.destination_port(), PacketKind::Other),
+        _ => (0, 0, PacketKind::Other),
     };
     let (remote, ports) = if is_outgoing {
         (ip.header().destination_addr(), [from, to])

@@ -13,7 +13,7 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{BACKLOG, door, inside::Inside, router::Router, tunnel, udp};
+use super::{BACKLOG, door, inside::NetworkNamespace, router::Router, tunnel, udp};
 use crate::{
     Sockets,
     failure::{Context, with_remedy},
@@ -22,14 +22,14 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Target {
+pub(super) enum PortTarget {
     Tcp(u16),
     Udp(u16),
     /// For callers with this ticket.
     Door([u8; 16]),
 }
 
-pub(super) fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, Target)> {
+pub(super) fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarget)> {
     let door = launch.network.as_ref().and_then(|network| network.door).map(|door| {
         // Another machine may translate the address that callers use.
         let address: IpAddr = match door.address {
@@ -37,9 +37,9 @@ pub(super) fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, Target)>
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        (SocketAddr::new(address, door.port), Target::Door(door.ticket))
+        (SocketAddr::new(address, door.port), PortTarget::Door(door.ticket))
     });
-    let target = |udp| if udp { Target::Udp } else { Target::Tcp };
+    let target = |udp| if udp { PortTarget::Udp } else { PortTarget::Tcp };
     launch.ports.iter().map(move |port| (port.listen, target(port.udp)(port.inside))).chain(door)
 }
 
@@ -54,7 +54,7 @@ pub(crate) enum Transport {
 /// Opens all ports, in their order.
 pub(crate) fn listen(launch: &Launch) -> io::Result<Vec<OwnedFd>> {
     let listen = |(address, target)| {
-        if let Target::Udp(_) = target {
+        if let PortTarget::Udp(_) = target {
             return bind(address, Transport::Udp);
         }
         let socket = bind(address, Transport::Tcp)?;
@@ -97,7 +97,7 @@ fn open(address: SocketAddr, transport: Transport) -> io::Result<OwnedFd> {
 pub(super) fn serve(
     launch: &Launch,
     sockets: Vec<OwnedFd>,
-    inside: &Inside,
+    inside: &NetworkNamespace,
     router: Option<&Arc<Router>>,
     connections: usize,
 ) -> io::Result<()> {
@@ -106,8 +106,8 @@ pub(super) fn serve(
     for (socket, (_, target)) in sockets.into_iter().zip(all(launch)) {
         let (inside, router) = (inside.clone(), router.cloned());
         match target {
-            Target::Udp(port) => udp::serve(socket.into(), inside, port)?,
-            Target::Tcp(port) => {
+            PortTarget::Udp(port) => udp::serve(socket.into(), inside, port)?,
+            PortTarget::Tcp(port) => {
                 let server = vec![SocketAddrV4::new(inside.address, port)];
                 let relayed = inside.run(move || RelayedPort::new(socket.into(), server))?;
                 tokio::spawn(relayed.serve(Arc::clone(&published), move |caller, server| {
@@ -115,7 +115,7 @@ pub(super) fn serve(
                     async move { inside.connect(caller, server.port()).await }
                 }));
             }
-            Target::Door(ticket) => {
+            PortTarget::Door(ticket) => {
                 tokio::spawn(accept_all(asynchronous(socket.into())?, permits(), move |stream, caller| {
                     admit(stream, caller, ticket, inside.clone(), router.clone())
                 }));
@@ -129,7 +129,7 @@ async fn admit(
     mut stream: TcpStream,
     caller: IpAddr,
     ticket: [u8; 16],
-    inside: Inside,
+    inside: NetworkNamespace,
     router: Option<Arc<Router>>,
 ) {
     let server = match door::read_port(&mut stream, ticket).await {

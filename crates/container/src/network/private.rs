@@ -22,12 +22,12 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{door, files, inside::Inside, ports::asynchronous};
+use super::{door, files, inside::NetworkNamespace, ports::asynchronous};
 use crate::{
     enter,
     failure::Context,
     relay::{self, accept_all},
-    request::{Door, Forward, Instance, Launch, Membership, NetworkFile},
+    request::{Forward, Instance, Launch, Membership, NetworkFile, TunnelPort},
 };
 
 /// Holds the ports of its doors, so that no other process takes one before its container listens.
@@ -78,7 +78,7 @@ impl PrivateNetwork {
 }
 
 /// Serves the ports on the `localhost` of a guest, in the current runtime.
-pub(super) fn forward(forwards: &[Forward], inside: &Inside, connections: usize) -> io::Result<()> {
+pub(super) fn forward(forwards: &[Forward], inside: &NetworkNamespace, connections: usize) -> io::Result<()> {
     let permits = Arc::new(Semaphore::new(connections));
     for &Forward { local, door, port } in forwards {
         let listeners = inside.run(move || {
@@ -96,12 +96,12 @@ pub(super) fn forward(forwards: &[Forward], inside: &Inside, connections: usize)
     Ok(())
 }
 
-fn reserve_door() -> io::Result<(TcpSocket, Door)> {
+fn reserve_door() -> io::Result<(TcpSocket, TunnelPort)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
     let ticket = generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?.expose();
-    let door = Door { address: Ipv4Addr::LOCALHOST.into(), port: socket.local_addr()?.port(), ticket };
+    let door = TunnelPort { address: Ipv4Addr::LOCALHOST.into(), port: socket.local_addr()?.port(), ticket };
     Ok((socket, door))
 }
 

@@ -24,9 +24,9 @@ use tokio::{
 use super::{
     MTU,
     bridge::Neighbours,
-    inside::Inside,
+    inside::NetworkNamespace,
     names::Names,
-    packet::{self, Kind},
+    packet::{self, PacketKind},
     routes::{PeerId, Routes},
     rules::{Path, Rules},
     tunnel::{self, Tunnel},
@@ -45,7 +45,7 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) struct Router {
     id: PeerId,
-    inside: Inside,
+    inside: NetworkNamespace,
     device: AsyncFd<File>,
     neighbours: Neighbours,
     state: Mutex<State>,
@@ -72,7 +72,7 @@ impl Router {
     pub(super) fn start(
         membership: &Membership,
         id: PeerId,
-        inside: Inside,
+        inside: NetworkNamespace,
         device: File,
         neighbours: Neighbours,
     ) -> io::Result<Arc<Self>> {
@@ -210,7 +210,7 @@ impl Router {
 
     fn send(self: &Arc<Self>, state: &mut State, packet: &[u8], deadline: Instant) {
         let Some((flow, kind)) = packet::read(packet, true) else { return };
-        if kind == Kind::Call {
+        if kind == PacketKind::Call {
             state.reload();
         }
         let peer = state.routes.choose(flow, kind);
@@ -224,7 +224,7 @@ impl Router {
                 state.waiting_bytes += packet.len();
                 state.waiting.push((deadline, packet.to_vec()));
             }
-        } else if kind == Kind::Call || peer.is_none() {
+        } else if kind == PacketKind::Call || peer.is_none() {
             // An open connection outlasts a partition, as long as its instance is a member.
             packet::reset(packet).into_iter().for_each(|reset| self.write(&reset));
         }

@@ -12,9 +12,9 @@ use std::{
 
 use super::{
     names::Names,
-    packet::{Flow, Kind},
+    packet::{Flow, PacketKind},
 };
-use crate::request::{Door, Instance};
+use crate::request::{Instance, TunnelPort};
 
 /// A flow is forgotten after this many others have been used, or up to twice as many.
 const GENERATION_FLOWS: usize = 50_000;
@@ -29,7 +29,7 @@ const CALLS: usize = 10_000;
 pub(super) struct PeerId(pub(super) [u8; 5]);
 
 impl PeerId {
-    pub(super) fn of(door: &Door) -> Self {
+    pub(super) fn of(door: &TunnelPort) -> Self {
         Self::from_secret(door.ticket)
     }
 
@@ -86,7 +86,7 @@ impl Routes {
         self.flows.iter().find_map(|flows| flows.get(&flow)).copied()
     }
 
-    pub(super) fn choose(&self, flow: Flow, kind: Kind) -> Option<PeerId> {
+    pub(super) fn choose(&self, flow: Flow, kind: PacketKind) -> Option<PeerId> {
         let exists = |id: &PeerId| self.linked.contains_key(id) || self.instance(*id).is_some();
         let known = || self.bound(flow).filter(exists);
         let holder = || self.holder(flow.remote);
@@ -96,20 +96,20 @@ impl Routes {
             Some(targets[hash.checked_rem(targets.len())?])
         };
         match kind {
-            Kind::Call => {
+            PacketKind::Call => {
                 self.calls.get(&flow).and_then(Call::substitute).filter(exists).or_else(new).or_else(holder)
             }
-            Kind::Data => {
+            PacketKind::Data => {
                 let bypassed = || self.bypassed.get(&flow.remote).copied().filter(exists);
                 known().or_else(bypassed).or_else(holder).or_else(new)
             }
-            Kind::Refusal | Kind::Other => known().or_else(holder).or_else(new),
+            PacketKind::Refusal | PacketKind::Other => known().or_else(holder).or_else(new),
         }
     }
 
     /// Notes a packet that went to `callee`.
-    pub(super) fn note_sent(&mut self, flow: Flow, kind: Kind, callee: PeerId, packet: &[u8]) {
-        if kind != Kind::Call {
+    pub(super) fn note_sent(&mut self, flow: Flow, kind: PacketKind, callee: PeerId, packet: &[u8]) {
+        if kind != PacketKind::Call {
             // The response may have taken a bridge.
             return drop(self.end_call(flow, kind, callee));
         } else if self.calls.get(&flow).and_then(Call::substitute) == Some(callee) {
@@ -124,16 +124,16 @@ impl Routes {
     }
 
     /// Notes an incoming packet. If it refuses a call that another instance may take, returns the packet of that call.
-    pub(super) fn note_received(&mut self, flow: Flow, kind: Kind, from: PeerId) -> Option<Vec<u8>> {
-        let mut call = self.end_call(flow, kind, from).filter(|_| kind == Kind::Refusal)?;
+    pub(super) fn note_received(&mut self, flow: Flow, kind: PacketKind, from: PeerId) -> Option<Vec<u8>> {
+        let mut call = self.end_call(flow, kind, from).filter(|_| kind == PacketKind::Refusal)?;
         call.refusals = call.refusals.max(call.callees.iter().position(|callee| *callee == from)? + 1);
         call.substitute()?;
         Some(self.calls.entry(flow).or_insert(call).packet.clone())
     }
 
-    fn end_call(&mut self, flow: Flow, kind: Kind, callee: PeerId) -> Option<Call> {
+    fn end_call(&mut self, flow: Flow, kind: PacketKind, callee: PeerId) -> Option<Call> {
         let call = self.calls.remove(&flow)?;
-        self.has_news |= kind != Kind::Refusal && self.listening.insert(callee);
+        self.has_news |= kind != PacketKind::Refusal && self.listening.insert(callee);
         Some(call)
     }
 

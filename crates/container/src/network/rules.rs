@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     MTU, RESOLVER, bridge,
-    inside::{Inside, MARK, Sockets, TUN},
+    inside::{MARK, NetworkNamespace, Sockets, TUN},
     routes::PeerId,
 };
 use crate::{request::Launch, tools};
@@ -46,7 +46,7 @@ pub(super) enum Path {
 }
 
 impl Rules {
-    pub(super) fn change_to(&mut self, wanted: Self, inside: &Inside) -> io::Result<()> {
+    pub(super) fn change_to(&mut self, wanted: Self, inside: &NetworkNamespace) -> io::Result<()> {
         let (own, mut lines) = (inside.address, Vec::new());
         // An earlier attempt may have deleted the route.
         let gone = self.paths.keys().filter(|address| !wanted.paths.contains_key(address));
@@ -81,7 +81,11 @@ impl Rules {
 }
 
 /// Starts nft, which is slow enough to run beside the other programs.
-pub(super) fn start_filter(launch: &Launch, inside: &Inside, sockets: &Sockets) -> io::Result<Child> {
+pub(super) fn start_filter(
+    launch: &Launch,
+    inside: &NetworkNamespace,
+    sockets: &Sockets,
+) -> io::Result<Child> {
     let (udp, tcp, calls) =
         (sockets.dns_udp.local_addr()?, sockets.dns_tcp.local_addr()?, sockets.calls.local_addr()?);
     let limit = match (launch.extras.internal, launch.link_local) {
@@ -118,7 +122,7 @@ pub(super) fn start_filter(launch: &Launch, inside: &Inside, sockets: &Sockets) 
 }
 
 /// Call it when all devices exist. Only `eth0` has the address, so that programs find it in any of the usual ways.
-pub(super) fn set_routes(inside: &Inside, is_member: bool, bridges: usize) -> io::Result<()> {
+pub(super) fn set_routes(inside: &NetworkNamespace, is_member: bool, bridges: usize) -> io::Result<()> {
     let (own, range, gateway) = (inside.address, inside.range.0, inside.range.gateway());
     let mut lines = vec![
         "link set lo up".to_owned(),

@@ -5,17 +5,17 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 use super::{
     AddressRange,
     names::Names,
-    packet::{Flow, Kind},
+    packet::{Flow, PacketKind},
     routes::{PeerId, Routes},
 };
-use crate::request::{Door, Instance, NetworkFile};
+use crate::request::{Instance, NetworkFile, TunnelPort};
 
 fn address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(172, 17, 2, number)
 }
 
-fn door(number: u8) -> Door {
-    Door { address: Ipv4Addr::LOCALHOST.into(), port: number.into(), ticket: [number; 16] }
+fn door(number: u8) -> TunnelPort {
+    TunnelPort { address: Ipv4Addr::LOCALHOST.into(), port: number.into(), ticket: [number; 16] }
 }
 
 fn id(number: u8) -> PeerId {
@@ -48,18 +48,21 @@ fn flow(remote: Ipv4Addr, port: u16) -> Flow {
 
 /// The numbers of the instances that new connections reach.
 fn reached(routes: &Routes, remote: Ipv4Addr) -> Vec<u8> {
-    let ids = (0..100).filter_map(|port| routes.choose(flow(remote, port), Kind::Call));
+    let ids = (0..100).filter_map(|port| routes.choose(flow(remote, port), PacketKind::Call));
     BTreeSet::from_iter(ids.map(|id| id.0[0])).into_iter().collect()
 }
 
 /// The instance that accepts a call, if only these listen.
 fn call(routes: &mut Routes, flow: Flow, listening: &[u8]) -> Option<u8> {
     loop {
-        let callee = routes.choose(flow, Kind::Call)?;
-        routes.note_sent(flow, Kind::Call, callee, &[]);
+        let callee = routes.choose(flow, PacketKind::Call)?;
+        routes.note_sent(flow, PacketKind::Call, callee, &[]);
         routes.bind(flow, callee);
         let accepted = Some(callee.0[0]).filter(|number| listening.contains(number));
-        if routes.note_received(flow, accepted.map_or(Kind::Refusal, |_| Kind::Other), callee).is_none() {
+        if routes
+            .note_received(flow, accepted.map_or(PacketKind::Refusal, |_| PacketKind::Other), callee)
+            .is_none()
+        {
             return accepted;
         }
     }
@@ -95,7 +98,7 @@ fn a_cached_address_follows_its_index_and_open_connections_stay() {
     load(&mut routes, &[(2, 2, true), (3, 1, true)], true);
     assert_eq!((reached(&routes, cached), routes.shortcuts(|_| true).len()), (vec![3], 0));
     assert_eq!(call(&mut routes, flow(cached, 3), &[3]), Some(3));
-    let open = [1, 2, 3].map(|port| routes.choose(flow(cached, port), Kind::Data).unwrap());
+    let open = [1, 2, 3].map(|port| routes.choose(flow(cached, port), PacketKind::Data).unwrap());
     assert_eq!(open, [id(1), id(1), id(3)]);
 
     routes.linked.remove(&id(1));

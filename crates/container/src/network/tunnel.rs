@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::{door, routes::PeerId};
-use crate::{relay, request::Door};
+use crate::{relay, request::TunnelPort};
 
 pub(super) const PORT: u16 = 0;
 /// Further packets are dropped, as by any router.
@@ -23,15 +23,15 @@ const QUEUE_BYTES: usize = 8 << 20;
 /// A tunnel ends if its data is unacknowledged for this long. The connections in it continue in the next one.
 const SILENCE_MS: u32 = 3_000;
 
-type Queued = (Vec<u8>, OwnedSemaphorePermit);
+type QueuedPacket = (Vec<u8>, OwnedSemaphorePermit);
 
 /// The sending end of a tunnel.
 pub(super) struct Tunnel {
-    queue: mpsc::UnboundedSender<Queued>,
+    queue: mpsc::UnboundedSender<QueuedPacket>,
     room: Arc<Semaphore>,
 }
 
-pub(super) async fn open(door: Door, (id, address): (PeerId, Ipv4Addr)) -> Option<TcpStream> {
+pub(super) async fn open(door: TunnelPort, (id, address): (PeerId, Ipv4Addr)) -> Option<TcpStream> {
     let mut stream = door::knock(door, PORT).await?;
     stream.write_all(&[&id.0[..], &address.octets()].concat()).await.ok()?;
     Some(stream)
@@ -83,7 +83,7 @@ impl Tunnel {
 
 async fn carry(
     mut stream: TcpStream,
-    mut queued: mpsc::UnboundedReceiver<Queued>,
+    mut queued: mpsc::UnboundedReceiver<QueuedPacket>,
     deliver: impl Fn(&[u8]),
 ) -> io::Result<Infallible> {
     relay::watch(&stream);

@@ -18,7 +18,7 @@ use nix::{
 use rustix::net::SocketType;
 use tokio::{io::Interest, net::UdpSocket, sync::Notify, task::coop, time::sleep};
 
-use super::inside::Inside;
+use super::inside::NetworkNamespace;
 
 const DATAGRAM_BYTES: usize = 65_535;
 const FIRST_EPHEMERAL: u16 = 32_768;
@@ -33,7 +33,7 @@ struct Client {
 }
 
 /// Serves the port in the background.
-pub(super) fn serve(outside: net::UdpSocket, inside: Inside, port: u16) -> io::Result<()> {
+pub(super) fn serve(outside: net::UdpSocket, inside: NetworkNamespace, port: u16) -> io::Result<()> {
     setsockopt(&outside, sockopt::Ipv4PacketInfo, &true)?;
     if outside.local_addr()?.is_ipv6() {
         setsockopt(&outside, sockopt::Ipv6RecvPacketInfo, &true)?;
@@ -43,7 +43,7 @@ pub(super) fn serve(outside: net::UdpSocket, inside: Inside, port: u16) -> io::R
     Ok(())
 }
 
-async fn pass_requests(outside: Arc<UdpSocket>, inside: Inside, port: u16) {
+async fn pass_requests(outside: Arc<UdpSocket>, inside: NetworkNamespace, port: u16) {
     let mut clients = HashMap::<SocketAddr, (Weak<Client>, tokio::task::AbortHandle, u64)>::new();
     let mut buffer = vec![0; DATAGRAM_BYTES];
     for turn in 0_u64.. {
@@ -72,7 +72,7 @@ async fn pass_requests(outside: Arc<UdpSocket>, inside: Inside, port: u16) {
 }
 
 /// The server sees the port of the client too, unless the container may need that itself.
-fn connect(inside: &Inside, client: SocketAddr, port: u16) -> io::Result<UdpSocket> {
+fn connect(inside: &NetworkNamespace, client: SocketAddr, port: u16) -> io::Result<UdpSocket> {
     let any_port = |_| inside.socket_of((client.ip(), 0).into(), SocketType::DGRAM);
     let is_spare = client.port() >= FIRST_EPHEMERAL && client.port() != port;
     let seen = (client.ip(), if is_spare { client.port() } else { 0 }).into();

@@ -19,7 +19,7 @@ use std::{
 
 use capstan_container::{
     image::{self, EXIT_REFUSED, LocalImage},
-    request::{ImageRequest, Pulled, Store},
+    request::{ImageRequest, PulledImage, Store},
 };
 use capstan_fixtures::{Registry, allow_containers};
 use serde_json::{Value, json};
@@ -79,7 +79,7 @@ impl Cell {
     }
 
     /// Returns the result and the progress.
-    fn pull(&self, image: &str) -> (Pulled, String) {
+    fn pull(&self, image: &str) -> (PulledImage, String) {
         finish(self.start_pull(image))
     }
 
@@ -119,7 +119,7 @@ impl Cell {
 }
 
 #[track_caller]
-fn finish(pull: Child) -> (Pulled, String) {
+fn finish(pull: Child) -> (PulledImage, String) {
     let output = pull.wait_with_output().expect("the pull ends");
     let progress = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success(), "{progress}");

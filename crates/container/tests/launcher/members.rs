@@ -10,7 +10,7 @@ use std::{
 
 use capstan_container::{
     relay::allow_connections,
-    request::{Door, Instance, Launch, Membership, NetworkFile, Port},
+    request::{Instance, Launch, Membership, NetworkFile, Port, TunnelPort},
 };
 use nix::sched::{CloneFlags, setns};
 
@@ -29,7 +29,7 @@ pub(super) fn inside<T: Send>(launcher: &Process, work: impl FnOnce() -> T + Sen
 fn instance(name: &str, number: u8) -> Instance {
     Instance {
         address: Ipv4Addr::new(172, if number < 10 { 17 } else { 30 }, 2, number),
-        door: Door {
+        door: TunnelPort {
             address: ADDRESS.parse().unwrap(),
             port: 9000 + u16::from(number),
             ticket: [number; 16],

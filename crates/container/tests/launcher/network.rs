@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use capstan_container::request::{Door, Launch, Membership, NetworkFile, Port};
+use capstan_container::request::{Launch, Membership, NetworkFile, Port, TunnelPort};
 use hickory_proto::{
     op::{Message, OpCode, ResponseCode},
     rr::{RData, Record},
@@ -118,8 +118,8 @@ fn resolver(listen: &str, address: Ipv4Addr) -> SocketAddr {
 fn members_without_addresses_call_each_other_by_name_and_strangers_are_refused() {
     let Some(cell) = Cell::new(NOBODY) else { return };
     let file = cell.at("network.json");
-    let door = |port, byte| Door { address: ADDRESS.parse().unwrap(), port, ticket: [byte; 16] };
-    let publish = |doors: Vec<Door>| {
+    let door = |port, byte| TunnelPort { address: ADDRESS.parse().unwrap(), port, ticket: [byte; 16] };
+    let publish = |doors: Vec<TunnelPort>| {
         let names = [("db_1".to_owned(), doors), ("web".to_owned(), vec![])].into();
         fs::write(cell.at("new"), serde_json::to_vec(&NetworkFile::V1 { names, instances: vec![] }).unwrap())
             .unwrap();

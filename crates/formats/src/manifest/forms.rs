@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::value;
 use crate::{
-    text_file::{Malformed, Position},
+    text_file::{ParseError, Position},
     yaml::{OUTSIDE, Tree, Value},
 };
 
@@ -23,17 +23,17 @@ pub fn lrp_fields() -> Vec<&'static str> {
 
 /// # Errors
 /// Names the first field that is unknown, has the wrong type, or contradicts another.
-pub fn lrp(tree: &Tree) -> Result<DesiredLrpCreate, Malformed> {
+pub fn lrp(tree: &Tree) -> Result<DesiredLrpCreate, ParseError> {
     expanded(tree, &[], ShortForms::expand_lrp)
 }
 
-pub fn task(tree: &Tree) -> Result<Extended<TaskCreate>, Malformed> {
+pub fn task(tree: &Tree) -> Result<Extended<TaskCreate>, ParseError> {
     let task = expanded(tree, member_names::<Extras>(), ShortForms::expand_task)?;
     let read = [member_names::<ShortForms>(), member_names::<TaskCreate>()].concat();
     Ok(Extended::new(task, value::read(tree, &read)?))
 }
 
-pub fn versioned_lrp(tree: &Tree) -> Result<Extended<LrpManifest>, Malformed> {
+pub fn versioned_lrp(tree: &Tree) -> Result<Extended<LrpManifest>, ParseError> {
     let (of_own, of_extras) = (member_names::<OwnMembers>(), member_names::<Extras>());
     let lrp = expanded(tree, &[of_own, of_extras].concat(), ShortForms::expand_lrp)?;
     let known = lrp_fields();
@@ -45,7 +45,7 @@ fn expanded<T: DeserializeOwned>(
     tree: &Tree,
     others: &[&str],
     expand: fn(ShortForms, &mut T) -> Result<(), InvalidShortForm>,
-) -> Result<T, Malformed> {
+) -> Result<T, ParseError> {
     let short: ShortForms = value::read(tree, &[member_names::<T>(), others].concat())?;
     let mut long = value::read(tree, &[member_names::<ShortForms>(), others].concat())?;
     let place = |field: &str| {
@@ -58,14 +58,14 @@ fn expanded<T: DeserializeOwned>(
         [("image", short.image.is_none()), ("run", short.run.is_none()), ("user", short.user.is_none())]
     {
         if let at @ Some(_) = place(field).filter(|_| is_null) {
-            return Err(Malformed {
+            return Err(ParseError {
                 at,
                 reason: format!("{field} has no value; give it one, or remove the field"),
             });
         }
     }
     expand(short, &mut long)
-        .map_err(|invalid| Malformed { at: place(invalid.field), reason: invalid.message })?;
+        .map_err(|invalid| ParseError { at: place(invalid.field), reason: invalid.message })?;
     Ok(long)
 }
 

@@ -14,7 +14,7 @@ use capstan_types::{Extended, cluster::LrpManifest, receptor::DesiredLrpCreate};
 
 pub use self::set::{Assignment, SetError, set};
 use crate::{
-    text_file::Malformed,
+    text_file::ParseError,
     yaml::{self, CustomTag, Tree, Value},
 };
 
@@ -22,7 +22,7 @@ use crate::{
 ///
 /// # Errors
 /// The text is neither YAML nor JSON, or has other members than an LRP.
-pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, Malformed> {
+pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, ParseError> {
     let mut tree = tree_of(text)?;
     if let Value::Mapping(members) = &mut tree.value {
         members.retain(|(name, _)| name.value != "modification_tag");
@@ -34,20 +34,20 @@ pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, Malformed> {
 ///
 /// # Errors
 /// The text is neither YAML nor JSON, or has other members than such a manifest.
-pub fn versioned_lrp_of_text(text: &str) -> Result<Extended<LrpManifest>, Malformed> {
+pub fn versioned_lrp_of_text(text: &str) -> Result<Extended<LrpManifest>, ParseError> {
     forms::versioned_lrp(&tree_of(text)?)
 }
 
 /// JSON is read as YAML, too, because that reader knows the places of values. It would take a comment for a
 /// part of the next key or value.
-pub fn tree_of(text: &str) -> Result<Tree, Malformed> {
+pub fn tree_of(text: &str) -> Result<Tree, ParseError> {
     if let Some(at) = json::first_comment(text) {
-        return Err(Malformed::new(at, "JSON has no comments; remove this one"));
+        return Err(ParseError::new(at, "JSON has no comments; remove this one"));
     }
     let document = yaml::read(text)?;
     document.tags.first().map(dropped_tag).map_or(Ok(document.tree), Err)
 }
 
-pub(crate) fn dropped_tag(tag: &CustomTag) -> Malformed {
-    Malformed::new(tag.name.at, "YAML drops this '!'; put the value in quotes")
+pub(crate) fn dropped_tag(tag: &CustomTag) -> ParseError {
+    ParseError::new(tag.name.at, "YAML drops this '!'; put the value in quotes")
 }

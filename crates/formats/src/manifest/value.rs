@@ -14,7 +14,7 @@ use serde::{
 
 use super::json;
 use crate::{
-    text_file::Malformed,
+    text_file::ParseError,
     yaml::{Text, Tree, Value},
 };
 
@@ -22,7 +22,7 @@ use crate::{
 ///
 /// # Errors
 /// Names the first member that is unknown or has the wrong type.
-pub fn read<T: DeserializeOwned>(tree: &Tree, others: &[&str]) -> Result<T, Malformed> {
+pub fn read<T: DeserializeOwned>(tree: &Tree, others: &[&str]) -> Result<T, ParseError> {
     T::deserialize(Node { tree, path: &Path::Whole, others })
 }
 
@@ -65,27 +65,27 @@ impl fmt::Display for Path<'_> {
     }
 }
 
-impl Error for Malformed {
+impl Error for ParseError {
     fn custom<T: fmt::Display>(message: T) -> Self {
         Self { at: None, reason: message.to_string() }
     }
 }
 
 impl<'a> Node<'a> {
-    fn wrong(self, wanted: &str) -> Malformed {
+    fn wrong(self, wanted: &str) -> ParseError {
         let Self { tree, path, .. } = self;
         let reason = match &tree.value {
             Value::Null => format!("{path} has no value; it must be {wanted}"),
             _ => format!("{path} must be {wanted}, not {}", tree.describe()),
         };
-        Malformed::new(tree.at, reason)
+        ParseError::new(tree.at, reason)
     }
 
-    fn string(self) -> Result<&'a str, Malformed> {
+    fn string(self) -> Result<&'a str, ParseError> {
         self.tree.literal().ok_or_else(|| self.wrong("a string; an empty one is \"\""))
     }
 
-    fn whole_number(self, least: i128, most: i128) -> Result<i128, Malformed> {
+    fn whole_number(self, least: i128, most: i128) -> Result<i128, ParseError> {
         json::whole_number(self.tree).filter(|number| (least..=most).contains(number)).ok_or_else(|| {
             let is_quoted = matches!(&self.tree.value, Value::Text(text) if text.parse::<i128>().is_ok());
             let wanted = match (least, most) {
@@ -98,7 +98,7 @@ impl<'a> Node<'a> {
         })
     }
 
-    fn members(self, known: Option<&[&str]>) -> Result<Members<'a>, Malformed> {
+    fn members(self, known: Option<&[&str]>) -> Result<Members<'a>, ParseError> {
         let Value::Mapping(members) = &self.tree.value else {
             let wanted = match known {
                 Some(known) => format!("a mapping with keys such as {}", known.join(", ")),
@@ -115,7 +115,7 @@ impl<'a> Node<'a> {
                 own.iter().chain(self.others.iter().filter(|name| !own.contains(name))).copied().collect();
             let near = suggestion(&name.value, &known);
             let reason = format!("{} has no field {}{near}", self.path, name.value);
-            return Err(Malformed::new(name.at, reason));
+            return Err(ParseError::new(name.at, reason));
         }
         Ok(Members { parent: self, rest: members.iter(), value: None })
     }
@@ -123,7 +123,7 @@ impl<'a> Node<'a> {
 
 macro_rules! whole_numbers {
     ($($method:ident: $number:ident, $visit:ident;)*) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
             let number = self.whole_number($number::MIN.into(), $number::MAX.into())?;
             visitor.$visit($number::try_from(number).expect("its range was checked"))
         }
@@ -131,7 +131,7 @@ macro_rules! whole_numbers {
 }
 
 impl<'de> Deserializer<'de> for Node<'_> {
-    type Error = Malformed;
+    type Error = ParseError;
 
     whole_numbers! {
         deserialize_i8: i8, visit_i8;
@@ -144,26 +144,26 @@ impl<'de> Deserializer<'de> for Node<'_> {
         deserialize_u64: u64, visit_u64;
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         visitor.visit_bool(self.tree.flag().ok_or_else(|| self.wrong("true or false"))?)
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         visitor.visit_str(self.string()?)
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         match self.tree.value {
             Value::Null => visitor.visit_none(),
             _ => visitor.visit_some(self),
         }
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         match &self.tree.value {
             Value::List(items) => visitor.visit_seq(Items { parent: self, rest: items.iter().enumerate() }),
             // The short forms read it.
@@ -174,7 +174,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         }
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         visitor.visit_map(self.members(None)?)
     }
 
@@ -183,7 +183,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         _: &'static str,
         known: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Malformed> {
+    ) -> Result<V::Value, ParseError> {
         visitor.visit_map(self.members(Some(known))?)
     }
 
@@ -192,17 +192,17 @@ impl<'de> Deserializer<'de> for Node<'_> {
         self,
         name: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Malformed> {
+    ) -> Result<V::Value, ParseError> {
         let text = match self.path {
             Path::Member(parent, _) if parent.is_env() => serde_json::Value::from(self.string()?).to_string(),
             _ => json::of(self.tree),
         };
         let mut reader = serde_json::Deserializer::from_reader(text.as_bytes());
-        reader.deserialize_newtype_struct(name, visitor).map_err(Malformed::custom)
+        reader.deserialize_newtype_struct(name, visitor).map_err(ParseError::custom)
     }
 
     /// Only the short fields with two types use this.
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         let read = match self.tree.value {
             Value::Null => visitor.visit_unit(),
             Value::List(_) => self.deserialize_seq(visitor),
@@ -210,10 +210,10 @@ impl<'de> Deserializer<'de> for Node<'_> {
             _ if self.path.is_env() => Err(self.wrong("a mapping such as {NAME: value}")),
             _ => self.deserialize_str(visitor),
         };
-        read.map_err(|wrong| Malformed { at: wrong.at.or(Some(self.tree.at)), ..wrong })
+        read.map_err(|wrong| ParseError { at: wrong.at.or(Some(self.tree.at)), ..wrong })
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Malformed> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         visitor.visit_unit()
     }
 
@@ -230,15 +230,15 @@ struct Members<'a> {
 }
 
 impl<'de> MapAccess<'de> for Members<'_> {
-    type Error = Malformed;
+    type Error = ParseError;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Malformed> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, ParseError> {
         self.value = self.rest.next();
         let name = self.value.map(|(name, _)| name.value.as_str().into_deserializer());
         name.map(|name| seed.deserialize(name)).transpose()
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Malformed> {
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, ParseError> {
         let (name, tree) = self.value.expect("serde reads the name of a member before its value");
         let path = &Path::Member(self.parent.path, &name.value);
         seed.deserialize(Node { tree, path, others: &[] })
@@ -251,9 +251,12 @@ struct Items<'a> {
 }
 
 impl<'de> SeqAccess<'de> for Items<'_> {
-    type Error = Malformed;
+    type Error = ParseError;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Malformed> {
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, ParseError> {
         let Some((index, tree)) = self.rest.next() else { return Ok(None) };
         let path = &Path::Item(self.parent.path, index);
         seed.deserialize(Node { tree, path, others: &[] }).map(Some)

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    AclRule, Arg, ArgKind, Backoff, Condition, Node, Rename, Sequence, Wait, Work,
+    AclRule, Arg, ArgKind, Backoff, BranchCondition, Node, NodeWork, Rename, Sequence, Wait,
     decode::items,
     each_checks,
     grammar::{self, Category, Ops},
@@ -121,21 +121,21 @@ fn build_backoff(node: &grammar::Node) -> Option<Backoff> {
     Some(Backoff { factor, wait_max })
 }
 
-fn build_work(node: &grammar::Node) -> Work {
+fn build_work(node: &grammar::Node) -> NodeWork {
     let kind = text(node.kind.as_ref());
     match node.category() {
-        Some(Category::Sequence) => Work::Sequence(kind),
+        Some(Category::Sequence) => NodeWork::Sequence(kind),
         Some(Category::Conditional) => {
             let branches = node.branches.iter().flat_map(|branches| &branches.value.0);
             let branch = |(value, target): &(Text, Option<Text>)| {
                 Some((value.value.as_str().into(), target.as_ref()?.value.as_str().into()))
             };
-            Work::Conditional(Condition {
+            NodeWork::Conditional(BranchCondition {
                 arg: text(node.condition.as_ref()),
                 branches: branches.filter_map(branch).collect(),
             })
         }
-        Some(Category::Job) | None => Work::Job(kind),
+        Some(Category::Job) | None => NodeWork::Job(kind),
     }
 }
 

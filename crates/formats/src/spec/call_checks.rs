@@ -12,13 +12,13 @@ use super::{
     grammar::{Arg, Category, Node},
     nearest,
     node_checks::passed,
-    parse::{Callee, Parsed, ParsedSequence},
+    parse::{Callee, ParsedSequence, ParsedSpecs},
     words::{invalid, null, quoted},
 };
 use crate::yaml::Text;
 
 /// N3, N14 and N28.
-pub(super) fn check(node: &Node, parsed: &Parsed, findings: &mut SequenceFindings<'_>) {
+pub(super) fn check(node: &Node, parsed: &ParsedSpecs, findings: &mut SequenceFindings<'_>) {
     let mut callees = Vec::new();
     match node.category() {
         Some(Category::Sequence) => {
@@ -46,7 +46,7 @@ pub(super) fn check(node: &Node, parsed: &Parsed, findings: &mut SequenceFinding
     check_extra(node, &callees, findings);
 }
 
-fn unknown(field: &str, name: &Text, parsed: &Parsed, findings: &mut SequenceFindings<'_>) {
+fn unknown(field: &str, name: &Text, parsed: &ParsedSpecs, findings: &mut SequenceFindings<'_>) {
     let known = parsed.sequences.keys().map(|name| &**name).chain((field == "eq").then_some(NOOP));
     let near = did_you_mean(&name.value, known);
     let message = invalid(field, &name.value, "the name of a sequence");

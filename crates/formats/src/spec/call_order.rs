@@ -7,7 +7,7 @@ use super::{
     finding::Findings,
     grammar::{Category, Node},
     node_order::nodes,
-    parse::{Parsed, ParsedSequence},
+    parse::{ParsedSequence, ParsedSpecs},
     words::quote,
 };
 use crate::yaml::Text;
@@ -15,7 +15,7 @@ use crate::yaml::Text;
 /// The sequences in an order in which none calls a later one. Sequences in a cycle, and their callers, are
 /// reported and left out. So are sequences that do not fit the grammar, without a report: their calls are
 /// unknown.
-pub(super) fn callees_first<'a>(parsed: &'a Parsed, findings: &mut Findings) -> Vec<&'a ParsedSequence> {
+pub(super) fn callees_first<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings) -> Vec<&'a ParsedSequence> {
     let mut callers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut calls: BTreeMap<&str, usize> = BTreeMap::new();
     for (name, sequence) in parsed.sequences.iter().filter(|(_, sequence)| sequence.is_whole) {

@@ -9,14 +9,14 @@ use super::{
     finding::{Findings, SequenceFindings},
     grammar::{AclEntry, Arg, Args, NodeSet, Ops, Sequence},
     node_checks,
-    parse::Parsed,
+    parse::ParsedSpecs,
     timing_checks,
     words::{duplicated, invalid, missing, null},
 };
-use crate::yaml::{Marked, Text};
+use crate::yaml::{MarkedValue, Text};
 
 /// Checks every sequence that fits the grammar by itself, and every node. Returns those that passed.
-pub(super) fn check<'a>(parsed: &'a Parsed, findings: &mut Findings) -> BTreeSet<&'a str> {
+pub(super) fn check<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings) -> BTreeSet<&'a str> {
     let mut passed = BTreeSet::new();
     for sequence in parsed.sequences.values().filter(|sequence| sequence.is_whole) {
         let mut findings = findings.of(sequence);
@@ -97,10 +97,10 @@ fn check_arg(kind: &Kind<'_>, arg: &Arg, at: Position, findings: &mut SequenceFi
 }
 
 /// S6 to S8, C9.
-fn check_acl(acl: &[Marked<Option<AclEntry>>], findings: &mut SequenceFindings<'_>) {
+fn check_acl(acl: &[MarkedValue<Option<AclEntry>>], findings: &mut SequenceFindings<'_>) {
     let mut roles = BTreeSet::new();
     for entry in acl {
-        let Marked { value: Some(entry), at } = entry else {
+        let MarkedValue { value: Some(entry), at } = entry else {
             findings.error(Rule::S7, entry.at, null("acl", "a role and its operations"));
             continue;
         };

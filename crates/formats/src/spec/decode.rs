@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Level, Position, Rule, did_you_mean, grammar, nearest, options::Mentions, words::quote};
-use crate::yaml::{Marked, Text, Tree, Value};
+use crate::yaml::{MarkedValue, Text, Tree, Value};
 
 /// A list. A null in it keeps its place, to be reported there.
-pub(super) type List<T> = Vec<Marked<Option<T>>>;
+pub(super) type List<T> = Vec<MarkedValue<Option<T>>>;
 
 /// A mapping with free keys, in the order of the file.
 #[derive(Debug)]
@@ -18,10 +18,10 @@ pub(super) struct Nodes<T>(pub(super) Vec<(Text, Option<T>)>);
 
 /// Any value, unread.
 #[derive(Debug)]
-pub(super) struct Ignored;
+pub(super) struct IgnoredValue;
 
 /// Reads the values of one file, and records the problems.
-pub(super) struct Reader {
+pub(super) struct SpecReader {
     pub(super) problems: Vec<Problem>,
     /// The errors among them.
     pub(super) errors: usize,
@@ -52,7 +52,7 @@ pub(super) trait Decode: Sized {
     const MAIN_FIELD: Option<&'static str> = None;
 
     /// Reads a value that is not null; `None` if it does not fit, which was recorded.
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self>;
+    fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self>;
 }
 
 /// The entries of a list, without nulls.
@@ -60,7 +60,7 @@ pub(super) fn items<T>(list: Option<&List<T>>) -> impl Iterator<Item = &T> {
     list.into_iter().flatten().filter_map(|item| item.value.as_ref())
 }
 
-impl Reader {
+impl SpecReader {
     pub(super) fn new(strict_level: Level) -> Self {
         let (problems, mentions) = Default::default();
         Self { problems, errors: 0, sequence: None, node: None, strict_level, failures: 0, mentions }
@@ -136,7 +136,7 @@ impl Reader {
 }
 
 impl Decode for String {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         if tree.style.is_in_curly_quotes {
             let message = format!("the curly quotes in field '{field}' belong to its text; write \" or '");
             reader.note(Level::Warning, tree.at, message);
@@ -146,14 +146,14 @@ impl Decode for String {
 }
 
 impl Decode for bool {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         reader.or_wrong(tree.flag(), tree, field, "true or false")
     }
 }
 
 impl Decode for u32 {
     /// Reads a number that is not negative; a fraction is cut off, as in Spin Cycle.
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         let count = match tree.value {
             #[expect(
                 clippy::cast_possible_truncation,
@@ -173,20 +173,20 @@ impl Decode for u32 {
     }
 }
 
-impl Decode for Ignored {
-    fn decode(_: &Tree, _: &str, _: &mut Reader) -> Option<Self> {
+impl Decode for IgnoredValue {
+    fn decode(_: &Tree, _: &str, _: &mut SpecReader) -> Option<Self> {
         Some(Self)
     }
 }
 
-impl<T: Decode> Decode for Marked<T> {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+impl<T: Decode> Decode for MarkedValue<T> {
+    fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         T::decode(tree, field, reader).map(|value| Self { value, at: tree.at })
     }
 }
 
-impl<T: Decode> Decode for Vec<Marked<Option<T>>> {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+impl<T: Decode> Decode for Vec<MarkedValue<Option<T>>> {
+    fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         let Value::List(list) = &tree.value else {
             reader.wrong(tree, field, "a list");
             return None;
@@ -195,16 +195,16 @@ impl<T: Decode> Decode for Vec<Marked<Option<T>>> {
             (Some(main), Some(name)) => {
                 let expected = format!("a mapping; write '- {main}: {}'", quote(name));
                 reader.wrong(item, field, &expected);
-                Marked { value: None, at: item.at }
+                MarkedValue { value: None, at: item.at }
             }
-            _ => Marked { value: reader.optional(item, field), at: item.at },
+            _ => MarkedValue { value: reader.optional(item, field), at: item.at },
         };
         Some(list.iter().map(item).collect())
     }
 }
 
 impl<T: Decode> Decode for Entries<T> {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         let entries = reader.mapping(tree, field)?;
         Some(Self(
             entries.into_iter().map(|(key, value)| (key.clone(), reader.optional(value, field))).collect(),
@@ -213,7 +213,7 @@ impl<T: Decode> Decode for Entries<T> {
 }
 
 impl<T: Decode> Decode for Nodes<T> {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         let mut nodes = Vec::new();
         for (name, node) in reader.mapping(tree, field)? {
             reader.node = Some(name.value.as_str().into());
@@ -248,7 +248,7 @@ macro_rules! mapping {
             fn decode(
                 tree: &$crate::yaml::Tree,
                 field: &str,
-                reader: &mut $crate::spec::decode::Reader,
+                reader: &mut $crate::spec::decode::SpecReader,
             ) -> Option<Self> {
                 let mut fields = Self::default();
                 for (key, value) in reader.mapping(tree, field)? {

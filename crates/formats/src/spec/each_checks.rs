@@ -7,7 +7,7 @@ use super::{
     decode::items,
     finding::SequenceFindings,
     grammar::{self, Node},
-    graph_checks::Checked,
+    graph_checks::GraphResults,
     node_checks::expected,
     words::{duplicated, invalid, null},
 };
@@ -90,7 +90,7 @@ fn check_parallel(node: &Node, findings: &mut SequenceFindings<'_>) {
 pub(super) fn find_lists(
     body: &grammar::Sequence,
     built: &mut Sequence,
-    checked: &Checked,
+    checked: &GraphResults,
     findings: &mut SequenceFindings<'_>,
 ) {
     let mut lists = BTreeSet::new();

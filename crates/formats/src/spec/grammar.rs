@@ -3,8 +3,8 @@
 //!
 //! It checks only types, and adds no defaults.
 
-use super::decode::{Decode, Entries, Ignored, List, Nodes, Reader, mapping};
-use crate::yaml::{Marked, Text, Tree, Value};
+use super::decode::{Decode, Entries, IgnoredValue, List, Nodes, SpecReader, mapping};
+use crate::yaml::{MarkedValue, Text, Tree, Value};
 
 mapping! {
     /// A sequence: declared args, and nodes in the order of the file.
@@ -16,12 +16,12 @@ mapping! {
         timeout: Text = "timeout",
         nodes: Nodes<Node> = "nodes",
         /// Capstan's own; `sequence_options` reads these four.
-        _where: Ignored = "where",
-        _limit: Ignored = "limit",
-        _priority: Ignored = "priority",
-        _triggers: Ignored = "triggers",
+        _where: IgnoredValue = "where",
+        _limit: IgnoredValue = "limit",
+        _priority: IgnoredValue = "priority",
+        _triggers: IgnoredValue = "triggers",
         /// Accepted and not read: a place for anchors.
-        anchors: Ignored = "_",
+        anchors: IgnoredValue = "_",
     }
 }
 
@@ -59,10 +59,10 @@ mapping! {
         kind: Text = "type",
         args: List<NodeArg> = "args",
         sets: List<NodeSet> = "sets",
-        each: Marked<List<String>> = "each",
-        parallel: Marked<u32> = "parallel",
+        each: MarkedValue<List<String>> = "each",
+        parallel: MarkedValue<u32> = "parallel",
         deps: List<String> = "deps",
-        retry: Marked<u32> = "retry",
+        retry: MarkedValue<u32> = "retry",
         retry_wait: Text = "retryWait",
         /// Capstan's own: the factor by which the wait grows from try to try.
         retry_backoff: Text = "retryBackoff",
@@ -71,14 +71,14 @@ mapping! {
         /// Capstan's own: the time limit of a try.
         timeout: Text = "timeout",
         condition: Text = "if",
-        branches: Marked<Entries<Text>> = "eq",
+        branches: MarkedValue<Entries<Text>> = "eq",
         /// Capstan's own; `sequence_options` reads these six.
-        _where: Ignored = "where",
-        everywhere: Ignored = "everywhere",
-        _skip_down: Ignored = "skip_down",
-        _lock: Ignored = "lock",
-        _secrets: Ignored = "secrets",
-        _secret_files: Ignored = "secret_files",
+        _where: IgnoredValue = "where",
+        everywhere: IgnoredValue = "everywhere",
+        _skip_down: IgnoredValue = "skip_down",
+        _lock: IgnoredValue = "lock",
+        _secrets: IgnoredValue = "secrets",
+        _secret_files: IgnoredValue = "secret_files",
     }
 }
 
@@ -108,7 +108,7 @@ pub(super) enum Ops {
 }
 
 impl Decode for Ops {
-    fn decode(tree: &Tree, field: &str, reader: &mut Reader) -> Option<Self> {
+    fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         match &tree.value {
             Value::Text(word) if word == "admin" => Some(Self::Admin),
             Value::List(listed) => {

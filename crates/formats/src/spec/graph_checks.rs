@@ -17,18 +17,18 @@ use super::{
     finding::{Findings, SequenceFindings},
     grammar,
     node_order::order_nodes,
-    parse::{Parsed, ParsedSequence},
+    parse::{ParsedSequence, ParsedSpecs},
     retry_checks, setters,
     words::quoted,
 };
 
 /// The results of the graph checks. A sequence that is missing here was not checked.
-pub(super) type Checked = BTreeMap<Arc<str>, Option<Sequence>>;
+pub(super) type GraphResults = BTreeMap<Arc<str>, Option<Sequence>>;
 
 /// Checks the graphs of the sequences that passed the static checks, callees first. Those that fail are
 /// `None`.
-pub(super) fn check(parsed: &Parsed, passed: &BTreeSet<&str>, findings: &mut Findings) -> Checked {
-    let mut checked = Checked::new();
+pub(super) fn check(parsed: &ParsedSpecs, passed: &BTreeSet<&str>, findings: &mut Findings) -> GraphResults {
+    let mut checked = GraphResults::new();
     for sequence in callees_first(parsed, findings) {
         if !passed.contains(&*sequence.name) {
             continue;
@@ -42,7 +42,7 @@ pub(super) fn check(parsed: &Parsed, passed: &BTreeSet<&str>, findings: &mut Fin
 
 fn check_sequence<'a>(
     sequence: &'a ParsedSequence,
-    checked: &Checked,
+    checked: &GraphResults,
     findings: &mut SequenceFindings<'a>,
 ) -> Option<Sequence> {
     let order = order_nodes(&sequence.body, findings)?;
@@ -118,7 +118,7 @@ fn check_inputs(
 
 /// G6 and G7: every sequence that a call may run sets the args that the call returns. The args of a job are
 /// trusted until the request is built. Callees that were not checked are skipped.
-fn check_outputs(node: &grammar::Node, checked: &Checked, findings: &mut SequenceFindings<'_>) {
+fn check_outputs(node: &grammar::Node, checked: &GraphResults, findings: &mut SequenceFindings<'_>) {
     let mut failed = BTreeMap::new();
     let mut known = Vec::new();
     for name in callees(node) {

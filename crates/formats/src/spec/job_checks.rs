@@ -15,7 +15,7 @@ use super::{
     nearest,
     node_checks::passed,
     node_order::nodes,
-    parse::Parsed,
+    parse::ParsedSpecs,
     words::invalid,
 };
 
@@ -62,7 +62,7 @@ impl JobSignature {
 }
 
 /// Checks the job nodes of every sequence that fits the grammar.
-pub(super) fn check(parsed: &Parsed, jobs: &JobTypes, findings: &mut Findings) {
+pub(super) fn check(parsed: &ParsedSpecs, jobs: &JobTypes, findings: &mut Findings) {
     for sequence in parsed.sequences.values().filter(|sequence| sequence.is_whole) {
         let mut findings = findings.of(sequence);
         for (name, node) in nodes(&sequence.body).filter(|(_, node)| node.category() == Some(Category::Job)) {

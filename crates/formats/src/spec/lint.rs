@@ -8,16 +8,16 @@ use super::{
     graph_checks,
     job_checks::{self, JobTypes},
     mention_checks, parse,
-    parse::Source,
+    parse::SpecSource,
 };
-use crate::text_file::Malformed;
+use crate::text_file::ParseError;
 
 /// The most bytes that the YAML aliases of all files of a push expand to; each value counts 32 more.
 pub const ALIAS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The result of the linter.
 #[derive(Debug)]
-pub struct Linted {
+pub struct LintReport {
     /// All problems, by file, place and rule.
     pub findings: Vec<Finding>,
     /// Every sequence whose name could be read, by name.
@@ -35,52 +35,55 @@ pub struct LintedSequence {
 
 /// Checks spec files, given as path and text, or as path and the reason why there is no text. Reports all
 /// problems at once.
-pub fn lint<P, T>(files: impl IntoIterator<Item = (P, Result<T, Malformed>)>, jobs: &JobTypes) -> Linted
+pub fn lint<P, T>(files: impl IntoIterator<Item = (P, Result<T, ParseError>)>, jobs: &JobTypes) -> LintReport
 where
     P: AsRef<str>,
     T: AsRef<str>,
 {
-    run(files, jobs, Source::Push)
+    run(files, jobs, SpecSource::Push)
 }
 
 /// As [`lint`], for one file of a directory, with its data. An unknown request type is only a warning.
-pub fn lint_alone<P, T>(files: impl IntoIterator<Item = (P, Result<T, Malformed>)>, jobs: &JobTypes) -> Linted
+pub fn lint_alone<P, T>(
+    files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
+    jobs: &JobTypes,
+) -> LintReport
 where
     P: AsRef<str>,
     T: AsRef<str>,
 {
-    run(files, jobs, Source::Alone)
+    run(files, jobs, SpecSource::Alone)
 }
 
 /// As [`lint`], for specs that are in use already. They may be older than [`ALIAS_BYTES_MAX`], and must stay
 /// readable.
-pub fn lint_accepted<P, T>(files: impl IntoIterator<Item = (P, Result<T, Malformed>)>) -> Linted
+pub fn lint_accepted<P, T>(files: impl IntoIterator<Item = (P, Result<T, ParseError>)>) -> LintReport
 where
     P: AsRef<str>,
     T: AsRef<str>,
 {
-    run(files, &JobTypes::default(), Source::Accepted)
+    run(files, &JobTypes::default(), SpecSource::Accepted)
 }
 
 /// As [`lint`], for one file in the steps format. The others are its data. The request types that its steps
 /// start are not checked.
 pub fn lint_ad_hoc<P, T>(
     spec: &str,
-    files: impl IntoIterator<Item = (P, Result<T, Malformed>)>,
+    files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
     jobs: &JobTypes,
-) -> Linted
+) -> LintReport
 where
     P: AsRef<str>,
     T: AsRef<str>,
 {
-    run(files, jobs, Source::AdHoc(spec))
+    run(files, jobs, SpecSource::AdHoc(spec))
 }
 
 fn run<P: AsRef<str>, T: AsRef<str>>(
-    files: impl IntoIterator<Item = (P, Result<T, Malformed>)>,
+    files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
     jobs: &JobTypes,
-    source: Source<'_>,
-) -> Linted {
+    source: SpecSource<'_>,
+) -> LintReport {
     let mut findings = Findings::default();
     let parsed = parse::parse(files, source, &mut findings);
     let passed = checks::check(&parsed, &mut findings);
@@ -95,10 +98,10 @@ fn run<P: AsRef<str>, T: AsRef<str>>(
         files.chain(parsed.steps.iter().map(|(name, (file, _))| (name, file))).collect();
     let sequences =
         files.into_iter().map(|(name, file)| LintedSequence { name: name.clone(), file: file.clone() });
-    Linted { findings: findings.in_order(), sequences: sequences.collect(), built }
+    LintReport { findings: findings.in_order(), sequences: sequences.collect(), built }
 }
 
-impl Linted {
+impl LintReport {
     /// The sequences that passed every check, by name.
     pub fn built(&self) -> impl Iterator<Item = &Sequence> {
         self.built.values()

@@ -9,19 +9,23 @@ use super::{
     ArgKind, Finding, JobSignature, JobTypes, Level, Position, Rule, Sequence, did_you_mean,
     finding::Findings,
     options::Call,
-    parse::{Parsed, Source},
+    parse::{ParsedSpecs, SpecSource},
 };
 
 /// `built` has the sequences without errors.
 pub(super) fn check(
-    parsed: &Parsed,
+    parsed: &ParsedSpecs,
     built: &BTreeMap<Arc<str>, Sequence>,
-    (jobs, source): (&JobTypes, Source<'_>),
+    (jobs, source): (&JobTypes, SpecSource<'_>),
     findings: &mut Findings,
 ) {
-    let knows_all = !matches!(source, Source::AdHoc(_));
+    let knows_all = !matches!(source, SpecSource::AdHoc(_));
     let level_for = |name: &str| {
-        if source == Source::Alone && !parsed.may_define(name) { Level::Warning } else { parsed.strict_level }
+        if source == SpecSource::Alone && !parsed.may_define(name) {
+            Level::Warning
+        } else {
+            parsed.strict_level
+        }
     };
     let mut calls = BTreeMap::<&str, BTreeSet<&str>>::new();
     for call in parsed.mentions.iter().flat_map(|(_, mentions)| &mentions.requests) {

@@ -37,12 +37,12 @@ mod triggers;
 pub(crate) mod words;
 
 use capstan_model::requests::spec::{
-    AclRule, Arg, ArgKind, Backoff, Condition, Factor, Finding, Level, NOOP, Node, Placement, Position,
-    Rename, RequestOptions, Rule, Sequence, Specs, Wait, Work, did_you_mean, nearest, unit_hint,
+    AclRule, Arg, ArgKind, Backoff, BranchCondition, Factor, Finding, Level, NOOP, Node, NodeWork, Placement,
+    Position, Rename, RequestOptions, Rule, Sequence, Specs, Wait, did_you_mean, nearest, unit_hint,
 };
 
 pub use self::{
     job_checks::{JobSignature, JobTypes, OtherTypes},
-    lint::{ALIAS_BYTES_MAX, Linted, LintedSequence, lint, lint_accepted, lint_ad_hoc, lint_alone},
+    lint::{ALIAS_BYTES_MAX, LintReport, LintedSequence, lint, lint_accepted, lint_ad_hoc, lint_alone},
     projects::load,
 };

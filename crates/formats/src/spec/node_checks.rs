@@ -11,14 +11,14 @@ use super::{
     finding::SequenceFindings,
     grammar::{Category, Node, Sequence},
     nearest,
-    parse::Parsed,
+    parse::ParsedSpecs,
     timing_checks, unit_hint,
     words::{duplicated, invalid, missing, null},
 };
-use crate::yaml::{Marked, Text};
+use crate::yaml::{MarkedValue, Text};
 
 /// Checks every node of a sequence.
-pub(super) fn check<'a>(body: &'a Sequence, parsed: &Parsed, findings: &mut SequenceFindings<'a>) {
+pub(super) fn check<'a>(body: &'a Sequence, parsed: &ParsedSpecs, findings: &mut SequenceFindings<'a>) {
     for (name, node) in body.nodes.iter().flat_map(|nodes| &nodes.0) {
         findings.at_node(&name.value);
         match node {
@@ -29,7 +29,7 @@ pub(super) fn check<'a>(body: &'a Sequence, parsed: &Parsed, findings: &mut Sequ
     findings.at_sequence();
 }
 
-fn check_node(node: &Node, at: Position, parsed: &Parsed, findings: &mut SequenceFindings<'_>) {
+fn check_node(node: &Node, at: Position, parsed: &ParsedSpecs, findings: &mut SequenceFindings<'_>) {
     match check_category(node, at, findings) {
         Some(Category::Conditional) => check_conditional(node, at, findings),
         Some(Category::Job | Category::Sequence) => check_nonconditional(node, at, findings),
@@ -97,7 +97,7 @@ fn check_args(node: &Node, findings: &mut SequenceFindings<'_>) {
     let mut seen = BTreeSet::new();
     let mut renamed = BTreeMap::<&str, &str>::new();
     for arg in node.args.iter().flatten() {
-        let Marked { value: Some(arg), at } = arg else {
+        let MarkedValue { value: Some(arg), at } = arg else {
             findings.error(Rule::N5, arg.at, null("args", "'expected' and 'given'"));
             continue;
         };
@@ -124,7 +124,7 @@ fn check_sets(node: &Node, findings: &mut SequenceFindings<'_>) {
     let mut seen = BTreeSet::new();
     let mut renamed = BTreeMap::<&str, &str>::new();
     for set in node.sets.iter().flatten() {
-        let Marked { value: Some(set), at } = set else {
+        let MarkedValue { value: Some(set), at } = set else {
             findings.error(Rule::N7, set.at, null("sets", "'arg' and 'as'"));
             continue;
         };

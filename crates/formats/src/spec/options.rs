@@ -18,17 +18,17 @@ use capstan_model::{
 
 use super::{
     Arg, Position, RequestOptions, Rule,
-    decode::Reader,
+    decode::SpecReader,
     did_you_mean,
     strict::{CheckReferences, Fields},
     triggers,
 };
-use crate::yaml::{Marked, Text, Tree, Value};
+use crate::yaml::{MarkedValue, Text, Tree, Value};
 
 const LIMIT_HABITS: [(&[&str], &str); 2] =
     [(&["cancel-in-progress", "interruptible"], "write supersede: running"), (&["group"], "write by: [ARG]")];
 
-impl Reader {
+impl SpecReader {
     /// `get` finds a key of the request.
     pub(super) fn request_options<'t>(
         &mut self,
@@ -90,7 +90,7 @@ impl Reader {
         let text = self.text(name, "lock")?;
         let name = self.label(&text, name.at, "a lock");
         let rule = self.lock_rule(name, &fields, names)?;
-        self.mentions.locks.push(Marked { value: rule.clone(), at: tree.at });
+        self.mentions.locks.push(MarkedValue { value: rule.clone(), at: tree.at });
         Some(rule)
     }
 
@@ -176,7 +176,7 @@ impl Reader {
 /// The names in one file that only all files together can check.
 #[derive(Debug, Default)]
 pub(super) struct Mentions {
-    pub(super) locks: Vec<Marked<LockRule>>,
+    pub(super) locks: Vec<MarkedValue<LockRule>>,
     /// The request types that steps start.
     pub(super) requests: Vec<Call>,
     pub(super) job_types: Vec<Call>,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     Finding, Level, NOOP, Position, Rule,
-    decode::{Problem, Reader},
+    decode::{Problem, SpecReader},
     finding::Findings,
     grammar::Sequence,
     options::Mentions,
@@ -12,20 +12,20 @@ use super::{
     steps::{self, Texts},
 };
 use crate::{
-    text_file::Malformed,
+    text_file::ParseError,
     yaml::{self, Document, Tree, Value, alias_bytes},
 };
 
 /// The content of all files.
 #[derive(Debug)]
-pub(super) struct Parsed {
+pub(super) struct ParsedSpecs {
     /// By name.
     pub(super) sequences: BTreeMap<Arc<str>, ParsedSequence>,
     /// The requests in the steps format, by name, each with its file; `None` if it has mistakes.
     pub(super) steps: BTreeMap<Arc<str>, (Arc<str>, Option<super::Sequence>)>,
     /// By file.
     pub(super) mentions: Vec<(Arc<str>, Mentions)>,
-    /// See [`Reader::strict_level`].
+    /// See [`SpecReader::strict_level`].
     pub(super) strict_level: Level,
     /// The text of each file that could not be parsed; `None` for a file that could not be read at all.
     lost: Vec<Option<String>>,
@@ -33,7 +33,7 @@ pub(super) struct Parsed {
 
 /// Where specs come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source<'a> {
+pub(super) enum SpecSource<'a> {
     Push,
     /// One file of a directory. The others may define more request types.
     Alone,
@@ -67,7 +67,7 @@ pub(super) enum Callee<'a> {
     Unknown,
 }
 
-impl Parsed {
+impl ParsedSpecs {
     /// Whether a file defines this name, or a file with mistakes might.
     pub(super) fn may_define(&self, name: &str) -> bool {
         self.sequences.contains_key(name) || self.steps.contains_key(name) || !self.lost.is_empty()
@@ -101,10 +101,10 @@ fn may_define(lost: Option<&str>, name: &str) -> bool {
 /// Reads all files in Spin Cycle's order, directory by directory. If two sequences have the same name, the first is
 /// kept. A file that could not be read comes with the reason.
 pub(super) fn parse<P, T>(
-    files: impl IntoIterator<Item = (P, Result<T, Malformed>)>,
-    source: Source<'_>,
+    files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
+    source: SpecSource<'_>,
     findings: &mut Findings,
-) -> Parsed
+) -> ParsedSpecs
 where
     P: AsRef<str>,
     T: AsRef<str>,
@@ -113,12 +113,12 @@ where
     files.sort_by(|(a, _), (b, _)| a.as_ref().split('/').cmp(b.as_ref().split('/')));
     let texts: Texts<'_> =
         files.iter().filter_map(|(path, text)| Some((path.as_ref(), text.as_ref().ok()?.as_ref()))).collect();
-    let strict_level = if source == Source::Accepted { Level::Warning } else { Level::Error };
+    let strict_level = if source == SpecSource::Accepted { Level::Warning } else { Level::Error };
     let (sequences, steps, mentions, lost) = Default::default();
-    let mut parsed = Parsed { sequences, steps, mentions, strict_level, lost };
+    let mut parsed = ParsedSpecs { sequences, steps, mentions, strict_level, lost };
     let mut expanded = 0_usize;
     let mut refused = BTreeMap::new();
-    for (path, _) in files.iter().filter(|_| source != Source::Accepted) {
+    for (path, _) in files.iter().filter(|_| source != SpecSource::Accepted) {
         let with_file = expanded.saturating_add(texts.get(path.as_ref()).map_or(0, |text| alias_bytes(text)));
         if with_file > super::ALIAS_BYTES_MAX {
             let reason = format!(
@@ -126,7 +126,7 @@ where
                  instead of repeating large values",
                 super::ALIAS_BYTES_MAX >> 20
             );
-            refused.insert(path.as_ref(), Malformed { at: None, reason });
+            refused.insert(path.as_ref(), ParseError { at: None, reason });
         } else {
             expanded = with_file;
         }
@@ -137,7 +137,7 @@ where
         .flat_map(|(path, text)| steps::data_paths(path, text).into_iter().map(move |data| (data, *path)));
     let listed: BTreeMap<String, &str> = listed.collect();
     let is_data = |path: &str| match source {
-        Source::AdHoc(spec) => path != spec,
+        SpecSource::AdHoc(spec) => path != spec,
         _ => {
             let directories = path.match_indices('/').map(|(slash, _)| &path[..slash]);
             directories.chain([path]).any(|named| listed.get(named).is_some_and(|spec| *spec != path))
@@ -147,7 +147,7 @@ where
         let path = path.as_ref();
         let mut file = FileFindings { findings, file: Arc::from(path) };
         match refused.get(path).or(text.as_ref().err()) {
-            Some(Malformed { at, reason }) => {
+            Some(ParseError { at, reason }) => {
                 file.error(*at, reason.clone());
                 parsed.lost.push(None);
             }
@@ -188,13 +188,13 @@ impl FileFindings<'_> {
 
 fn parse_file(
     text: &str,
-    (texts, from): (&Texts<'_>, Source<'_>),
-    parsed: &mut Parsed,
+    (texts, from): (&Texts<'_>, SpecSource<'_>),
+    parsed: &mut ParsedSpecs,
     findings: &mut FileFindings<'_>,
 ) {
     let Document { tree, tags, repeated, misread } = match yaml::read_leniently(text) {
         Ok(read) => read,
-        Err(Malformed { at, reason }) => {
+        Err(ParseError { at, reason }) => {
             let line = at.and_then(|at| text.lines().nth(usize::try_from(at.line).ok()?.checked_sub(1)?));
             findings
                 .error(at, reason + line.filter(|_| !text.contains("sequences:")).map_or("", quoting_hint));
@@ -202,8 +202,8 @@ fn parse_file(
             return;
         }
     };
-    let mut reader = Reader::new(parsed.strict_level);
-    let is_steps = steps::is_steps(&tree) || matches!(from, Source::AdHoc(_));
+    let mut reader = SpecReader::new(parsed.strict_level);
+    let is_steps = steps::is_steps(&tree) || matches!(from, SpecSource::AdHoc(_));
     let file = findings.file.clone();
     let request = is_steps.then(|| steps::read(&mut reader, &tree, &tags, &file, texts));
     if !is_steps {
@@ -219,7 +219,7 @@ fn parse_file(
         Some(repeated) => reader.repeated(repeated.at, &repeated.value),
         None => {}
     }
-    for Malformed { at, reason } in misread {
+    for ParseError { at, reason } in misread {
         match is_steps {
             true => reader.fail(Rule::Parse, at.unwrap_or_default(), reason),
             false => reader.note(Level::Warning, at.unwrap_or_default(), reason),
@@ -261,7 +261,7 @@ fn quoting_hint(line: &str) -> &'static str {
     }
 }
 
-fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut Parsed, reader: &mut Reader) {
+fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut ParsedSpecs, reader: &mut SpecReader) {
     for (name, tree) in sequences(tree, reader) {
         let (at, name) = (name.at, Arc::<str>::from(name.value.as_str()));
         // Specs that an older release accepted keep their meaning.
@@ -288,7 +288,7 @@ fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut Parsed, reader: &mu
 }
 
 /// By name.
-fn sequences<'t>(file: &'t Tree, reader: &mut Reader) -> Vec<(&'t yaml::Text, &'t Tree)> {
+fn sequences<'t>(file: &'t Tree, reader: &mut SpecReader) -> Vec<(&'t yaml::Text, &'t Tree)> {
     const FIELD: &str = "sequences";
     let mut found = Vec::new();
     if matches!(file.value, Value::Null) {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, mem, sync::Arc};
 
 use capstan_model::requests::spec_store::split_path;
 
-use super::{Finding, Level, Linted, LintedSequence, Rule, Specs, lint_accepted};
+use super::{Finding, Level, LintReport, LintedSequence, Rule, Specs, lint_accepted};
 
 /// Reads spec files that were accepted before, given as path and text. The error lists all findings by
 /// file and place, including warnings.
@@ -27,7 +27,7 @@ where
     all.into_specs()
 }
 
-impl Linted {
+impl LintReport {
     /// Gives the sequences the names that they have in a project.
     #[must_use]
     pub fn in_project(mut self, project: Option<&str>) -> Self {

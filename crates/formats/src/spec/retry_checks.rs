@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Node, Rule, Sequence, Work, call_order::callees, finding::SequenceFindings, grammar,
-    graph_checks::Checked,
+    Node, NodeWork, Rule, Sequence, call_order::callees, finding::SequenceFindings, grammar,
+    graph_checks::GraphResults,
 };
 
 /// Looks for sequences with retries inside the sequence that a node retries.
-pub(super) fn check(node: &grammar::Node, checked: &Checked, findings: &mut SequenceFindings<'_>) {
+pub(super) fn check(node: &grammar::Node, checked: &GraphResults, findings: &mut SequenceFindings<'_>) {
     let Some(outer) = node.retry.as_ref().filter(|retry| retry.value > 0) else { return };
     let called = callees(node).filter_map(|name| checked.get(name.value.as_str())?.as_ref());
     if let Some((inside, inner)) = retried(called.collect(), checked) {
@@ -26,10 +26,10 @@ pub(super) fn check(node: &grammar::Node, checked: &Checked, findings: &mut Sequ
 }
 
 /// A node that retries a sequence, in these sequences or in those they call.
-fn retried<'a>(mut left: Vec<&'a Sequence>, checked: &'a Checked) -> Option<(&'a Sequence, &'a Node)> {
+fn retried<'a>(mut left: Vec<&'a Sequence>, checked: &'a GraphResults) -> Option<(&'a Sequence, &'a Node)> {
     let mut seen: BTreeSet<&str> = left.iter().map(|sequence| &*sequence.name).collect();
     while let Some(sequence) = left.pop() {
-        let is_retried = |node: &&Node| node.retry > 0 && !matches!(node.work, Work::Job(_));
+        let is_retried = |node: &&Node| node.retry > 0 && !matches!(node.work, NodeWork::Job(_));
         if let Some(node) = sequence.nodes.iter().find(is_retried) {
             return Some((sequence, node));
         }

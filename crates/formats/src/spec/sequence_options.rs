@@ -13,7 +13,7 @@ use capstan_model::{
 
 use super::{
     Arg, ArgKind, Placement, RequestOptions, Rule, build,
-    decode::{Reader, items},
+    decode::{SpecReader, items},
     did_you_mean,
     grammar::{self, Category},
 };
@@ -33,7 +33,7 @@ pub(super) struct SequenceOptions {
 
 /// `body` was read from `tree`.
 pub(super) fn read(
-    reader: &mut Reader,
+    reader: &mut SpecReader,
     name: &Arc<str>,
     tree: &Tree,
     body: &grammar::Sequence,
@@ -86,7 +86,12 @@ pub(super) fn read(
 }
 
 /// `names` has the args of the node.
-fn placement(reader: &mut Reader, tree: &Tree, node: &grammar::Node, names: &[&str]) -> Option<Placement> {
+fn placement(
+    reader: &mut SpecReader,
+    tree: &Tree,
+    node: &grammar::Node,
+    names: &[&str],
+) -> Option<Placement> {
     let (field, value) =
         ["everywhere", "where", "skip_down"].iter().find_map(|key| Some((*key, tree.get(key)?)))?;
     let job_type = node.kind.as_ref().filter(|_| node.category() == Some(Category::Job));
@@ -116,7 +121,7 @@ fn placement(reader: &mut Reader, tree: &Tree, node: &grammar::Node, names: &[&s
 }
 
 /// Its expressions may read only the args in `names`.
-fn selector(reader: &mut Reader, tree: &Tree, field: &str, names: &[&str]) -> Data {
+fn selector(reader: &mut SpecReader, tree: &Tree, field: &str, names: &[&str]) -> Data {
     reader.selector(tree, field, &mut |expression| {
         let problems = expression.references().into_iter().filter_map(|path| match path[..] {
             ["args", name, ..] if names.contains(&name) => None,
@@ -130,7 +135,13 @@ fn selector(reader: &mut Reader, tree: &Tree, field: &str, names: &[&str]) -> Da
 }
 
 /// Only static args are templates, because no caller can set them.
-fn templates(reader: &mut Reader, at: &Tree, node: &grammar::Node, args: &[Arg], secrets: &mut JobSecrets) {
+fn templates(
+    reader: &mut SpecReader,
+    at: &Tree,
+    node: &grammar::Node,
+    args: &[Arg],
+    secrets: &mut JobSecrets,
+) {
     for passed in items(node.args.as_ref()) {
         let Some(expected) = &passed.expected else { continue };
         let given = &passed.given.as_ref().unwrap_or(expected).value;

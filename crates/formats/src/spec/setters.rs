@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Node, Work};
+use super::{Node, NodeWork};
 
 /// The positions of the nodes that set each arg, ascending.
 pub(super) fn by_arg(nodes: &[Node]) -> BTreeMap<Arc<str>, Vec<usize>> {
@@ -30,7 +30,7 @@ pub(super) fn record(nodes: &mut [Node]) {
             chain_start = place;
         }
         let condition =
-            if let Work::Conditional(condition) = &node.work { Some(&condition.arg) } else { None };
+            if let NodeWork::Conditional(condition) = &node.work { Some(&condition.arg) } else { None };
         let used = node.args.iter().chain(&node.each).map(|arg| &arg.from).chain(condition);
         let found = used.filter_map(|arg| {
             let setters = by_arg.get(arg)?;

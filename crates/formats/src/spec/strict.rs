@@ -8,7 +8,7 @@ use capstan_model::requests::{
 };
 use serde_json::Number;
 
-use super::{Position, Rule, Wait, decode::Reader, did_you_mean, words::quote};
+use super::{Position, Rule, Wait, decode::SpecReader, did_you_mean, words::quote};
 use crate::yaml::{Text, Tree, Value};
 
 /// The deepest nesting of a value in a step or a trigger.
@@ -42,7 +42,7 @@ fn quoted(field: &str) -> String {
     if field.starts_with("the ") { field.to_owned() } else { format!("'{field}'") }
 }
 
-impl Reader {
+impl SpecReader {
     pub(super) fn fail(&mut self, rule: Rule, at: Position, message: impl Display) {
         self.failures += 1;
         self.note_rule(self.strict_level, rule, at, message.to_string());

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use capstan_model::requests::{
     steps::{Data, Expression, PATTERNS_MAX, PathPattern, PatternError, Scope, check_arg},
-    triggers::{CLUSTER_PROBLEMS, Overlap, Schedule, TriggerSpec, When},
+    triggers::{CLUSTER_PROBLEMS, Overlap, Schedule, TriggerSource, TriggerSpec},
 };
 
 use super::{
-    Arg, ArgKind, Level, Position, Rule, Wait, decode::Reader, did_you_mean, strict::Fields, words::quote,
+    Arg, ArgKind, Level, Position, Rule, Wait, decode::SpecReader, did_you_mean, strict::Fields, words::quote,
 };
 use crate::yaml::{Text, Tree, Value};
 
@@ -37,7 +37,7 @@ const SUBJECTS: [(&str, &[&str]); 5] = [
 ];
 
 pub(super) fn read(
-    reader: &mut Reader,
+    reader: &mut SpecReader,
     request_type: &Arc<str>,
     args: &[Arg],
     schedule: Option<&Tree>,
@@ -54,7 +54,7 @@ pub(super) fn read(
         let before = reader.failures;
         let own = reader.label(&name.value, name.at, "a trigger");
         let (when, args) = trigger(reader, &name, tree, args)?;
-        let condition = tree.get("if").filter(|_| matches!(when, When::Webhook { .. }));
+        let condition = tree.get("if").filter(|_| matches!(when, TriggerSource::Webhook { .. }));
         let condition = condition.and_then(|tree| self::condition(reader, tree));
         let paths = tree.get("paths").map(|tree| paths(reader, tree)).unwrap_or_default();
         (reader.failures == before).then(|| TriggerSpec {
@@ -68,7 +68,12 @@ pub(super) fn read(
     .collect()
 }
 
-fn trigger(reader: &mut Reader, name: &Text, tree: &Tree, declared: &[Arg]) -> Option<(When, Data)> {
+fn trigger(
+    reader: &mut SpecReader,
+    name: &Text,
+    tree: &Tree,
+    declared: &[Arg],
+) -> Option<(TriggerSource, Data)> {
     if matches!(tree.value, Value::List(_)) {
         reader.unexpected(
             tree,
@@ -102,13 +107,13 @@ fn trigger(reader: &mut Reader, name: &Text, tree: &Tree, declared: &[Arg]) -> O
     let args = args(reader, fields.get("args"), name.at, roots, declared);
     let when = match kind {
         "cron" => cron(reader, main, &fields)?,
-        "webhook" => When::Webhook { secret: reader.secret_name(main, "webhook")? },
+        "webhook" => TriggerSource::Webhook { secret: reader.secret_name(main, "webhook")? },
         _ => after(reader, main, fields.get("state"), &args)?,
     };
     Some((when, args))
 }
 
-fn condition(reader: &mut Reader, tree: &Tree) -> Option<Expression> {
+fn condition(reader: &mut SpecReader, tree: &Tree) -> Option<Expression> {
     let parsed = Expression::parse_condition(&reader.text(tree, "if")?);
     let condition = parsed.inspect_err(|reason| reader.fail(Rule::P3, tree.at, reason)).ok()?;
     for problem in unreadable(&condition, &WEBHOOK_ROOTS) {
@@ -117,7 +122,7 @@ fn condition(reader: &mut Reader, tree: &Tree) -> Option<Expression> {
     Some(condition)
 }
 
-fn paths(reader: &mut Reader, tree: &Tree) -> Vec<PathPattern> {
+fn paths(reader: &mut SpecReader, tree: &Tree) -> Vec<PathPattern> {
     let mut texts = reader.texts(tree, "paths");
     if !(1..=PATTERNS_MAX).contains(&texts.len()) {
         reader.unexpected(tree, "paths", &format!("1 to {PATTERNS_MAX} patterns, such as [src, '!**/*.md']"));
@@ -144,7 +149,7 @@ fn paths(reader: &mut Reader, tree: &Tree) -> Vec<PathPattern> {
     texts.into_iter().filter_map(parse).collect()
 }
 
-fn cron(reader: &mut Reader, tree: &Tree, fields: &Fields<'_>) -> Option<When> {
+fn cron(reader: &mut SpecReader, tree: &Tree, fields: &Fields<'_>) -> Option<TriggerSource> {
     let cron = reader.literal(tree, "cron");
     let zone = fields.get("zone").map_or(Some("UTC".into()), |zone| reader.literal(zone, "zone"));
     let overlaps = [("skip", Overlap::Skip), ("wait", Overlap::Wait), ("together", Overlap::Together)];
@@ -162,7 +167,7 @@ fn cron(reader: &mut Reader, tree: &Tree, fields: &Fields<'_>) -> Option<When> {
     if let Some(warning) = schedule.doubt() {
         reader.note_rule(Level::Warning, Rule::P6, tree.at, warning);
     }
-    Some(When::Cron { cron, zone, overlap: overlap?, late: late? })
+    Some(TriggerSource::Cron { cron, zone, overlap: overlap?, late: late? })
 }
 
 fn is_problem(name: &str) -> bool {
@@ -170,7 +175,7 @@ fn is_problem(name: &str) -> bool {
         || CLUSTER_PROBLEMS.iter().any(|(known, _)| *known == name)
 }
 
-fn after(reader: &mut Reader, tree: &Tree, state: Option<&Tree>, args: &Data) -> Option<When> {
+fn after(reader: &mut SpecReader, tree: &Tree, state: Option<&Tree>, args: &Data) -> Option<TriggerSource> {
     let subject = reader.literal(tree, "after")?;
     let (kind, name) = subject.split_once('/').unwrap_or_default();
     let is_name = name == "*" || !name.is_empty() && !name.contains('*');
@@ -206,11 +211,21 @@ fn after(reader: &mut Reader, tree: &Tree, state: Option<&Tree>, args: &Data) ->
         .filter(|path| path[0] == "args")
         .filter_map(|path| Some(Arc::from(*path.get(1)?)))
         .collect();
-    Some(When::After { subject, states: states.into_iter().map(|state| state.value.into()).collect(), args })
+    Some(TriggerSource::After {
+        subject,
+        states: states.into_iter().map(|state| state.value.into()).collect(),
+        args,
+    })
 }
 
 /// `roots` has the names that expressions may read.
-fn args(reader: &mut Reader, tree: Option<&Tree>, at: Position, roots: &[&str], declared: &[Arg]) -> Data {
+fn args(
+    reader: &mut SpecReader,
+    tree: Option<&Tree>,
+    at: Position,
+    roots: &[&str],
+    declared: &[Arg],
+) -> Data {
     let mut check = |expression: &Expression| unreadable(expression, roots);
     let mut given = Vec::new();
     let settable = || declared.iter().filter(|arg| arg.kind != ArgKind::Static);

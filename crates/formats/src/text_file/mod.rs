@@ -13,20 +13,20 @@ pub mod wrong_value;
 
 /// The reason why a file cannot be read, and the place in it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub struct Malformed {
+pub struct ParseError {
     /// `None` if it is unknown.
     pub at: Option<Position>,
     /// The fault and the remedy.
     pub reason: String,
 }
 
-impl Malformed {
+impl ParseError {
     pub(crate) fn new(at: Position, reason: impl Into<String>) -> Self {
         Self { at: Some(at), reason: reason.into() }
     }
 }
 
-impl fmt::Display for Malformed {
+impl fmt::Display for ParseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(at) = self.at {
             write!(f, "line {}, column {}: ", at.line, at.column)?;
@@ -38,7 +38,7 @@ impl fmt::Display for Malformed {
 /// Decodes the bytes of a text file: UTF-8 with or without a byte-order mark, or UTF-16 with one. The mark is
 /// not part of the text. The error names the first byte that is not text. A null byte is refused, since it
 /// shows UTF-16 without a mark.
-pub fn decode(bytes: &[u8]) -> Result<String, Malformed> {
+pub fn decode(bytes: &[u8]) -> Result<String, ParseError> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes)?,
@@ -46,13 +46,13 @@ pub fn decode(bytes: &[u8]) -> Result<String, Malformed> {
     };
     match text.split_once('\0') {
         Some((before, _)) => {
-            Err(Malformed::new(Position::after(before), "a null byte is not text; save the file as UTF-8"))
+            Err(ParseError::new(Position::after(before), "a null byte is not text; save the file as UTF-8"))
         }
         None => Ok(text),
     }
 }
 
-fn decode_utf8(bytes: &[u8]) -> Result<String, Malformed> {
+fn decode_utf8(bytes: &[u8]) -> Result<String, ParseError> {
     let valid_bytes = match std::str::from_utf8(bytes) {
         Ok(text) => return Ok(text.to_owned()),
         Err(error) => error.valid_up_to(),
@@ -61,25 +61,25 @@ fn decode_utf8(bytes: &[u8]) -> Result<String, Malformed> {
     let byte = rest.first().copied().unwrap_or_default();
     // Below this, Latin-1 and the Windows code pages differ.
     let letter = if byte >= 0xa0 { format!(" ({} in Latin-1)", char::from(byte)) } else { String::new() };
-    Err(Malformed::new(
+    Err(ParseError::new(
         Position::after(&String::from_utf8_lossy(valid)),
         format!("byte 0x{byte:02x}{letter} is not UTF-8; save the file as UTF-8"),
     ))
 }
 
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Malformed> {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, ParseError> {
     let (pairs, odd) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(bytes.len());
     for decoded in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
         let wrong =
-            |_| Malformed::new(Position::after(&text), "half a character of UTF-16; save the file as UTF-8");
+            |_| ParseError::new(Position::after(&text), "half a character of UTF-16; save the file as UTF-8");
         let character = decoded.map_err(wrong)?;
         text.push(character);
     }
     if odd.is_empty() {
         return Ok(text);
     }
-    Err(Malformed::new(Position::after(&text), "UTF-16 ends within a character; save the file as UTF-8"))
+    Err(ParseError::new(Position::after(&text), "UTF-16 ends within a character; save the file as UTF-8"))
 }
 
 #[cfg(test)]

@@ -5,14 +5,14 @@ use std::borrow::Cow;
 use granit_parser::{ErrorKind, Event, Parser, ScalarStyle, ScanError};
 
 use super::parse::position;
-use crate::text_file::{Malformed, Position};
+use crate::text_file::{ParseError, Position};
 
 pub(super) const SECOND_DOCUMENT: &str =
     "a second YAML document begins here; remove it or move it into a file of its own";
 
 /// The one document of a text. All values keep their positions. Ignores empty documents around it. Fails if a
 /// second document follows.
-pub(super) fn only_document(text: &str) -> Result<Cow<'_, str>, Malformed> {
+pub(super) fn only_document(text: &str) -> Result<Cow<'_, str>, ParseError> {
     // The positions of the markers before the first content.
     let mut markers = Vec::new();
     let mut has_content = false;
@@ -33,7 +33,7 @@ pub(super) fn only_document(text: &str) -> Result<Cow<'_, str>, Malformed> {
         let is_directive = !has_content && line.starts_with('%');
         if !content.is_empty() && !content.starts_with('#') && !is_directive {
             if end.is_some() {
-                return Err(Malformed::new(last_marker, SECOND_DOCUMENT));
+                return Err(ParseError::new(last_marker, SECOND_DOCUMENT));
             }
             has_content = true;
         }
@@ -71,25 +71,25 @@ fn after_marker(line: &str) -> Option<&str> {
 }
 
 /// If an invisible character stands before an error, it is the likely cause, and is reported instead.
-pub(super) fn explain(document: &str, error: Malformed) -> Malformed {
+pub(super) fn explain(document: &str, error: ParseError) -> ParseError {
     let last_line = error.at.map_or(u64::MAX, |at| at.line);
     let indent = false_indent(document).filter(|indent| indent.at.is_some_and(|at| at.line <= last_line));
     indent.or_else(|| false_separator(document, last_line)).unwrap_or(error)
 }
 
 /// An error of the parser, in words for authors.
-pub(super) fn syntax_error(document: &str, error: &ScanError) -> Malformed {
+pub(super) fn syntax_error(document: &str, error: &ScanError) -> ParseError {
     let at = position(*error.marker());
     match error.kind() {
         ErrorKind::TabNotAllowed | ErrorKind::TabInBlockIndentation => {
-            Malformed::new(first_tab(document, at), "a tab stands in the indentation; indent with spaces")
+            ParseError::new(first_tab(document, at), "a tab stands in the indentation; indent with spaces")
         }
-        _ if document.trim_start().starts_with("```") => Malformed::new(
+        _ if document.trim_start().starts_with("```") => ParseError::new(
             at,
             "the file begins with ```, as YAML within Markdown does; remove the lines with ```",
         ),
-        ErrorKind::UnknownAnchor => Malformed::new(at, "reference to unknown value"),
-        _ => Malformed::new(at, error.info()),
+        ErrorKind::UnknownAnchor => ParseError::new(at, "reference to unknown value"),
+        _ => ParseError::new(at, error.info()),
     }
 }
 
@@ -102,7 +102,7 @@ fn first_tab(document: &str, named: Position) -> Position {
 
 /// A character after a colon or dash that only looks like a space, on this line or the one before. YAML
 /// treats the whole as one text.
-fn false_separator(document: &str, last_line: u64) -> Option<Malformed> {
+fn false_separator(document: &str, last_line: u64) -> Option<ParseError> {
     let lines = document.split_inclusive('\n').zip(1_u64..);
     let mut near = lines.filter(|(_, number)| (last_line.saturating_sub(1)..=last_line).contains(number));
     near.find_map(|(line, number)| {
@@ -111,7 +111,7 @@ fn false_separator(document: &str, last_line: u64) -> Option<Malformed> {
         let column = line[..at].chars().count() as u64 + 1;
         let place = Position { line: number, column };
         separates
-            .then(|| Malformed::new(place, format!("{} stands in the place of a space", name(character))))
+            .then(|| ParseError::new(place, format!("{} stands in the place of a space", name(character))))
     })
 }
 
@@ -126,7 +126,7 @@ fn name(character: char) -> String {
 /// The first line whose indentation has a character that only looks like a space, such as the no-break spaces
 /// of web pages. YAML treats it as text, so the field after it gets another name. Texts in quotes and blocks
 /// may have such lines.
-pub(super) fn false_indent(document: &str) -> Option<Malformed> {
+pub(super) fn false_indent(document: &str) -> Option<ParseError> {
     let mut found = indents(document);
     if found.is_empty() {
         return None;
@@ -144,7 +144,7 @@ pub(super) fn false_indent(document: &str) -> Option<Malformed> {
         }
     }
     let first = found.first()?;
-    Some(Malformed::new(
+    Some(ParseError::new(
         Position::after(&document[..first.offset]),
         format!("{} stands in the indentation; indent with spaces", name(first.character)),
     ))

@@ -16,7 +16,7 @@ pub(crate) use self::parse::alias_bytes;
 use self::scalar::Style;
 use crate::{
     spec::words::quote,
-    text_file::{Malformed, Position},
+    text_file::{ParseError, Position},
 };
 
 /// The position of values from outside of the file, such as those of `--set`. Lines count from 1.
@@ -24,12 +24,12 @@ pub const OUTSIDE: Position = Position { line: 0, column: 0 };
 
 /// A value and its position.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Marked<T> {
+pub struct MarkedValue<T> {
     pub value: T,
     pub at: Position,
 }
 
-pub type Text = Marked<String>;
+pub type Text = MarkedValue<String>;
 
 /// One value of a file. All that an alias expands to has the position of the alias.
 #[derive(Debug, Clone)]
@@ -63,7 +63,7 @@ pub struct Document {
     /// The first duplicate key.
     pub(crate) repeated: Option<Text>,
     /// Values that the tree lacks, or has in another place than a reader of the text would expect.
-    pub(crate) misread: Vec<Malformed>,
+    pub(crate) misread: Vec<ParseError>,
 }
 
 /// A tag that YAML does not define, such as `!reset`.
@@ -76,16 +76,16 @@ pub struct CustomTag {
 
 /// Reads the one document of a text. Fails if it is not YAML or has a duplicate key, if a second document
 /// follows, or if a line is indented with characters that YAML treats as text.
-pub fn read(text: &str) -> Result<Document, Malformed> {
+pub fn read(text: &str) -> Result<Document, ParseError> {
     let document = read_leniently(&layout::only_document(text)?)?;
     let twice =
-        |key: &Text| Malformed::new(key.at, format!("key '{}' is given twice", key.value.escape_debug()));
+        |key: &Text| ParseError::new(key.at, format!("key '{}' is given twice", key.value.escape_debug()));
     let error = document.misread.first().cloned().or(document.repeated.as_ref().map(twice));
     error.map_or(Ok(document), Err)
 }
 
 /// As [`read`], but only records the mistakes that stored specs may have.
-pub(crate) fn read_leniently(text: &str) -> Result<Document, Malformed> {
+pub(crate) fn read_leniently(text: &str) -> Result<Document, ParseError> {
     let (text, second) = match layout::only_document(text) {
         Ok(only) => (only, None),
         Err(second) => (Cow::Borrowed(text), Some(second)),

@@ -9,7 +9,7 @@ use super::{
     CustomTag, Document, Text, Tree, Value, layout,
     scalar::{self, Style},
 };
-use crate::text_file::{Malformed, Position};
+use crate::text_file::{ParseError, Position};
 
 /// The deepest nesting of lists and mappings in a YAML file.
 pub const DEPTH_MAX: usize = 64;
@@ -48,7 +48,7 @@ pub(super) fn position(marker: Marker) -> Position {
 }
 
 /// `second` is the error for a second document, if the caller has seen its marker.
-pub(super) fn document(text: &str, second: Option<Malformed>) -> Result<Document, Malformed> {
+pub(super) fn document(text: &str, second: Option<ParseError>) -> Result<Document, ParseError> {
     let source = text.trim_start_matches('\u{feff}');
     let (tokens, anchors, at, values, text_bytes, tags, repeated) = Default::default();
     let parser = Parser::new_from_str(source);
@@ -60,7 +60,7 @@ pub(super) fn document(text: &str, second: Option<Malformed>) -> Result<Document
             Ok((Event::DocumentEnd, span)) => has_ended = !span.is_empty(),
             Ok((Event::DocumentStart(..), _)) => has_ended = false,
             Ok((event, span)) if event.is_node() => {
-                return Err(second.unwrap_or(Malformed::new(position(span.start), layout::SECOND_DOCUMENT)));
+                return Err(second.unwrap_or(ParseError::new(position(span.start), layout::SECOND_DOCUMENT)));
             }
             Ok(_) => {}
             // After `...`, stored specs may have text that is not YAML.
@@ -78,7 +78,7 @@ impl TreeBuilder<'_> {
         next: &mut usize,
         depth: usize,
         alias: Option<Position>,
-    ) -> Result<Option<Tree>, Malformed> {
+    ) -> Result<Option<Tree>, ParseError> {
         while self.tokens.len() <= *next {
             let Some(parsed) = self.parser.next() else { return Ok(None) };
             let (event, span) = parsed.map_err(|error| layout::syntax_error(self.source, &error))?;
@@ -108,13 +108,13 @@ impl TreeBuilder<'_> {
         next: &mut usize,
         depth: usize,
         alias: Option<Position>,
-    ) -> Result<Vec<(Text, Tree)>, Malformed> {
+    ) -> Result<Vec<(Text, Tree)>, ParseError> {
         let (mut entries, mut merged, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
         while let Some(key) = self.tree(next, depth, alias)? {
             let name = match (key.literal(), &key.value) {
                 (Some(name), _) => Text { value: name.to_owned(), at: key.at },
-                (None, Value::Null) => return Err(Malformed::new(key.at, "null is not allowed here")),
-                (None, _) => return Err(Malformed::new(key.at, "expected string scalar")),
+                (None, Value::Null) => return Err(ParseError::new(key.at, "null is not allowed here")),
+                (None, _) => return Err(ParseError::new(key.at, "expected string scalar")),
             };
             if !key.style.is_merge_key && !seen.insert(name.value.clone()) {
                 self.repeated.get_or_insert_with(|| name.clone());
@@ -129,7 +129,7 @@ impl TreeBuilder<'_> {
         Ok(entries)
     }
 
-    fn check_bounds(&mut self, tree: &Tree, depth: usize) -> Result<(), Malformed> {
+    fn check_bounds(&mut self, tree: &Tree, depth: usize) -> Result<(), ParseError> {
         self.values += 1;
         self.text_bytes += tree.literal().map_or(0, str::len);
         let reason = if depth == DEPTH_MAX && matches!(tree.value, Value::List(_) | Value::Mapping(_)) {
@@ -141,16 +141,16 @@ impl TreeBuilder<'_> {
         } else {
             return Ok(());
         };
-        Err(Malformed::new(tree.at, reason))
+        Err(ParseError::new(tree.at, reason))
     }
 
     /// Appends the token of an event, if it has one.
-    fn record(&mut self, event: &Event<'_>, span: Span) -> Result<(), Malformed> {
+    fn record(&mut self, event: &Event<'_>, span: Span) -> Result<(), ParseError> {
         let at = position(span.start);
         let tag = event.tag().map(ToString::to_string);
         let tag =
             tag.as_deref().map(|tag| tag.trim_start_matches("tag:yaml.org,2002:").trim_start_matches('!'));
-        let unfit = || Malformed::new(at, "the value does not fit its tag; remove the tag");
+        let unfit = || ParseError::new(at, "the value does not fit its tag; remove the tag");
         let token = match event {
             Event::Scalar(text, style, ..) => {
                 let is_plain = *style == ScalarStyle::Plain;
@@ -183,7 +183,7 @@ impl TreeBuilder<'_> {
 }
 
 /// Appends the entries that the value of a `<<` offers. Within one mapping, the last value of a key counts.
-fn merge(value: Tree, merged: &mut Vec<(Text, Tree)>) -> Result<(), Malformed> {
+fn merge(value: Tree, merged: &mut Vec<(Text, Tree)>) -> Result<(), ParseError> {
     match value.value {
         Value::Null => {}
         Value::List(items) => items.into_iter().try_for_each(|item| merge(item, merged))?,
@@ -193,7 +193,10 @@ fn merge(value: Tree, merged: &mut Vec<(Text, Tree)>) -> Result<(), Malformed> {
             merged[start..].reverse();
         }
         _ => {
-            return Err(Malformed::new(value.at, "YAML merge value must be mapping or sequence of mappings"));
+            return Err(ParseError::new(
+                value.at,
+                "YAML merge value must be mapping or sequence of mappings",
+            ));
         }
     }
     Ok(())

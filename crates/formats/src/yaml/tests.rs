@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
-use super::{Malformed, Tree, Value, alias_bytes, parse::VALUE_BYTES, read_leniently};
+use super::{ParseError, Tree, Value, alias_bytes, parse::VALUE_BYTES, read_leniently};
 
 fn to_json(tree: &Tree) -> Json {
     match &tree.value {
@@ -17,7 +17,7 @@ fn to_json(tree: &Tree) -> Json {
     }
 }
 
-fn read<T: DeserializeOwned>(text: &str) -> Result<T, Malformed> {
+fn read<T: DeserializeOwned>(text: &str) -> Result<T, ParseError> {
     Ok(serde_json::from_value(to_json(&super::read(text)?.tree)).unwrap())
 }
 

@@ -13,8 +13,8 @@ use crate::{
     clock::BootTime,
     drain::{Drain, Sink},
     keeper::Keeper,
-    protocol::Cut,
-    service::handover::{Handed, Handle, Received},
+    protocol::KillReason,
+    service::handover::{Handle, InheritedFiles, OutgoingFiles},
     timed::TimedTail,
 };
 
@@ -28,8 +28,8 @@ pub(crate) struct SavedChild {
     stderr: SavedDrain<TimedTail>,
     report: SavedDrain<Tail>,
     started_at: Timestamp,
-    cut: Option<Cut>,
-    kill_at: Option<(BootTime, Cut)>,
+    cut: Option<KillReason>,
+    kill_at: Option<(BootTime, KillReason)>,
     kill_keeper_at: Option<BootTime>,
     exit: Option<Exit>,
     keeper_end: Option<KeeperEnd>,
@@ -43,7 +43,7 @@ struct SavedDrain<S> {
 }
 
 impl Child {
-    pub(crate) fn save<'a>(&'a self, files: &mut Handed<'a>) -> SavedChild {
+    pub(crate) fn save<'a>(&'a self, files: &mut OutgoingFiles<'a>) -> SavedChild {
         SavedChild {
             keeper: self.keeper.as_ref().map(|it| (it.pid.as_raw(), files.add(it.socket.as_fd()))),
             stdin: self
@@ -65,7 +65,7 @@ impl Child {
 
     /// # Errors
     /// A file was not handed over.
-    pub(crate) fn restore(saved: SavedChild, files: &mut Received) -> io::Result<Self> {
+    pub(crate) fn restore(saved: SavedChild, files: &mut InheritedFiles) -> io::Result<Self> {
         let keeper = saved.keeper.map(|(pid, socket)| {
             files.take(socket).map(|socket| Keeper { pid: Pid::from_raw(pid), socket: socket.into() })
         });
@@ -92,11 +92,11 @@ impl Child {
 }
 
 impl<S: Sink + Clone> SavedDrain<S> {
-    fn of<'a>(drain: &'a Drain<S>, files: &mut Handed<'a>) -> Self {
+    fn of<'a>(drain: &'a Drain<S>, files: &mut OutgoingFiles<'a>) -> Self {
         Self { pipe: drain.pipe().map(|pipe| files.add(pipe)), sink: drain.sink().clone() }
     }
 
-    fn restore(self, files: &mut Received) -> io::Result<Drain<S>> {
+    fn restore(self, files: &mut InheritedFiles) -> io::Result<Drain<S>> {
         Ok(Drain::resume(self.pipe.map(|pipe| files.take(pipe)).transpose()?, self.sink))
     }
 }

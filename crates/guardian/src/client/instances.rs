@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::{Client, GuardianGone, GuardianReply, StartRefused};
 use crate::protocol::{
-    StartAnswer, ToGuardian,
+    StartResponse, ToGuardian,
     instance::{
         InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, KeptInstance, OwnLines,
         StepId, Usage,
@@ -90,7 +90,7 @@ impl InstanceClient {
         // Before the response: the end may come first.
         self.0.waiting().in_instances.insert(process, watcher);
         let refused = match answer.await {
-            Ok(StartAnswer::Started) => return Ok(started),
+            Ok(StartResponse::Started) => return Ok(started),
             Ok(answer) => refusal(answer, process),
             Err(gone) => StartRefused::from(gone).into(),
         };
@@ -188,12 +188,12 @@ impl Watcher {
     }
 }
 
-fn refusal(answer: StartAnswer, process: InstanceProcess) -> InstanceRefused {
+fn refusal(answer: StartResponse, process: InstanceProcess) -> InstanceRefused {
     match answer {
-        StartAnswer::NotBegun => StartRefused::NotBegun.into(),
-        StartAnswer::LeaseOver => StartRefused::LeaseOver.into(),
-        StartAnswer::EarlierProcessesAlive => StartRefused::EarlierProcessesAlive.into(),
-        StartAnswer::Registered(_) | StartAnswer::Settled => InstanceRefused::Over { process },
-        StartAnswer::Started => unreachable!("it was started"),
+        StartResponse::NotBegun => StartRefused::NotBegun.into(),
+        StartResponse::LeaseOver => StartRefused::LeaseOver.into(),
+        StartResponse::EarlierProcessesAlive => StartRefused::EarlierProcessesAlive.into(),
+        StartResponse::Registered(_) | StartResponse::Settled => InstanceRefused::Over { process },
+        StartResponse::Started => unreachable!("it was started"),
     }
 }

@@ -36,12 +36,13 @@ use self::instances::Watcher;
 pub use self::{
     instances::{InstanceClient, InstanceRefused, InstanceStarted},
     refused::{GuardianGone, StartRefused},
-    reports::{Report, Reports, ReportsError},
+    reports::{JobReport, Reports, ReportsError},
 };
 use crate::{
     clock::BootTime,
     protocol::{
-        NotIsolated, OutputPiece, OutputPlace, QuestionId, Stage, StartAnswer, StartSpec, ToGuardian,
+        NotIsolated, OutputPiece, OutputPlace, ProcessStage, QuestionId, StartResponse, StartSpec,
+        ToGuardian,
         frame::{self, FRAME_BYTES_MAX, FrameError},
         instance::{InstanceId, InstanceProcess, KeptInstance, Usage},
         key::ProcessKey,
@@ -51,20 +52,20 @@ use crate::{
 
 /// Gives orders to a guardian. Clones share the connection.
 #[derive(Debug, Clone)]
-pub struct Client(Arc<Shared>);
+pub struct Client(Arc<ClientState>);
 
 #[derive(Debug)]
-struct Shared {
+struct ClientState {
     last_question: AtomicU64,
     /// Encoded frames on their way to the guardian. Unbounded: it always reads, and callers wait for their
     /// answers.
     outgoing: Mutex<Option<mpsc::UnboundedSender<Vec<u8>>>>,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingCalls>,
 }
 
 /// The callers that wait for the guardian.
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingCalls {
     /// Whether the guardian is gone. Then new calls fail at once.
     gone: bool,
     answers: BTreeMap<QuestionId, oneshot::Sender<GuardianReply>>,
@@ -74,8 +75,8 @@ struct Waiting {
 #[derive(Debug)]
 enum GuardianReply {
     Begun,
-    Start(StartAnswer),
-    Register(Vec<(ProcessKey, Stage)>),
+    Start(StartResponse),
+    Register(Vec<(ProcessKey, ProcessStage)>),
     InstanceGone,
     Unlimited(Vec<Unlimited>),
     Output(Option<Vec<OutputPiece>>),
@@ -97,7 +98,7 @@ impl Client {
         let (reader, writer) = UnixStream::from_std(socket)?.into_split();
         let (outgoing, frames) = mpsc::unbounded_channel();
         tokio::spawn(write_frames(writer, frames));
-        let client = Self(Arc::new(Shared {
+        let client = Self(Arc::new(ClientState {
             last_question: AtomicU64::new(0),
             outgoing: Mutex::new(Some(outgoing)),
             waiting: Mutex::default(),
@@ -173,7 +174,7 @@ impl Client {
     pub fn start(
         &self,
         spec: StartSpec,
-    ) -> Result<impl Future<Output = Result<StartAnswer, GuardianGone>> + use<>, StartRefused> {
+    ) -> Result<impl Future<Output = Result<StartResponse, GuardianGone>> + use<>, StartRefused> {
         let id = self.next_question();
         self.start_by(id, &ToGuardian::Start { id, spec })
     }
@@ -202,7 +203,7 @@ impl Client {
     ///
     /// # Errors
     /// The guardian is gone.
-    pub async fn register(&self) -> Result<Vec<(ProcessKey, Stage)>, GuardianGone> {
+    pub async fn register(&self) -> Result<Vec<(ProcessKey, ProcessStage)>, GuardianGone> {
         match self.ask(|id| ToGuardian::List { id }).await? {
             GuardianReply::Register(entries) => Ok(entries),
             other => unreachable!("asked for the register, answered {other:?}"),
@@ -284,7 +285,7 @@ impl Client {
         &self,
         id: QuestionId,
         order: &ToGuardian,
-    ) -> Result<impl Future<Output = Result<StartAnswer, GuardianGone>> + use<>, StartRefused> {
+    ) -> Result<impl Future<Output = Result<StartResponse, GuardianGone>> + use<>, StartRefused> {
         let frame = encode(order)?;
         let client = self.clone();
         Ok(async move {
@@ -334,7 +335,7 @@ impl Client {
         self.0.last_question.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn waiting(&self) -> MutexGuard<'_, PendingCalls> {
         self.0.waiting.lock().expect("no holder panics")
     }
 }

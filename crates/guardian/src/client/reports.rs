@@ -6,7 +6,7 @@ use tokio::{io::AsyncReadExt, net::unix::OwnedReadHalf};
 
 use super::{Client, GuardianReply};
 use crate::protocol::{
-    EndReport, Inheritance, QuestionId, ToNode,
+    EndReport, InheritedJobs, QuestionId, ToNode,
     frame::{FrameError, Inbox},
     key::ProcessKey,
 };
@@ -22,15 +22,15 @@ pub struct Reports {
     reader: OwnedReadHalf,
     inbox: Inbox<ToNode>,
     buffer: Vec<u8>,
-    /// The question that [`Report::Begun`] is the reply. It is answered after the caller has handled that report.
+    /// The question that [`JobReport::Begun`] is the reply. It is answered after the caller has handled that report.
     begun: Option<QuestionId>,
 }
 
 /// Something that happened to jobs.
 #[derive(Debug)]
-pub enum Report {
+pub enum JobReport {
     /// An incarnation has begun. All other jobs of earlier ones are dead, and their keys are forgotten.
-    Begun(Inheritance),
+    Begun(InheritedJobs),
     /// A process has ended, and nothing of it is left.
     Ended { key: ProcessKey, report: EndReport },
 }
@@ -56,7 +56,7 @@ impl Reports {
     ///
     /// # Errors
     /// Nothing more can be read.
-    pub async fn next(&mut self) -> Result<Option<Report>, ReportsError> {
+    pub async fn next(&mut self) -> Result<Option<JobReport>, ReportsError> {
         if let Some(id) = self.begun.take() {
             self.answer(id, GuardianReply::Begun);
         }
@@ -82,14 +82,14 @@ impl Reports {
     }
 
     /// Delivers a response, or returns a report.
-    fn handle(&mut self, message: ToNode) -> Option<Report> {
+    fn handle(&mut self, message: ToNode) -> Option<JobReport> {
         match message {
             ToNode::Begun { id, inheritance } => {
                 self.client.waiting().in_instances.clear();
                 self.begun = Some(id);
-                return Some(Report::Begun(inheritance));
+                return Some(JobReport::Begun(inheritance));
             }
-            ToNode::Ended { key, report } => return Some(Report::Ended { key, report }),
+            ToNode::Ended { key, report } => return Some(JobReport::Ended { key, report }),
             ToNode::Start { id, answer } => self.answer(id, GuardianReply::Start(answer)),
             ToNode::Register { id, entries } => self.answer(id, GuardianReply::Register(entries)),
             ToNode::InstanceGone { id } => self.answer(id, GuardianReply::InstanceGone),

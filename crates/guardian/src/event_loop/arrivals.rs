@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Ending, EventLoop, purge::Spared};
+use super::{EventLoop, FinalAction, purge::PurgeExemption};
 use crate::{
     child::Child,
     clock::BootTime,
@@ -19,12 +19,12 @@ use crate::{
     link::Link,
     lock::Lock,
     log::log_line,
-    protocol::{Stage, hello::HelloReply},
+    protocol::{ProcessStage, hello::HelloReply},
     service::{
-        self, Arrival, Service,
-        handover::Handed,
+        self, NodeConnection, Service,
+        handover::OutgoingFiles,
         state::{SavedTries, State},
-        upgrade::{self, Failure},
+        upgrade::{self, UpgradeError},
     },
 };
 
@@ -77,10 +77,10 @@ impl EventLoop {
             return;
         }
         match self.service.as_mut().and_then(|service| service.receive(BootTime::now())) {
-            Some(Arrival::Node(node)) => self.serve(node),
+            Some(NodeConnection::Node(node)) => self.serve(node),
             // This is not its node, which is gone for good.
-            Some(Arrival::Newer { .. }) if self.awaits_successor => self.exit(),
-            Some(Arrival::Newer { node, program }) => self.upgrade(&node, program),
+            Some(NodeConnection::Newer { .. }) if self.awaits_successor => self.exit(),
+            Some(NodeConnection::Newer { node, program }) => self.upgrade(&node, program),
             None => {}
         }
     }
@@ -104,12 +104,12 @@ impl EventLoop {
         let Some(service) = &self.service else { return };
         match self.try_upgrade(service, node, &program) {
             Ok(never) => match never {},
-            Err(Failure::Unreadable) => {
+            Err(UpgradeError::Unreadable) => {
                 log_line(format_args!("ending all instances, because the new binary cannot continue them"));
-                self.ending = Some(Ending::Restart(service.restart(program, self.defaults.open_files)));
-                self.start_purge(Spared::Nothing);
+                self.ending = Some(FinalAction::Restart(service.restart(program, self.defaults.open_files)));
+                self.start_purge(PurgeExemption::Nothing);
             }
-            Err(Failure::System(error)) => {
+            Err(UpgradeError::System(error)) => {
                 service::refuse(node, format!("it cannot continue with the binary of the node: {error}"));
             }
         }
@@ -121,9 +121,9 @@ impl EventLoop {
         service: &Service,
         node: &UnixStream,
         program: &File,
-    ) -> Result<Infallible, Failure> {
-        let mut files = Handed::default();
-        let ended = self.register.list().into_iter().filter(|(_, stage)| *stage == Stage::Ended);
+    ) -> Result<Infallible, UpgradeError> {
+        let mut files = OutgoingFiles::default();
+        let ended = self.register.list().into_iter().filter(|(_, stage)| *stage == ProcessStage::Ended);
         let state = State {
             data: self.defaults.data.clone().into(),
             open_files: self.defaults.open_files,

@@ -76,13 +76,13 @@ pub(crate) struct EventLoop {
     /// To be done when the purge is over.
     after_purge: Vec<AfterPurge>,
     /// Set when the guardian has to end. It does when the purge is over.
-    ending: Option<Ending>,
+    ending: Option<FinalAction>,
     lock: Lock,
 }
 
 /// The last act of a guardian whose processes have all ended.
 #[derive(Debug)]
-pub(crate) enum Ending {
+pub(crate) enum FinalAction {
     Exit,
     Restart(Restart),
 }
@@ -153,7 +153,7 @@ impl EventLoop {
     ///
     /// # Errors
     /// A system call fails unexpectedly. The processes then end with the guardian.
-    pub(crate) fn run(mut self) -> io::Result<Ending> {
+    pub(crate) fn run(mut self) -> io::Result<FinalAction> {
         let mut buffer = vec![0; READ_BYTES];
         // The first turn finds the processes that ended while this process had another program.
         let mut events = vec![Source::Signals];

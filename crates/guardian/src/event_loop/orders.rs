@@ -6,7 +6,7 @@ use capstan_base::ids::{Incarnation, NodeId};
 
 use super::{
     EventLoop,
-    purge::{AfterPurge, Spared},
+    purge::{AfterPurge, PurgeExemption},
 };
 use crate::{
     cgroup::Cgroup,
@@ -15,10 +15,10 @@ use crate::{
     kept_tries::KeptTries,
     log::log_line,
     protocol::{
-        StartAnswer, StartSpec, StartStep, ToGuardian, ToNode,
+        StartResponse, StartSpec, StartStep, ToGuardian, ToNode,
         instance::{InstanceSpec, ProcessPlacement},
     },
-    work::Work,
+    work::WorkIdentity,
 };
 
 impl EventLoop {
@@ -43,7 +43,7 @@ impl EventLoop {
                 if self.kept_in.replace(directory.to_owned()).is_some_and(|earlier| earlier != directory) {
                     self.kept = KeptTries::default();
                 }
-                self.start_purge(if keeps { Spared::Steps } else { Spared::Tries });
+                self.start_purge(if keeps { PurgeExemption::Steps } else { PurgeExemption::Tries });
             }
             ToGuardian::Start { id, spec } => {
                 let answer = self.start(spec);
@@ -106,10 +106,10 @@ impl EventLoop {
             }
             ToGuardian::EndAll { id } => {
                 self.after_purge.push(AfterPurge::AllEnded { id });
-                self.start_purge(Spared::Nothing);
+                self.start_purge(PurgeExemption::Nothing);
             }
             ToGuardian::Isolate { id, user, directory } => {
-                let work = Work::prepare(&self.defaults.data, &user, directory.as_deref());
+                let work = WorkIdentity::prepare(&self.defaults.data, &user, directory.as_deref());
                 let answer = work.map(|work| self.defaults.work.insert(work).directory.clone());
                 self.send(&ToNode::Isolated { id, answer });
             }
@@ -122,7 +122,7 @@ impl EventLoop {
             ToGuardian::LimitLogs { bytes_max } => self.spool.set_budget(bytes_max),
             ToGuardian::WriteLog { key, pieces } => self.spool.write_whole(key, pieces),
             ToGuardian::FlushLogs { id } => self.spool.begin_flush(id),
-            ToGuardian::Remove { folder } => Work::remove(self.defaults.work.as_ref(), folder),
+            ToGuardian::Remove { folder } => WorkIdentity::remove(self.defaults.work.as_ref(), folder),
             ToGuardian::StopInstance { id, instance, grace } => {
                 let kill_at = BootTime::now().after(grace);
                 if let Some(answer) = self.instances.stop(instance, id, kill_at) {
@@ -133,19 +133,19 @@ impl EventLoop {
     }
 
     /// Starts a process of a job. If it cannot be made, reports its end before the response.
-    fn start(&mut self, spec: StartSpec) -> StartAnswer {
+    fn start(&mut self, spec: StartSpec) -> StartResponse {
         let key = spec.key;
         if let Err(answer) = self.register.vacant(&key) {
             return answer;
         }
         let Some(incarnation) = self.incarnation else {
-            return StartAnswer::NotBegun;
+            return StartResponse::NotBegun;
         };
         if self.purge.is_some() || !self.lease.permits(BootTime::now()) {
-            return StartAnswer::LeaseOver;
+            return StartResponse::LeaseOver;
         }
         if !self.has_lock() {
-            return StartAnswer::EarlierProcessesAlive;
+            return StartResponse::EarlierProcessesAlive;
         }
         self.kept.enter(&spec);
         match self.spawn(&incarnation, spec) {
@@ -157,7 +157,7 @@ impl EventLoop {
                 self.report_end(key, child::not_made(step, &error));
             }
         }
-        StartAnswer::Started
+        StartResponse::Started
     }
 
     fn spawn(&mut self, incarnation: &Incarnation, spec: StartSpec) -> Result<Child, (StartStep, io::Error)> {
@@ -171,15 +171,15 @@ impl EventLoop {
     }
 
     /// Starts a process of an instance. Reports its events so far before the response.
-    fn start_in_instance(&mut self, spec: &InstanceSpec) -> StartAnswer {
+    fn start_in_instance(&mut self, spec: &InstanceSpec) -> StartResponse {
         // A node has to make room on a full disk before it can store the number of its incarnation.
         let is_chore = spec.step.is_none() && spec.place == ProcessPlacement::Beside && self.purge.is_none();
         let unnumbered = is_chore.then_some(Incarnation { node: NodeId(0), boot: 0, nonce: 0 });
         let Some(incarnation) = self.incarnation.or(unnumbered) else {
-            return StartAnswer::NotBegun;
+            return StartResponse::NotBegun;
         };
         if !self.has_lock() {
-            return StartAnswer::EarlierProcessesAlive;
+            return StartResponse::EarlierProcessesAlive;
         }
         if let Some(service) = &mut self.service {
             service.note_instance_run();

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io, mem, time::Duration};
 use capstan_base::ids::Incarnation;
 use nix::unistd::Pid;
 
-use super::{Ending, EventLoop};
+use super::{EventLoop, FinalAction};
 use crate::{
     clock::BootTime,
     keeper::KeeperPool,
@@ -20,13 +20,13 @@ const SWEEP_EVERY: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Purge {
-    spared: Spared,
+    spared: PurgeExemption,
     pub(super) next_sweep: BootTime,
 }
 
 /// The processes that a purge spares. A later variant spares fewer, and replaces an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Spared {
+pub(super) enum PurgeExemption {
     /// The lease or a grace period ended. Only the jobs that depend on it end.
     Instances,
     /// The node is gone, or another incarnation begins. Of the processes of instances, only those with a step
@@ -62,12 +62,12 @@ impl EventLoop {
             match &mut self.service {
                 Some(service) => {
                     service.note_node_gone(now);
-                    self.start_purge(Spared::Steps);
+                    self.start_purge(PurgeExemption::Steps);
                 }
                 None => self.exit(),
             }
         } else if self.lock.is_held() && !self.lease.permits(now) && self.has_orphans()? {
-            self.start_purge(Spared::Instances);
+            self.start_purge(PurgeExemption::Instances);
         }
         if self.next_deadline(now).is_some_and(|at| at <= now) {
             for (key, child) in self.register.all_running_mut() {
@@ -75,13 +75,13 @@ impl EventLoop {
                     child.condemn();
                 }
             }
-            self.start_purge(Spared::Instances);
+            self.start_purge(PurgeExemption::Instances);
         }
         if self.service.as_mut().is_some_and(|service| service.tick(now)) {
             if self.awaits_successor {
                 self.exit();
             } else {
-                self.start_purge(Spared::Tries);
+                self.start_purge(PurgeExemption::Tries);
             }
         }
         Ok(())
@@ -89,8 +89,8 @@ impl EventLoop {
 
     /// Ends all processes, and then the guardian.
     pub(super) fn exit(&mut self) {
-        self.ending = Some(Ending::Exit);
-        self.start_purge(Spared::Nothing);
+        self.ending = Some(FinalAction::Exit);
+        self.start_purge(PurgeExemption::Nothing);
     }
 
     /// The first deadline of a job. While all jobs have a valid lease, none comes before its end, and this saves
@@ -105,11 +105,11 @@ impl EventLoop {
 
     /// Kills the jobs that end with their incarnation. [`EventLoop::sweep`] kills the rest, again and again until
     /// nothing is left.
-    pub(super) fn start_purge(&mut self, spared: Spared) {
-        if spared == Spared::Nothing {
+    pub(super) fn start_purge(&mut self, spared: PurgeExemption) {
+        if spared == PurgeExemption::Nothing {
             self.kept = KeptTries::default();
         }
-        if spared > Spared::Instances {
+        if spared > PurgeExemption::Instances {
             self.incarnation = None;
             self.keepers = KeeperPool::default();
             self.kept.detach(&self.lease, BootTime::now());
@@ -129,9 +129,9 @@ impl EventLoop {
         }
         purge.next_sweep = now.after(SWEEP_EVERY);
         let mut spared = match purge.spared {
-            Spared::Instances => self.instances.keepers(),
-            Spared::Steps => self.instances.kept_keepers(),
-            Spared::Tries | Spared::Nothing => BTreeSet::new(),
+            PurgeExemption::Instances => self.instances.keepers(),
+            PurgeExemption::Steps => self.instances.kept_keepers(),
+            PurgeExemption::Tries | PurgeExemption::Nothing => BTreeSet::new(),
         };
         spared.extend(
             self.register.running().filter_map(|(_, child)| child.pid().filter(|_| !child.is_condemned)),
@@ -164,15 +164,15 @@ impl EventLoop {
     }
 
     /// Whether nothing is left beside the spared processes.
-    fn is_purged(&self, spared: Spared) -> io::Result<bool> {
+    fn is_purged(&self, spared: PurgeExemption) -> io::Result<bool> {
         match spared {
-            Spared::Instances => self.jobs_are_gone(),
-            Spared::Steps => {
+            PurgeExemption::Instances => self.jobs_are_gone(),
+            PurgeExemption::Steps => {
                 let are_kept = self.instances.keepers() == self.instances.kept_keepers();
                 Ok(are_kept && self.jobs_are_gone()?)
             }
-            Spared::Tries => Ok(!self.instances.have_keepers() && self.jobs_are_gone()?),
-            Spared::Nothing => Ok(processes::has_no_children()),
+            PurgeExemption::Tries => Ok(!self.instances.have_keepers() && self.jobs_are_gone()?),
+            PurgeExemption::Nothing => Ok(processes::has_no_children()),
         }
     }
 
@@ -181,9 +181,9 @@ impl EventLoop {
         Ok(self.register.running().all(|(_, child)| !child.is_condemned) && !self.has_orphans()?)
     }
 
-    fn finish_purge(&mut self, spared: Spared) {
+    fn finish_purge(&mut self, spared: PurgeExemption) {
         self.purge = None;
-        if spared >= Spared::Tries {
+        if spared >= PurgeExemption::Tries {
             for answer in self.instances.clear() {
                 self.send(&answer);
             }

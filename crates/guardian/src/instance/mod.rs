@@ -21,10 +21,10 @@ use capstan_base::ids::Incarnation;
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
-use self::streams::{Kept, Streams};
+use self::streams::{InstanceStreams, PipeSink};
 pub(crate) use self::{
     saved::SavedInstance,
-    steps::{Ended, Steps},
+    steps::{StepEnd, Steps},
     streams::Slot,
 };
 use crate::{
@@ -32,7 +32,7 @@ use crate::{
     cgroup::{Cgroup, Cgroups},
     clock::BootTime,
     defaults::ProcessDefaults,
-    keeper::{self, Files, Isolation, KeeperPool, Plan, Survivors, Task},
+    keeper::{self, Files, Isolation, KeeperPool, ProgramPlan, Survivors, Task},
     output::Stream,
     processes::{self, has_ended},
     protocol::{
@@ -43,7 +43,7 @@ use crate::{
         },
     },
     recorder::Recorder,
-    signals::Order,
+    signals::KeeperOrder,
     usage::{self, ProcessTable},
 };
 
@@ -57,7 +57,7 @@ pub(crate) struct Instance {
     /// The highest number started.
     last_number: u32,
     steps: Steps,
-    streams: Streams,
+    streams: InstanceStreams,
     /// The directories of the outputs that its processes write to.
     outputs: BTreeSet<PathBuf>,
     cgroup: Option<Cgroup>,
@@ -214,10 +214,10 @@ impl Instance {
         for (pipe, kind) in kinds {
             let Some(pipe) = pipe else { continue };
             let kept = match &spec.output {
-                Output::Held => Kept::Tail(Tail::default()),
+                Output::Held => PipeSink::Tail(Tail::default()),
                 Output::Files(to) => {
                     self.outputs.insert(to.folder.clone());
-                    Kept::Files(recorder.feed(to.clone(), kind))
+                    PipeSink::Files(recorder.feed(to.clone(), kind))
                 }
             };
             slots.push(self.streams.add(pipe.into(), kept));
@@ -229,7 +229,7 @@ impl Instance {
             is_inside: matches!(spec.place, ProcessPlacement::Inside { .. }),
             runs: true,
             slots,
-            report: self.streams.add(report.into(), Kept::Tail(Tail::default())),
+            report: self.streams.add(report.into(), PipeSink::Tail(Tail::default())),
         };
         self.processes.insert(spec.process.number, main);
         Ok(())
@@ -247,8 +247,8 @@ impl Instance {
     /// Signals a process and its group.
     pub(crate) fn signal(&self, number: u32, signal: InstanceSignal) {
         let order = match signal {
-            InstanceSignal::Terminate => Order::Stop,
-            InstanceSignal::Kill => Order::Kill,
+            InstanceSignal::Terminate => KeeperOrder::Stop,
+            InstanceSignal::Kill => KeeperOrder::Kill,
         };
         if let Some(main) = self.processes.get(&number) {
             order.send(main.keeper());
@@ -282,7 +282,7 @@ impl Instance {
                 main.runs = false;
                 let end = self.end_of(&main, end, buffer);
                 if let Some(step) = main.step {
-                    self.steps.note_end(step, Ended { was_executed: main.was_executed, end: end.clone() });
+                    self.steps.note_end(step, StepEnd { was_executed: main.was_executed, end: end.clone() });
                 }
                 events.push((number, Event::Ended(end)));
             }
@@ -332,7 +332,7 @@ impl Instance {
     pub(crate) fn stop(&mut self, question: QuestionId, kill_at: BootTime) {
         if self.ended_for.is_none() {
             self.kill_at = Some(kill_at);
-            self.running_inside().for_each(|keeper| Order::Stop.send(keeper));
+            self.running_inside().for_each(|keeper| KeeperOrder::Stop.send(keeper));
         }
         self.ended_for.get_or_insert_default().push(question);
     }
@@ -351,7 +351,7 @@ impl Instance {
 
     fn kill(&mut self) {
         self.kill_at = None;
-        self.keepers().for_each(|keeper| Order::EndAll.send(keeper));
+        self.keepers().for_each(|keeper| KeeperOrder::EndAll.send(keeper));
     }
 
     /// The keepers of its own processes that run.
@@ -402,12 +402,17 @@ impl Instance {
         InstanceEnd { end, out_of_memory, held }
     }
 
-    fn plan(&self, defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &InstanceSpec) -> Plan {
+    fn plan(
+        &self,
+        defaults: &ProcessDefaults,
+        incarnation: &Incarnation,
+        spec: &InstanceSpec,
+    ) -> ProgramPlan {
         let cgroup_procs = match &spec.place {
             ProcessPlacement::Inside { .. } => self.cgroup.as_ref().map(Cgroup::procs).unwrap_or_default(),
             ProcessPlacement::Beside => Vec::new(),
         };
-        Plan {
+        ProgramPlan {
             parent: Pid::this().as_raw(),
             open_files: spec.open_files.map_or(defaults.open_files, |most| (most, most)),
             scratch: spec.folder.clone().into(),
@@ -428,14 +433,14 @@ impl Instance {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::captured::Captured;
+    use crate::captured::CapturedOutput;
 
     fn running(step: Option<StepId>, was_executed: bool) -> Main {
         Main { keeper: 7, step, was_executed, is_inside: true, runs: true, slots: vec![], report: 1 }
     }
 
     fn end(code: i32) -> InstanceEnd {
-        InstanceEnd { end: End::Exited(code), out_of_memory: false, held: Captured::default() }
+        InstanceEnd { end: End::Exited(code), out_of_memory: false, held: CapturedOutput::default() }
     }
 
     #[test]
@@ -445,8 +450,8 @@ mod tests {
         instance.processes.insert(1, running(Some(runs), true));
         instance.processes.insert(2, running(Some(starts), false));
         instance.processes.insert(3, running(None, true));
-        instance.steps.note_end(ended, Ended { was_executed: true, end: end(3) });
-        instance.steps.note_end(failed, Ended { was_executed: false, end: end(4) });
+        instance.steps.note_end(ended, StepEnd { was_executed: true, end: end(3) });
+        instance.steps.note_end(failed, StepEnd { was_executed: false, end: end(4) });
         assert_eq!(instance.replay(new, 10), None);
         assert!(instance.is_vacant(10), "the number was not used");
 

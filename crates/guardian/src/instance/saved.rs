@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Instance, Main, Steps,
-    streams::{SavedStreams, Streams},
+    streams::{InstanceStreams, SavedStreams},
 };
 use crate::{
     cgroup::Cgroup,
-    recorder::{Recorder, Written},
-    service::handover::{Handed, Handle, Received},
+    recorder::{RecordedStream, Recorder},
+    service::handover::{Handle, InheritedFiles, OutgoingFiles},
 };
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +33,8 @@ impl Instance {
     /// `written` comes from [`Recorder::flush`].
     pub(crate) fn save<'a>(
         &'a self,
-        written: &BTreeMap<u64, Written>,
-        files: &mut Handed<'a>,
+        written: &BTreeMap<u64, RecordedStream>,
+        files: &mut OutgoingFiles<'a>,
     ) -> SavedInstance {
         SavedInstance {
             note: self.note.clone(),
@@ -56,7 +56,7 @@ impl Instance {
     pub(crate) fn restore(
         saved: SavedInstance,
         recorder: &mut Recorder,
-        files: &mut Received,
+        files: &mut InheritedFiles,
     ) -> io::Result<Self> {
         let network = saved.network.map(|network| files.take(network)).transpose()?;
         Ok(Self {
@@ -64,7 +64,7 @@ impl Instance {
             processes: saved.processes.into_iter().collect(),
             last_number: saved.last_number,
             steps: saved.steps,
-            streams: Streams::restore(saved.streams, recorder, files)?,
+            streams: InstanceStreams::restore(saved.streams, recorder, files)?,
             outputs: saved.outputs.into_iter().collect(),
             cgroup: saved.cgroup,
             network: network.map(File::from),

@@ -15,7 +15,7 @@ use crate::{
 /// Also stored for another version of this binary (`service/state.rs`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Steps {
-    ended: BTreeMap<StepId, Ended>,
+    ended: BTreeMap<StepId, StepEnd>,
     /// The steps whose lines were added to the output.
     said: BTreeSet<StepId>,
     /// When the node first asked for the time of a step.
@@ -24,17 +24,17 @@ pub(crate) struct Steps {
 
 /// The end of the process of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ended {
+pub(crate) struct StepEnd {
     pub(crate) was_executed: bool,
     pub(crate) end: InstanceEnd,
 }
 
 impl Steps {
-    pub(super) fn end_of(&self, step: StepId) -> Option<&Ended> {
+    pub(super) fn end_of(&self, step: StepId) -> Option<&StepEnd> {
         self.ended.get(&step)
     }
 
-    pub(crate) fn note_end(&mut self, step: StepId, ended: Ended) {
+    pub(crate) fn note_end(&mut self, step: StepId, ended: StepEnd) {
         self.ended.insert(step, ended);
     }
 

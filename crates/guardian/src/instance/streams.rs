@@ -11,25 +11,25 @@ use serde::{Deserialize, Serialize};
 use crate::{
     captured::Tail,
     drain::{Drain, Sink},
-    keeper::Report,
-    recorder::{Feed, Recorder, Written},
-    service::handover::{Handed, Handle, Received},
+    keeper::KeeperReport,
+    recorder::{Feed, RecordedStream, Recorder},
+    service::handover::{Handle, InheritedFiles, OutgoingFiles},
 };
 
 /// The number of a pipe in its instance.
 pub(crate) type Slot = u64;
 
 #[derive(Debug, Default)]
-pub(super) struct Streams {
+pub(super) struct InstanceStreams {
     /// The open pipes, and the tails that [`Self::take_tail`] has not removed. Processes that have ended have
     /// some too, because their children may still write.
-    all: BTreeMap<Slot, Drain<Kept>>,
+    all: BTreeMap<Slot, Drain<PipeSink>>,
     last: Slot,
 }
 
 /// The destination of a pipe's bytes.
 #[derive(Debug)]
-pub(super) enum Kept {
+pub(super) enum PipeSink {
     Files(Feed),
     Tail(Tail),
 }
@@ -51,11 +51,11 @@ struct SavedStream {
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum SavedKept {
-    Files(Written),
+    Files(RecordedStream),
     Tail(Tail),
 }
 
-impl Sink for Kept {
+impl Sink for PipeSink {
     fn push(&mut self, read: &[u8]) {
         match self {
             Self::Files(feed) => feed.push(read),
@@ -64,8 +64,8 @@ impl Sink for Kept {
     }
 }
 
-impl Streams {
-    pub(super) fn add(&mut self, pipe: OwnedFd, kept: Kept) -> Slot {
+impl InstanceStreams {
+    pub(super) fn add(&mut self, pipe: OwnedFd, kept: PipeSink) -> Slot {
         self.last += 1;
         self.all.insert(self.last, Drain::new(pipe, kept));
         self.last
@@ -80,7 +80,7 @@ impl Streams {
         let Some(stream) = self.all.get_mut(&slot) else { return false };
         stream.read(buffer);
         // A tail stays until the end of its process is reported.
-        let goes_to_files = matches!(stream.sink(), Kept::Files(_));
+        let goes_to_files = matches!(stream.sink(), PipeSink::Files(_));
         if !stream.is_open() && goes_to_files {
             self.all.remove(&slot);
         }
@@ -89,26 +89,26 @@ impl Streams {
 
     /// Ends the last line of a pipe to files. Empty lines are dropped, so it may have its end already.
     pub(super) fn end_line(&mut self, slot: Slot) {
-        if let Some(Kept::Files(feed)) = self.all.get_mut(&slot).map(Drain::sink_mut) {
+        if let Some(PipeSink::Files(feed)) = self.all.get_mut(&slot).map(Drain::sink_mut) {
             feed.push(b"\n");
         }
     }
 
     /// The report of a keeper so far.
-    pub(super) fn report(&self, slot: Slot) -> Report {
+    pub(super) fn report(&self, slot: Slot) -> KeeperReport {
         match self.all.get(&slot).map(Drain::sink) {
-            Some(Kept::Tail(tail)) => Report::read(tail.bytes()),
-            _ => Report::default(),
+            Some(PipeSink::Tail(tail)) => KeeperReport::read(tail.bytes()),
+            _ => KeeperReport::default(),
         }
     }
 
     /// Removes a pipe, and returns its tail. A pipe to files has none, and stays.
     pub(super) fn take_tail(&mut self, slot: Slot) -> Tail {
-        if matches!(self.all.get(&slot).map(Drain::sink), Some(Kept::Files(_))) {
+        if matches!(self.all.get(&slot).map(Drain::sink), Some(PipeSink::Files(_))) {
             return Tail::default();
         }
         match self.all.remove(&slot).map(Drain::into_sink) {
-            Some(Kept::Tail(tail)) => tail,
+            Some(PipeSink::Tail(tail)) => tail,
             _ => Tail::default(),
         }
     }
@@ -116,15 +116,15 @@ impl Streams {
     /// `written` comes from [`Recorder::flush`].
     pub(super) fn save<'a>(
         &'a self,
-        written: &BTreeMap<u64, Written>,
-        files: &mut Handed<'a>,
+        written: &BTreeMap<u64, RecordedStream>,
+        files: &mut OutgoingFiles<'a>,
     ) -> SavedStreams {
-        let save = |(slot, stream): (&Slot, &'a Drain<Kept>)| SavedStream {
+        let save = |(slot, stream): (&Slot, &'a Drain<PipeSink>)| SavedStream {
             slot: *slot,
             pipe: stream.pipe().map(|pipe| files.add(pipe)),
             kept: match stream.sink() {
-                Kept::Files(feed) => SavedKept::Files(feed.written(written)),
-                Kept::Tail(tail) => SavedKept::Tail(tail.clone()),
+                PipeSink::Files(feed) => SavedKept::Files(feed.written(written)),
+                PipeSink::Tail(tail) => SavedKept::Tail(tail.clone()),
             },
         };
         SavedStreams { all: self.all.iter().map(save).collect(), last: self.last }
@@ -135,14 +135,14 @@ impl Streams {
     pub(super) fn restore(
         saved: SavedStreams,
         recorder: &mut Recorder,
-        files: &mut Received,
+        files: &mut InheritedFiles,
     ) -> io::Result<Self> {
         let mut all = BTreeMap::new();
         for SavedStream { slot, pipe, kept } in saved.all {
             let pipe = pipe.map(|pipe| files.take(pipe)).transpose()?;
             let kept = match kept {
-                SavedKept::Files(written) => Kept::Files(recorder.resume(written)),
-                SavedKept::Tail(tail) => Kept::Tail(tail),
+                SavedKept::Files(written) => PipeSink::Files(recorder.resume(written)),
+                SavedKept::Tail(tail) => PipeSink::Tail(tail),
             };
             all.insert(slot, Drain::resume(pipe, kept));
         }

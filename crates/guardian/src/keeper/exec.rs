@@ -32,7 +32,7 @@ use nix::{
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use super::{
-    Isolation, Plan,
+    Isolation, ProgramPlan,
     command_line::{CommandLine, c_string},
     rights::{self, Credentials},
     task::Files,
@@ -53,8 +53,8 @@ const EXECUTING: u8 = 0xff;
 static STACK: Mutex<[u8; 8 << 20]> = Mutex::new([0; _]);
 
 /// A program that can start without an allocation.
-struct Prepared<'a> {
-    plan: &'a Plan,
+struct PreparedProgram<'a> {
+    plan: &'a ProgramPlan,
     files: &'a Files,
     cgroups: Vec<File>,
     user: Option<Credentials>,
@@ -100,11 +100,16 @@ pub(super) fn fork_keeper() -> Result<ForkResult, Errno> {
 }
 
 /// Starts the program of an instance. Its keeper is new, and so has one thread.
-pub(super) fn start_in_copy(plan: &Plan, files: &Files, failures: &PipeWriter) -> Result<Pid, StartFailure> {
+pub(super) fn start_in_copy(
+    plan: &ProgramPlan,
+    files: &Files,
+    failures: &PipeWriter,
+) -> Result<Pid, StartFailure> {
     match fork_keeper().map_err(failed(StartStep::Spawn))? {
         ForkResult::Parent { child } => Ok(child),
         ForkResult::Child => {
-            let Err(failure) = Prepared::new(plan, files).and_then(|program| program.execute(failures));
+            let Err(failure) =
+                PreparedProgram::new(plan, files).and_then(|program| program.execute(failures));
             write_failure(failure, failures);
             process::exit(NOT_STARTED)
         }
@@ -112,8 +117,12 @@ pub(super) fn start_in_copy(plan: &Plan, files: &Files, failures: &PipeWriter) -
 }
 
 /// Starts the program of a job. Returns when it is executed, or its process has ended.
-pub(super) fn start_in_place(plan: &Plan, files: &Files, failures: &PipeWriter) -> Result<Pid, StartFailure> {
-    let program = Prepared::new(plan, files)?;
+pub(super) fn start_in_place(
+    plan: &ProgramPlan,
+    files: &Files,
+    failures: &PipeWriter,
+) -> Result<Pid, StartFailure> {
+    let program = PreparedProgram::new(plan, files)?;
     vfork(&|| program.execute(failures), failures)
 }
 
@@ -180,9 +189,9 @@ pub(crate) fn was_executed(written: &[u8]) -> bool {
     written == [EXECUTING]
 }
 
-impl<'a> Prepared<'a> {
+impl<'a> PreparedProgram<'a> {
     /// Also makes the scratch directory.
-    fn new(plan: &'a Plan, files: &'a Files) -> Result<Self, StartFailure> {
+    fn new(plan: &'a ProgramPlan, files: &'a Files) -> Result<Self, StartFailure> {
         let cgroups = plan.cgroup_procs.iter().map(|file| File::options().write(true).open(file));
         let cgroups = cgroups.collect::<io::Result<_>>().map_err(failed_io(StartStep::Limits))?;
         let user = Credentials::find(&plan.user)?;

@@ -31,12 +31,12 @@ use nix::{
 };
 
 use super::{
-    Files, Plan,
+    Files, ProgramPlan,
     exec::{self, failed, failed_io},
     rights::{self, Credentials},
 };
 use crate::{
-    containers::Withheld,
+    containers::DroppedRights,
     memory_file,
     processes::{self, has_ended},
     protocol::{StartFailure, StartSpec, StartStep, key::ProcessKey},
@@ -65,11 +65,11 @@ pub(super) struct Launcher {
 struct Scope {
     request: RequestId,
     user: OsString,
-    withheld: Withheld,
+    withheld: DroppedRights,
     open_files: (u64, u64),
 }
 
-pub(super) enum Forked {
+pub(super) enum ForkSide {
     InKeeper(Launcher),
     /// The caller must close all files of the keeper, and then call [`serve`].
     InLauncher(UnixStream),
@@ -82,7 +82,7 @@ pub(crate) fn request_of(spec: &StartSpec) -> Option<RequestId> {
 }
 
 impl Scope {
-    fn of(plan: &Plan) -> Option<Self> {
+    fn of(plan: &ProgramPlan) -> Option<Self> {
         // A launcher could not leave a cgroup.
         let request =
             plan.forkable_for.filter(|_| plan.cgroup_procs.is_empty() && plan.directory.is_empty())?;
@@ -93,7 +93,7 @@ impl Scope {
 impl Launcher {
     /// `None` if the plan does not allow it, or after any failure. The keeper then executes the program, which works
     /// or reports the cause.
-    pub(super) fn fork(plan: &Plan) -> Option<Forked> {
+    pub(super) fn fork(plan: &ProgramPlan) -> Option<ForkSide> {
         let scope = Scope::of(plan)?;
         let user = Credentials::find(&plan.user).ok()?;
         // A module of NSS may have started a thread.
@@ -105,23 +105,23 @@ impl Launcher {
             if confine(plan, user.as_ref(), keeper).is_err() {
                 process::exit(1);
             }
-            return Some(Forked::InLauncher(its_end));
+            return Some(ForkSide::InLauncher(its_end));
         };
         drop(its_end);
         let launcher = Self { pid: child, socket, user, scope };
         if launcher.wait_until_idle() {
-            return Some(Forked::InKeeper(launcher));
+            return Some(ForkSide::InKeeper(launcher));
         }
         launcher.end();
         None
     }
 
-    pub(super) fn can_serve(&self, plan: &Plan) -> bool {
+    pub(super) fn can_serve(&self, plan: &ProgramPlan) -> bool {
         Scope::of(plan).is_some_and(|scope| scope == self.scope) && !has_ended(self.pid)
     }
 
     /// Makes the scratch directory, and gives a try to this idle launcher.
-    pub(super) fn start(&self, plan: &Plan, files: &Files) -> Result<(), StartFailure> {
+    pub(super) fn start(&self, plan: &ProgramPlan, files: &Files) -> Result<(), StartFailure> {
         plan.make_scratch(self.user.as_ref()).map_err(failed_io(StartStep::Scratch))?;
         if let Some(user) = &self.user {
             rights::give_pipes(&files.streams, user.uid)?;
@@ -155,7 +155,7 @@ impl Launcher {
 }
 
 /// Leaves a new launcher the rights that an executed one has.
-fn confine(plan: &Plan, user: Option<&Credentials>, keeper: Pid) -> Result<(), StartFailure> {
+fn confine(plan: &ProgramPlan, user: Option<&Credentials>, keeper: Pid) -> Result<(), StartFailure> {
     let setup = failed(StartStep::Setup);
     setsid().map_err(&setup)?;
     rights::restrict(plan, user)?;

@@ -4,8 +4,8 @@
 //! becomes a child of the keeper, because the keeper is their subreaper. This holds for daemons too, with any
 //! session, name and environment. So the process tree alone shows which program a process belongs to.
 //!
-//! The guardian sends a task through a socket and orders as signals ([`Order`](crate::signals::Order)), and reads
-//! the end of the program from a pipe ([`Report`]). When nothing is left below it, the keeper of a job waits for
+//! The guardian sends a task through a socket and orders as signals ([`Order`](crate::signals::KeeperOrder)), and reads
+//! the end of the program from a pipe ([`KeeperReport`]). When nothing is left below it, the keeper of a job waits for
 //! the next job, and that of an instance exits. If the guardian dies, its keepers kill everything below them. If
 //! a keeper is killed, the guardian kills the processes that were below it.
 //!
@@ -38,7 +38,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::fork_server::main;
 pub(crate) use self::{
-    plan::{Isolation, Plan},
+    plan::{Isolation, ProgramPlan},
     pool::KeeperPool,
     rights::find_user,
     task::{Files, Survivors, Task},
@@ -57,7 +57,7 @@ pub(crate) struct Keeper {
 
 /// The end of a program, as its keeper reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ending {
+pub(crate) struct ProgramEnd {
     /// The exit code or signal, or the reason that the program never ran.
     pub(crate) end: End,
     /// Whether the program got SIGTERM while it ran.
@@ -66,11 +66,11 @@ pub(crate) struct Ending {
 
 /// The messages of a keeper so far.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Report {
+pub(crate) struct KeeperReport {
     /// Whether the program was executed.
     pub(crate) was_executed: bool,
     /// `None` while the program runs.
-    pub(crate) ending: Option<Ending>,
+    pub(crate) ending: Option<ProgramEnd>,
     /// Whether nothing is left below the keeper of a job, and it waits for the next one.
     pub(crate) is_idle: bool,
     pub(crate) is_scratch_removed: bool,
@@ -81,11 +81,11 @@ pub(crate) struct Report {
 #[derive(Debug, Serialize, Deserialize)]
 enum Message {
     Executed,
-    Ended(Ending),
+    Ended(ProgramEnd),
     Idle { is_scratch_removed: bool },
 }
 
-impl Report {
+impl KeeperReport {
     /// Reads everything that a keeper has written so far.
     pub(crate) fn read(mut written: &[u8]) -> Self {
         let mut report = Self::default();
@@ -109,17 +109,17 @@ mod tests {
 
     #[test]
     fn a_report_is_read_while_it_is_written() {
-        let ending = Ending { end: End::Exited(3), got_sigterm: true };
+        let ending = ProgramEnd { end: End::Exited(3), got_sigterm: true };
         let written: Vec<u8> = [Message::Executed, Message::Ended(ending)]
             .iter()
             .flat_map(|message| postcard::to_stdvec(message).unwrap())
             .collect();
         assert_eq!(written, [0, 1, 0, 6, 1], "later guardians read these bytes");
-        let executed = Report { was_executed: true, ..Report::default() };
-        assert_eq!(Report::read(&[]), Report::default());
+        let executed = KeeperReport { was_executed: true, ..KeeperReport::default() };
+        assert_eq!(KeeperReport::read(&[]), KeeperReport::default());
         for count in 1..written.len() {
-            assert_eq!(Report::read(&written[..count]), executed, "{count} bytes");
+            assert_eq!(KeeperReport::read(&written[..count]), executed, "{count} bytes");
         }
-        assert_eq!(Report::read(&written), Report { ending: Some(ending), ..executed });
+        assert_eq!(KeeperReport::read(&written), KeeperReport { ending: Some(ending), ..executed });
     }
 }

@@ -13,11 +13,11 @@ use nix::{fcntl::OFlag, unistd::geteuid};
 use serde::{Deserialize, Serialize};
 
 use super::rights::Credentials;
-use crate::{containers::Withheld, scratch};
+use crate::{containers::DroppedRights, scratch};
 
 /// A program, with its directories, limits and user.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Plan {
+pub(crate) struct ProgramPlan {
     /// The process id of the parent. The program must not run without it.
     pub(crate) parent: i32,
     /// Soft and hard limit of open files.
@@ -31,7 +31,7 @@ pub(crate) struct Plan {
     /// The user of the program; that of the guardian if empty.
     pub(crate) user: OsString,
     pub(crate) isolation: Isolation,
-    pub(crate) withheld: Withheld,
+    pub(crate) withheld: DroppedRights,
     /// The `cgroup.procs` files to which it writes `0`, to join their cgroups.
     pub(crate) cgroup_procs: Vec<OsString>,
     /// The program and its arguments.
@@ -55,7 +55,7 @@ pub(crate) enum Isolation {
     },
 }
 
-impl Plan {
+impl ProgramPlan {
     /// Makes the scratch directory and gives it to the user.
     pub(super) fn make_scratch(&self, user: Option<&Credentials>) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.scratch)?;

@@ -19,7 +19,7 @@ use nix::{
 use rustix::thread;
 
 use super::{
-    Plan,
+    ProgramPlan,
     command_line::c_string,
     exec::{failed, failed_io},
 };
@@ -90,7 +90,7 @@ pub(super) fn give_pipes(streams: &[OwnedFd], user: Uid) -> Result<(), StartFail
 }
 
 /// Leaves this process only the rights of the program, for good. It does not allocate.
-pub(super) fn restrict(plan: &Plan, user: Option<&Credentials>) -> Result<(), StartFailure> {
+pub(super) fn restrict(plan: &ProgramPlan, user: Option<&Credentials>) -> Result<(), StartFailure> {
     setrlimit(Resource::RLIMIT_NOFILE, plan.open_files.0, plan.open_files.1)
         .map_err(failed(StartStep::Setup))?;
     if let Some(user) = user {

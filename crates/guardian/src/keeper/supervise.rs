@@ -24,14 +24,14 @@ use nix::{
 };
 
 use super::{
-    Ending, Files, Message, Plan, Survivors, Task, exec,
-    launcher::{Forked, Launcher},
+    Files, Message, ProgramEnd, ProgramPlan, Survivors, Task, exec,
+    launcher::{ForkSide, Launcher},
 };
 use crate::{
     processes::{self, STOP_WAIT, has_ended},
     protocol::{End, StartFailure, StartStep},
     scratch,
-    signals::{self, Order},
+    signals::{self, KeeperOrder},
 };
 
 /// Serves the tasks that arrive at a socket, one after the other. In each forked launcher it closes the files of
@@ -40,7 +40,7 @@ pub(super) fn run(socket: UnixStream) -> io::Result<Option<UnixStream>> {
     // Not "capstan…": a keeper has to survive `pkill -9 capstan`, and then kills everything below it.
     prctl::set_name(c"process-keeper")?;
     prctl::set_child_subreaper(true)?;
-    prctl::set_pdeathsig(Order::EndAll.signal())?;
+    prctl::set_pdeathsig(KeeperOrder::EndAll.signal())?;
     // A program that signals the group of its parent must not reach other keepers.
     setpgid(Pid::this(), Pid::this())?;
     let signals =
@@ -50,9 +50,9 @@ pub(super) fn run(socket: UnixStream) -> io::Result<Option<UnixStream>> {
         if let Some(unfit) = launcher.take_if(|launcher| !launcher.can_serve(&plan)) {
             unfit.end();
         }
-        launcher = match launcher.map(Forked::InKeeper).or_else(|| Launcher::fork(&plan)) {
-            Some(Forked::InLauncher(socket)) => return Ok(Some(socket)),
-            Some(Forked::InKeeper(launcher)) => Some(launcher),
+        launcher = match launcher.map(ForkSide::InKeeper).or_else(|| Launcher::fork(&plan)) {
+            Some(ForkSide::InLauncher(socket)) => return Ok(Some(socket)),
+            Some(ForkSide::InKeeper(launcher)) => Some(launcher),
             None => None,
         };
         let mut report = ReportPipe { pipe, unsent: Vec::new() };
@@ -83,7 +83,7 @@ fn keep(
     let main = match main {
         Ok(main) => Some(main),
         Err(failure) => {
-            report.add(&Message::Ended(Ending { end: End::NotStarted(failure), got_sigterm: false }));
+            report.add(&Message::Ended(ProgramEnd { end: End::NotStarted(failure), got_sigterm: false }));
             return Ok(());
         }
     };
@@ -92,7 +92,7 @@ fn keep(
         *launcher = tree.wait(signals)?;
         if launcher.is_some() {
             let got_sigterm = tree.main.is_some_and(|main| main.got_sigterm);
-            tree.report.add(&Message::Ended(Ending { end: End::Exited(0), got_sigterm }));
+            tree.report.add(&Message::Ended(ProgramEnd { end: End::Exited(0), got_sigterm }));
             return Ok(());
         }
         while let Some(signal) = signals.read_signal()? {
@@ -201,7 +201,7 @@ impl Tree<'_> {
         main.read_all_failures(self.report);
         let status = processes::reap(main.pid)?;
         let end = exec::read_failure(&main.written).map_or_else(|| end_of(status), End::NotStarted);
-        self.report.add(&Message::Ended(Ending { end, got_sigterm: main.got_sigterm }));
+        self.report.add(&Message::Ended(ProgramEnd { end, got_sigterm: main.got_sigterm }));
         Ok(())
     }
 
@@ -227,12 +227,12 @@ impl Tree<'_> {
 
     /// Carries out the order that a signal stands for.
     fn obey(&mut self, signal: Signal) {
-        if signal == Order::EndAll.signal() {
+        if signal == KeeperOrder::EndAll.signal() {
             self.ends_all = true;
         }
         // A program that has ended by now was not stopped.
         let Some(main) = self.main.as_mut().filter(|main| !has_ended(main.pid)) else { return };
-        if signal == Order::Stop.signal() {
+        if signal == KeeperOrder::Stop.signal() {
             main.got_sigterm = true;
             if main.stops_all {
                 main.waits_until = Some(Instant::now() + STOP_WAIT);
@@ -240,7 +240,7 @@ impl Tree<'_> {
             } else {
                 processes::signal_group(main.pid, Signal::SIGTERM);
             }
-        } else if signal == Order::Kill.signal() {
+        } else if signal == KeeperOrder::Kill.signal() {
             processes::signal_group(main.pid, Signal::SIGKILL);
         }
     }
@@ -254,7 +254,7 @@ impl Main {
 
     /// Closes the keeper's copies of the streams: a reader must see their end when the program closes them.
     fn start(
-        plan: &mut Plan,
+        plan: &mut ProgramPlan,
         files: Files,
         survivors: Survivors,
         launcher: &mut Option<Launcher>,

@@ -12,7 +12,7 @@ use std::{
 use capstan_os::socket_files;
 use serde::{Deserialize, Serialize};
 
-use super::Plan;
+use super::ProgramPlan;
 use crate::memory_file;
 
 /// The fate of processes that outlive the program.
@@ -20,7 +20,7 @@ use crate::memory_file;
 pub(crate) enum Survivors {
     /// The keeper kills them: nothing outlives a job.
     Kill,
-    /// They run until [`EndAll`](crate::signals::Order::EndAll): a program of an instance may become a daemon.
+    /// They run until [`EndAll`](crate::signals::KeeperOrder::EndAll): a program of an instance may become a daemon.
     Keep,
 }
 
@@ -28,7 +28,7 @@ pub(crate) enum Survivors {
 #[derive(Debug)]
 pub(crate) struct Task {
     pub(crate) survivors: Survivors,
-    pub(crate) plan: Plan,
+    pub(crate) plan: ProgramPlan,
     pub(crate) files: Files,
 }
 

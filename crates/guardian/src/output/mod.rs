@@ -13,7 +13,7 @@ mod writer;
 pub use self::{
     lines::{LINE_BYTES_MAX, Lines},
     reader::{Cursor, Page, Query, exists, find, find_where, read_from},
-    record::{Record, Stream},
+    record::{OutputRecord, Stream},
     segments::{Bounds, remove_old},
     writer::Writer,
 };

@@ -9,7 +9,7 @@ use std::{
 use capstan_base::time::Timestamp;
 
 use super::{
-    record::{Record, Stream},
+    record::{OutputRecord, Stream},
     segments,
 };
 
@@ -35,7 +35,7 @@ pub struct Cursor {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     /// Oldest first.
-    pub records: Vec<Record>,
+    pub records: Vec<OutputRecord>,
     /// The place of the next line.
     pub next: Cursor,
     /// Whether there were no more lines.
@@ -65,7 +65,7 @@ pub fn find(folder: &Path, query: &Query) -> io::Result<Cursor> {
 pub fn find_where(
     folder: &Path,
     query: &Query,
-    mut is_wanted: impl FnMut(&Record) -> io::Result<bool>,
+    mut is_wanted: impl FnMut(&OutputRecord) -> io::Result<bool>,
 ) -> io::Result<Cursor> {
     let numbers = segments::list(folder)?;
     if let (Some(first), None, None) = (numbers.first(), query.since, query.tail) {
@@ -127,7 +127,7 @@ struct Lines {
 
 struct Line {
     /// `None` if the line is damaged.
-    record: Option<Record>,
+    record: Option<OutputRecord>,
     /// The place of the next line.
     end: u64,
 }
@@ -156,7 +156,7 @@ impl Iterator for Lines {
         // The rest after the last line end is not written completely yet.
         let complete = bytes.strip_suffix(b"\n")?;
         self.at += bytes.len() as u64;
-        Some(Ok(Line { record: Record::decode(&String::from_utf8_lossy(complete)), end: self.at }))
+        Some(Ok(Line { record: OutputRecord::decode(&String::from_utf8_lossy(complete)), end: self.at }))
     }
 }
 
@@ -167,8 +167,8 @@ mod tests {
     use super::*;
     use crate::output::{Bounds, Writer};
 
-    fn record(number: u64) -> Record {
-        Record {
+    fn record(number: u64) -> OutputRecord {
+        OutputRecord {
             at: Timestamp(number),
             stream: Stream::Stdout,
             version: None,
@@ -178,7 +178,7 @@ mod tests {
         }
     }
 
-    fn numbers(records: &[Record]) -> Vec<u64> {
+    fn numbers(records: &[OutputRecord]) -> Vec<u64> {
         records.iter().map(|record| record.at.0).collect()
     }
 
@@ -219,7 +219,7 @@ mod tests {
         let mut writer = Writer::open(folder.path(), bounds(100)).unwrap();
         for number in 10..40 {
             let stream = if number % 10 == 0 { Stream::Stderr } else { Stream::Stdout };
-            writer.append(&Record { stream, ..record(number) }).unwrap();
+            writer.append(&OutputRecord { stream, ..record(number) }).unwrap();
         }
         let first = |tail| {
             let query = Query { since: None, stream: Some(Stream::Stderr), tail: Some(tail) };

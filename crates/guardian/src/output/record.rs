@@ -16,7 +16,7 @@ pub enum Stream {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
+pub struct OutputRecord {
     pub at: Timestamp,
     pub stream: Stream,
     /// The version of the LRP that the instance ran.
@@ -29,7 +29,7 @@ pub struct Record {
     pub text: String,
 }
 
-impl Record {
+impl OutputRecord {
     /// Appends the line of the file, with its end.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let stream = match self.stream {
@@ -101,7 +101,7 @@ mod tests {
     fn lines_survive_the_file() {
         for source in ["APP", "", "my app/%41\n", "naïve\u{2028}"] {
             for text in ["", "hello  world ", "%20", "日本"] {
-                let record = Record {
+                let record = OutputRecord {
                     at: Timestamp(1_700_000_000_123_456_789),
                     stream: Stream::Stderr,
                     version: None,
@@ -113,7 +113,7 @@ mod tests {
                 record.encode(&mut line);
                 let line = String::from_utf8(line).unwrap();
                 assert_eq!(line.matches('\n').count(), 1, "{line:?}");
-                assert_eq!(Record::decode(line.strip_suffix('\n').unwrap()), Some(record));
+                assert_eq!(OutputRecord::decode(line.strip_suffix('\n').unwrap()), Some(record));
             }
         }
     }
@@ -126,7 +126,7 @@ mod tests {
             ("5 err,7,x,%20y A b c", Some(7), Some("x, y")),
         ];
         for (line, version, event) in cases {
-            let (record, mut encoded) = (Record::decode(line).unwrap(), Vec::new());
+            let (record, mut encoded) = (OutputRecord::decode(line).unwrap(), Vec::new());
             assert_eq!((record.version, record.event.as_deref(), &*record.text), (version, event, "b c"));
             record.encode(&mut encoded);
             assert_eq!(encoded, format!("{line}\n").as_bytes());
@@ -138,7 +138,7 @@ mod tests {
         for line in
             ["", "x out A b", "1 side A b", "1 out", "1 out %4", "1 out %ZZ b", "1 out A", "1 out,x A b"]
         {
-            assert_eq!(Record::decode(line), None, "{line:?}");
+            assert_eq!(OutputRecord::decode(line), None, "{line:?}");
         }
     }
 }

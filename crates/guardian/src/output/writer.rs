@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    record::Record,
+    record::OutputRecord,
     segments::{self, Bounds},
 };
 
@@ -45,7 +45,7 @@ impl Writer {
 
     /// # Errors
     /// The line cannot be written, or not completely.
-    pub fn append(&mut self, record: &Record) -> io::Result<()> {
+    pub fn append(&mut self, record: &OutputRecord) -> io::Result<()> {
         self.turn_over(SystemTime::now())?;
         let mut line = Vec::new();
         record.encode(&mut line);

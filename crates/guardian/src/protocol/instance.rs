@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::process::End;
-use crate::{captured::Captured, output::Stream};
+use crate::{captured::CapturedOutput, output::Stream};
 
 /// The guid of an instance: a UUID, never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -144,7 +144,7 @@ pub struct OwnLines {
     pub stream: Stream,
     /// Any number of lines, each with its end.
     pub text: String,
-    /// The [event](crate::output::Record::event) of the first line.
+    /// The [event](crate::output::OutputRecord::event) of the first line.
     pub event: Option<String>,
     /// Lines with the same key are added only once, so that a restarted node does not repeat them.
     pub once: Option<(InstanceId, StepId)>,
@@ -166,7 +166,7 @@ pub struct InstanceEnd {
     /// Whether the kernel has killed any process of the instance because the instance was out of memory.
     pub out_of_memory: bool,
     /// The output of the process, if [`Output::Held`].
-    pub held: Captured,
+    pub held: CapturedOutput,
 }
 
 /// The resources of this machine that an instance uses.

@@ -16,8 +16,8 @@ use capstan_base::{ids::Incarnation, isolation::Unlimited};
 use serde::{Deserialize, Serialize};
 
 pub use self::process::{
-    Cut, End, EndReport, Inheritance, Limits, Origin, OutputPiece, OutputPlace, StartFailure, StartSpec,
-    StartStep,
+    End, EndReport, InheritedJobs, KillReason, Limits, OutputPiece, OutputPlace, StartContext, StartFailure,
+    StartSpec, StartStep,
 };
 use self::{
     instance::{
@@ -106,16 +106,16 @@ pub enum ToNode {
     /// The incarnation has begun, and only the spared processes of earlier ones are alive.
     Begun {
         id: QuestionId,
-        inheritance: Inheritance,
+        inheritance: InheritedJobs,
     },
     Start {
         id: QuestionId,
-        answer: StartAnswer,
+        answer: StartResponse,
     },
     /// Every registered key, in order. The end of a process is reported before it is listed as ended.
     Register {
         id: QuestionId,
-        entries: Vec<(ProcessKey, Stage)>,
+        entries: Vec<(ProcessKey, ProcessStage)>,
     },
     /// A process has ended, and nothing of it is left.
     Ended {
@@ -187,7 +187,7 @@ pub enum NotIsolated {
 
 /// The state of a registered process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stage {
+pub enum ProcessStage {
     /// Its end was not reported yet.
     Running,
     /// Its end was reported, and not acknowledged yet.
@@ -196,11 +196,11 @@ pub enum Stage {
 
 /// The response to [`ToGuardian::Start`]. Only the first one means that a process was started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StartAnswer {
+pub enum StartResponse {
     /// A process was made. If it cannot execute its program, its end has the reason.
     Started,
     /// The key is registered.
-    Registered(Stage),
+    Registered(ProcessStage),
     /// The key was registered, and its end was acknowledged.
     Settled,
     /// No incarnation has begun.

@@ -9,7 +9,7 @@ use super::{
     instance::Resources,
     key::{ProcessKey, TryKey},
 };
-use crate::{captured::Captured, output::Stream};
+use crate::{captured::CapturedOutput, output::Stream};
 
 /// A process to start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,30 +56,30 @@ impl StartSpec {
         }
     }
 
-    pub fn origin(&self) -> Origin {
-        Origin { program: self.program.clone(), directory: self.directory.clone().unwrap_or_default() }
+    pub fn origin(&self) -> StartContext {
+        StartContext { program: self.program.clone(), directory: self.directory.clone().unwrap_or_default() }
     }
 }
 
 /// The words for the error of a process that cannot start. It belongs to the saved state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub struct StartContext {
     pub program: String,
     pub directory: String,
 }
 
 /// What a guardian has kept of the jobs of earlier incarnations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Inheritance {
+pub struct InheritedJobs {
     /// `None` if the guardian ends with its node.
     pub guardian: Option<GuardianId>,
     /// Whether an earlier incarnation had the same id. Only then are its workspaces still of use.
     pub is_continued: bool,
     /// They may have ended.
-    pub tries: BTreeMap<ProcessKey, Origin>,
+    pub tries: BTreeMap<ProcessKey, StartContext>,
 }
 
-impl Inheritance {
+impl InheritedJobs {
     pub fn try_keys(&self) -> impl Iterator<Item = TryKey> {
         self.tries.keys().filter_map(|key| match key {
             ProcessKey::Try(key) => Some(*key),
@@ -121,12 +121,12 @@ pub struct OutputPiece {
 pub struct EndReport {
     pub end: End,
     /// `None` if the guardian did not end the process.
-    pub cut: Option<Cut>,
+    pub cut: Option<KillReason>,
     pub started_at: Timestamp,
     /// The time at which the guardian noticed the end.
     pub finished_at: Timestamp,
-    pub stdout: Captured,
-    pub stderr: Captured,
+    pub stdout: CapturedOutput,
+    pub stderr: CapturedOutput,
     /// Whether the process left no file, and its scratch directory is gone. Then it has no result.
     pub is_scratch_removed: bool,
 }
@@ -174,7 +174,7 @@ pub enum StartStep {
 
 /// The reason for which the guardian ended a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Cut {
+pub enum KillReason {
     /// The node asked it to stop, and it got SIGTERM.
     Stopped,
     /// The node asked it to stop. It outlived its grace and got SIGKILL.

@@ -18,7 +18,7 @@ const GREETING_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(super) struct Door {
+pub(super) struct NodeListener {
     listener: UnixListener,
     stage: Stage,
 }
@@ -40,7 +40,7 @@ pub(super) struct Caller {
     pub(super) hello: Vec<u8>,
 }
 
-impl Door {
+impl NodeListener {
     /// `listener` must not block.
     pub(super) fn new(listener: UnixListener) -> Self {
         Self { listener, stage: Stage::Open }
@@ -55,7 +55,7 @@ impl Door {
         }
     }
 
-    /// When [`Door::tick`] has something to do.
+    /// When [`NodeListener::tick`] has something to do.
     pub(super) fn due_at(&self) -> Option<BootTime> {
         match self.stage {
             Stage::Open => None,
@@ -106,7 +106,7 @@ impl Door {
     }
 }
 
-impl AsFd for Door {
+impl AsFd for NodeListener {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn callers_are_received_in_turn_and_slow_ones_do_not_block_the_door() {
         let data = tempfile::tempdir().unwrap();
-        let mut door = Door::new(socket::listen(data.path()).unwrap());
+        let mut door = NodeListener::new(socket::listen(data.path()).unwrap());
         let now = BootTime(7);
         assert!(door.receive(now).is_none(), "no node has connected");
         let mut first = socket::connect(data.path()).unwrap();

@@ -21,19 +21,19 @@ pub(crate) struct Handle(u32);
 
 /// The files to hand over.
 #[derive(Debug, Default)]
-pub(crate) struct Handed<'a>(Vec<BorrowedFd<'a>>);
+pub(crate) struct OutgoingFiles<'a>(Vec<BorrowedFd<'a>>);
 
 /// The files that this binary got.
 #[derive(Debug)]
-pub(crate) struct Received(Vec<Option<OwnedFd>>);
+pub(crate) struct InheritedFiles(Vec<Option<OwnedFd>>);
 
-impl<'a> Handed<'a> {
+impl<'a> OutgoingFiles<'a> {
     pub(crate) fn add(&mut self, file: BorrowedFd<'a>) -> Handle {
         self.0.push(file);
         Handle(u32::try_from(self.0.len() - 1).expect("a process has fewer open files"))
     }
 
-    /// Puts all files into a socket. The other end gets them with [`Received::of`], even if `socket` is
+    /// Puts all files into a socket. The other end gets them with [`InheritedFiles::of`], even if `socket` is
     /// closed by then.
     ///
     /// # Errors
@@ -45,7 +45,7 @@ impl<'a> Handed<'a> {
     }
 }
 
-impl Received {
+impl InheritedFiles {
     /// Takes all files from a socket whose other end is closed.
     ///
     /// # Errors
@@ -87,13 +87,13 @@ mod tests {
         let locked = File::create(folder.path().join("lock")).unwrap();
         locked.lock().unwrap();
         let pipes: Vec<_> = (0..FILES_MAX).map(|_| pipe().unwrap()).collect();
-        let mut handed = Handed::default();
+        let mut handed = OutgoingFiles::default();
         let handles: Vec<Handle> = pipes.iter().map(|(reader, _)| handed.add(reader.as_fd())).collect();
         let lock = handed.add(locked.as_fd());
         let (sender, receiver) = UnixStream::pair().unwrap();
         handed.send(&sender).unwrap();
         drop((sender, locked));
-        let mut received = Received::of(&receiver).unwrap();
+        let mut received = InheritedFiles::of(&receiver).unwrap();
 
         let other = File::open(folder.path().join("lock")).unwrap();
         let lock = received.take(lock).unwrap();

@@ -33,9 +33,9 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use self::{
-    door::{Caller, Door},
-    handover::{Handed, Handle, Received},
-    origin::Origin,
+    door::{Caller, NodeListener},
+    handover::{Handle, InheritedFiles, OutgoingFiles},
+    origin::GuardianCommand,
     upgrade::Restart,
 };
 use crate::{
@@ -51,9 +51,9 @@ pub const NODE_WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct Service {
-    door: Door,
+    door: NodeListener,
     data: PathBuf,
-    origin: Origin,
+    origin: GuardianCommand,
     node_wait: Duration,
     /// When the instances end unless a node begins; `None` while one has begun.
     wait_until: Option<BootTime>,
@@ -65,14 +65,14 @@ pub(crate) struct Service {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedService {
     listener: Handle,
-    origin: Origin,
+    origin: GuardianCommand,
     node_wait: Duration,
     wait_until: Option<BootTime>,
 }
 
 /// A node that this guardian has to serve.
 #[derive(Debug)]
-pub(crate) enum Arrival {
+pub(crate) enum NodeConnection {
     Node(UnixStream),
     /// The node runs another program, which this guardian has to run too.
     Newer {
@@ -87,11 +87,11 @@ impl Service {
     /// # Errors
     /// The directory cannot be used.
     pub(crate) fn listen(data: &Path, node_wait: Duration) -> io::Result<Self> {
-        let (origin, door) = (Origin::of_this_process()?, Door::new(socket::listen(data)?));
+        let (origin, door) = (GuardianCommand::of_this_process()?, NodeListener::new(socket::listen(data)?));
         Ok(Self { door, data: data.to_owned(), origin, node_wait, wait_until: None, rest: None })
     }
 
-    pub(crate) fn save<'a>(&'a self, files: &mut Handed<'a>) -> SavedService {
+    pub(crate) fn save<'a>(&'a self, files: &mut OutgoingFiles<'a>) -> SavedService {
         SavedService {
             listener: files.add(self.door.as_fd()),
             origin: self.origin.clone(),
@@ -102,9 +102,9 @@ impl Service {
 
     /// # Errors
     /// The listener was not handed over.
-    pub(crate) fn restore(data: &Path, saved: SavedService, files: &mut Received) -> io::Result<Self> {
+    pub(crate) fn restore(data: &Path, saved: SavedService, files: &mut InheritedFiles) -> io::Result<Self> {
         let SavedService { listener, origin, node_wait, wait_until } = saved;
-        let door = Door::new(UnixListener::from(files.take(listener)?));
+        let door = NodeListener::new(UnixListener::from(files.take(listener)?));
         Ok(Self { door, data: data.to_owned(), origin, node_wait, wait_until, rest: None })
     }
 
@@ -153,11 +153,11 @@ impl Service {
     }
 
     /// Receives the next caller without waiting. Refuses a caller that it cannot serve.
-    pub(crate) fn receive(&mut self, now: BootTime) -> Option<Arrival> {
+    pub(crate) fn receive(&mut self, now: BootTime) -> Option<NodeConnection> {
         let Caller { socket, hello } = self.door.receive(now)?;
         match self.program_for(&socket, &hello) {
-            Ok(None) => Some(Arrival::Node(socket)),
-            Ok(Some(program)) => Some(Arrival::Newer { node: socket, program }),
+            Ok(None) => Some(NodeConnection::Node(socket)),
+            Ok(Some(program)) => Some(NodeConnection::Newer { node: socket, program }),
             Err(reason) => {
                 refuse(&socket, reason);
                 None

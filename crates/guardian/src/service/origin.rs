@@ -13,13 +13,13 @@ use crate::protocol::hello::ProgramId;
 
 /// Also stored for another version of this binary (`state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Origin {
+pub(crate) struct GuardianCommand {
     pub(super) program: OsString,
     /// With the name of the program.
     pub(super) arguments: Vec<OsString>,
 }
 
-impl Origin {
+impl GuardianCommand {
     pub(super) fn of_this_process() -> io::Result<Self> {
         let arguments: Vec<OsString> = env::args_os().collect();
         let running = ProgramId::running()?;

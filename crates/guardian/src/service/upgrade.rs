@@ -20,7 +20,7 @@ use nix::{
 };
 
 use super::{
-    handover::{Handed, Received},
+    handover::{InheritedFiles, OutgoingFiles},
     state::State,
 };
 use crate::{capabilities, memory_file};
@@ -36,13 +36,13 @@ const ANSWER_MS: u16 = 10_000;
 
 /// The reason that another program has not taken over.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum UpgradeError {
     /// The other program does not understand the state.
     Unreadable,
     System(io::Error),
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for UpgradeError {
     fn from(error: io::Error) -> Self {
         Self::System(error)
     }
@@ -52,16 +52,20 @@ impl From<io::Error> for Failure {
 ///
 /// Only the main thread may call it: the kernel ends the other threads, and signals the children of an ended
 /// thread. The new program gets the pending signals, and the mask that blocks them.
-pub(crate) fn replace(program: &File, state: &State, files: &Handed<'_>) -> Result<Infallible, Failure> {
+pub(crate) fn replace(
+    program: &File,
+    state: &State,
+    files: &OutgoingFiles<'_>,
+) -> Result<Infallible, UpgradeError> {
     let state = memory_file::with(&state.encode())?;
     if capabilities::are_inherited() && !confirms(program, DROPS_CAPABILITIES, &state)? {
         // After a downgrade, every job would inherit them. This is the only change that a failure leaves.
         capabilities::give_up().map_err(io::Error::from)?;
     }
     if !confirms(program, CAN_READ, &state)? {
-        return Err(Failure::Unreadable);
+        return Err(UpgradeError::Unreadable);
     }
-    let mut last = Handed::default();
+    let mut last = OutgoingFiles::default();
     last.add(state.as_fd());
     let (sender, receiver) = UnixStream::pair()?;
     files.send(&sender)?;
@@ -74,9 +78,9 @@ pub(crate) fn replace(program: &File, state: &State, files: &Handed<'_>) -> Resu
 }
 
 /// Takes over from a program that has called [`replace`].
-pub(crate) fn take_over() -> io::Result<(State, Received)> {
+pub(crate) fn take_over() -> io::Result<(State, InheritedFiles)> {
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let mut files = Received::of(&socket)?;
+    let mut files = InheritedFiles::of(&socket)?;
     release_stdin()?;
     let state = files.take_last().ok_or_else(|| io::Error::other("no state was handed over"))?;
     Ok((State::read(File::from(state))?, files))

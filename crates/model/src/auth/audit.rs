@@ -29,14 +29,14 @@ const WHAT_BYTES_MAX: usize = 1_000;
 
 /// The range of records that are kept, by number: without gaps, from the cluster's first on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trail {
+pub struct AuditRange {
     first: u64,
     next: u64,
 }
 
 /// One change by one caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
+pub struct AuditRow {
     /// One more than that of the record before it.
     pub number: u64,
     /// The log index of the change.
@@ -96,12 +96,12 @@ pub struct AuditFilter {
 /// Some records, the newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    pub records: Vec<Record>,
+    pub records: Vec<AuditRow>,
     /// The last record that was read, if there may be more: where to continue.
     pub next: Option<u64>,
 }
 
-impl Trail {
+impl AuditRange {
     /// The number of the oldest record that is kept.
     pub fn first(self) -> u64 {
         self.first
@@ -174,7 +174,7 @@ pub fn page(rows: &dyn RowReader, wanted: &AuditFilter, limit: usize) -> Result<
             continue;
         }
         if records.len() == limit {
-            next = records.last().map(|last: &Record| last.number);
+            next = records.last().map(|last: &AuditRow| last.number);
             break;
         }
         records.push(record);
@@ -185,14 +185,14 @@ pub fn page(rows: &dyn RowReader, wanted: &AuditFilter, limit: usize) -> Result<
 /// Finds the callers who made changes. Remembers the records of the last log entry, because it may have a
 /// thousand changes.
 pub(crate) struct Callers<'a> {
-    trail: Trail,
+    trail: AuditRange,
     rows: &'a dyn RowReader,
     /// The index of the last entry, and its records.
-    entry: Option<(u64, Vec<Record>)>,
+    entry: Option<(u64, Vec<AuditRow>)>,
 }
 
 impl<'a> Callers<'a> {
-    pub(crate) fn new(trail: Trail, rows: &'a dyn RowReader) -> Self {
+    pub(crate) fn new(trail: AuditRange, rows: &'a dyn RowReader) -> Self {
         Self { trail, rows, entry: None }
     }
 
@@ -211,7 +211,7 @@ impl<'a> Callers<'a> {
 }
 
 /// The records of the changes in one log entry, in their order.
-fn of_entry(trail: Trail, rows: &dyn RowReader, index: u64) -> Result<Vec<Record>, LoadError> {
+fn of_entry(trail: AuditRange, rows: &dyn RowReader, index: u64) -> Result<Vec<AuditRow>, LoadError> {
     let mut from = first_number(trail.first..trail.next, |number| {
         let key = record_key(number);
         // A record without a row was removed after the view was taken, and so were all records before it.
@@ -237,17 +237,17 @@ fn of_entry(trail: Trail, rows: &dyn RowReader, index: u64) -> Result<Vec<Record
 }
 
 impl AuditFilter {
-    fn matches(&self, record: &Record) -> bool {
+    fn matches(&self, record: &AuditRow) -> bool {
         self.caller.as_deref().is_none_or(|caller| *caller == *record.caller)
             && self.operation.is_none_or(|operation| operation == record.operation)
     }
 }
 
-fn read(key: &[u8], value: &[u8]) -> Result<Record, LoadError> {
+fn read(key: &[u8], value: &[u8]) -> Result<AuditRow, LoadError> {
     let number = number_of(key)?;
     let (index, RecordRow { at, caller, token, operation, what, with_names }) =
         rows::decode_archive(key, value)?;
-    Ok(Record { number, index, at, caller, token, operation, what, with_names })
+    Ok(AuditRow { number, index, at, caller, token, operation, what, with_names })
 }
 
 fn number_of(key: &[u8]) -> Result<u64, LoadError> {

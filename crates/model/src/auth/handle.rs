@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    Auth, AuthCommand, AuthEvent, AuthPolicy, Author, Caller, CreateToken, Denied, DeniedBecause, Operation,
+    Auth, AuthCommand, AuthEvent, AuthPolicy, Author, Caller, CreateToken, Denial, DeniedBecause, Operation,
     PolicyChange, issuers,
     policy::{check_role, checked_roles, invalid},
     projects, sign_in,
@@ -26,7 +26,7 @@ pub(crate) fn admit(state: &State, author: &Author, command: &Command) -> Result
     }
     let Some(operation) = Operation::of(command) else {
         let because = DeniedBecause::Internal;
-        return Err(Denied { caller: caller.name, operation: Operation::Administer, because }.into());
+        return Err(Denial { caller: caller.name, operation: Operation::Administer, because }.into());
     };
     let authorised = projects::authorise_command(state, &caller, operation, author.acl.as_ref(), command);
     sometimes!("a caller has lost a permission when the command is applied", authorised.is_err());

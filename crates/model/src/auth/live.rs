@@ -6,9 +6,9 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{
     AuthPolicy, Author, Caller, Credential, NotAuthenticated,
-    audit::Trail,
+    audit::AuditRange,
     operation::{Operation, only_monitor},
-    sign_in::Origin,
+    sign_in::SessionOrigin,
     token::{Token, TokenId},
 };
 use crate::{
@@ -24,8 +24,8 @@ pub struct Auth {
     /// Tokens that expire, in the order in which they do.
     by_end: OrdSet<(Timestamp, TokenId)>,
     /// The origins of those tokens that are sessions or codes.
-    origins: OrdMap<TokenId, Origin>,
-    pub(super) trail: Trail,
+    origins: OrdMap<TokenId, SessionOrigin>,
+    pub(super) trail: AuditRange,
 }
 
 /// A change of tokens or the policy.
@@ -33,7 +33,7 @@ pub struct Auth {
 pub enum AuthEvent {
     TokenCreated(Arc<Token>),
     /// A session or a code was created.
-    ChildCreated(Arc<Token>, Origin),
+    ChildCreated(Arc<Token>, SessionOrigin),
     /// A token was revoked or has expired.
     TokenRemoved {
         id: TokenId,
@@ -76,12 +76,12 @@ impl Auth {
     }
 
     /// The origin of a session or a code; `None` for other tokens.
-    pub fn origin(&self, id: TokenId) -> Option<&Origin> {
+    pub fn origin(&self, id: TokenId) -> Option<&SessionOrigin> {
         self.origins.get(&id)
     }
 
     /// The origins of all sessions and codes, by id.
-    pub(super) fn origins(&self) -> impl Iterator<Item = (TokenId, &Origin)> {
+    pub(super) fn origins(&self) -> impl Iterator<Item = (TokenId, &SessionOrigin)> {
         self.origins.iter().map(|(id, origin)| (*id, origin))
     }
 
@@ -92,7 +92,7 @@ impl Auth {
     }
 
     /// The range of audit records that are kept.
-    pub fn trail(&self) -> Trail {
+    pub fn trail(&self) -> AuditRange {
         self.trail
     }
 
@@ -112,7 +112,9 @@ impl Auth {
             Credential::None => Ok(Caller::default()),
             Credential::Token(id) => match self.tokens.get(&id) {
                 None => Err(NotAuthenticated::NoSuchToken),
-                Some(_) if self.origin(id).is_some_and(Origin::is_code) => Err(NotAuthenticated::NoSuchToken),
+                Some(_) if self.origin(id).is_some_and(SessionOrigin::is_code) => {
+                    Err(NotAuthenticated::NoSuchToken)
+                }
                 Some(token) => check_expiry(token, now).map(|()| token.caller()),
             },
             // These credentials are valid for everything under `/v1`.
@@ -210,7 +212,7 @@ impl Auth {
         for (id, origin) in self.origins() {
             sink.replace(&origin_key(id), None, Some(origin));
         }
-        Trail::default().replace_with(self.trail, sink);
+        AuditRange::default().replace_with(self.trail, sink);
     }
 }
 

@@ -34,7 +34,7 @@ pub mod token;
 pub use self::{
     acl::{Acl, AclEntry, AclOperation},
     audit::RecordDenial,
-    authorise::{Denied, DeniedBecause, authorise, sufficient_roles},
+    authorise::{Denial, DeniedBecause, authorise, sufficient_roles},
     caller::{Author, Caller, Credential, NotAuthenticated},
     command::{AuthCommand, CreateToken, RecordExec},
     live::{Auth, AuthEvent},

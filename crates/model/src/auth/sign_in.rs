@@ -27,7 +27,7 @@ pub const CHILDREN_MAX: usize = 100;
 
 /// The origin of a session or a code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub struct SessionOrigin {
     /// The token whose rights it has. The session or code ends with that token at the latest.
     pub parent: TokenId,
     /// For a code: the end of the session that it opens. `None` for a session.
@@ -54,7 +54,7 @@ pub struct OpenSession {
     pub hash: SecretHash,
 }
 
-impl Origin {
+impl SessionOrigin {
     pub fn is_code(&self) -> bool {
         self.opens_until.is_some()
     }
@@ -68,7 +68,7 @@ pub(super) fn create_code(
     let by = auth.token(create.by).ok_or(NotAuthenticated::NoSuchToken)?;
     check_expiry(by, now)?;
     let origin = auth.origin(by.id);
-    if origin.is_some_and(Origin::is_code) {
+    if origin.is_some_and(SessionOrigin::is_code) {
         return Err(NotAuthenticated::NoSuchToken.into());
     }
     let parent = origin.map_or(by.id, |origin| origin.parent);
@@ -82,7 +82,7 @@ pub(super) fn create_code(
     if replaced.is_none() && auth.tokens_len() >= TOKENS_MAX {
         return Err(Rejection::TooMany { what: "tokens".to_owned(), count_max: TOKENS_MAX as u64 });
     }
-    let origin = Origin { parent, opens_until: Some(ends_at(SESSION_MAX)) };
+    let origin = SessionOrigin { parent, opens_until: Some(ends_at(SESSION_MAX)) };
     let created = child(auth, by, create.id, create.hash, (now, ends_at(CODE_MAX)), origin)?;
     Ok((CommandOutput::TokenCreated { id: create.id }, replaced.into_iter().chain([created]).collect()))
 }
@@ -96,7 +96,7 @@ pub(super) fn open_session(
     check_expiry(code, now)?;
     let origin = auth.origin(code.id).ok_or(NotAuthenticated::NoSuchToken)?;
     let ends_at = origin.opens_until.ok_or(NotAuthenticated::NoSuchToken)?;
-    let session = Origin { opens_until: None, ..*origin };
+    let session = SessionOrigin { opens_until: None, ..*origin };
     let opened = child(auth, code, open.id, open.hash, (now, ends_at), session)?;
     let used = AuthEvent::TokenRemoved { id: code.id };
     let events = if mutant!("code-works-again") { vec![opened] } else { vec![used, opened] };
@@ -110,7 +110,7 @@ fn child(
     id: TokenId,
     hash: SecretHash,
     (created_at, ends_at): (Timestamp, Timestamp),
-    origin: Origin,
+    origin: SessionOrigin,
 ) -> Result<AuthEvent, Rejection> {
     if auth.token(id).is_some() {
         return Err(Rejection::TokenExists { id });

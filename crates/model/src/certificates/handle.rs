@@ -6,7 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Attempts, Config, HostRecord, Issued, PublicKeys, Setup, Source, host_secret, keys_secret,
+    Attempts, CertificateOrigin, Config, HostRecord, IssuedCertificate, PublicKeys, Setup, host_secret,
+    keys_secret,
     plan::{self, back_off},
 };
 use crate::{
@@ -33,17 +34,23 @@ pub enum CertificateCommand {
     /// Changes nothing if there are keys.
     SetKeys { public: PublicKeys, private: SealedValue },
     /// Precedes each attempt. Refused unless one is due.
-    Begin { host: String, source: Source },
+    Begin { host: String, source: CertificateOrigin },
     Fail {
         host: String,
-        source: Source,
+        source: CertificateOrigin,
         error: String,
         /// The wait that the CA asks for. Since version 6.
         #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
         retry_after: Duration,
     },
     /// `lifetime` counts from now, so that a wrong log time causes no early renewals.
-    Store { host: String, source: Source, expires_at: Timestamp, lifetime: Duration, pem: SealedValue },
+    Store {
+        host: String,
+        source: CertificateOrigin,
+        expires_at: Timestamp,
+        lifetime: Duration,
+        pem: SealedValue,
+    },
     /// See [`plan::unused`].
     Forget { hosts: Vec<String> },
     /// Moves the renewal of the certificate with this expiry, as the CA suggests. Since version 6.
@@ -95,7 +102,8 @@ pub(crate) fn handle(
     command: &CertificateCommand,
 ) -> Result<Vec<CertificateEvent>, Rejection> {
     let all = &state.certificates;
-    let is_wanted = |host: &str, source: &Source| plan::source(state, host).as_ref() == Some(source);
+    let is_wanted =
+        |host: &str, source: &CertificateOrigin| plan::source(state, host).as_ref() == Some(source);
     Ok(match command {
         CertificateCommand::Configure { config, lost_keys } => configure(state, config.as_ref(), lost_keys),
         CertificateCommand::Retry { host } => {
@@ -144,16 +152,18 @@ pub(crate) fn handle(
             }
             sometimes!("a certificate is renewed", all.issued(host).is_some_and(|old| old.source == *source));
             let renew_at = (!source.is_own()).then(|| at.after((*lifetime / 3 * 2).max(back_off(1))));
-            let issued = Some(Issued { source: source.clone(), expires_at: *expires_at, renew_at });
+            let issued =
+                Some(IssuedCertificate { source: source.clone(), expires_at: *expires_at, renew_at });
             let now = Some(Arc::new(HostRecord { issued, attempts: None }));
             vec![pem.put(state, at, host_secret(host))?, CertificateEvent::Host { host: host.clone(), now }]
         }
         CertificateCommand::Forget { hosts } => hosts.iter().flat_map(|host| forget(state, host)).collect(),
         CertificateCommand::Reschedule { host, expires_at, wait } => {
-            let is_meant = |issued: &&Issued| issued.expires_at == *expires_at && issued.source.is_acme();
+            let is_meant =
+                |issued: &&IssuedCertificate| issued.expires_at == *expires_at && issued.source.is_acme();
             Vec::from_iter(all.issued(host).filter(is_meant).map(|issued| {
                 sometimes!("the CA moves a renewal");
-                let issued = Some(Issued { renew_at: Some(at.after(*wait)), ..issued.clone() });
+                let issued = Some(IssuedCertificate { renew_at: Some(at.after(*wait)), ..issued.clone() });
                 let now = Some(Arc::new(HostRecord { issued, ..(*all.by_host[host]).clone() }));
                 CertificateEvent::Host { host: host.clone(), now }
             }))
@@ -169,7 +179,8 @@ fn configure(state: &State, config: Option<&Config>, lost_keys: &[KeyId]) -> Vec
     let mut events = vec![setup(config, all.keys().filter(|_| !is_ca_lost))];
     events.extend(is_ca_lost.then(|| delete(keys_secret())));
     for (host, record) in all.iter() {
-        let is_internal = record.issued.as_ref().is_some_and(|issued| issued.source == Source::Internal);
+        let is_internal =
+            record.issued.as_ref().is_some_and(|issued| issued.source == CertificateOrigin::Internal);
         if is_lost(host_secret(host)) || (is_ca_lost && is_internal) {
             events.extend(forget(state, host));
         } else if record.attempts.is_some() && (is_ca_lost || config != all.config()) {

@@ -1,6 +1,6 @@
 //! The configuration of the ingress, and one certificate for each of its hosts.
 //!
-//! The leader gets each certificate from its [`Source`], and stores it with its key as a *managed* secret, which no
+//! The leader gets each certificate from its [`CertificateOrigin`], and stores it with its key as a *managed* secret, which no
 //! caller and no process can name. The rows here have only public facts
 //! (`docs/design/adr/0059-the-leader-orders-certificates.md`).
 
@@ -31,7 +31,7 @@ pub const OWN_PREFIX: &str = "ingress/own/";
 
 /// Where a certificate comes from. A host gets a new one whenever this changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Source {
+pub enum CertificateOrigin {
     Acme { directory: String },
     Internal,
     Own { secret: SecretName, revision: u64, changed_at: Timestamp },
@@ -56,13 +56,13 @@ pub struct Setup {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRecord {
     /// The certificate in [`host_secret`].
-    pub issued: Option<Issued>,
+    pub issued: Option<IssuedCertificate>,
     pub attempts: Option<Attempts>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Issued {
-    pub source: Source,
+pub struct IssuedCertificate {
+    pub source: CertificateOrigin,
     /// As the certificate says.
     pub expires_at: Timestamp,
     /// In log time; `None` for an own certificate.
@@ -72,7 +72,7 @@ pub struct Issued {
 /// The attempts at one source since the last success.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempts {
-    pub source: Source,
+    pub source: CertificateOrigin,
     pub count: u32,
     /// Whether the last one has no result.
     pub is_open: bool,
@@ -96,7 +96,7 @@ pub fn host_secret(host: &str) -> SecretName {
     SecretName::managed(&format!("hosts/{host}"))
 }
 
-impl Source {
+impl CertificateOrigin {
     pub fn is_acme(&self) -> bool {
         matches!(self, Self::Acme { .. })
     }
@@ -116,11 +116,11 @@ impl Certificates {
         self.setup.as_ref()?.keys.as_ref()
     }
 
-    pub fn issued(&self, host: &str) -> Option<&Issued> {
+    pub fn issued(&self, host: &str) -> Option<&IssuedCertificate> {
         self.by_host.get(host)?.issued.as_ref()
     }
 
-    pub fn attempts(&self, host: &str, source: &Source) -> Option<&Attempts> {
+    pub fn attempts(&self, host: &str, source: &CertificateOrigin) -> Option<&Attempts> {
         self.by_host.get(host)?.attempts.as_ref().filter(|attempts| attempts.source == *source)
     }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{CERTIFICATES_MAX, HostRecord, Issued, OWN_PREFIX, Source};
+use super::{CERTIFICATES_MAX, CertificateOrigin, HostRecord, IssuedCertificate, OWN_PREFIX};
 use crate::{
     ingress::{PROXY, routes},
     machine::{state::State, versions},
@@ -41,7 +41,8 @@ pub(super) fn retry_at(
 ) -> Timestamp {
     let asked = if mutant!("retry-after-ignored") { Duration::ZERO } else { asked.min(RETRY_AFTER_LONGEST) };
     let in_use = state.certificates.issued(host).filter(|_| state.allows(versions::V6));
-    let Some(&Issued { expires_at, renew_at, .. }) = in_use.filter(|_| !mutant!("waits-beyond-expiry"))
+    let Some(&IssuedCertificate { expires_at, renew_at, .. }) =
+        in_use.filter(|_| !mutant!("waits-beyond-expiry"))
     else {
         return at.after(wait.max(asked));
     };
@@ -65,12 +66,12 @@ pub fn hosts(state: &State) -> BTreeSet<String> {
 }
 
 /// `None` while the ingress is disabled.
-pub fn source(state: &State, host: &str) -> Option<Source> {
+pub fn source(state: &State, host: &str) -> Option<CertificateOrigin> {
     let config = state.certificates.config()?;
     let own = |name: &str| {
         let name = format!("{OWN_PREFIX}{name}");
         let value = state.secrets.get(&name)?;
-        Some(Source::Own {
+        Some(CertificateOrigin::Own {
             secret: name.parse().ok()?,
             revision: value.revision,
             changed_at: value.changed_at,
@@ -78,12 +79,12 @@ pub fn source(state: &State, host: &str) -> Option<Source> {
     };
     own(host)
         .or_else(|| own(&format!("_.{}", host.split_once('.')?.1)))
-        .or_else(|| config.is_internal(host).then_some(Source::Internal))
-        .or_else(|| Some(Source::Acme { directory: config.acme_directory.clone() }))
+        .or_else(|| config.is_internal(host).then_some(CertificateOrigin::Internal))
+        .or_else(|| Some(CertificateOrigin::Acme { directory: config.acme_directory.clone() }))
 }
 
 /// The earliest log time of the next attempt; `None` if there will be none.
-pub fn next_attempt(state: &State, host: &str, source: &Source) -> Option<Timestamp> {
+pub fn next_attempt(state: &State, host: &str, source: &CertificateOrigin) -> Option<Timestamp> {
     let all = &state.certificates;
     match (all.attempts(host, source), all.issued(host)) {
         (Some(attempts), _) => Some(attempts.next_at),
@@ -102,7 +103,7 @@ pub fn proxies_ready_at(state: &State) -> Option<Timestamp> {
 }
 
 /// The attempts to begin, those with the fewest failures first.
-pub fn due(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<(String, Source)> {
+pub fn due(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<(String, CertificateOrigin)> {
     if state.is_held() || state.certificates.keys().is_none() {
         return Vec::new();
     }

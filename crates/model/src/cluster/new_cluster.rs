@@ -34,20 +34,20 @@ pub const RAISED_BY: u64 = 1 << 40;
 
 /// The row of a held cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unreleased {
+pub struct ClusterHold {
     /// Log time of the restore.
     pub since: Timestamp,
 }
 
 /// One part of the change. Its events follow from the state after the parts before it.
-pub(crate) type Part = fn(&State, Timestamp, &NewCluster) -> Vec<Event>;
+pub(crate) type ResetStage = fn(&State, Timestamp, &NewCluster) -> Vec<Event>;
 
-static PARTS: [Part; 8] =
+static PARTS: [ResetStage; 8] =
     [found, end_nodes, forget_guardians, undrain, replace_members, take_over, renew_lrps, fail_tasks];
 
 /// The parts of the change in their order. None if the id or the key of the only member belongs to another or
 /// a removed node, or if there was no cluster.
-pub(crate) fn parts(state: &State, new: &NewCluster) -> &'static [Part] {
+pub(crate) fn parts(state: &State, new: &NewCluster) -> &'static [ResetStage] {
     let is_legal = state.cluster.is_some() && members::may_belong_to(state, new.node, new.key);
     if is_legal { &PARTS } else { &[] }
 }
@@ -56,7 +56,7 @@ fn found(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
     let founded = state.cluster.map(|old| {
         let id = if mutant!("cluster-id-kept") { old.id } else { new.cluster };
         // A held cluster that loses its majority stays held.
-        let unreleased = state.unreleased.or(new.is_held.then_some(Unreleased { since: at }));
+        let unreleased = state.unreleased.or(new.is_held.then_some(ClusterHold { since: at }));
         Event::NewCluster { cluster: Cluster { id, version: old.version, founded_at: at }, unreleased }
     });
     founded.into_iter().collect()
@@ -133,7 +133,7 @@ pub(crate) fn release(state: &State, at: Timestamp) -> (CommandOutput, Vec<Event
 pub(crate) fn evolve(
     state: &mut State,
     cluster: Cluster,
-    unreleased: Option<Unreleased>,
+    unreleased: Option<ClusterHold>,
     sink: &mut RowSink,
 ) {
     cluster::evolve(&mut state.cluster, cluster, sink);

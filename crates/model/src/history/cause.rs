@@ -5,13 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    JobNews, NodeNews, NodeStep, PublicEvent, Recorded, RequestNews, SecretNews, TaskNews, TaskState,
+    JobNews, NodeNews, NodeStep, PublicEvent, RecordedEvent, RequestNews, SecretNews, TaskNews, TaskState,
     VariableNews,
 };
 use crate::{
     auth::audit,
     machine::{
-        command::{Command, Condition},
+        command::{Command, WriteCondition},
         rows::{LoadError, RowReader},
         state::State,
     },
@@ -19,7 +19,7 @@ use crate::{
         lrp::{
             command::{Apply, Desire, LrpCommand, UpdateDesired},
             definition::Update,
-            desired::Desired,
+            desired::DesiredRecord,
             event::LrpEvent,
             rollout::{Rules, UpdateNews, UpdateStep},
         },
@@ -39,7 +39,7 @@ impl<'a> Causes<'a> {
 
     /// The caller who caused an event. `None` if the cluster caused it by itself, if the caller had no name,
     /// or if the audit does not name exactly one caller.
-    pub fn caller_of(&mut self, recorded: &Recorded) -> Result<Option<Arc<str>>, LoadError> {
+    pub fn caller_of(&mut self, recorded: &RecordedEvent) -> Result<Option<Arc<str>>, LoadError> {
         let commands = match &recorded.event {
             PublicEvent::Request(
                 RequestNews::Created { user: by, .. }
@@ -68,10 +68,10 @@ impl<'a> Causes<'a> {
 fn command_for(event: &PublicEvent) -> Option<Command> {
     Some(match event {
         PublicEvent::Variable(VariableNews::Set { name, .. }) => {
-            Command::PutVariable { name: name.clone(), value: Bytes::new(), condition: Condition::Any }
+            Command::PutVariable { name: name.clone(), value: Bytes::new(), condition: WriteCondition::Any }
         }
         PublicEvent::Variable(VariableNews::Deleted { name }) => {
-            Command::DeleteVariable { name: name.clone(), condition: Condition::Any }
+            Command::DeleteVariable { name: name.clone(), condition: WriteCondition::Any }
         }
         PublicEvent::Node(NodeNews { incarnation, step }) => match step {
             NodeStep::Drained => Command::DrainNode { node: incarnation.node },
@@ -123,7 +123,7 @@ fn apply_for(event: &PublicEvent) -> Option<Command> {
 fn of_lrp(event: &LrpEvent) -> Option<LrpCommand> {
     Some(match event {
         LrpEvent::DesiredCreated(desired) => {
-            let Desired { guid, definition, changeable, .. } = (**desired).clone();
+            let DesiredRecord { guid, definition, changeable, .. } = (**desired).clone();
             LrpCommand::Desire(Arc::new(Desire { guid, definition, changeable, draw: 0 }))
         }
         LrpEvent::DesiredChanged { after, .. } => {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{
     EventId, PublicEvent, event_key,
-    read::{Recorded, decode},
+    read::{RecordedEvent, decode},
 };
 use crate::{
     ids::RequestId,
@@ -47,7 +47,7 @@ pub enum EventPlace {
 #[derive(Debug, Clone, PartialEq)]
 pub struct FoundEvents {
     /// The newest first. There may be fewer than wanted, or none, although others follow.
-    pub events: Vec<Recorded>,
+    pub events: Vec<RecordedEvent>,
     /// The older events are those before this one; `None` if there are none.
     pub older: Option<EventId>,
     /// The newer events are those after this one; `None` if there are none yet.
@@ -109,7 +109,7 @@ pub fn find_events(
 fn first_event(
     rows: &dyn RowReader,
     range: &Range<u64>,
-    is_reached: impl Fn(&Recorded) -> bool,
+    is_reached: impl Fn(&RecordedEvent) -> bool,
 ) -> Result<u64, LoadError> {
     first_number(range.clone(), |number| {
         let key = event_key(number);
@@ -139,7 +139,7 @@ struct Search<'a, W> {
 
 impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
     /// The next wanted events in one direction, in the order of that direction.
-    fn walk(&mut self, direction: Direction, limit: usize) -> Result<Vec<Recorded>, LoadError> {
+    fn walk(&mut self, direction: Direction, limit: usize) -> Result<Vec<RecordedEvent>, LoadError> {
         let (mut found, mut rows_left, mut bytes_left) = (Vec::new(), ROWS_MAX, FOUND_BYTES);
         let mut read = 0;
         while found.len() < limit && rows_left > 0 && bytes_left > 0 && read < READ_BYTES {
@@ -186,7 +186,7 @@ impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
         }
     }
 
-    fn note(&mut self, direction: Direction, event: &Recorded) {
+    fn note(&mut self, direction: Direction, event: &RecordedEvent) {
         match direction {
             Direction::Back => {
                 self.seen.start = event.number;

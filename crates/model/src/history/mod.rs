@@ -27,7 +27,7 @@ pub use self::{
         JobNews, JobTry, NodeNews, NodeStep, PublicEvent, RequestNews, SecretNews, TaskHead, TaskNews,
         TaskState, TriggerNews, VariableNews, VolumeLeft,
     },
-    read::{Recorded, events_from, first_after},
+    read::{RecordedEvent, events_from, first_after},
     trim::{TRIMMED_MAX, trim_below},
 };
 use crate::{

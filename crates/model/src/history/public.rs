@@ -9,7 +9,7 @@ use crate::{
     machine::{encoding::added, event::Event, state::State, versions},
     processes::{
         lrp::{event::LrpEvent, guid::Guid},
-        task::{Phase, Task, TaskEvent},
+        task::{Task, TaskEvent, TaskPhase},
         volumes::{VolumeName, instance},
     },
     requests::{
@@ -18,7 +18,7 @@ use crate::{
         job::JobState,
         request::RequestState,
         shortened,
-        triggers::{Missed, TriggerEvent},
+        triggers::{MissedRuns, TriggerEvent},
     },
     secrets::{SecretName, SecretsEvent},
 };
@@ -184,7 +184,7 @@ pub enum VariableNews {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TriggerNews {
     Fired { trigger: Arc<str>, request: RequestId },
-    Missed { trigger: Arc<str>, missed: Missed },
+    Missed { trigger: Arc<str>, missed: MissedRuns },
 }
 
 /// A secret was set or deleted.
@@ -399,12 +399,12 @@ impl TaskHead {
 }
 
 impl TaskState {
-    fn of(phase: &Phase) -> Self {
+    fn of(phase: &TaskPhase) -> Self {
         match phase {
-            Phase::Pending => Self::Pending,
-            Phase::Running { .. } => Self::Running,
-            Phase::Completed(_) => Self::Completed,
-            Phase::Resolving(_) => Self::Resolving,
+            TaskPhase::Pending => Self::Pending,
+            TaskPhase::Running { .. } => Self::Running,
+            TaskPhase::Completed(_) => Self::Completed,
+            TaskPhase::Resolving(_) => Self::Resolving,
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::{
 
 /// A public event that was recorded.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Recorded {
+pub struct RecordedEvent {
     /// The number of its row, one higher than that of the event before it.
     pub number: u64,
     pub id: EventId,
@@ -18,7 +18,7 @@ pub struct Recorded {
 }
 
 /// The first `limit` public events from this number on.
-pub fn events_from(rows: &dyn RowReader, from: u64, limit: usize) -> Result<Vec<Recorded>, LoadError> {
+pub fn events_from(rows: &dyn RowReader, from: u64, limit: usize) -> Result<Vec<RecordedEvent>, LoadError> {
     let end = Key::new(Table::Event).end();
     rows.scan(&event_key(from), &end, limit).iter().map(|(key, row)| decode(key, row)).collect()
 }
@@ -44,16 +44,16 @@ fn is_behind(event: EventId, id: EventId) -> bool {
     event > id
 }
 
-pub(super) fn event(rows: &dyn RowReader, number: u64) -> Result<Recorded, LoadError> {
+pub(super) fn event(rows: &dyn RowReader, number: u64) -> Result<RecordedEvent, LoadError> {
     let key = event_key(number);
     let missing = || LoadError::Contradiction { reason: format!("event {number} has no row") };
     decode(&key, &rows.get(&key).ok_or_else(missing)?)
 }
 
-pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<Recorded, LoadError> {
+pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<RecordedEvent, LoadError> {
     let mut parts = KeyReader::new(key);
     let number = parts.u64()?;
     parts.end()?;
     let (index, EventRow { ordinal, at, event }) = rows::decode_archive(key, value)?;
-    Ok(Recorded { number, id: EventId { index, ordinal }, at, event: event.into() })
+    Ok(RecordedEvent { number, id: EventId { index, ordinal }, at, event: event.into() })
 }

@@ -9,9 +9,9 @@ use super::{
     public::{JobNews, NodeNews, PublicEvent, RequestNews, TaskNews, VariableNews},
 };
 use crate::processes::lrp::{
-    actual::{Actual, ActualKey, Presence},
+    actual::{ActualKey, ActualRecord, Presence},
     definition::Definition,
-    desired::{ChangeableRow, Desired},
+    desired::{ChangeableRow, DesiredRecord},
     event::LrpEvent,
     guid::ProcessGuid,
     rollout::UpdateNews,
@@ -21,12 +21,12 @@ use crate::processes::lrp::{
 /// A released variant must never change; new ones go at the end.
 #[derive(Serialize, Deserialize)]
 pub(super) enum StoredEvent {
-    DesiredCreated(Head, ChangeableRow),
-    DesiredChanged(Head, Change<ChangeableRow>),
-    DesiredRemoved(Head, ChangeableRow),
-    ActualCreated(ActualKey, Presence, Arc<Actual>),
-    ActualChanged(ActualKey, Presence, Change<Arc<Actual>>),
-    ActualRemoved(ActualKey, Presence, Arc<Actual>),
+    DesiredCreated(LrpHead, ChangeableRow),
+    DesiredChanged(LrpHead, Change<ChangeableRow>),
+    DesiredRemoved(LrpHead, ChangeableRow),
+    ActualCreated(ActualKey, Presence, Arc<ActualRecord>),
+    ActualChanged(ActualKey, Presence, Change<Arc<ActualRecord>>),
+    ActualRemoved(ActualKey, Presence, Arc<ActualRecord>),
     Task(TaskNews),
     Request(RequestNews),
     Job(JobNews),
@@ -34,8 +34,8 @@ pub(super) enum StoredEvent {
     Variable(VariableNews),
     /// An update has changed the definition too.
     DesiredReplaced {
-        before: (Head, ChangeableRow),
-        after: (Head, ChangeableRow),
+        before: (LrpHead, ChangeableRow),
+        after: (LrpHead, ChangeableRow),
     },
     Updated(UpdateNews),
     /// An event of a record that has or had a later version than the first one.
@@ -51,7 +51,7 @@ pub(super) enum StoredEvent {
 
 /// The parts of a desired LRP that most changes leave as they are.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(super) struct LrpHead {
     guid: ProcessGuid,
     definition: Arc<Definition>,
 }
@@ -81,16 +81,16 @@ impl From<PublicEvent> for StoredEvent {
 impl StoredEvent {
     fn of_lrp(event: LrpEvent) -> Self {
         match event {
-            LrpEvent::DesiredCreated(desired) => Self::DesiredCreated(Head::of(&desired), desired.row()),
+            LrpEvent::DesiredCreated(desired) => Self::DesiredCreated(LrpHead::of(&desired), desired.row()),
             LrpEvent::DesiredChanged { before, after } if before.definition != after.definition => {
-                let row = |desired: &Desired| (Head::of(desired), desired.row());
+                let row = |desired: &DesiredRecord| (LrpHead::of(desired), desired.row());
                 Self::DesiredReplaced { before: row(&before), after: row(&after) }
             }
             LrpEvent::DesiredChanged { before, after } => {
                 let change = Change { before: before.row(), after: after.row() };
-                Self::DesiredChanged(Head::of(&after), change)
+                Self::DesiredChanged(LrpHead::of(&after), change)
             }
-            LrpEvent::DesiredRemoved(desired) => Self::DesiredRemoved(Head::of(&desired), desired.row()),
+            LrpEvent::DesiredRemoved(desired) => Self::DesiredRemoved(LrpHead::of(&desired), desired.row()),
             LrpEvent::ActualCreated { key, presence, actual } => {
                 let version = actual.version;
                 Self::ActualCreated(key, presence, actual).of_versions(version, version)
@@ -130,7 +130,7 @@ impl StoredEvent {
 
     /// The same event with these versions in its records.
     fn with_versions(self, old: u32, new: u32) -> Self {
-        let at = |mut actual: Arc<Actual>, version| {
+        let at = |mut actual: Arc<ActualRecord>, version| {
             Arc::make_mut(&mut actual).version = version;
             actual
         };
@@ -181,13 +181,13 @@ impl From<StoredEvent> for PublicEvent {
     }
 }
 
-impl Head {
-    fn of(desired: &Desired) -> Self {
+impl LrpHead {
+    fn of(desired: &DesiredRecord) -> Self {
         Self { guid: desired.guid.clone(), definition: desired.definition.clone() }
     }
 
-    fn with(self, ChangeableRow { changeable, tag }: ChangeableRow) -> Arc<Desired> {
-        Arc::new(Desired { guid: self.guid, definition: self.definition, changeable, tag })
+    fn with(self, ChangeableRow { changeable, tag }: ChangeableRow) -> Arc<DesiredRecord> {
+        Arc::new(DesiredRecord { guid: self.guid, definition: self.definition, changeable, tag })
     }
 }
 
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
     use crate::{
         processes::lrp::{
-            actual::{Needs, Phase},
+            actual::{InstancePhase, ResourceNeeds},
             tag::ModificationTag,
         },
         time::Timestamp,
@@ -205,10 +205,10 @@ mod tests {
     #[test]
     fn an_event_keeps_the_versions_of_its_records() {
         let record = |version: u32| {
-            Arc::new(Actual {
+            Arc::new(ActualRecord {
                 domain: "d".into(),
-                needs: Needs::default(),
-                phase: Phase::Crashed,
+                needs: ResourceNeeds::default(),
+                phase: InstancePhase::Crashed,
                 crash_count: 0,
                 crash_reason: "".into(),
                 crash_cause: None,

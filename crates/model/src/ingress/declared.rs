@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use super::networks;
-use crate::processes::lrp::{definition::Changeable, endpoints::is_label};
+use crate::processes::lrp::{definition::MutableFields, endpoints::is_label};
 
 pub const HOSTS: &str = "hosts";
 const CF_ROUTER: &str = "cf-router";
@@ -114,7 +114,7 @@ impl fmt::Display for Site {
     }
 }
 
-pub fn all(changeable: &Changeable) -> impl Iterator<Item = Result<Route, RouteError>> {
+pub fn all(changeable: &MutableFields) -> impl Iterator<Item = Result<Route, RouteError>> {
     changeable.routes.iter().flat_map(|(key, json)| read_as(key, json, changeable.has_route_options))
 }
 

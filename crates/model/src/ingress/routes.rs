@@ -16,7 +16,7 @@ use super::declared::{self, HOSTS, Route, RouteError};
 use crate::{
     machine::{rejection::Rejection, state::State, versions},
     processes::lrp::{
-        Lrps, command::Apply, definition::Definition, desired::Desired, endpoints, guid::ProcessGuid,
+        Lrps, command::Apply, definition::Definition, desired::DesiredRecord, endpoints, guid::ProcessGuid,
     },
 };
 
@@ -30,14 +30,14 @@ pub(crate) struct HostClaims {
 }
 
 impl HostClaims {
-    pub(crate) fn add(&mut self, desired: &Desired) {
+    pub(crate) fn add(&mut self, desired: &DesiredRecord) {
         if declared::all(&desired.changeable).next().is_some() {
             self.routed.insert(desired.guid.clone());
             self.claims.extend(ranks(desired).map(|(host, rank)| (host, rank, desired.guid.clone())));
         }
     }
 
-    pub(crate) fn remove(&mut self, desired: &Desired) {
+    pub(crate) fn remove(&mut self, desired: &DesiredRecord) {
         if self.routed.remove(&desired.guid).is_some() {
             for (host, rank) in ranks(desired) {
                 self.claims.remove(&(host, rank, desired.guid.clone()));
@@ -46,7 +46,7 @@ impl HostClaims {
     }
 }
 
-fn ranks(desired: &Desired) -> impl Iterator<Item = (Arc<str>, u64)> {
+fn ranks(desired: &DesiredRecord) -> impl Iterator<Item = (Arc<str>, u64)> {
     declared::all(&desired.changeable).flatten().map(|route| {
         let rank = desired.changeable.host_ranks.get(&route.site.host).copied().unwrap_or(0);
         (route.site.host, rank)
@@ -54,7 +54,10 @@ fn ranks(desired: &Desired) -> impl Iterator<Item = (Arc<str>, u64)> {
 }
 
 /// The LRPs that name a host, with their ranks. The domain of the first has it.
-fn claimants<'a>(lrps: &'a Lrps, host: &Arc<str>) -> impl DoubleEndedIterator<Item = (u64, &'a Desired)> {
+fn claimants<'a>(
+    lrps: &'a Lrps,
+    host: &Arc<str>,
+) -> impl DoubleEndedIterator<Item = (u64, &'a DesiredRecord)> {
     let at = |rank: u64| (host.clone(), rank, ProcessGuid::lowest());
     let claims = lrps.host_claims().claims.range(at(0)..at(u64::MAX));
     claims.filter_map(move |(_, rank, guid)| Some((*rank, &**lrps.desired(guid.as_str())?)))
@@ -62,7 +65,7 @@ fn claimants<'a>(lrps: &'a Lrps, host: &Arc<str>) -> impl DoubleEndedIterator<It
 
 /// Puts the options in the routes of an LRP into effect. Those that it had before cluster version 6 stay wrong until its
 /// hosts change, because nobody has checked the right to these hosts.
-pub(crate) fn admit_options(lrps: &Lrps, desired: &mut Arc<Desired>) {
+pub(crate) fn admit_options(lrps: &Lrps, desired: &mut Arc<DesiredRecord>) {
     let routes = &desired.changeable.routes;
     let before = lrps.desired(desired.guid.as_str()).map(|before| &before.changeable);
     let has_options = match before.filter(|before| before.routes.get(HOSTS) == routes.get(HOSTS)) {
@@ -75,8 +78,8 @@ pub(crate) fn admit_options(lrps: &Lrps, desired: &mut Arc<Desired>) {
 }
 
 /// Sets the ranks of an LRP that is about to be stored.
-pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<Desired>) {
-    let is_ally = |other: &Desired| other.definition.domain == desired.definition.domain;
+pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<DesiredRecord>) {
+    let is_ally = |other: &DesiredRecord| other.definition.domain == desired.definition.domain;
     let before = lrps.desired(desired.guid.as_str()).filter(|before| is_ally(before));
     let kept: BTreeMap<_, _> = before.into_iter().flat_map(|before| ranks(before)).collect();
     let rank = |host: &Arc<str>| {
@@ -98,12 +101,12 @@ pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<Desired>) {
 }
 
 /// All routes, ordered by LRP.
-pub fn all(lrps: &Lrps) -> impl Iterator<Item = (&Desired, Result<Route, RouteError>)> {
+pub fn all(lrps: &Lrps) -> impl Iterator<Item = (&DesiredRecord, Result<Route, RouteError>)> {
     let routed = lrps.host_claims().routed.iter().filter_map(move |guid| lrps.desired(guid.as_str()));
     routed.flat_map(move |desired| of(lrps, desired).map(move |route| (&**desired, route)))
 }
 
-pub fn of(lrps: &Lrps, desired: &Desired) -> impl Iterator<Item = Result<Route, RouteError>> {
+pub fn of(lrps: &Lrps, desired: &DesiredRecord) -> impl Iterator<Item = Result<Route, RouteError>> {
     declared::all(&desired.changeable)
         .map(move |route| admit(lrps, &desired.guid, &desired.definition, route?))
 }
@@ -120,7 +123,7 @@ fn admit(
     route: Route,
 ) -> Result<Route, RouteError> {
     // An LRP that moves to another domain loses its rank.
-    let stays = |other: &Desired| other.guid != *guid || other.definition.domain == definition.domain;
+    let stays = |other: &DesiredRecord| other.guid != *guid || other.definition.domain == definition.domain;
     let owner = claimants(lrps, &route.site.host).find(|(_, other)| stays(other));
     if let Some((_, owner)) = owner.filter(|(_, owner)| owner.definition.domain != definition.domain) {
         let (lrp, domain) = (owner.guid.to_string(), owner.definition.domain.clone());
@@ -147,7 +150,7 @@ pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
             return Err(RouteError::OfUi(site.host));
         }
         // Unrelated applications have the default domain, so there a second LRP is a mistake.
-        let has_it = |other: &Desired| of(lrps, other).flatten().any(|route| route.site == site);
+        let has_it = |other: &DesiredRecord| of(lrps, other).flatten().any(|route| route.site == site);
         if &*definition.domain != DEFAULT_DOMAIN || lrps.desired(guid.as_str()).is_some_and(|own| has_it(own))
         {
             return Ok(());

@@ -8,7 +8,7 @@ use super::{
     declared::{HOSTS, Route, Site},
     routes,
 };
-use crate::{machine::state::State, processes::lrp::desired::Desired};
+use crate::{machine::state::State, processes::lrp::desired::DesiredRecord};
 
 /// No visitor has the address of a broadcast.
 const NOBODY: &str = "255.255.255.255/32";
@@ -75,7 +75,7 @@ impl Sites {
 }
 
 /// The sites of all entries with the key `allow`, however wrong they are otherwise.
-fn restricted_sites(desired: &Desired) -> impl Iterator<Item = Site> {
+fn restricted_sites(desired: &DesiredRecord) -> impl Iterator<Item = Site> {
     let entries =
         desired.changeable.routes.get(HOSTS).and_then(|json| serde_json::from_str::<Vec<Value>>(json).ok());
     entries

@@ -18,7 +18,7 @@ use crate::{
         command::Command, encoding, event::Event, rejection::Rejection, rows::Table, state::State, versions,
     },
     processes::{
-        lrp::{command::LrpCommand, definition::Changeable, event::LrpEvent},
+        lrp::{command::LrpCommand, definition::MutableFields, event::LrpEvent},
         task::command::TaskCommand,
         volumes::VolumeCommand,
     },
@@ -52,7 +52,7 @@ pub fn of_memory(memory_bytes: u64) -> u64 {
 
 /// A part of State, as users know it. Stored in replies: new variants go at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Part {
+pub enum StatePart {
     Variables,
     Requests,
     Lrps,
@@ -62,7 +62,7 @@ pub enum Part {
     Other,
 }
 
-impl Part {
+impl StatePart {
     pub const ALL: [Self; 7] = [
         Self::Variables,
         Self::Requests,
@@ -119,12 +119,12 @@ impl Part {
     }
 }
 
-/// The estimated bytes of each [`Part`], or a change of them, modulo 2^64.
+/// The estimated bytes of each [`StatePart`], or a change of them, modulo 2^64.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Usage([u64; Part::ALL.len()]);
+pub struct Usage([u64; StatePart::ALL.len()]);
 
 impl Usage {
-    pub fn of(&self, part: Part) -> u64 {
+    pub fn of(&self, part: StatePart) -> u64 {
         self.0[part as usize]
     }
 
@@ -133,8 +133,9 @@ impl Usage {
     }
 
     /// The parts that use anything, the largest first.
-    pub fn largest(&self) -> Vec<(Part, u64)> {
-        let mut parts: Vec<_> = Part::ALL.into_iter().zip(self.0).filter(|(_, bytes)| *bytes > 0).collect();
+    pub fn largest(&self) -> Vec<(StatePart, u64)> {
+        let mut parts: Vec<_> =
+            StatePart::ALL.into_iter().zip(self.0).filter(|(_, bytes)| *bytes > 0).collect();
         parts.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
         parts
     }
@@ -160,12 +161,13 @@ impl Add for Usage {
 
 /// Estimates the memory of a decoded row. Its bytes below a space are not text, but the lengths, tags and
 /// small numbers of its fields. Replicas must agree on the result, so a change needs a new cluster version.
-fn weigh(key: &[u8], value: &[u8]) -> (Part, u64) {
+fn weigh(key: &[u8], value: &[u8]) -> (StatePart, u64) {
     let table = Table::of(key);
-    let part = table.map_or(Part::Other, Part::of);
+    let part = table.map_or(StatePart::Other, StatePart::of);
     // Each job of a chain also has a mutable part, which has no row until the job starts.
     let field_bytes = if table == Some(Table::Chain) { 2 * FIELD_BYTES } else { FIELD_BYTES };
-    let fields = if part == Part::Variables { 0 } else { value.iter().filter(|byte| **byte < b' ').count() };
+    let fields =
+        if part == StatePart::Variables { 0 } else { value.iter().filter(|byte| **byte < b' ').count() };
     (part, ROW_BYTES + (key.len() + value.len()) as u64 + field_bytes * fields as u64)
 }
 
@@ -179,13 +181,13 @@ pub struct Budget {
 
 /// The details of [`Rejection::StateFull`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Overrun {
+pub struct BudgetOverrun {
     pub budget: Budget,
     /// The largest parts of State, in bytes.
-    pub largest: Vec<(Part, u64)>,
+    pub largest: Vec<(StatePart, u64)>,
 }
 
-impl Overrun {
+impl BudgetOverrun {
     pub(super) fn message(&self, names: &MachineNames) -> String {
         let Self { budget: Budget { bytes, node }, largest } = self;
         let sizes: Vec<_> = largest
@@ -217,7 +219,7 @@ pub(crate) fn admit(
     }
     sometimes!("a full state refuses a command");
     let largest = usage.largest().into_iter().filter(|(_, bytes)| *bytes >= budget.bytes / 20).take(3);
-    Err(Rejection::StateFull(Overrun { budget, largest: largest.collect() }))
+    Err(Rejection::StateFull(BudgetOverrun { budget, largest: largest.collect() }))
 }
 
 /// One entry may end a whole family of requests, and then holds several copies of its rows for the archive. So a family
@@ -278,7 +280,7 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
 }
 
 fn grows_lrp(event: &LrpEvent) -> bool {
-    let bytes = |of: &Changeable| {
+    let bytes = |of: &MutableFields| {
         of.annotation.len() + of.routes.iter().map(|(name, route)| name.len() + route.len()).sum::<usize>()
     };
     match event {

@@ -1,6 +1,6 @@
 //! Everything that can enter the log.
 //!
-//! A [`Command`] is encoded once, where it is made, into a [`Sealed`]. Batches, network and log carry those
+//! A [`Command`] is encoded once, where it is made, into a [`EncodedCommand`]. Batches, network and log carry those
 //! bytes. An [`Entry`] is one log entry: a batch of sealed commands with one time.
 
 use std::sync::Arc;
@@ -60,11 +60,11 @@ pub enum Command {
         name: VariableName,
         /// At most [`crate::variables::VALUE_BYTES_MAX`].
         value: Bytes,
-        condition: Condition,
+        condition: WriteCondition,
     },
     DeleteVariable {
         name: VariableName,
-        condition: Condition,
+        condition: WriteCondition,
     },
     /// Changes one replicated setting.
     SetSetting(Setting),
@@ -167,7 +167,7 @@ pub enum Command {
 
 /// A condition that a variable must meet for a write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Condition {
+pub enum WriteCondition {
     #[default]
     Any,
     /// It has this revision (`If-Match`).
@@ -214,7 +214,7 @@ pub struct IdempotencyScope {
 
 /// A command as it is stored and sent, with its author. A released version must never change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stored {
+pub enum StoredCommand {
     /// Proposed by the cluster itself: its actors, and its leader.
     V1 {
         /// Set if the caller sent an `Idempotency-Key`.
@@ -233,7 +233,7 @@ pub enum Stored {
 
 /// A decoded command with its context.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Opened {
+pub struct DecodedCommand {
     /// `None` for the cluster itself.
     pub author: Option<Author>,
     /// Set if the caller sent an `Idempotency-Key`.
@@ -241,20 +241,20 @@ pub struct Opened {
     pub command: Command,
 }
 
-impl From<Stored> for Opened {
-    fn from(stored: Stored) -> Self {
+impl From<StoredCommand> for DecodedCommand {
+    fn from(stored: StoredCommand) -> Self {
         match stored {
-            Stored::V1 { idempotency, command } => Self { author: None, idempotency, command },
-            Stored::V2 { author, idempotency, command } => {
+            StoredCommand::V1 { idempotency, command } => Self { author: None, idempotency, command },
+            StoredCommand::V2 { author, idempotency, command } => {
                 Self { author: Some(author), idempotency, command }
             }
         }
     }
 }
 
-impl From<Opened> for Stored {
-    fn from(opened: Opened) -> Self {
-        let Opened { author, idempotency, command } = opened;
+impl From<DecodedCommand> for StoredCommand {
+    fn from(opened: DecodedCommand) -> Self {
+        let DecodedCommand { author, idempotency, command } = opened;
         match author {
             None => Self::V1 { idempotency, command },
             Some(author) => Self::V2 { author, idempotency, command },
@@ -264,16 +264,16 @@ impl From<Opened> for Stored {
 
 /// One encoded command under its id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sealed {
+pub struct EncodedCommand {
     pub id: CommandId,
-    /// A [`Stored`], in its [`encoding`].
+    /// A [`StoredCommand`], in its [`encoding`].
     pub bytes: Bytes,
 }
 
 /// The commands that a proposer has settled. It waits for no reply to a number lower than `below`, so State
 /// may forget these replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settled {
+pub struct SettledMark {
     pub incarnation: Incarnation,
     pub below: u64,
 }
@@ -285,9 +285,9 @@ pub enum Entry {
         /// Log time; never before the previous entry's.
         time: Timestamp,
         /// One item for each sender in the batch.
-        settled: Vec<Settled>,
+        settled: Vec<SettledMark>,
         /// In the order they take effect.
-        commands: Vec<Sealed>,
+        commands: Vec<EncodedCommand>,
     },
     /// Programs of the first version cannot read it, and stop.
     V2 {
@@ -332,15 +332,15 @@ pub enum SealError {
     Undecodable(String),
 }
 
-impl Sealed {
+impl EncodedCommand {
     /// Encodes a command of the cluster itself under its id. Refuses more than [`COMMAND_BYTES_MAX`] bytes.
     pub fn new(id: CommandId, idempotency: Option<Idempotency>, command: Command) -> Result<Self, SealError> {
-        Self::seal(id, Opened { author: None, idempotency, command })
+        Self::seal(id, DecodedCommand { author: None, idempotency, command })
     }
 
     /// Encodes a command and its context under its id. Refuses more than [`COMMAND_BYTES_MAX`] bytes.
-    pub fn seal(id: CommandId, opened: Opened) -> Result<Self, SealError> {
-        let bytes = encoding::encode(&Stored::from(opened));
+    pub fn seal(id: CommandId, opened: DecodedCommand) -> Result<Self, SealError> {
+        let bytes = encoding::encode(&StoredCommand::from(opened));
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(SealError::TooLarge { bytes: bytes.len() });
         }
@@ -348,9 +348,9 @@ impl Sealed {
     }
 
     /// Decodes the command. Fails if its version is unknown.
-    pub fn open(&self) -> Result<Opened, SealError> {
-        let stored: Result<Stored, _> = encoding::decode_whole(&self.bytes);
-        stored.map(Opened::from).map_err(|e| SealError::Undecodable(e.to_string()))
+    pub fn open(&self) -> Result<DecodedCommand, SealError> {
+        let stored: Result<StoredCommand, _> = encoding::decode_whole(&self.bytes);
+        stored.map(DecodedCommand::from).map_err(|e| SealError::Undecodable(e.to_string()))
     }
 }
 

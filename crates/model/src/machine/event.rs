@@ -12,7 +12,7 @@ use crate::{
     blobs::BlobEvent,
     certificates::CertificateEvent,
     cluster::{
-        Cluster, labels::Labels, members::MembersEvent, new_cluster::Unreleased, settings::Setting,
+        Cluster, labels::Labels, members::MembersEvent, new_cluster::ClusterHold, settings::Setting,
         workers::Worker,
     },
     ids::{Incarnation, NodeId, VariableName},
@@ -104,7 +104,7 @@ pub enum Event {
     NewCluster {
         cluster: Cluster,
         /// Set while nothing may run.
-        unreleased: Option<Unreleased>,
+        unreleased: Option<ClusterHold>,
     },
     /// A restored cluster may run its work.
     Released {

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     machine::{
-        budget::{Budget, Part, Usage},
+        budget::{Budget, StatePart, Usage},
         command::{Idempotency, IdempotencyScope},
         rejection::Rejection,
         reply::Reply,
@@ -37,7 +37,7 @@ const BUDGET_SHARE: u64 = 4;
 const EXPIRED_PER_ENTRY_MAX: usize = 2_048;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Remembered {
+struct IdempotentReply {
     /// Log time of the first call.
     at: Timestamp,
     /// Hash of its body.
@@ -45,7 +45,7 @@ struct Remembered {
     reply: Reply,
 }
 
-impl Remembered {
+impl IdempotentReply {
     /// Whether a call under the same key is the same call.
     fn answers(&self, call: &Idempotency) -> bool {
         if mutant!("body-not-compared") {
@@ -64,7 +64,7 @@ impl Remembered {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IdempotencyKeys {
-    by_scope: OrdMap<Arc<IdempotencyScope>, Remembered>,
+    by_scope: OrdMap<Arc<IdempotencyScope>, IdempotentReply>,
     /// The same in the order in which they expire.
     by_time: ByTime,
     /// The same for each caller that has any.
@@ -107,7 +107,7 @@ impl IdempotencyKeys {
     ) -> Result<(), Rejection> {
         let bytes_max = budget.map_or(u64::MAX, |budget| budget.bytes / BUDGET_SHARE);
         for removed in 0..EXPIRED_PER_ENTRY_MAX {
-            if self.len() < KEYS_MAX && (usage + sink.usage()).of(Part::IdempotencyKeys) < bytes_max {
+            if self.len() < KEYS_MAX && (usage + sink.usage()).of(StatePart::IdempotencyKeys) < bytes_max {
                 break;
             }
             let largest = self.by_caller.values().max_by_key(|keys| keys.len());
@@ -139,13 +139,17 @@ impl IdempotencyKeys {
             return;
         }
         let scope = Arc::new(call.scope);
-        let remembered = Remembered { at, body_hash: call.body_hash, reply: reply.clone() };
+        let remembered = IdempotentReply { at, body_hash: call.body_hash, reply: reply.clone() };
         remembered.write(&scope, sink);
         let before = self.insert(scope, remembered);
         assert!(before.is_none(), "an admitted call has no reply yet");
     }
 
-    fn insert(&mut self, scope: Arc<IdempotencyScope>, remembered: Remembered) -> Option<Remembered> {
+    fn insert(
+        &mut self,
+        scope: Arc<IdempotencyScope>,
+        remembered: IdempotentReply,
+    ) -> Option<IdempotentReply> {
         let by_time = (remembered.at, scope.clone());
         self.by_caller.entry(scope.caller.clone()).or_default().insert(by_time.clone());
         self.by_time.insert(by_time);

@@ -1,7 +1,7 @@
 //! The state machine itself: its input, its output, their bytes, and the one function between them.
 //!
 //! 1. A proposer generates the ids it needs and seals a [`command::Command`] under its [id](crate::ids::CommandId). The
-//!    bytes made there are the bytes in the log ([`command::Sealed`]). The leader gathers a batch into a
+//!    bytes made there are the bytes in the log ([`command::EncodedCommand`]). The leader gathers a batch into a
 //!    [`command::Entry`] and stamps it with [`log_time`].
 //! 2. [`apply::apply`] takes the committed entry. A command that was executed before gets its old reply, from
 //!    [`session`] or [`idempotency`]. Otherwise the command's handler reads State and decides: a

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    auth::{Denied, NotAuthenticated, token::TokenId},
+    auth::{Denial, NotAuthenticated, token::TokenId},
     blobs::BlobError,
     cluster::labels::MachineNames,
     ids::{DiskId, Epoch, Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
-    machine::budget::Overrun,
+    machine::budget::BudgetOverrun,
     processes::{
         compose::ComposeRefusal,
         lrp::{
@@ -175,7 +175,7 @@ pub enum Rejection {
     NotAuthenticated(#[from] NotAuthenticated),
     /// The author lacks the permission, or has lost it.
     #[error(transparent)]
-    Denied(#[from] Denied),
+    Denied(#[from] Denial),
     #[error("there is no token {id}")]
     NoSuchToken { id: TokenId },
     /// A token with this id exists.
@@ -270,7 +270,7 @@ pub enum Rejection {
     NothingToPromote { guid: ProcessGuid },
     /// The command would add to a State that has reached its budget.
     #[error("{}", self.message(&MachineNames::default()))]
-    StateFull(Overrun),
+    StateFull(BudgetOverrun),
     /// The caller's own recent keys fill the table of idempotency keys.
     #[error("you sent more idempotency keys in the last minute than the cluster can remember")]
     KeysTooFast,

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ids::{CommandId, Incarnation, NodeId},
     machine::{
-        command::Settled,
+        command::SettledMark,
         rejection::Rejection,
         reply::Reply,
         rows::{self, Key, KeyReader, LoadError, RowSink, Table},
@@ -47,13 +47,13 @@ pub struct Session {
     /// No command with a higher number was executed.
     newest: u64,
     /// By log index: the replies to the commands of that entry. Some of them may be settled.
-    replies: OrdMap<u64, Arc<[Numbered]>>,
+    replies: OrdMap<u64, Arc<[NumberedReply]>>,
     /// The replies of the entry that is being applied; empty between entries.
-    open: Vec<Numbered>,
+    open: Vec<NumberedReply>,
 }
 
 /// A reply and the number of its command.
-type Numbered = (u64, Reply);
+type NumberedReply = (u64, Reply);
 
 /// The row of a session. Its replies have rows of their own, one for each entry.
 #[derive(Serialize, Deserialize)]
@@ -94,7 +94,7 @@ impl Session {
         Self { incarnation, lowest, newest, replies: OrdMap::new(), open: vec![] }
     }
 
-    fn remembered(&self) -> impl Iterator<Item = &Numbered> {
+    fn remembered(&self) -> impl Iterator<Item = &NumberedReply> {
         self.replies.values().flat_map(|replies| replies.iter()).chain(&self.open)
     }
 
@@ -184,7 +184,7 @@ impl Sessions {
     }
 
     /// Forgets settled replies. An unknown incarnation is ignored: its session has ended, or has not begun.
-    pub(crate) fn settle(&mut self, settled: Settled, sink: &mut RowSink) {
+    pub(crate) fn settle(&mut self, settled: SettledMark, sink: &mut RowSink) {
         let node = settled.incarnation.node;
         if self.of(settled.incarnation).is_none_or(|session| session.has_settled(settled.below)) {
             return;
@@ -235,7 +235,7 @@ impl Sessions {
         let session = self.by_node.get_mut(&node).ok_or_else(|| LoadError::Contradiction {
             reason: format!("replies to commands of node {node}, which has no session, in entry {index}"),
         })?;
-        let replies: Arc<[Numbered]> = rows::decode(key, value)?;
+        let replies: Arc<[NumberedReply]> = rows::decode(key, value)?;
         let newest = replies.iter().map(|(seq, _)| *seq).max();
         session.replies.insert(index, replies);
         if mutant!("session-newest-not-loaded") {
@@ -256,7 +256,7 @@ impl Sessions {
     }
 }
 
-fn write_replies(node: NodeId, index: u64, replies: &Arc<[Numbered]>, sink: &mut RowSink) {
+fn write_replies(node: NodeId, index: u64, replies: &Arc<[NumberedReply]>, sink: &mut RowSink) {
     if mutant!("session-replies-not-stored") {
         return;
     }

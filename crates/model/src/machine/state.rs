@@ -16,7 +16,7 @@ use crate::{
         self, Cluster,
         labels::LabelTable,
         members::{Member, Members},
-        new_cluster::{self, Unreleased},
+        new_cluster::{self, ClusterHold},
         nodes::{self, NodeRecord, Nodes},
         settings::Settings,
         workers::Workers,
@@ -33,7 +33,7 @@ use crate::{
     },
     processes::{
         compose::ComposeRecords,
-        lrp::{Lrps, cell::Used},
+        lrp::{Lrps, cell::UsedResources},
         task::{Task, Tasks},
         volumes::Volumes,
     },
@@ -57,7 +57,7 @@ pub struct State {
     /// `None` until the cluster is founded.
     pub cluster: Option<Cluster>,
     /// Set while the cluster is held.
-    pub unreleased: Option<Unreleased>,
+    pub unreleased: Option<ClusterHold>,
     pub settings: Settings,
     /// Every server that ever joined.
     pub nodes: Nodes,
@@ -237,14 +237,14 @@ impl State {
     }
 
     /// The resources that instances and tasks take of a cell in one incarnation.
-    pub fn used(&self, cell: Incarnation) -> Used {
+    pub fn used(&self, cell: Incarnation) -> UsedResources {
         self.lrps.used(cell) + self.tasks.used(cell)
     }
 
     /// Whether an incarnation owns requests, or hosts jobs, instances or tasks. After a restart, those of the
     /// earlier incarnation count too until the cell is announced.
     pub(crate) fn has_work(&self, incarnation: Incarnation) -> bool {
-        let is_host = |cell: Incarnation| self.used(cell) != Used::default();
+        let is_host = |cell: Incarnation| self.used(cell) != UsedResources::default();
         let cell = self.lrps.cell_on(incarnation.node).map(|cell| cell.incarnation);
         self.requests.owned_count(incarnation) > 0
             || self.requests.is_host(incarnation)

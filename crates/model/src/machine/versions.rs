@@ -45,7 +45,7 @@ pub enum UpgradeChoice {
 
 /// The report of a node to the leader while the cluster is below [`NEWEST`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ready {
+pub struct UpgradeReadiness {
     pub node: NodeId,
     /// The newest version that its program knows.
     pub newest: u32,
@@ -81,7 +81,7 @@ pub fn next(
     current: u32,
     required: &[NodeId],
     lost: &[NodeId],
-    known: &[Ready],
+    known: &[UpgradeReadiness],
     now: Timestamp,
 ) -> Option<Upgrade> {
     let is_left_out =
@@ -123,8 +123,8 @@ mod tests {
     }
 
     /// Knows versions up to `newest`, since this second.
-    fn ready(node: u64, newest: u32, since: u64, wish: UpgradeChoice) -> Ready {
-        Ready { node: NodeId(node), newest, since: secs(since), wish, without: vec![] }
+    fn ready(node: u64, newest: u32, since: u64, wish: UpgradeChoice) -> UpgradeReadiness {
+        UpgradeReadiness { node: NodeId(node), newest, since: secs(since), wish, without: vec![] }
     }
 
     fn upgrade(to: u32, at: Option<u64>, missing: &[u64], held_by: &[u64]) -> Option<Upgrade> {
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn a_version_is_raised_once_every_required_node_has_known_it_for_a_day() {
         use UpgradeChoice::{Hold, Now, Wait};
-        let cases: [(&str, u32, &[Ready], Option<Upgrade>); 12] = [
+        let cases: [(&str, u32, &[UpgradeReadiness], Option<Upgrade>); 12] = [
             ("no node reports", 1, &[], None),
             ("no node knows a newer one", 2, &[ready(1, 2, 5, Now), ready(2, 2, 5, Wait)], None),
             ("one node is missing", 1, &[ready(1, 2, 5, Wait)], upgrade(2, None, &[2], &[])),
@@ -201,7 +201,8 @@ mod tests {
     #[test]
     fn operators_can_leave_out_a_lost_node() {
         let planned = |lost: &[u64], without: &[u64]| {
-            let finalizes = Ready { without: nodes(without), ..ready(1, 2, 5, UpgradeChoice::Now) };
+            let finalizes =
+                UpgradeReadiness { without: nodes(without), ..ready(1, 2, 5, UpgradeChoice::Now) };
             let known = [finalizes, ready(2, 2, 9, UpgradeChoice::Wait)];
             next(1, &nodes(&[1, 2, 3]), &nodes(lost), &known, secs(77))
         };

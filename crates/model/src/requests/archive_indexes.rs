@@ -23,7 +23,7 @@ pub const ARG_TEXT_BYTES_MAX: usize = 64;
 
 /// The values in the index rows of a finished request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Indexed {
+pub struct IndexValues {
     pub id: RequestId,
     /// The name of its spec.
     pub request_type: Arc<str>,
@@ -98,7 +98,7 @@ impl ArgTerm {
     }
 }
 
-impl Indexed {
+impl IndexValues {
     /// The number of its index rows.
     pub(crate) fn rows(&self) -> usize {
         5 + self.args.len()

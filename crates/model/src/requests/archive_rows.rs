@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    archive_indexes::{ArgTerm, Indexed},
+    archive_indexes::{ArgTerm, IndexValues},
     build::chain::JobPlace,
     command::{RequestArg, TryEnd, TryReport},
     job::{Job, JobState, Mark},
@@ -212,7 +212,7 @@ pub(super) fn write_finished(live: &LiveRequest, state: RequestState, at: Timest
     if row.root.is_some() {
         return;
     }
-    let indexed = Indexed {
+    let indexed = IndexValues {
         id: created.id,
         args: ArgTerm::all_of(&created.args),
         request_type: row.request_type,

@@ -38,7 +38,7 @@ mod tests {
             build::chain::{ChainParts, JobSpec, SequencePlace, SequenceSpec},
             command::CreateRequest,
             json::JsonMap,
-            request::Progress,
+            request::RequestProgress,
         },
         time::Timestamp,
     };
@@ -70,7 +70,7 @@ mod tests {
             specs: None,
             trace_parent: None,
         };
-        LiveRequest::new(Arc::new(created), Progress::new(Timestamp(1)))
+        LiveRequest::new(Arc::new(created), RequestProgress::new(Timestamp(1)))
     }
 
     #[test]

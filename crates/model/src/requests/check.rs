@@ -3,7 +3,7 @@
 use super::{
     LiveRequests,
     build::chain::{JobPlace, SequencePlace},
-    job::{Phase, is_approval, takes_slot},
+    job::{JobPhase, is_approval, takes_slot},
     live,
     placement::{hosts::HostOf, ownership},
     request::{LiveRequest, RequestState},
@@ -49,7 +49,7 @@ fn may_have_adopted(state: &State, host: Incarnation, tries: u32) -> bool {
 /// Each delegated try has one live child, and each child has such a try.
 fn check_family(requests: &LiveRequests, live: &LiveRequest) -> Result<(), String> {
     let delegated =
-        live.chain().places().filter(|job| matches!(live.job_at(*job).phase, Phase::Delegated { .. }));
+        live.chain().places().filter(|job| matches!(live.job_at(*job).phase, JobPhase::Delegated { .. }));
     let delegated: Vec<_> = delegated.map(|job| (job, live.job_at(job).try_no)).collect();
     let parents = requests.children(live.id()).filter_map(|child| child.terms.parent);
     let mut served: Vec<_> = parents.map(|parent| (parent.job, parent.try_no)).collect();
@@ -94,7 +94,7 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
         return Err("it has an owner and nothing to do".into());
     }
     let mut complete_parents = vec![0; live.chain().len()];
-    for (spec, job) in live.jobs().filter(|(_, job)| job.phase == Phase::Complete) {
+    for (spec, job) in live.jobs().filter(|(_, job)| job.phase == JobPhase::Complete) {
         if job.parents_left > 0 {
             return Err(format!("job {} is complete before its parents", spec.id));
         }
@@ -107,7 +107,8 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
         if job.parents_left + complete_parents[place.0 as usize] != live.chain().parents(place) {
             return Err(format!("job {} waits for {} parents", spec.id, job.parents_left));
         }
-        let is_next = matches!(job.phase, Phase::Ready | Phase::RetryWait { .. } | Phase::Awaiting { .. });
+        let is_next =
+            matches!(job.phase, JobPhase::Ready | JobPhase::RetryWait { .. } | JobPhase::Awaiting { .. });
         if is_next && live.is_failing(place) {
             return Err(format!("job {} is about to start although its sequence is failing", spec.id));
         }
@@ -116,12 +117,12 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
         }
         check_phase(live, may_start && live.terms.lock(place).is_none(), &spec.job_type, job.phase)
             .map_err(|reason| format!("job {}: {:?}: {reason}", spec.id, job.phase))?;
-        if job.parents_left > 0 && job.phase != Phase::Pending {
+        if job.parents_left > 0 && job.phase != JobPhase::Pending {
             return Err(format!("job {} is {:?} before its parents are complete", spec.id, job.phase));
         }
         let is_held = live.progress.stopped_at.is_some() || live.control.paused.is_some();
         let may_rest = !may_start || is_held || !live.may_launch(place);
-        if job.parents_left == 0 && job.phase == Phase::Pending && !may_rest {
+        if job.parents_left == 0 && job.phase == JobPhase::Pending && !may_rest {
             return Err(format!("job {} could start and does not", spec.id));
         }
     }
@@ -134,8 +135,8 @@ fn check_hosts(live: &LiveRequest, state: &State) -> Result<(), String> {
     for (of, host) in &live.hosts {
         let HostOf::Job(job) = *of else { continue };
         let is_legal = match live.job_at(job).phase {
-            Phase::Ready if host.survives && state.awaits_successor(host.incarnation) => true,
-            Phase::Ready => ownership::may_run(state, live, host.incarnation),
+            JobPhase::Ready if host.survives && state.awaits_successor(host.incarnation) => true,
+            JobPhase::Ready => ownership::may_run(state, live, host.incarnation),
             phase if !live.grace(job).is_zero() => phase.runs(),
             phase => phase.runs() && ownership::is_current(state, host.incarnation),
         };
@@ -160,7 +161,8 @@ fn check_terms(live: &LiveRequest) -> Result<(), String> {
         return Err("its time is counted, and it has no timeout".into());
     }
     let overdue = |place: &JobPlace| {
-        matches!(live.job_at(*place).phase, Phase::Overdue { .. }) && live.terms.try_timeout(*place).is_none()
+        matches!(live.job_at(*place).phase, JobPhase::Overdue { .. })
+            && live.terms.try_timeout(*place).is_none()
     };
     if let Some(place) = live.chain().places().find(overdue) {
         return Err(format!("job {} is out of time, and has no timeout", live.chain().job(place).id));
@@ -171,7 +173,7 @@ fn check_terms(live: &LiveRequest) -> Result<(), String> {
 fn check_parallels(live: &LiveRequest) -> Result<(), String> {
     for (place, progress) in &live.parallels {
         let spec = live.chain().parallel(*place);
-        let complete = |job: JobPlace| live.job_at(job).phase == Phase::Complete;
+        let complete = |job: JobPlace| live.job_at(job).phase == JobPhase::Complete;
         let counted = spec.expansions.iter().filter(|expansion| complete(expansion.last)).count();
         if counted != progress.complete as usize {
             return Err(format!("{counted} expansions are complete, not {}", progress.complete));
@@ -180,7 +182,7 @@ fn check_parallels(live: &LiveRequest) -> Result<(), String> {
             return Err(format!("{} expansions are admitted, {counted} complete", progress.admitted));
         }
         let (_, held) = spec.expansions.split_at(progress.admitted as usize);
-        if held.iter().any(|expansion| live.job_at(expansion.first).phase != Phase::Pending) {
+        if held.iter().any(|expansion| live.job_at(expansion.first).phase != JobPhase::Pending) {
             return Err("an expansion started before it was admitted".into());
         }
     }
@@ -191,20 +193,22 @@ fn check_phase(
     live: &LiveRequest,
     may_start: bool,
     job_type: &str,
-    phase: Phase,
+    phase: JobPhase,
 ) -> Result<(), &'static str> {
     let stopped = live.progress.stopped_at.is_some();
     let paused = live.control.paused.is_some();
     match phase {
         phase if phase.runs() && is_approval(job_type) => Err("it runs although it is an approval"),
-        Phase::Awaiting { .. } if !is_approval(job_type) => {
+        JobPhase::Awaiting { .. } if !is_approval(job_type) => {
             Err("it waits for a decision and is not an approval")
         }
-        Phase::Awaiting { .. } if stopped => Err("it waits for a decision although the request is stopped"),
-        Phase::Ready | Phase::RetryWait { .. } if stopped => {
+        JobPhase::Awaiting { .. } if stopped => {
+            Err("it waits for a decision although the request is stopped")
+        }
+        JobPhase::Ready | JobPhase::RetryWait { .. } if stopped => {
             Err("it is about to start although the request is stopped")
         }
-        Phase::Ready if may_start && !paused && !takes_slot(job_type) => {
+        JobPhase::Ready if may_start && !paused && !takes_slot(job_type) => {
             Err("it waits for a slot and takes none")
         }
         _ => Ok(()),

@@ -7,7 +7,7 @@ use super::{
     command::{CreateRequest, TryReport},
     placement::hosts::{Host, HostOf},
     request::RequestState,
-    run::{approval::Decision, parallel::ParallelPlace},
+    run::{approval::ApprovalRecord, parallel::ParallelPlace},
     terms::{JobData, RequestPolicy},
 };
 use crate::{
@@ -114,7 +114,7 @@ pub enum WorkflowEvent {
         request: RequestId,
         job: JobPlace,
         try_no: TryNo,
-        decision: Arc<Decision>,
+        decision: Arc<ApprovalRecord>,
     },
     /// The request ended, and moved from State to the archive.
     RequestEnded {

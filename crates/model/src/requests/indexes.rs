@@ -6,11 +6,11 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{
     build::chain::{JobPlace, JobSpec, JobTypes},
-    job::{Job, Phase, takes_slot},
+    job::{Job, JobPhase, takes_slot},
     placement::{
         hosts::HostOf,
         locks::{Claim, Lock, Queues, Rank},
-        parts::Needs,
+        parts::HostNeeds,
     },
     request::{LiveRequest, RequestState},
     run::approval::ApprovalPlace,
@@ -42,7 +42,7 @@ pub(super) struct Indexes {
     /// requests, and those with a lock or with memory.
     pub(super) ready: OrdSet<(Incarnation, Rank, RequestId, JobId)>,
     /// As `ready`, for the jobs with memory, by its size in MiB. No queue is empty.
-    pub(super) ready_by_memory: OrdMap<(Incarnation, u32), OrdSet<Turn>>,
+    pub(super) ready_by_memory: OrdMap<(Incarnation, u32), OrdSet<SlotOrder>>,
     /// The MiB that the running tries of a machine take; absent if none.
     pub(super) memory_taken: OrdMap<NodeId, u64>,
     /// Running tries with a lock, and runnable jobs that wait for one; without those of paused requests.
@@ -70,7 +70,7 @@ pub(super) struct Indexes {
     /// Placed jobs that wait on their host, whatever for.
     pub(super) assigned: OrdSet<OwnedJob>,
     /// As `ready`, for the jobs that have no host yet. No queue is empty.
-    pub(super) unplaced: OrdMap<Arc<Needs>, OrdSet<Turn>>,
+    pub(super) unplaced: OrdMap<Arc<HostNeeds>, OrdSet<SlotOrder>>,
     /// All runnable jobs without a host that will share one, by its key.
     pub(super) sharers: OrdSet<((RequestId, HostOf), RequestId, JobId)>,
     /// Requests with a workspace, by its host.
@@ -81,7 +81,7 @@ pub(super) struct Indexes {
 pub(super) type OwnedJob = (Incarnation, RequestId, JobId);
 
 /// A job in the order in which jobs get slots.
-pub(crate) type Turn = (Rank, RequestId, JobId);
+pub(crate) type SlotOrder = (Rank, RequestId, JobId);
 
 /// The values of a job and its request under which the indexes have it.
 #[derive(Debug, Clone)]
@@ -104,7 +104,7 @@ pub(super) struct JobKey<'a> {
 
 #[derive(Debug, Clone)]
 struct PartKey {
-    needs: Arc<Needs>,
+    needs: Arc<HostNeeds>,
     shared: Option<(RequestId, HostOf)>,
     /// Whether the request is being stopped.
     is_stopped: bool,
@@ -201,7 +201,7 @@ impl Indexes {
             self.add_placed(key, part, job);
         }
         match (job.phase, key.owner, key.runner) {
-            (Phase::Running { .. } | Phase::Overdue { .. }, _, Some(runner)) => {
+            (JobPhase::Running { .. } | JobPhase::Overdue { .. }, _, Some(runner)) => {
                 self.running.insert((runner, key.request, key.job));
                 self.resize_memory(runner.node, 0, key.memory_mb());
                 key.lock.iter().for_each(|lock| self.locks.hold(lock, key.claim));
@@ -210,7 +210,7 @@ impl Indexes {
                 }
             }
             _ if key.paused => {}
-            (Phase::Ready, Some(_), runner) => match (&key.lock, runner, &key.part) {
+            (JobPhase::Ready, Some(_), runner) => match (&key.lock, runner, &key.part) {
                 (Some(lock), ..) => self.locks.wait(lock, key.claim),
                 (None, Some(runner), _) if key.memory_mb() > 0 => {
                     self.ready_by_memory.entry((runner, key.memory_mb())).or_default().insert(key.turn());
@@ -224,7 +224,7 @@ impl Indexes {
                     self.unplaced.entry(needs).or_default().insert(key.turn());
                 }
             },
-            (Phase::RetryWait { until }, Some(owner), _) => {
+            (JobPhase::RetryWait { until }, Some(owner), _) => {
                 key.lock
                     .iter()
                     .filter(|_| mutant!("lock-kept-by-retry"))
@@ -238,11 +238,11 @@ impl Indexes {
     fn add_placed(&mut self, key: &JobKey<'_>, part: &PartKey, job: &Job) {
         match (job.phase, key.runner) {
             (phase, Some(host)) if phase.runs() => {
-                let has_to_stop = part.is_stopped || matches!(phase, Phase::Overdue { .. });
+                let has_to_stop = part.is_stopped || matches!(phase, JobPhase::Overdue { .. });
                 self.placed.insert((host, key.request, key.job), (job.try_no, has_to_stop));
             }
-            (Phase::Ready, Some(host)) => _ = self.assigned.insert((host, key.request, key.job)),
-            (Phase::Ready, None) => {
+            (JobPhase::Ready, Some(host)) => _ = self.assigned.insert((host, key.request, key.job)),
+            (JobPhase::Ready, None) => {
                 self.sharers.extend(part.shared.map(|shared| (shared, key.request, key.job)));
             }
             _ => {}
@@ -273,20 +273,20 @@ impl Indexes {
             self.remove_placed(key, part);
         }
         match (job.phase, key.owner, key.runner) {
-            (Phase::Running { .. } | Phase::Overdue { .. }, _, Some(runner)) => {
+            (JobPhase::Running { .. } | JobPhase::Overdue { .. }, _, Some(runner)) => {
                 self.running.remove(&(runner, key.request, key.job));
                 self.resize_memory(runner.node, key.memory_mb(), 0);
                 if takes_slot(key.job_type) {
                     self.free_slot(key.slot_of(runner));
                 }
             }
-            (Phase::Ready, _, Some(runner)) if key.memory_mb() > 0 => {
+            (JobPhase::Ready, _, Some(runner)) if key.memory_mb() > 0 => {
                 dequeue(&mut self.ready_by_memory, &(runner, key.memory_mb()), key.turn());
             }
-            (Phase::Ready, _, Some(runner)) => {
+            (JobPhase::Ready, _, Some(runner)) => {
                 self.ready.remove(&(runner, key.claim.rank, key.request, key.job));
             }
-            (Phase::RetryWait { until }, Some(owner), _) => {
+            (JobPhase::RetryWait { until }, Some(owner), _) => {
                 self.retries.remove(&(owner, until, key.request, key.job));
             }
             _ => {}
@@ -331,7 +331,7 @@ impl Indexes {
 }
 
 /// Removes a job from its queue, and the queue with its last job.
-fn dequeue<K: Ord + Clone>(queues: &mut OrdMap<K, OrdSet<Turn>>, key: &K, turn: Turn) {
+fn dequeue<K: Ord + Clone>(queues: &mut OrdMap<K, OrdSet<SlotOrder>>, key: &K, turn: SlotOrder) {
     if let Some(queue) = queues.get_mut(key) {
         queue.remove(&turn);
         if queue.is_empty() {
@@ -383,7 +383,7 @@ impl<'a> JobKey<'a> {
         key
     }
 
-    fn turn(&self) -> Turn {
+    fn turn(&self) -> SlotOrder {
         (self.claim.rank, self.request, self.job)
     }
 
@@ -401,8 +401,8 @@ impl<'a> JobKey<'a> {
     }
 
     /// The place of the job among the approvals; `None` if it does not wait for a decision.
-    fn approval_place(&self, phase: Phase) -> Option<ApprovalPlace> {
-        let Phase::Awaiting { since } = phase else { return None };
+    fn approval_place(&self, phase: JobPhase) -> Option<ApprovalPlace> {
+        let JobPhase::Awaiting { since } = phase else { return None };
         Some(ApprovalPlace { since, request: self.request, job: self.job })
     }
 }

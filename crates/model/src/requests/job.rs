@@ -53,7 +53,7 @@ impl JobState {
 
 /// The phase of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
+pub enum JobPhase {
     /// Not run yet, or reset; runnable once its parents are complete.
     Pending,
     /// Runnable, and waiting for a free slot, a lock or a host.
@@ -90,7 +90,7 @@ pub enum Phase {
     },
 }
 
-impl Phase {
+impl JobPhase {
     /// Whether a try runs on a node.
     pub fn runs(self) -> bool {
         matches!(self, Self::Running { .. } | Self::Overdue { .. })
@@ -123,7 +123,7 @@ impl Phase {
     /// The only definition of the legal changes of phase. A `noop` runs inside apply, so it alone can end
     /// directly from pending.
     fn may_become(self, next: Self, noop: bool) -> bool {
-        use Phase::{
+        use JobPhase::{
             Awaiting, Complete, Delegated, Failed, Overdue, Pending, Ready, RetryWait, Running, Stopped,
         };
         match (self, next) {
@@ -168,7 +168,7 @@ pub enum Mark {
 /// The mutable part of a job: one row, absent until something has happened to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    pub phase: Phase,
+    pub phase: JobPhase,
     /// Its newest try; zero before the first. Never repeats within a request.
     pub try_no: TryNo,
     /// Failed tries in the current try of its sequence, to compare with its retries.
@@ -188,7 +188,7 @@ pub struct Job {
 impl Job {
     pub(super) fn new(parents: u32) -> Self {
         Self {
-            phase: Phase::Pending,
+            phase: JobPhase::Pending,
             try_no: TryNo(0),
             tries_failed: 0,
             tries_lost: 0,
@@ -202,24 +202,24 @@ impl Job {
     /// As callers see it.
     pub fn state(&self) -> JobState {
         match self.phase {
-            Phase::Pending => JobState::Pending,
+            JobPhase::Pending => JobState::Pending,
             // Spin Cycle has no slots: a job that has had a try is running, also between its tries.
-            Phase::Ready if self.tries_failed == 0 => JobState::Pending,
-            Phase::Ready
-            | Phase::Running { .. }
-            | Phase::Overdue { .. }
-            | Phase::RetryWait { .. }
-            | Phase::Awaiting { .. }
-            | Phase::Delegated { .. } => JobState::Running,
-            Phase::Complete => JobState::Complete,
-            Phase::Failed => JobState::Failed,
-            Phase::Stopped => JobState::Stopped,
+            JobPhase::Ready if self.tries_failed == 0 => JobState::Pending,
+            JobPhase::Ready
+            | JobPhase::Running { .. }
+            | JobPhase::Overdue { .. }
+            | JobPhase::RetryWait { .. }
+            | JobPhase::Awaiting { .. }
+            | JobPhase::Delegated { .. } => JobState::Running,
+            JobPhase::Complete => JobState::Complete,
+            JobPhase::Failed => JobState::Failed,
+            JobPhase::Stopped => JobState::Stopped,
         }
     }
 
     /// Whether it only needs an owner, and perhaps a slot, to start.
     pub(super) fn is_startable(&self) -> bool {
-        matches!(self.phase, Phase::Pending | Phase::Ready) && self.is_reached()
+        matches!(self.phase, JobPhase::Pending | JobPhase::Ready) && self.is_reached()
     }
 
     pub(super) fn is_reached(&self) -> bool {
@@ -229,7 +229,7 @@ impl Job {
         self.parents_left == 0
     }
 
-    pub(super) fn enter(&mut self, next: Phase, job_type: &str) {
+    pub(super) fn enter(&mut self, next: JobPhase, job_type: &str) {
         let from = self.phase;
         assert!(from.may_become(next, is_noop(job_type)), "a {job_type} job went from {from:?} to {next:?}");
         self.phase = next;
@@ -238,9 +238,9 @@ impl Job {
     /// Resets it to the beginning of its sequence, except for the numbers of its tries, their output and its
     /// data.
     pub(super) fn reset(&mut self, parents_left: u32) {
-        let rests = !self.phase.runs() && !matches!(self.phase, Phase::Awaiting { .. });
+        let rests = !self.phase.runs() && !matches!(self.phase, JobPhase::Awaiting { .. });
         assert!(rests, "a running job was reset");
-        self.phase = Phase::Pending;
+        self.phase = JobPhase::Pending;
         self.parents_left = parents_left;
         if mutant!("retries-not-renewed") {
             return;

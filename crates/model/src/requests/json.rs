@@ -84,19 +84,19 @@ impl JsonText {
 impl JsonText {
     /// The elements of an array. The error names the type of another value.
     pub fn elements(&self) -> Result<Vec<Self>, &'static str> {
-        match Shallow::of(&self.0) {
-            Shallow::List(elements) => Ok(elements.into_iter().map(Self::compact).collect()),
-            Shallow::Literal("null") => Err("null"),
-            Shallow::Literal("true" | "false") => Err("bool"),
-            Shallow::Literal(_) => Err("number"),
-            Shallow::String(_) => Err("string"),
-            Shallow::Mapping(_) => Err("map"),
+        match ShallowJson::of(&self.0) {
+            ShallowJson::List(elements) => Ok(elements.into_iter().map(Self::compact).collect()),
+            ShallowJson::Literal("null") => Err("null"),
+            ShallowJson::Literal("true" | "false") => Err("bool"),
+            ShallowJson::Literal(_) => Err("number"),
+            ShallowJson::String(_) => Err("string"),
+            ShallowJson::Mapping(_) => Err("map"),
         }
     }
 
     /// The fields of an object.
     pub fn fields(&self) -> Option<JsonMap> {
-        let Shallow::Mapping(fields) = Shallow::of(&self.0) else { return None };
+        let ShallowJson::Mapping(fields) = ShallowJson::of(&self.0) else { return None };
         Some(fields.into_iter().map(|(name, field)| (name.into(), Self::compact(field))).collect())
     }
 
@@ -105,26 +105,26 @@ impl JsonText {
     /// # Errors
     /// The text is not one JSON value.
     pub fn normalised(json: &str) -> serde_json::Result<Self> {
-        serde_json::from_str(json).map(|Readable| Self::compact(json))
+        serde_json::from_str(json).map(|DiscardedValue| Self::compact(json))
     }
 
     fn compact(json: &str) -> Self {
-        let text = match Shallow::of(json) {
-            Shallow::List(list) => {
+        let text = match ShallowJson::of(json) {
+            ShallowJson::List(list) => {
                 format!("[{}]", Vec::from_iter(list.into_iter().map(|json| Self::compact(json).0)).join(","))
             }
-            Shallow::Mapping(fields) => {
+            ShallowJson::Mapping(fields) => {
                 object(&fields.into_iter().map(|(name, field)| (name.into(), Self::compact(field))).collect())
             }
-            Shallow::String(text) => return Self::string(&text),
-            Shallow::Literal(text) => text.to_owned(),
+            ShallowJson::String(text) => return Self::string(&text),
+            ShallowJson::Literal(text) => text.to_owned(),
         };
         Self(text.into())
     }
 }
 
 /// The top level of a JSON value, with the text of its parts. `serde_json::Value` would turn `1.10` into `1.1`.
-pub(crate) enum Shallow<'a> {
+pub(crate) enum ShallowJson<'a> {
     List(Vec<&'a str>),
     Mapping(BTreeMap<String, &'a str>),
     String(String),
@@ -132,7 +132,7 @@ pub(crate) enum Shallow<'a> {
     Literal(&'a str),
 }
 
-impl<'a> Shallow<'a> {
+impl<'a> ShallowJson<'a> {
     /// The text must be a [`JsonText`], or a part of one.
     pub(crate) fn of(json: &'a str) -> Self {
         let json = json.trim();
@@ -198,8 +198,8 @@ impl TryFrom<Arc<str>> for JsonText {
     type Error = InvalidJson;
 
     fn try_from(text: Arc<str>) -> Result<Self, InvalidJson> {
-        match serde_json::from_str::<Readable>(&text) {
-            Ok(Readable) => Ok(Self(text)),
+        match serde_json::from_str::<DiscardedValue>(&text) {
+            Ok(DiscardedValue) => Ok(Self(text)),
             Err(e) => Err(InvalidJson(e.to_string())),
         }
     }
@@ -207,9 +207,9 @@ impl TryFrom<Arc<str>> for JsonText {
 
 /// A value that is read completely, but not kept. A parser that merely skips a value accepts `1e999` and
 /// `"\ud800"`.
-struct Readable;
+struct DiscardedValue;
 
-impl<'de> Deserialize<'de> for Readable {
+impl<'de> Deserialize<'de> for DiscardedValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(ReadableVisitor)
     }
@@ -218,44 +218,44 @@ impl<'de> Deserialize<'de> for Readable {
 struct ReadableVisitor;
 
 impl<'de> Visitor<'de> for ReadableVisitor {
-    type Value = Readable;
+    type Value = DiscardedValue;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON value")
     }
 
-    fn visit_unit<E>(self) -> Result<Readable, E> {
-        Ok(Readable)
+    fn visit_unit<E>(self) -> Result<DiscardedValue, E> {
+        Ok(DiscardedValue)
     }
 
-    fn visit_bool<E>(self, _: bool) -> Result<Readable, E> {
-        Ok(Readable)
+    fn visit_bool<E>(self, _: bool) -> Result<DiscardedValue, E> {
+        Ok(DiscardedValue)
     }
 
-    fn visit_i64<E>(self, _: i64) -> Result<Readable, E> {
-        Ok(Readable)
+    fn visit_i64<E>(self, _: i64) -> Result<DiscardedValue, E> {
+        Ok(DiscardedValue)
     }
 
-    fn visit_u64<E>(self, _: u64) -> Result<Readable, E> {
-        Ok(Readable)
+    fn visit_u64<E>(self, _: u64) -> Result<DiscardedValue, E> {
+        Ok(DiscardedValue)
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<Readable, E> {
-        Ok(Readable)
+    fn visit_f64<E>(self, _: f64) -> Result<DiscardedValue, E> {
+        Ok(DiscardedValue)
     }
 
-    fn visit_str<E>(self, _: &str) -> Result<Readable, E> {
-        Ok(Readable)
+    fn visit_str<E>(self, _: &str) -> Result<DiscardedValue, E> {
+        Ok(DiscardedValue)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Readable, A::Error> {
-        while let Some(Readable) = elements.next_element()? {}
-        Ok(Readable)
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<DiscardedValue, A::Error> {
+        while let Some(DiscardedValue) = elements.next_element()? {}
+        Ok(DiscardedValue)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Readable, A::Error> {
-        while let Some((Readable, Readable)) = members.next_entry()? {}
-        Ok(Readable)
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<DiscardedValue, A::Error> {
+        while let Some((DiscardedValue, DiscardedValue)) = members.next_entry()? {}
+        Ok(DiscardedValue)
     }
 }
 

@@ -16,9 +16,9 @@ use super::{
     command::TryEnd,
     event::{AfterTry, EndedTry, WorkflowEvent},
     indexes::{FIRST_JOB, FIRST_REQUEST, Indexes, JobKey},
-    job::{Job, Mark, Phase, is_approval},
+    job::{Job, JobPhase, Mark, is_approval},
     placement::{hosts::HostOf, locks::Rank},
-    request::{LiveRequest, Progress, RequestState},
+    request::{LiveRequest, RequestProgress, RequestState},
     run::{control::Pause, sequence},
     tries,
 };
@@ -35,7 +35,7 @@ pub struct LiveRequests {
     pub(super) by_id: OrdMap<RequestId, Arc<LiveRequest>>,
     pub(super) indexes: Indexes,
     /// Requests whose second row is still to come; empty outside a load.
-    pub(super) loading: BTreeMap<RequestId, Progress>,
+    pub(super) loading: BTreeMap<RequestId, RequestProgress>,
 }
 
 impl LiveRequests {
@@ -141,7 +141,7 @@ impl LiveRequests {
     fn evolve_into(&mut self, event: &WorkflowEvent, sink: Option<&mut RowSink>) {
         match event {
             WorkflowEvent::RequestCreated { request, terms, data, at } => {
-                let mut live = LiveRequest::new(request.clone(), Progress::new(*at));
+                let mut live = LiveRequest::new(request.clone(), RequestProgress::new(*at));
                 live.set_terms(terms.clone());
                 live.keep_jobs(data);
                 self.insert(live, sink);
@@ -192,21 +192,26 @@ impl LiveRequests {
             }
             WorkflowEvent::TryOverdue { request, job } => {
                 self.change_job(*request, *job, |job, kind| {
-                    let Phase::Running { since } = job.phase else { panic!("only a running try is overdue") };
-                    job.enter(Phase::Overdue { since }, kind);
+                    let JobPhase::Running { since } = job.phase else {
+                        panic!("only a running try is overdue")
+                    };
+                    job.enter(JobPhase::Overdue { since }, kind);
                 });
             }
             WorkflowEvent::ApprovalDecided { request, job, try_no, decision } => {
                 self.note_decision(*request, *job, *try_no, decision, sink);
             }
             WorkflowEvent::JobReady { request, job } => {
-                self.change_job(*request, *job, |job, kind| job.enter(Phase::Ready, kind));
+                self.change_job(*request, *job, |job, kind| job.enter(JobPhase::Ready, kind));
             }
             WorkflowEvent::TryStarted { request, job, try_no, at } => {
                 self.change_job(*request, *job, |job, kind| {
                     let since = *at;
-                    let phase =
-                        if is_approval(kind) { Phase::Awaiting { since } } else { Phase::Running { since } };
+                    let phase = if is_approval(kind) {
+                        JobPhase::Awaiting { since }
+                    } else {
+                        JobPhase::Running { since }
+                    };
                     job.enter(phase, kind);
                     job.try_no = *try_no;
                 });
@@ -214,8 +219,8 @@ impl LiveRequests {
             WorkflowEvent::JobWithdrawn { request, job } => {
                 self.change_job(*request, *job, |job, kind| {
                     // A job that never ran in this try of its sequence counts as not reached.
-                    let fresh = job.phase == Phase::Ready && job.tries_failed == 0;
-                    job.enter(if fresh { Phase::Pending } else { Phase::Stopped }, kind);
+                    let fresh = job.phase == JobPhase::Ready && job.tries_failed == 0;
+                    job.enter(if fresh { JobPhase::Pending } else { JobPhase::Stopped }, kind);
                 });
             }
             WorkflowEvent::TryEnded(ended) => self.end_try(ended, sink),
@@ -249,7 +254,7 @@ impl LiveRequests {
             WorkflowEvent::TryDelegated { request, job } => {
                 self.change_job(*request, *job, |job, kind| {
                     let since = job.phase.since().expect("only a running try is delegated");
-                    job.enter(Phase::Delegated { since }, kind);
+                    job.enter(JobPhase::Delegated { since }, kind);
                 });
             }
             WorkflowEvent::FamilyGrew { request, jobs } => self.live_mut(*request).control.jobs_below += jobs,
@@ -306,7 +311,7 @@ impl LiveRequests {
             sequence::note_end(&live.created.chain, &mut live.failing, place);
         }
         self.indexes.remove_job(&key, &before);
-        if key.is_placed() && (has_ended || !job.phase.runs() && job.phase != Phase::Ready) {
+        if key.is_placed() && (has_ended || !job.phase.runs() && job.phase != JobPhase::Ready) {
             live.hosts.remove(&HostOf::Job(place));
             key.runner = None;
         }
@@ -321,11 +326,11 @@ impl LiveRequests {
         let began = (live.job_at(*place).phase.since(), live.runs_on(*place));
         self.change_job(*request, *place, |job, kind| {
             let next = match then {
-                AfterTry::Complete => Phase::Complete,
-                AfterTry::Failed => Phase::Failed,
-                AfterTry::Stopped => Phase::Stopped,
-                AfterTry::RetryAt(until) => Phase::RetryWait { until: *until },
-                AfterTry::RetryNow | AfterTry::Resumed | AfterTry::RunAgain => Phase::Ready,
+                AfterTry::Complete => JobPhase::Complete,
+                AfterTry::Failed => JobPhase::Failed,
+                AfterTry::Stopped => JobPhase::Stopped,
+                AfterTry::RetryAt(until) => JobPhase::RetryWait { until: *until },
+                AfterTry::RetryNow | AfterTry::Resumed | AfterTry::RunAgain => JobPhase::Ready,
             };
             job.enter(next, kind);
             job.try_no = *try_no;
@@ -393,7 +398,7 @@ impl LiveRequests {
     }
 }
 
-fn next_epoch(progress: &Progress) -> Epoch {
+fn next_epoch(progress: &RequestProgress) -> Epoch {
     if mutant!("epoch-kept") && progress.started_at.is_some() {
         return progress.epoch;
     }
@@ -401,8 +406,8 @@ fn next_epoch(progress: &Progress) -> Epoch {
 }
 
 /// Counts the jobs of a request again.
-pub(super) fn tally(live: &LiveRequest) -> super::request::Tally {
-    let mut tally = super::request::Tally::default();
+pub(super) fn tally(live: &LiveRequest) -> super::request::PhaseCounts {
+    let mut tally = super::request::PhaseCounts::default();
     live.chain().places().zip(&live.jobs).for_each(|(place, job)| tally.add(job, live.is_placed(place)));
     tally
 }

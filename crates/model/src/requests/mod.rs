@@ -37,7 +37,7 @@ pub mod triggers;
 pub mod view;
 
 pub use self::{
-    archive_indexes::{ARG_TEXT_BYTES_MAX, ARGS_INDEXED_MAX, ArgTerm, Indexed},
+    archive_indexes::{ARG_TEXT_BYTES_MAX, ARGS_INDEXED_MAX, ArgTerm, IndexValues},
     archive_rows::{ChildRow, FinishedJob},
     live::LiveRequests,
     placement::{ownership::TAKEN_OVER_MAX, placing::UNMATCHED_WAIT_MAX},
@@ -51,7 +51,7 @@ pub(crate) use self::{
     build::label::Label,
     check::check,
     fingerprint::{Fingerprint, WantedFingerprint},
-    indexes::Turn,
+    indexes::SlotOrder,
     placement::placing::{WaitQueue, Waiter},
     tries::{TryRow, shortened},
 };

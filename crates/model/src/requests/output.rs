@@ -46,7 +46,7 @@ pub struct Tail<'a> {
 
 /// The end of a stream, as text without the mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct OutputTail {
     /// Bytes that came before the text and were dropped.
     pub dropped: u64,
     pub text: String,
@@ -98,7 +98,7 @@ impl Output {
     }
 
     /// The text without the mark, and the number of bytes that the mark stands for.
-    pub fn kept(&self) -> Kept {
+    pub fn kept(&self) -> OutputTail {
         let text = self.text();
         let cut = text.split_once('\n').and_then(|(mark, rest)| {
             let dropped = mark.strip_prefix('[')?.split(' ').next()?.parse::<i64>().ok()?;
@@ -107,9 +107,9 @@ impl Output {
             // A stream that was cut is longer than this. If a shorter one begins with such a line, the job
             // wrote that line.
             let is_cut = mark == cut_mark(dropped) && rest.len() + 3 >= STREAM_BYTES_LEFT;
-            is_cut.then(|| Kept { dropped, text: rest.to_owned() })
+            is_cut.then(|| OutputTail { dropped, text: rest.to_owned() })
         });
-        cut.unwrap_or(Kept { dropped: 0, text })
+        cut.unwrap_or(OutputTail { dropped: 0, text })
     }
 
     /// Whether a host may have cut it to [`STREAM_BYTES_LEFT`] already. Each byte becomes at most one character.
@@ -120,7 +120,7 @@ impl Output {
     /// Cuts it again if apply would refuse it under this limit for each stream.
     pub(crate) fn cut_to(&mut self, bytes_max: usize) {
         if self.stored_bytes() > stored_bytes_max(bytes_max) {
-            let Kept { dropped, text } = self.kept();
+            let OutputTail { dropped, text } = self.kept();
             let at = text.len().saturating_sub(bytes_max);
             let (cut, rest) = text.split_at(at + cut_character_bytes(&text.as_bytes()[at..]));
             // The count is an offset in the stream, where a replaced byte took one byte instead of three.
@@ -171,10 +171,10 @@ mod tests {
         let long = "x".repeat(2 * STREAM_BYTES_LEFT);
         let cut = Output::new(Tail { bytes: long.as_bytes(), dropped: 7 }, STREAM_BYTES_LEFT);
         let text = "x".repeat(STREAM_BYTES_LEFT);
-        assert_eq!(cut.kept(), Kept { dropped: 7 + STREAM_BYTES_LEFT as u64, text });
+        assert_eq!(cut.kept(), OutputTail { dropped: 7 + STREAM_BYTES_LEFT as u64, text });
         for whole in ["", "a\nb", "[3 bytes were cut here]\n", "[3 bytes were cut here]\nshort\n", "[x] \n"] {
             let output = Output::new(Tail { bytes: whole.as_bytes(), dropped: 0 }, STREAM_BYTES_LEFT);
-            assert_eq!(output.kept(), Kept { dropped: 0, text: whole.to_owned() });
+            assert_eq!(output.kept(), OutputTail { dropped: 0, text: whole.to_owned() });
         }
     }
 
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn a_mark_with_an_impossible_number_is_text() {
         let text = format!("{}\n{}", cut_mark(u64::MAX), "x".repeat(STREAM_BYTES_LEFT));
-        assert_eq!(Output::Plain(text.clone().into()).kept(), Kept { dropped: 0, text });
+        assert_eq!(Output::Plain(text.clone().into()).kept(), OutputTail { dropped: 0, text });
     }
 
     #[test]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     build::chain::{JobPlace, JobSpec, JobTypes, SequencePlace, ValidChain},
     command::CreateRequest,
-    job::{Job, Phase},
+    job::{Job, JobPhase},
     json::{self, SharedMap},
     placement::hosts::{Host, HostOf},
     run::{
@@ -95,7 +95,7 @@ impl RequestState {
 
 /// The mutable part of a request itself: one row, which the progress of its jobs does not change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+pub struct RequestProgress {
     /// The time of the entry that stored it.
     pub created_at: Timestamp,
     /// When it got its first owner.
@@ -109,7 +109,7 @@ pub struct Progress {
     pub suspended_at: Option<Timestamp>,
 }
 
-impl Progress {
+impl RequestProgress {
     pub(super) fn new(created_at: Timestamp) -> Self {
         let (started_at, owner, stopped_at, suspended_at) = (None, None, None, None);
         Self { created_at, started_at, owner, epoch: Epoch(0), stopped_at, suspended_at }
@@ -132,7 +132,7 @@ impl Progress {
 
 /// Counts a request's jobs by phase; follows from the jobs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct PhaseCounts {
     pub complete: u32,
     /// Failed for good.
     pub failed: u32,
@@ -149,7 +149,7 @@ pub struct Tally {
     pub data_bytes: u64,
 }
 
-impl Tally {
+impl PhaseCounts {
     /// The running jobs that end if the owner does.
     pub fn running_on_owner(&self) -> u32 {
         self.running - self.placed
@@ -157,8 +157,8 @@ impl Tally {
 
     pub(super) fn add(&mut self, job: &Job, is_placed: bool) {
         self.placed += u32::from(is_placed && job.phase.runs());
-        self.complete += u32::from(job.phase == Phase::Complete);
-        self.failed += u32::from(job.phase == Phase::Failed);
+        self.complete += u32::from(job.phase == JobPhase::Complete);
+        self.failed += u32::from(job.phase == JobPhase::Failed);
         self.active += u32::from(job.phase.is_active());
         self.running += u32::from(job.phase.runs());
         self.retrying += u32::from(job.phase.is_between_tries());
@@ -168,8 +168,8 @@ impl Tally {
 
     pub(super) fn remove(&mut self, job: &Job, is_placed: bool) {
         self.placed -= u32::from(is_placed && job.phase.runs());
-        self.complete -= u32::from(job.phase == Phase::Complete);
-        self.failed -= u32::from(job.phase == Phase::Failed);
+        self.complete -= u32::from(job.phase == JobPhase::Complete);
+        self.failed -= u32::from(job.phase == JobPhase::Failed);
         self.active -= u32::from(job.phase.is_active());
         self.running -= u32::from(job.phase.runs());
         self.retrying -= u32::from(job.phase.is_between_tries());
@@ -185,7 +185,7 @@ pub struct LiveRequest {
     pub created: Arc<CreateRequest>,
     /// The parts that Spin Cycle does not have.
     pub terms: Arc<RequestPolicy>,
-    pub progress: Progress,
+    pub progress: RequestProgress,
     /// Its pauses, timeouts and rejections.
     pub control: Control,
     /// By their places in the chain.
@@ -196,7 +196,7 @@ pub struct LiveRequest {
     pub(super) parallels: OrdMap<ParallelPlace, ParallelProgress>,
     /// Failing sequences, each with the number of its jobs that still run; follows from sequences and jobs.
     pub(super) failing: OrdMap<SequencePlace, u32>,
-    pub(super) tally: Tally,
+    pub(super) tally: PhaseCounts,
     /// The hosts of its shared parts, and of its placed jobs that have one.
     pub(super) hosts: OrdMap<HostOf, Host>,
     /// Follows from chain and terms.
@@ -206,7 +206,7 @@ pub struct LiveRequest {
 }
 
 impl LiveRequest {
-    pub(super) fn new(created: Arc<CreateRequest>, progress: Progress) -> Self {
+    pub(super) fn new(created: Arc<CreateRequest>, progress: RequestProgress) -> Self {
         let jobs = created.chain.places().map(|place| Job::new(created.chain.parents(place))).collect();
         Self {
             owner_types: created.chain.shared_job_types().clone(),
@@ -220,7 +220,7 @@ impl LiveRequest {
             sequences: OrdMap::new(),
             parallels: OrdMap::new(),
             failing: OrdMap::new(),
-            tally: Tally::default(),
+            tally: PhaseCounts::default(),
         }
     }
 
@@ -257,7 +257,7 @@ impl LiveRequest {
         self.progress.state()
     }
 
-    pub fn tally(&self) -> Tally {
+    pub fn tally(&self) -> PhaseCounts {
         self.tally
     }
 

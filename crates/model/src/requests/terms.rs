@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     FinishedJob,
     build::chain::{JobPlace, SequencePlace, ValidChain},
-    job::{JOB_DATA_BYTES_MAX, Phase, takes_slot},
+    job::{JOB_DATA_BYTES_MAX, JobPhase, takes_slot},
     json::{self, JsonMap},
     placement::{
         locks::Lock,
@@ -29,8 +29,8 @@ use crate::{
     machine::encoding::{self, added},
     requests::{
         spec::{Backoff, Wait},
-        steps::{Frame, Shape},
-        triggers::Origin,
+        steps::{Frame, FrameShape},
+        triggers::TriggerOrigin,
     },
     secrets::JobSecrets,
     time::Timestamp,
@@ -64,7 +64,7 @@ pub struct RequestPolicy {
     pub not_before: Option<Timestamp>,
     /// Apply sets it if a trigger led to the request. A retry has that of the request that it retries.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
-    pub origin: Option<Origin>,
+    pub origin: Option<TriggerOrigin>,
     /// The hosts that its placed jobs need.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub parts: Vec<Part>,
@@ -153,7 +153,7 @@ impl RequestPolicy {
 
     /// The time limit in its spec. With `finally`, that is the limit of the child with all other steps.
     pub fn request_timeout(&self) -> Option<&Wait> {
-        let guarded = self.frame.as_ref().filter(|frame| frame.shape == Shape::Guarded);
+        let guarded = self.frame.as_ref().filter(|frame| frame.shape == FrameShape::Guarded);
         guarded.map_or(self.timeout.as_ref(), |frame| frame.steps[0].timeout.as_ref())
     }
 
@@ -301,9 +301,9 @@ impl LiveRequest {
 }
 
 /// When a try in this phase times out.
-pub(super) fn try_deadline(phase: Phase, countdown: Option<Duration>) -> Option<Timestamp> {
+pub(super) fn try_deadline(phase: JobPhase, countdown: Option<Duration>) -> Option<Timestamp> {
     match phase {
-        Phase::Running { since } | Phase::Awaiting { since } => Some(since.after(countdown?)),
+        JobPhase::Running { since } | JobPhase::Awaiting { since } => Some(since.after(countdown?)),
         _ => None,
     }
 }

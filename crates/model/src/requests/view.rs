@@ -8,7 +8,7 @@ use super::{
     build::chain::{JobPlace, JobSpec},
     command::{CreateRequest, TryId},
     indexes::{FIRST_JOB, FIRST_REQUEST, OwnedJob},
-    job::{Job, Phase},
+    job::{Job, JobPhase},
     json::JsonText,
     output,
     placement::ownership,
@@ -171,13 +171,13 @@ impl LiveRequest {
     }
 }
 
-fn is_work(phase: Phase) -> bool {
+fn is_work(phase: JobPhase) -> bool {
     phase.runs() || phase.is_between_tries()
 }
 
 /// A job that waits for a decision.
 #[derive(Debug, Clone, Copy)]
-pub struct Awaiting<'a> {
+pub struct AwaitingJob<'a> {
     pub spec: &'a JobSpec,
     pub try_no: TryNo,
     /// In log time.
@@ -186,7 +186,7 @@ pub struct Awaiting<'a> {
     pub deadline: Option<Timestamp>,
 }
 
-impl Awaiting<'_> {
+impl AwaitingJob<'_> {
     /// The question from the spec; empty if it has none.
     pub fn message(&self) -> String {
         self.spec.args.get("message").and_then(JsonText::to_text).unwrap_or_default()
@@ -195,22 +195,28 @@ impl Awaiting<'_> {
 
 impl LiveRequest {
     /// The jobs that wait for a decision, in the order of their ids.
-    pub fn awaiting(&self) -> impl Iterator<Item = Awaiting<'_>> {
+    pub fn awaiting(&self) -> impl Iterator<Item = AwaitingJob<'_>> {
         let jobs = self.chain().places().zip(self.jobs());
         jobs.filter_map(|(place, (spec, job))| self.awaited(place, spec, job))
     }
 
     /// `None` if the job does not wait for a decision.
-    pub(super) fn awaited<'a>(&self, place: JobPlace, spec: &'a JobSpec, job: &Job) -> Option<Awaiting<'a>> {
-        let Phase::Awaiting { since } = job.phase else { return None };
-        Some(Awaiting { spec, try_no: job.try_no, since, deadline: self.try_deadline(place) })
+    pub(super) fn awaited<'a>(
+        &self,
+        place: JobPlace,
+        spec: &'a JobSpec,
+        job: &Job,
+    ) -> Option<AwaitingJob<'a>> {
+        let JobPhase::Awaiting { since } = job.phase else { return None };
+        Some(AwaitingJob { spec, try_no: job.try_no, since, deadline: self.try_deadline(place) })
     }
 }
 
 impl LiveRequest {
     /// Whether a job has ended and no other try of it follows. A later failure may still reset its sequence.
     pub fn has_ended(&self, job: JobPlace) -> bool {
-        let ended = matches!(self.job_at(job).phase, Phase::Complete | Phase::Failed | Phase::Stopped);
+        let ended =
+            matches!(self.job_at(job).phase, JobPhase::Complete | JobPhase::Failed | JobPhase::Stopped);
         ended && !self.is_failing(job)
     }
 
@@ -220,7 +226,7 @@ impl LiveRequest {
         if mutant!("overdue-not-passed-on") {
             return is_stopped;
         }
-        is_stopped || matches!(job.phase, Phase::Overdue { .. })
+        is_stopped || matches!(job.phase, JobPhase::Overdue { .. })
     }
 }
 
@@ -302,7 +308,7 @@ impl LiveRequests {
     pub fn retry_wait(&self, owner: Incarnation, request: RequestId, job: JobId) -> Option<RetryWait> {
         let live = self.get(&request)?;
         let (_, row) = live.job(job)?;
-        let Phase::RetryWait { until } = row.phase else { return None };
+        let JobPhase::RetryWait { until } = row.phase else { return None };
         let waits = self.indexes.retries.contains(&(owner, until, request, job));
         waits.then(|| RetryWait { until, id: live.try_id(owner, job, row.try_no) })
     }
@@ -315,7 +321,7 @@ impl LiveRequests {
 impl Job {
     /// The try shown to callers: between two tries, the next one's number.
     pub fn shown_try(&self) -> u32 {
-        let next = matches!(self.phase, Phase::RetryWait { .. } | Phase::Ready);
+        let next = matches!(self.phase, JobPhase::RetryWait { .. } | JobPhase::Ready);
         self.try_no.0 + u32::from(next)
     }
 }

@@ -6,7 +6,7 @@ use capstan_model::{
     cluster::settings::Setting,
     ids::{Epoch, Incarnation, RequestId, TryNo},
     machine::{
-        apply::{self, Applied},
+        apply::{self, ApplyOutput},
         command::{Command, Entry},
         reply::Reply,
         rows::Table,
@@ -142,7 +142,7 @@ impl World {
     }
 
     /// Applies a command now.
-    pub(crate) fn apply(&mut self, command: Command) -> (Reply, Applied) {
+    pub(crate) fn apply(&mut self, command: Command) -> (Reply, ApplyOutput) {
         self.seq += 1;
         let commands = vec![sealed(command_id(1, 1, self.seq), None, command)];
         let entry = Entry::V1 { time: Timestamp(self.at), settled: vec![], commands };

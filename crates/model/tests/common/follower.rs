@@ -15,8 +15,8 @@ use capstan_model::{
     machine::state::State,
     processes::{
         lrp::{
-            actual::{Actual, ActualKey, Presence},
-            desired::Desired,
+            actual::{ActualKey, ActualRecord, Presence},
+            desired::DesiredRecord,
             event::LrpEvent,
             guid::Guid,
             tag::ModificationTag,
@@ -38,7 +38,7 @@ pub(crate) struct Follower {
 
 #[derive(Debug, Default, PartialEq)]
 struct Known {
-    desired: BTreeMap<Guid, Arc<Desired>>,
+    desired: BTreeMap<Guid, Arc<DesiredRecord>>,
     /// Only the tags, because no public event reports an order to stop an instance.
     actual: BTreeMap<(ActualKey, Presence), ModificationTag>,
     tasks: BTreeMap<Guid, TaskState>,
@@ -204,24 +204,24 @@ impl Known {
     /// The part of the state that events describe.
     fn of(state: &State) -> Self {
         let records = state.lrps.groups().flat_map(|(key, group)| {
-            let of = |presence, actual: &Option<Arc<Actual>>| {
+            let of = |presence, actual: &Option<Arc<ActualRecord>>| {
                 actual.as_ref().map(|actual| ((key.clone(), presence), actual.tag))
             };
             [of(Presence::Ordinary, &group.instance), of(Presence::Evacuating, &group.evacuating)]
         });
         let tasks = state.tasks.iter().map(|task| {
             let known = match task.phase {
-                task::Phase::Pending => TaskState::Pending,
-                task::Phase::Running { .. } => TaskState::Running,
-                task::Phase::Completed(_) => TaskState::Completed,
-                task::Phase::Resolving(_) => TaskState::Resolving,
+                task::TaskPhase::Pending => TaskState::Pending,
+                task::TaskPhase::Running { .. } => TaskState::Running,
+                task::TaskPhase::Completed(_) => TaskState::Completed,
+                task::TaskPhase::Resolving(_) => TaskState::Resolving,
             };
             (task.guid.clone(), known)
         });
         let running = state.requests.iter().flat_map(|request| {
             let is_begun = |job: &job::Job| {
                 job.phase.runs()
-                    || matches!(job.phase, job::Phase::Awaiting { .. } | job::Phase::Delegated { .. })
+                    || matches!(job.phase, job::JobPhase::Awaiting { .. } | job::JobPhase::Delegated { .. })
             };
             let running = request.jobs().filter(move |(_, job)| is_begun(job));
             running.map(|(spec, job)| (request.root(), spec.id, job.try_no))

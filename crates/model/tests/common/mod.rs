@@ -9,8 +9,8 @@ use bytes::Bytes;
 use capstan_model::{
     ids::{CommandId, DiskId, Incarnation, NodeId},
     machine::{
-        apply::{self, Applied},
-        command::{Act, Command, Entry, Idempotency, NodeJoined, Sealed, Settled},
+        apply::{self, ApplyOutput},
+        command::{Act, Command, EncodedCommand, Entry, Idempotency, NodeJoined, SettledMark},
         invariant,
         rows::{RowChange, Table, row_hash},
         state::State,
@@ -30,7 +30,7 @@ pub(crate) struct Replica {
 
 impl Replica {
     /// Applies an entry, and then checks the state, its rows and its events.
-    pub(crate) fn apply(&mut self, index: u64, entry: &Entry) -> Applied {
+    pub(crate) fn apply(&mut self, index: u64, entry: &Entry) -> ApplyOutput {
         let before = self.state.log_time();
         let applied = apply::apply(&mut self.state, index, entry);
         self.write(&applied.rows);
@@ -83,10 +83,10 @@ pub(crate) fn joined(node: u64, boot: u64) -> NodeJoined {
     }
 }
 
-pub(crate) fn sealed(id: CommandId, idempotency: Option<Idempotency>, command: Command) -> Sealed {
-    Sealed::new(id, idempotency, command).expect("a small command")
+pub(crate) fn sealed(id: CommandId, idempotency: Option<Idempotency>, command: Command) -> EncodedCommand {
+    EncodedCommand::new(id, idempotency, command).expect("a small command")
 }
 
-pub(crate) fn entry(secs: u64, settled: Vec<Settled>, commands: Vec<Sealed>) -> Entry {
+pub(crate) fn entry(secs: u64, settled: Vec<SettledMark>, commands: Vec<EncodedCommand>) -> Entry {
     Entry::V1 { time: Timestamp(secs * 1_000_000_000), settled, commands }
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use capstan_model::processes::{
     lrp::{
-        actual::{Actual, ActualKey, Group, Phase, Presence},
+        actual::{ActualKey, ActualRecord, Group, InstancePhase, Presence},
         convergence,
         event::LrpEvent,
         restart::Restart,
@@ -117,10 +117,10 @@ pub(crate) fn describe_task_event(event: &TaskEvent) -> String {
 pub(crate) fn describe_task(task: &Task) -> String {
     let on = task.cell().map_or(String::new(), |cell| format!(" on {}.{}", cell.node, cell.boot));
     let state = match &task.phase {
-        task::Phase::Pending => "PENDING",
-        task::Phase::Running { .. } => "RUNNING",
-        task::Phase::Completed(_) => "COMPLETED",
-        task::Phase::Resolving(_) => "RESOLVING",
+        task::TaskPhase::Pending => "PENDING",
+        task::TaskPhase::Running { .. } => "RUNNING",
+        task::TaskPhase::Completed(_) => "COMPLETED",
+        task::TaskPhase::Resolving(_) => "RESOLVING",
     };
     let outcome = task.completed().map(|completed| &completed.outcome);
     let outcome = outcome.map_or(String::new(), |outcome| {
@@ -140,27 +140,27 @@ pub(crate) fn describe_group(group: &Group) -> String {
     records.collect::<Vec<_>>().join(" | ")
 }
 
-fn state_of(actual: &Actual) -> &'static str {
+fn state_of(actual: &ActualRecord) -> &'static str {
     match actual.phase {
-        Phase::Unclaimed { .. } => "UNCLAIMED",
-        Phase::Claimed { .. } => "CLAIMED",
-        Phase::Running { .. } => "RUNNING",
-        Phase::Crashed => "CRASHED",
+        InstancePhase::Unclaimed { .. } => "UNCLAIMED",
+        InstancePhase::Claimed { .. } => "CLAIMED",
+        InstancePhase::Running { .. } => "RUNNING",
+        InstancePhase::Crashed => "CRASHED",
     }
 }
 
-fn describe_actual(actual: &Actual) -> String {
+fn describe_actual(actual: &ActualRecord) -> String {
     let mut text = state_of(actual).to_owned();
     if let Some(instance) = actual.instance() {
         let cell = instance.cell;
         write!(text, " i{} on {}.{}", instance.instance_guid, cell.node, cell.boot).unwrap();
     }
     match &actual.phase {
-        Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+        InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             write!(text, " ({placement_error})").unwrap();
         }
-        Phase::Running { net, .. } if net.is_idle => text += " idle",
-        Phase::Running { net, .. } => {
+        InstancePhase::Running { net, .. } if net.is_idle => text += " idle",
+        InstancePhase::Running { net, .. } => {
             write!(text, " at {}:{}", net.address, net.ports[0].host_port).unwrap();
         }
         _ => {}

@@ -22,16 +22,16 @@ use capstan_model::{
     placement::auction::{self, Auction, plan, work::work},
     processes::{
         lrp::{
-            actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
+            actual::{ActualKey, InstanceKey, NetInfo, PortMapping, TunnelPort},
             cell::{Announcement, Capacity, RootfsProviders},
             command::{AuctionResults, Desire, LrpCommand, Placement, PlacementFailure, UpdateDesired},
-            definition::{Changeable, Definition, Update},
+            definition::{Definition, MutableFields, Update},
             guid::Guid,
             isolation::Isolation,
             tag::ModificationTag,
         },
         task::{
-            Outcome,
+            TaskResult,
             command::{DesireTask, TaskCommand},
             definition::TaskDefinition,
         },
@@ -112,7 +112,7 @@ impl goldenscript::Runner for Runner {
                     disk_mb: 10,
                     ..Definition::default()
                 };
-                let changeable = Changeable { instances: *instances, ..Changeable::default() };
+                let changeable = MutableFields { instances: *instances, ..MutableFields::default() };
                 let (guid, draw) = (guid.parse()?, self.draw());
                 let desire = Desire { guid, definition: Arc::new(definition), changeable, draw };
                 Ok(self.lrp(LrpCommand::Desire(Arc::new(desire))))
@@ -218,7 +218,7 @@ impl goldenscript::Runner for Runner {
                 let guid: Guid = guid.parse()?;
                 let on = self.replica.state.tasks.get(guid.as_str()).and_then(|task| task.cell());
                 let cell = by.as_ref().map(|by| by.0).or(on).unwrap_or(incarnation(1, 1));
-                let outcome = Outcome {
+                let outcome = TaskResult {
                     failed: failure.is_some(),
                     failure_reason: failure.as_deref().unwrap_or("").into(),
                     result: result.as_deref().unwrap_or("").into(),
@@ -381,7 +381,7 @@ impl Runner {
 fn net(instance: InstanceKey, host_port: u16) -> Arc<NetInfo> {
     let address = Arc::from(format!("10.0.0.{}", instance.cell.node));
     let ports = vec![PortMapping { container_port: 8080, host_port }];
-    let door = Door { port: u16::try_from(instance.instance_guid).unwrap(), ticket: [7; 16] };
+    let door = TunnelPort { port: u16::try_from(instance.instance_guid).unwrap(), ticket: [7; 16] };
     Arc::new(NetInfo { address, ports, door: Some(door), is_idle: false })
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use capstan_model::{
     ids::Incarnation,
-    placement::auction::{self, Auction, Item, Outcome, Verdict},
+    placement::auction::{self, Auction, AuctionResult, CellRating, Item},
     processes::{
         lrp::{Summary, actual::ActualKey, convergence},
         task::{self, convergence::TaskConvergenceStep},
@@ -20,10 +20,12 @@ use super::{
 impl Runner {
     pub(crate) fn explain(&self, key: &ActualKey) -> String {
         let state = &self.replica.state;
-        let Some(work) = auction::Work::of_index(state, key) else { return "not desired\n".to_owned() };
+        let Some(work) = auction::AuctionWork::of_index(state, key) else {
+            return "not desired\n".to_owned();
+        };
         let verdicts = auction::explain(&Auction::about(state, std::slice::from_ref(&work)), &work);
         let mut text = String::new();
-        for Verdict { incarnation, zone, in_zone, mates, reason } in verdicts {
+        for CellRating { incarnation, zone, in_zone, mates, reason } in verdicts {
             let node = incarnation.node;
             writeln!(text, "{node} in {zone} ({in_zone} there, {mates} here): {reason:?}").unwrap();
         }
@@ -32,7 +34,7 @@ impl Runner {
 
     pub(crate) fn plan_drain(&self, cell: Incarnation) -> String {
         let mut text = String::new();
-        for Outcome { item, result } in auction::after_drain(&self.replica.state, cell) {
+        for AuctionResult { item, result } in auction::after_drain(&self.replica.state, cell) {
             let Item::Instance { key, .. } = item else { panic!("tasks do not move") };
             match result {
                 Ok(cell) => writeln!(text, "{key} on {}.{}", cell.node, cell.boot).unwrap(),

@@ -6,12 +6,12 @@ use capstan_model::{
     machine::{apply::apply_blank, command::Command as ModelCommand},
     placement::auction::{self, Auction, plan, work::work},
     processes::lrp::{
-        actual::{ActualKey, InstanceKey, Phase},
+        actual::{ActualKey, InstanceKey, InstancePhase},
         command::{Apply, LrpCommand, OfVersion},
         convergence,
         definition::{Definition, Update},
-        rollout::{self, OnFailure, Order, Plan, Rules, Status},
-        sandbox::{Mount, Network, Source},
+        rollout::{self, OnFailure, ReplacementOrder, RolloutPlan, Rules, Status},
+        sandbox::{Mount, MountOrigin, Network},
         version::Health,
     },
     time::Timestamp,
@@ -59,12 +59,12 @@ impl Runner {
                 "keeps" => further.image_volumes = Some(vec![format!("/{value}")]),
                 "max_restarts" => further.max_restarts = Some(value.parse()?),
                 "host" => {
-                    let source = Source::Host(format!("/{value}").into());
+                    let source = MountOrigin::Host(format!("/{value}").into());
                     definition.sandbox.volumes.push(Mount { source, path: "/host".into(), read_only: false });
                 }
                 "instances" => instances = Some(value.parse()?),
                 "if" => if_version = Some(value.parse()?),
-                "order" if value == "stop-first" => rules.order = Order::StopFirst,
+                "order" if value == "stop-first" => rules.order = ReplacementOrder::StopFirst,
                 "at_once" => rules.at_once = value.parse()?,
                 "healthy_for" => rules.healthy_for_ms = millis()?,
                 "canaries" => rules.canaries = value.parse()?,
@@ -105,7 +105,7 @@ impl Runner {
             Ok(planned) => planned,
             Err(rejection) => return format!("refused: {rejection}\n"),
         };
-        let Plan { replaces, version, replaced, more_memory_mb, cells, unplaced, .. } = &planned;
+        let RolloutPlan { replaces, version, replaced, more_memory_mb, cells, unplaced, .. } = &planned;
         let nodes: Vec<u64> = cells.iter().map(|cell| cell.node.0).collect();
         let mut text = format!("version {version} after {replaces:?}: indices {replaced:?} on {nodes:?}\n");
         writeln!(text, "{more_memory_mb} MiB more, {} s", planned.lasts.as_secs()).unwrap();
@@ -158,7 +158,7 @@ impl Runner {
         });
         let due = records.find_map(|(key, instance, actual)| match actual.phase {
             _ if actual.stopping().is_some() => Some((key, instance, true)),
-            Phase::Claimed { .. } => Some((key, instance, false)),
+            InstancePhase::Claimed { .. } => Some((key, instance, false)),
             _ => None,
         });
         due.map(|(key, instance, stops)| ModelCommand::Lrp(report(key, instance, stops, draw)))

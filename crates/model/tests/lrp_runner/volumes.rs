@@ -10,7 +10,7 @@ use capstan_model::{
         lrp::{
             guid::Guid,
             network,
-            sandbox::{Mount, Sandbox, Source},
+            sandbox::{Mount, MountOrigin, Sandbox},
         },
         volumes::{
             self, Users, VolumeCommand,
@@ -26,7 +26,7 @@ pub(super) fn sandbox(volumes: Option<&str>, cell: Option<u64>) -> Result<Sandbo
     let mut sandbox = Sandbox { cell: cell.map(NodeId), ..Sandbox::default() };
     for name in volumes.into_iter().flat_map(|names| names.split(',')) {
         sandbox.volumes.push(Mount {
-            source: Source::Volume(name.parse()?),
+            source: MountOrigin::Volume(name.parse()?),
             path: name.into(),
             read_only: false,
         });

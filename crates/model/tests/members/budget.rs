@@ -4,13 +4,13 @@ use bytes::Bytes;
 use capstan_model::{
     ids::Incarnation,
     machine::{
-        budget::{Budget, Part},
-        command::Condition,
+        budget::{Budget, StatePart},
+        command::WriteCondition,
     },
     processes::{
         lrp::{
             command::{Desire, LrpCommand, UpdateDesired},
-            definition::{Changeable, Update},
+            definition::{MutableFields, Update},
         },
         task::command::{DesireTask, TaskCommand},
         volumes::VolumeCommand,
@@ -57,16 +57,16 @@ fn put(name: &str, bytes: usize) -> Command {
     Command::PutVariable {
         name: name.parse().unwrap(),
         value: Bytes::from(vec![0; bytes]),
-        condition: Condition::Any,
+        condition: WriteCondition::Any,
     }
 }
 
 fn delete(name: &str) -> Command {
-    Command::DeleteVariable { name: name.parse().unwrap(), condition: Condition::Any }
+    Command::DeleteVariable { name: name.parse().unwrap(), condition: WriteCondition::Any }
 }
 
 fn desire(guid: &str) -> Command {
-    let changeable = Changeable { instances: 2, ..Changeable::default() };
+    let changeable = MutableFields { instances: 2, ..MutableFields::default() };
     let desire = Desire { guid: guid.parse().unwrap(), definition: Arc::default(), changeable, draw: 1 };
     Command::Lrp(LrpCommand::Desire(Arc::new(desire)))
 }
@@ -155,9 +155,9 @@ fn smaller_specs_make_room_in_a_state_that_old_specs_fill() {
 fn deleting_returns_all_that_was_used() {
     let mut world = World::with_budgets();
     let stored = world.fill();
-    assert!(world.replica.state.usage().of(Part::Variables) > (stored * VALUE_BYTES) as u64);
+    assert!(world.replica.state.usage().of(StatePart::Variables) > (stored * VALUE_BYTES) as u64);
     world.propose_all(1, None, (0..stored).map(|n| delete(&format!("v{n}"))));
-    assert_eq!(world.replica.state.usage().of(Part::Variables), 0);
+    assert_eq!(world.replica.state.usage().of(StatePart::Variables), 0);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use capstan_model::{
     },
     ids::NodeId,
     machine::{
-        command::{Act, Command, Entry, Stored},
+        command::{Act, Command, Entry, StoredCommand},
         rows::Table,
         versions,
     },
@@ -33,7 +33,9 @@ use crate::{
 fn stored_bytes_of_members_are_as_shipped() {
     let special = Invite { learner: true, replaces: Some(NodeId(3)), ..invite(300, 2) };
     let mut lines: Vec<String> = successors(Some(MembersCommand::Invite(special)), command_after)
-        .map(|command| line("command", &Stored::V1 { idempotency: None, command: Command::Members(command) }))
+        .map(|command| {
+            line("command", &StoredCommand::V1 { idempotency: None, command: Command::Members(command) })
+        })
         .collect();
     let act = Act::Raise(Box::new(raise(versions::MEMBERS)));
     lines.push(line("entry", &Entry::V2 { time: Timestamp(1_700_000_000_000_000_000), act }));
@@ -61,7 +63,7 @@ fn stored_bytes_of_workers_are_as_shipped() {
     for command in successors(Some(invite_workers(300, 2, "gpu=a100", true)), command_of_workers_after) {
         lines.push(line(
             "command",
-            &Stored::V1 { idempotency: None, command: Command::Workers(command.clone()) },
+            &StoredCommand::V1 { idempotency: None, command: Command::Workers(command.clone()) },
         ));
         if command != WorkersCommand::Forget {
             world.work(command).unwrap();

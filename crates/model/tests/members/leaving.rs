@@ -8,7 +8,7 @@ use std::{
 use capstan_model::{
     cluster::members::{
         Invite, Member, MembersCommand, Role,
-        plan::{Blocked, MemberReport, MembershipChange, RaftMembers, plan},
+        plan::{MemberReport, MembershipChange, MembershipObstacle, RaftMembers, plan},
     },
     ids::NodeId,
     machine::{
@@ -103,7 +103,10 @@ fn a_leaving_node_is_forgotten_once_it_runs_nothing() {
     let fit = MemberReport { silence: Duration::ZERO, steady: minute, caught_up: true, sound: true };
     let seen: BTreeMap<_, _> = (1..=3).map(|node| (NodeId(node), fit)).collect();
     let raft = RaftMembers { voters: vec![others], learners: BTreeSet::from([node]) };
-    assert_eq!(plan(&world.replica.state, leader, &raft, &seen), Err(Blocked::TooFew { voters: 2 }));
+    assert_eq!(
+        plan(&world.replica.state, leader, &raft, &seen),
+        Err(MembershipObstacle::TooFew { voters: 2 })
+    );
     let early = world.propose(leader.0, None, Command::Members(remove(node.0, None)));
     assert_eq!(early.replies[0].1, Err(Rejection::NodeActive { node }), "others would run its work too");
     let term = world.replica.state.term();

@@ -11,8 +11,8 @@ use capstan_model::{
     history::{EventId, first_after},
     ids::{ClusterId, Incarnation, NodeId, RequestId},
     machine::{
-        apply::Applied,
-        command::{Act, Command, Condition, Entry, NewCluster},
+        apply::ApplyOutput,
+        command::{Act, Command, Entry, NewCluster, WriteCondition},
         rejection::Rejection,
         reply::CommandOutput,
         versions,
@@ -20,10 +20,10 @@ use capstan_model::{
     placement::auction::{self, Auction, work::work},
     processes::{
         lrp::{
-            actual::Phase,
+            actual::InstancePhase,
             cell::{Announcement, Capacity, RootfsProviders},
             command::{Desire, LrpCommand},
-            definition::{Changeable, Definition},
+            definition::{Definition, MutableFields},
             isolation::Isolation,
         },
         task::{
@@ -66,7 +66,7 @@ fn begin(secs: u64, new: NewCluster) -> Entry {
 
 impl World {
     /// Makes a new cluster, as far above the old one as the store does.
-    pub(crate) fn begin_anew(&mut self, new: NewCluster) -> Applied {
+    pub(crate) fn begin_anew(&mut self, new: NewCluster) -> ApplyOutput {
         self.secs += 1;
         self.take_at(self.replica.state.index() + RAISED_BY, begin(self.secs, new))
     }
@@ -115,14 +115,18 @@ fn start(number: u8) -> Command {
 }
 
 fn put(name: &str) -> Command {
-    Command::PutVariable { name: name.parse().unwrap(), value: "value".into(), condition: Condition::Any }
+    Command::PutVariable {
+        name: name.parse().unwrap(),
+        value: "value".into(),
+        condition: WriteCondition::Any,
+    }
 }
 
 /// An LRP with two instances.
 pub(super) fn desire_lrp() -> Command {
     let definition =
         Arc::new(Definition { domain: "d".into(), rootfs: "preloaded:host".into(), ..Definition::default() });
-    let changeable = Changeable { instances: 2, ..Changeable::default() };
+    let changeable = MutableFields { instances: 2, ..MutableFields::default() };
     let desire = Desire { guid: "web".parse().unwrap(), definition, changeable, draw: 7 };
     Command::Lrp(LrpCommand::Desire(Arc::new(desire)))
 }
@@ -177,10 +181,10 @@ fn a_restored_cluster_has_the_content_but_no_node_of_the_old_one() {
     for (key, group) in state.lrps.groups() {
         let (before, after) = (old.lrps.group(key).unwrap(), group.instance.as_ref().unwrap());
         assert_ne!(after.tag.epoch, before.instance.as_ref().unwrap().tag.epoch);
-        assert!(matches!(after.phase, Phase::Unclaimed { .. }), "{after:?}");
+        assert!(matches!(after.phase, InstancePhase::Unclaimed { .. }), "{after:?}");
     }
     assert!(state.tasks.get("runs").unwrap().completed().unwrap().outcome.failed);
-    assert_eq!(state.tasks.get("waits").unwrap().phase, task::Phase::Pending);
+    assert_eq!(state.tasks.get("waits").unwrap().phase, task::TaskPhase::Pending);
 
     // Readers learn that events are gone, and no revision is used twice.
     let last = EventId { index: old.index(), ordinal: 0 };

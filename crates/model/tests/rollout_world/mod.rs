@@ -9,7 +9,7 @@ use capstan_model::{
     },
     ids::{ClusterId, NodeId},
     machine::{
-        apply::{Applied, apply, apply_blank},
+        apply::{ApplyOutput, apply, apply_blank},
         command::{Act, Command, Entry},
         event::Event,
         state::State,
@@ -19,7 +19,7 @@ use capstan_model::{
         work::{work, work_that_fits},
     },
     processes::lrp::{
-        actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase},
+        actual::{ActualKey, ActualRecord, InstanceKey, InstancePhase, NetInfo},
         cell::{Announcement, Capacity, RootfsProviders},
         command::{Apply, LrpCommand, OfVersion},
         convergence,
@@ -114,7 +114,7 @@ impl World {
         self.memory.keys().copied().collect()
     }
 
-    pub(crate) fn apply(&mut self, command: Command) -> Applied {
+    pub(crate) fn apply(&mut self, command: Command) -> ApplyOutput {
         if !command.has_natural_key() {
             self.seq += 1;
         }
@@ -132,7 +132,7 @@ impl World {
         assert_eq!(self.state().version(), to);
     }
 
-    fn append(&mut self, entry: Entry) -> Applied {
+    fn append(&mut self, entry: Entry) -> ApplyOutput {
         let index = self.state().index() + 1;
         let applied = if self.is_checked {
             self.replica.apply(index, &entry)
@@ -211,7 +211,7 @@ impl World {
     }
 
     /// All records with an instance.
-    pub(crate) fn instances(&self) -> Vec<(ActualKey, InstanceKey, Arc<Actual>)> {
+    pub(crate) fn instances(&self) -> Vec<(ActualKey, InstanceKey, Arc<ActualRecord>)> {
         let records = self.state().lrps.groups().flat_map(|(key, group)| {
             group.records().filter_map(|(_, actual)| Some((key.clone(), actual.instance()?, actual.clone())))
         });
@@ -242,7 +242,7 @@ impl World {
         self.reports.pop().map(Command::Lrp)
     }
 
-    fn ends(&mut self, instances: &[(ActualKey, InstanceKey, Arc<Actual>)]) -> Vec<LrpCommand> {
+    fn ends(&mut self, instances: &[(ActualKey, InstanceKey, Arc<ActualRecord>)]) -> Vec<LrpCommand> {
         let stopping = instances.iter().filter(|(_, _, actual)| actual.stopping().is_some());
         let stopped = stopping.map(|(key, instance, _)| LrpCommand::Stopped {
             key: key.clone(),
@@ -260,14 +260,17 @@ impl World {
             return None;
         }
         self.state().lrps.groups().find_map(|(key, group)| match &group.instance.as_ref()?.phase {
-            Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+            InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
                 Some((key.index, placement_error.clone(), legacy::placement_error(placement_error)))
             }
             _ => None,
         })
     }
 
-    fn changes_of_health(&mut self, instances: &[(ActualKey, InstanceKey, Arc<Actual>)]) -> Vec<LrpCommand> {
+    fn changes_of_health(
+        &mut self,
+        instances: &[(ActualKey, InstanceKey, Arc<ActualRecord>)],
+    ) -> Vec<LrpCommand> {
         let now = self.now();
         let lrps = &self.replica.state.lrps;
         let reports = instances.iter().filter_map(|(key, instance, actual)| {
@@ -282,12 +285,14 @@ impl World {
                 cause: None,
             };
             match (&actual.phase, behaviour) {
-                (Phase::Claimed { .. }, Behaviour::Crashes) => Some(crashed(key)),
-                (Phase::Claimed { .. }, Behaviour::Good | Behaviour::CrashesLate) => {
+                (InstancePhase::Claimed { .. }, Behaviour::Crashes) => Some(crashed(key)),
+                (InstancePhase::Claimed { .. }, Behaviour::Good | Behaviour::CrashesLate) => {
                     let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ..NetInfo::default() });
                     Some(LrpCommand::Running { key, instance, net })
                 }
-                (Phase::Running { .. }, Behaviour::CrashesLate) if actual.since < now => Some(crashed(key)),
+                (InstancePhase::Running { .. }, Behaviour::CrashesLate) if actual.since < now => {
+                    Some(crashed(key))
+                }
                 _ => None,
             }
         });
@@ -317,7 +322,7 @@ fn draw(drawn: &mut u128) -> u128 {
 
 /// The events of LRPs in the order in which they happened.
 pub(crate) fn of_lrps(
-    applied: &Applied,
+    applied: &ApplyOutput,
 ) -> impl Iterator<Item = &capstan_model::processes::lrp::event::LrpEvent> {
     applied.events.iter().filter_map(|event| match event {
         Event::Lrp(event) => Some(event),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use capstan_model::{
     ids::{GuardianId, JobId, TryNo},
     machine::{
-        command::{Command, Stored},
+        command::{Command, StoredCommand},
         encoding,
         rows::Table,
         versions,
@@ -78,9 +78,9 @@ impl Lines {
         let commands = std::mem::take(&mut world.commands).into_iter().map(|command| {
             let debug = format!("{command:?}");
             let name: Vec<&str> = debug.split(|c: char| !c.is_alphabetic()).take(2).collect();
-            let stored = Stored::V1 { idempotency: None, command };
+            let stored = StoredCommand::V1 { idempotency: None, command };
             let bytes = encoding::encode(&stored);
-            assert_eq!(encoding::decode_whole::<Stored>(&bytes).as_ref(), Ok(&stored));
+            assert_eq!(encoding::decode_whole::<StoredCommand>(&bytes).as_ref(), Ok(&stored));
             format!("{} = {}", name.join(" ").trim_end(), hex(&bytes))
         });
         let rows = world.replica.rows.iter().filter_map(|(key, value)| {

@@ -16,12 +16,12 @@ use capstan_model::{
             CreateRequest, DecideApproval, FailUnmatched, PauseRequest, ResumeRequest, StopRequest, TryEnd,
         },
         event::WorkflowEvent,
-        job::Phase,
+        job::JobPhase,
         json::{JsonMap, JsonText},
-        placement::adoption::{AdoptionCommand, Detached},
+        placement::adoption::{AdoptionCommand, DetachedWork},
         request::LiveRequest,
         spec::Finding,
-        steps::{BUILD, CONTAINER, Data, Scope, Template, Work},
+        steps::{BUILD, CONTAINER, Data, Scope, StepWork, Template},
         terms::RequestPolicy,
         triggers::{Cause, TriggerCommand, TriggerEvent},
         view::RunningTry,
@@ -246,7 +246,7 @@ impl Runner {
             }
             Command::Expire(secs) => {
                 let host = world.state().detached().first().ok_or("nothing is detached")?.host;
-                ModelCommand::Adoption(AdoptionCommand::Expire(Detached {
+                ModelCommand::Adoption(AdoptionCommand::Expire(DetachedWork {
                     host,
                     grace: Duration::from_secs(*secs),
                 }))
@@ -352,8 +352,8 @@ impl Runner {
 
     fn work(&self, root: RequestId, step: &str) -> Transcript {
         let (what, process) = match self.world.work(&self.find(root, step)?)? {
-            Some(Work::Run(words, process)) => (format!("{words:?}"), process),
-            Some(Work::Job(args, process)) => (pairs(&args), process),
+            Some(StepWork::Run(words, process)) => (format!("{words:?}"), process),
+            Some(StepWork::Job(args, process)) => (pairs(&args), process),
             _ => return Err("it has no process".into()),
         };
         let env = process.env.iter().map(|(name, value)| format!(" {name}={value:?}"));
@@ -441,10 +441,10 @@ impl Runner {
                 (Some(running), _) if running.stop_requested => " (stopping)".to_owned(),
                 _ if self.world.state().why_detached(live, place).is_some() => " (detached)".to_owned(),
                 (Some(running), _) => format!(" on {}", running.id.incarnation.node),
-                (_, Phase::Ready) if live.terms.lock(place).is_some() => " (lock)".to_owned(),
-                (_, Phase::Ready) => " (slot)".to_owned(),
-                (_, Phase::RetryWait { until }) => format!(" (until {} s)", until.as_secs()),
-                (_, Phase::Awaiting { .. }) => format!(" asks {}", pairs(&live.chain().job(place).args)),
+                (_, JobPhase::Ready) if live.terms.lock(place).is_some() => " (lock)".to_owned(),
+                (_, JobPhase::Ready) => " (slot)".to_owned(),
+                (_, JobPhase::RetryWait { until }) => format!(" (until {} s)", until.as_secs()),
+                (_, JobPhase::Awaiting { .. }) => format!(" asks {}", pairs(&live.chain().job(place).args)),
                 _ => return None,
             };
             Some(job_name(&live.created, &live.terms, place) + &how)

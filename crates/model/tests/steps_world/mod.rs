@@ -14,7 +14,7 @@ use capstan_model::{
     },
     ids::{ClusterId, Incarnation, NodeId, RequestId},
     machine::{
-        command::{Act, Command, Entry, NodeJoined, Settled},
+        command::{Act, Command, Entry, NodeJoined, SettledMark},
         event::Event,
         reply::Reply,
         state::State,
@@ -27,13 +27,13 @@ use capstan_model::{
     },
     requests::{
         archive,
-        build::graph::{Builder, Built},
+        build::graph::{Builder, BuiltRequest},
         command::{FinishTry, StartChild, StartRetry, TryEnd, TryId, TryReport},
         json::{JsonMap, JsonText},
         spec::{Finding, Specs},
         spec_store::{PushSpecs, SpecFile},
-        steps::{self, Scope, StepTry, Work},
-        triggers::{self, Cause, Declared, Fire, TriggerCommand, TriggerSpec},
+        steps::{self, Scope, StepTry, StepWork},
+        triggers::{self, Cause, DeclaredTrigger, Fire, TriggerCommand, TriggerSpec},
         view::RunningTry,
     },
     time::Timestamp,
@@ -106,7 +106,7 @@ impl World {
     pub(crate) fn apply(&mut self, command: Command) -> Reply {
         self.seq += u64::from(!command.has_natural_key());
         let id = command_id(1, 1, if command.has_natural_key() { 0 } else { self.seq });
-        let settled = vec![Settled { incarnation: id.incarnation, below: self.seq }];
+        let settled = vec![SettledMark { incarnation: id.incarnation, below: self.seq }];
         let entry =
             Entry::V1 { time: self.now(), settled, commands: vec![sealed(id, None, command.clone())] };
         let index = self.state().index() + 1;
@@ -182,7 +182,7 @@ impl World {
     }
 
     pub(crate) fn declare_triggers(&mut self) {
-        let declare = |TriggerSpec { name, when, .. }: &TriggerSpec| Declared {
+        let declare = |TriggerSpec { name, when, .. }: &TriggerSpec| DeclaredTrigger {
             is_of_cluster: false,
             name: name.clone(),
             when: when.clone(),
@@ -197,7 +197,7 @@ impl World {
         self.specs.trigger(trigger)?.when.schedule()?.after(self.now())
     }
 
-    pub(crate) fn build(&self, request_type: &str, args: &JsonMap) -> Result<Built, String> {
+    pub(crate) fn build(&self, request_type: &str, args: &JsonMap) -> Result<BuiltRequest, String> {
         let builder = Builder::new(self.specs.clone(), request_type, args, ids()).with_machines(self.state());
         finish(builder, |calls| calls.drain(..).collect())
     }
@@ -208,9 +208,9 @@ impl World {
     }
 
     /// `None` if the step is skipped. Each secret has the value `s/cret`.
-    pub(crate) fn work(&self, running: &RunningTry<'_>) -> Result<Option<Work>, String> {
+    pub(crate) fn work(&self, running: &RunningTry<'_>) -> Result<Option<StepWork>, String> {
         let Some(step) = StepTry::of(self.state(), running.live, running.place) else {
-            return Ok(Some(Work::Job(running.spec.args.clone(), Default::default())));
+            return Ok(Some(StepWork::Job(running.spec.args.clone(), Default::default())));
         };
         let secrets =
             step.environment.secrets.env.keys().map(|name| (name.clone(), "s/cret".into())).collect();
@@ -272,7 +272,7 @@ impl World {
     pub(crate) fn start_children(&mut self) {
         let next = |world: &Self| {
             let mut all = world.running().map(|running| (running.id, world.work(&running)));
-            all.find(|(_, work)| !matches!(work, Ok(Some(Work::Run(..) | Work::Job(..)))))
+            all.find(|(_, work)| !matches!(work, Ok(Some(StepWork::Run(..) | StepWork::Job(..)))))
         };
         while let Some((id, work)) = next(self) {
             let ended = match work {
@@ -290,16 +290,16 @@ impl World {
         }
     }
 
-    pub(crate) fn start_child(&mut self, id: TryId, work: Work) -> Result<(), String> {
+    pub(crate) fn start_child(&mut self, id: TryId, work: StepWork) -> Result<(), String> {
         let RunningTry { live, place, job, .. } = self.running().find(|running| running.id == id).unwrap();
         let built = match work {
-            Work::Child(built) => *built,
-            Work::Request { request_type, args } => {
+            StepWork::Child(built) => *built,
+            StepWork::Request { request_type, args } => {
                 let mut built = self.build(&request_type, &args)?;
                 built.limit_time(live.step(place).unwrap().timeout.clone());
                 built
             }
-            Work::Run(..) | Work::Job(..) => unreachable!("it has no child"),
+            StepWork::Run(..) | StepWork::Job(..) => unreachable!("it has no child"),
         };
         let retried = live.terms.retry_of.as_ref().filter(|_| job.tries_failed == 0);
         let retry = retried

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use capstan_model::{
     ids::JobId,
     requests::{
-        build::graph::{BuildProgress, Builder, Built, CreateCall, CreateError, CreateOutput, Created},
+        build::graph::{
+            BuildProgress, Builder, BuiltRequest, CreateCall, CreateError, CreateOutput, CreateResponse,
+        },
         command::{TryEnd, TryReport},
         json::{JsonMap, JsonText},
         output::Output,
@@ -25,7 +27,7 @@ pub(crate) fn build(
     request_type: &str,
     args: &JsonMap,
     pick: impl FnMut(&mut VecDeque<CreateCall>) -> Vec<CreateCall>,
-) -> Result<Built, String> {
+) -> Result<BuiltRequest, String> {
     finish(Builder::new(specs.clone(), request_type, args, ids()), pick)
 }
 
@@ -42,7 +44,7 @@ pub(crate) fn ids() -> impl FnMut() -> JobId {
 pub(crate) fn finish<D: FnMut() -> JobId>(
     mut builder: Builder<D>,
     mut pick: impl FnMut(&mut VecDeque<CreateCall>) -> Vec<CreateCall>,
-) -> Result<Built, String> {
+) -> Result<BuiltRequest, String> {
     let mut out = VecDeque::new();
     let mut answers = Vec::new();
     loop {
@@ -55,7 +57,7 @@ pub(crate) fn finish<D: FnMut() -> JobId>(
     }
 }
 
-fn play_create(call: CreateCall) -> Created {
+fn play_create(call: CreateCall) -> CreateResponse {
     let result = match call.job_type.split_once('/') {
         Some(("set", pair)) => {
             let (name, value) = pair.split_once('=').expect("set/K=V");
@@ -67,7 +69,7 @@ fn play_create(call: CreateCall) -> Created {
         Some(("idempotent", _)) => Ok(CreateOutput { idempotent: true, ..made() }),
         _ => Ok(made()),
     };
-    Created { job: call.job, result }
+    CreateResponse { job: call.job, result }
 }
 
 fn made() -> CreateOutput {

@@ -12,7 +12,7 @@ use capstan_model::{
     machine::{command::Command as ModelCommand, event::Event},
     requests::{
         archive::{self, Filter, Page},
-        build::graph::Built,
+        build::graph::BuiltRequest,
         command::{
             CreateRequest, DecideApproval, Expire, FinishTry, PauseRequest, ResumeRequest, StartRetry,
             StopRequest, TryId,
@@ -20,7 +20,7 @@ use capstan_model::{
         json::{JsonMap, JsonText},
         output::{Output, Tail},
         request::RequestState,
-        run::approval::Decision,
+        run::approval::ApprovalRecord,
         spec::Specs,
     },
     time::Timestamp,
@@ -164,7 +164,7 @@ impl goldenscript::Runner for Runner {
             Command::Decisions(request) => {
                 let beyond =
                     archive::extras(&self.replica.state, &MemoryRows(&self.replica.rows), request.0)?;
-                let line = |(job, try_no, decision): &(JobId, TryNo, Decision)| {
+                let line = |(job, try_no, decision): &(JobId, TryNo, ApprovalRecord)| {
                     format!("{job} try {try_no}: {} at {} s\n", decision.text(), decision.at.as_secs())
                 };
                 Ok(beyond.decisions.iter().map(line).collect())
@@ -246,7 +246,7 @@ impl Runner {
         }
     }
 
-    fn build(&self, request_type: &str, args: &BTreeMap<String, String>) -> Result<Built, String> {
+    fn build(&self, request_type: &str, args: &BTreeMap<String, String>) -> Result<BuiltRequest, String> {
         workflow_common::build(&self.specs, request_type, &json_map(args), |calls| calls.drain(..).collect())
     }
 
@@ -347,7 +347,7 @@ fn text(given: Option<&String>) -> Arc<str> {
 }
 
 fn json_map(args: &BTreeMap<String, String>) -> JsonMap {
-    // The runner reads valid JSON as JSON, and any other text as a string: `a=5` is a number, `a='"5"'` and
+    // The runner reads valid JSON, and any other text as a string: `a=5` is a number, `a='"5"'` and
     // `a=x` are strings.
     let value = |text: &str| JsonText::try_from(Arc::from(text)).unwrap_or_else(|_| JsonText::string(text));
     args.iter().map(|(name, text)| (Arc::from(name.as_str()), value(text))).collect()

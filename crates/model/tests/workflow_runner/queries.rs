@@ -7,7 +7,7 @@ use capstan_model::{
     requests::{
         archive::{self, Filter, Page},
         command::{Expire, TryId},
-        job::Phase,
+        job::JobPhase,
         outline::{Outline, Waits},
         request::LiveRequest,
         run::{approval::ApprovalPlace, control::Pause},
@@ -66,10 +66,10 @@ impl Runner {
         for (spec, outcome) in detail.created.chain.jobs().iter().zip(&detail.jobs) {
             let phase = live.and_then(|live| live.job(spec.id)).map(|(_, job)| job.phase);
             let waits = match phase {
-                Some(Phase::Ready) => ", waits for a slot".to_owned(),
-                Some(Phase::RetryWait { until }) => format!(", waits until {}", secs(Some(until))),
-                Some(Phase::Awaiting { .. }) => ", waits for a decision".to_owned(),
-                Some(Phase::Overdue { .. }) => ", is out of time".to_owned(),
+                Some(JobPhase::Ready) => ", waits for a slot".to_owned(),
+                Some(JobPhase::RetryWait { until }) => format!(", waits until {}", secs(Some(until))),
+                Some(JobPhase::Awaiting { .. }) => ", waits for a decision".to_owned(),
+                Some(JobPhase::Overdue { .. }) => ", is out of time".to_owned(),
                 _ => String::new(),
             };
             writeln!(text, "  {} {}, try {}{waits}", spec.name, outcome.state.name(), outcome.try_no)?;
@@ -196,7 +196,7 @@ impl Runner {
             .unwrap();
         }
         for live in requests.owned_by(owner).filter(|live| live.control.paused.is_none()) {
-            for (spec, _) in live.jobs().filter(|(_, job)| job.phase == Phase::Ready) {
+            for (spec, _) in live.jobs().filter(|(_, job)| job.phase == JobPhase::Ready) {
                 writeln!(text, "{} of {} waits for a slot", spec.name, name_of(live.id())).unwrap();
             }
         }

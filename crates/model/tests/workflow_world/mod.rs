@@ -8,8 +8,8 @@ use capstan_model::{
     cluster::members::KeyHash,
     ids::{ClusterId, CommandId, Incarnation, JobId, NodeId, RequestId},
     machine::{
-        apply::Applied,
-        command::{Act, Command, Entry, NewCluster, NodeJoined, Sealed},
+        apply::ApplyOutput,
+        command::{Act, Command, EncodedCommand, Entry, NewCluster, NodeJoined},
         reply::Reply,
         state::State,
     },
@@ -24,7 +24,7 @@ use capstan_model::{
         request::LiveRequest,
         spec::{Backoff, Factor, Wait},
         terms::{JobTerms, RequestPolicy},
-        view::Awaiting,
+        view::AwaitingJob,
     },
     time::Timestamp,
 };
@@ -84,7 +84,7 @@ impl World {
         world
     }
 
-    fn commit(&mut self, commands: Vec<Sealed>) -> Applied {
+    fn commit(&mut self, commands: Vec<EncodedCommand>) -> ApplyOutput {
         let (index, entry) = (self.replica.state.index() + 1, entry(self.secs, vec![], commands));
         let applied = self.replica.apply(index, &entry);
         self.log.push(entry);
@@ -99,14 +99,14 @@ impl World {
     }
 
     /// Applies commands in one entry, and expects that all are accepted.
-    pub(crate) fn apply_all(&mut self, commands: impl Iterator<Item = Command>) -> Applied {
+    pub(crate) fn apply_all(&mut self, commands: impl Iterator<Item = Command>) -> ApplyOutput {
         let sealed: Vec<_> = commands.map(|command| sealed(self.next_id(), None, command)).collect();
         let applied = self.commit(sealed);
         assert!(applied.replies.iter().all(|(_, reply)| reply.is_ok()));
         applied
     }
 
-    pub(crate) fn apply(&mut self, command: Command) -> (Reply, Applied) {
+    pub(crate) fn apply(&mut self, command: Command) -> (Reply, ApplyOutput) {
         let sealed = sealed(self.next_id(), None, command.clone());
         let applied = self.commit(vec![sealed]);
         let reply = applied.replies[0].1.clone();
@@ -168,7 +168,7 @@ impl World {
     /// An approval for each job that waits for a decision.
     pub(crate) fn awaiting(&self) -> Vec<DecideApproval> {
         let decide = |live: &LiveRequest| -> Vec<DecideApproval> {
-            let of = |awaited: Awaiting<'_>| DecideApproval {
+            let of = |awaited: AwaitingJob<'_>| DecideApproval {
                 request: live.id(),
                 job: awaited.spec.id,
                 try_no: awaited.try_no,

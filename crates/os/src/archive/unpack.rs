@@ -47,7 +47,7 @@ impl Unpacker {
     /// The entries before the failure stay.
     pub fn unpack(&mut self, from: &mut dyn Read) -> Result<(), ArchiveError> {
         let (left, mut totals) = (Cell::new(HEADER_BYTES), Totals::default());
-        let mut archive = Archive::new(Limited { from: GzDecoder::new(from), left: &left });
+        let mut archive = Archive::new(LimitedReader { from: GzDecoder::new(from), left: &left });
         for entry in archive.entries()? {
             let mut entry = entry?;
             totals.add(entry.size(), &self.top)?;
@@ -130,12 +130,12 @@ fn enter(parent: &File, name: &OsStr, mode: u32) -> Result<File, EntryError> {
 }
 
 /// Fails beyond a number of bytes, which its owner can change while it is lent.
-struct Limited<'a, R> {
+struct LimitedReader<'a, R> {
     from: R,
     left: &'a Cell<u64>,
 }
 
-impl<R: Read> Read for Limited<'_, R> {
+impl<R: Read> Read for LimitedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.from.read(buffer)?;
         let left = self.left.get().checked_sub(count as u64);

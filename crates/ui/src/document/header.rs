@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::{Around, notices};
+use super::{PageContext, notices};
 use crate::page::Section;
 
 /// The sections with their addresses, names and keys.
@@ -31,11 +31,11 @@ pub fn navigation() -> impl Iterator<Item = &'static str> {
     SECTIONS.into_iter().map(|(_, address, ..)| address).chain(MORE.map(|(address, _)| address))
 }
 
-fn is_offered(around: Option<&Around>, address: &'static str) -> bool {
+fn is_offered(around: Option<&PageContext>, address: &'static str) -> bool {
     around.is_none_or(|around| !around.denied.contains(&address))
 }
 
-pub(super) fn header(section: Option<Section>, around: Option<&Around>) -> Markup {
+pub(super) fn header(section: Option<Section>, around: Option<&PageContext>) -> Markup {
     let current = |of: Section| (section == Some(of)).then_some("page");
     html! {
         header {
@@ -69,7 +69,7 @@ pub(super) fn header(section: Option<Section>, around: Option<&Around>) -> Marku
     }
 }
 
-fn more(around: Option<&Around>) -> Markup {
+fn more(around: Option<&PageContext>) -> Markup {
     html! {
         div {
             @for (address, name) in MORE { @if is_offered(around, address) { a href=(address) { (name) } } }

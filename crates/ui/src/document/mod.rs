@@ -5,8 +5,8 @@
 //! code behind its address, as in `/ui/requests#code=CODE`, which the script exchanges for a session.
 //!
 //! The script follows the page at `GET /ui/live?page=ADDRESS&version=VERSION`. `ADDRESS` is the path of the
-//! page with its query, and `VERSION` is [`Around::version`]. Each line of the response is a step or a list of
-//! steps, as JSON: [`Sent::steps_to`](crate::changes::Sent::steps_to) and [`Around::state`] make them. An
+//! page with its query, and `VERSION` is [`PageContext::version`]. Each line of the response is a step or a list of
+//! steps, as JSON: [`Sent::steps_to`](crate::changes::SentPage::steps_to) and [`PageContext::state`] make them. An
 //! empty line is a heartbeat. The script connects again after 30 s without any line.
 
 mod dialogs;
@@ -22,8 +22,8 @@ use crate::{assets, page::Page};
 
 /// The facts around a page: its version, the user, the node and the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Around {
-    /// The version of the page, from [`Sent::version`](crate::changes::Sent::version). The script does not
+pub struct PageContext {
+    /// The version of the page, from [`Sent::version`](crate::changes::SentPage::version). The script does not
     /// follow a page with an empty one, such as an error.
     pub version: String,
     /// The user's name; `None` for an anonymous caller.
@@ -47,7 +47,7 @@ pub struct Around {
 }
 
 /// The HTML document of a page.
-pub fn document(page: &Page, around: &Around) -> String {
+pub fn document(page: &Page, around: &PageContext) -> String {
     let title = format!("{} · Capstan", page.title);
     let notices = notices::notices(around, around.now);
     let main = html! { main id="main" tabindex="-1" data-version=(around.version) { (page.content()) } };
@@ -106,8 +106,8 @@ mod tests {
         UtcTime::parse(text).unwrap()
     }
 
-    fn around() -> Around {
-        Around {
+    fn around() -> PageContext {
+        PageContext {
             denied: Vec::new(),
             version: "v1".to_owned(),
             user: Some("ann".to_owned()),
@@ -124,7 +124,7 @@ mod tests {
         }
     }
 
-    fn shown(around: &Around) -> String {
+    fn shown(around: &PageContext) -> String {
         let blocks = vec![Block::new("one", html! { "content" })];
         document(&Page { title: "upgrade-fleet".to_owned(), section: Section::Requests, blocks }, around)
     }
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn the_script_finds_its_elements() {
-        let leaderless = Around { leaderless_since: Some(around().now), ..around() };
+        let leaderless = PageContext { leaderless_since: Some(around().now), ..around() };
         let shown = shown(&leaderless);
         let mut ids = assets::script().content.split("byId(\"").skip(1).peekable();
         assert!(ids.peek().is_some());
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_page_says_what_its_node_lacks() {
         let healthy = shown(&around());
-        let ill = Around {
+        let ill = PageContext {
             leaderless_since: Some(time("2026-11-21T02:51:07Z")),
             behind: 311,
             findings: 2,
@@ -204,12 +204,12 @@ mod tests {
 
     #[test]
     fn the_state_changes_only_with_its_facts() {
-        let html = |around: &Around| match around.state() {
+        let html = |around: &PageContext| match around.state() {
             Value::Array(step) if step[0] == "state" => step[1]["html"].as_str().unwrap().to_owned(),
             other => panic!("{other}"),
         };
-        let leaderless = Around { leaderless_since: Some(time("2026-11-21T02:51:07Z")), ..around() };
-        let later = Around { now: time("2026-11-21T02:59:00Z"), ..leaderless.clone() };
+        let leaderless = PageContext { leaderless_since: Some(time("2026-11-21T02:51:07Z")), ..around() };
+        let later = PageContext { now: time("2026-11-21T02:59:00Z"), ..leaderless.clone() };
         assert_eq!(leaderless.state(), later.state());
         assert_ne!(leaderless.state(), around().state());
         let document = shown(&around());

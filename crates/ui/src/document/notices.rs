@@ -5,13 +5,13 @@ use capstan_types::{spin_cycle::UtcTime, words::count};
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
-use super::Around;
+use super::PageContext;
 use crate::{
     assets,
-    parts::{Look, at, icon, since},
+    parts::{StatusStyle, at, icon, since},
 };
 
-impl Around {
+impl PageContext {
     /// The step that shows this in an open page. It stays equal until one of the facts changes.
     pub fn state(&self) -> Value {
         // The script counts times as soon as they are in the page. So they may begin at zero.
@@ -23,12 +23,12 @@ impl Around {
 }
 
 /// The notices above a page.
-pub(super) fn notices(around: &Around, now: UtcTime) -> Markup {
+pub(super) fn notices(around: &PageContext, now: UtcTime) -> Markup {
     html! {
         div id="notices" role="status" {
             @if let Some(lost_at) = around.leaderless_since {
                 p.notice id="leaderless" {
-                    (icon(Look::Bad, "problem")) " No leader for " (since(lost_at, now))
+                    (icon(StatusStyle::Bad, "problem")) " No leader for " (since(lost_at, now))
                     ". This page shows the state of " (at(around.state_at)) ". Changes are not possible."
                 }
             }
@@ -47,7 +47,7 @@ pub(super) fn empty() -> Markup {
 fn lost(message: &str, others: &[(String, String)]) -> Markup {
     html! {
         p.notice id="lost" role="alert" hidden {
-            (icon(Look::Bad, "problem")) " " b data-usual=(message) { (message) }
+            (icon(StatusStyle::Bad, "problem")) " " b data-usual=(message) { (message) }
             @for (number, (name, address)) in others.iter().enumerate() {
                 @if number == 0 { " Open this page on " } @else { " · " }
                 a href={ (address) "/ui/" } data-node=(address) { "node " (name) }
@@ -57,13 +57,13 @@ fn lost(message: &str, others: &[(String, String)]) -> Markup {
 }
 
 /// How far this node is behind; beside the word "live".
-pub(super) fn lag(around: Option<&Around>) -> Markup {
+pub(super) fn lag(around: Option<&PageContext>) -> Markup {
     let behind = around.map_or(0, |around| around.behind);
     html! { span.again id="lag" { @if behind > 0 { (behind) " entries behind" } } }
 }
 
 /// The number of problems, beside the word "Cluster".
-pub(super) fn findings(around: Option<&Around>) -> Markup {
+pub(super) fn findings(around: Option<&PageContext>) -> Markup {
     let findings = around.map_or(0, |around| around.findings);
     let words = count(findings as u64, "problem");
     html! {

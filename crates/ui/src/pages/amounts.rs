@@ -4,7 +4,7 @@ pub(super) use capstan_types::words::{count, number};
 use capstan_types::{cluster::DiskSpace, words::rounded_size};
 use maud::{Markup, html};
 
-use crate::parts::{Look, bar};
+use crate::parts::{StatusStyle, bar};
 
 /// The share of a resource in use from which it is nearly full, in percent.
 const NEARLY_FULL: u64 = 90;
@@ -20,7 +20,7 @@ pub(super) fn memory_mib(bytes: u64) -> u64 {
 }
 
 /// A bar, and the same in words. Screen readers read `label`, and it shows when the mouse is over the bar.
-pub(super) fn amount(parts: &[(Look, u64)], total: u64, label: &str, words: &str) -> Markup {
+pub(super) fn amount(parts: &[(StatusStyle, u64)], total: u64, label: &str, words: &str) -> Markup {
     html! { span.amount { (bar(parts, total, label)) span { (words) } } }
 }
 
@@ -28,7 +28,7 @@ pub(super) fn amount(parts: &[(Look, u64)], total: u64, label: &str, words: &str
 pub(super) fn used(used_mib: u64, total_mib: u64) -> Markup {
     let words = format!("{} of {}", size(used_mib), size(total_mib));
     let is_full = used_mib.saturating_mul(100) >= total_mib.saturating_mul(NEARLY_FULL);
-    let look = if is_full { Look::Again } else { Look::Runs };
+    let look = if is_full { StatusStyle::Again } else { StatusStyle::Runs };
     amount(&[(look, used_mib)], total_mib, &words, &words)
 }
 
@@ -36,7 +36,7 @@ pub(super) fn used(used_mib: u64, total_mib: u64) -> Markup {
 /// for other users.
 pub(super) fn free(disk: &DiskSpace) -> Markup {
     let (free, total) = (disk.free_bytes >> 20, disk.total_bytes >> 20);
-    let look = if disk.free_bytes < disk.reserve_bytes { Look::Bad } else { Look::Good };
+    let look = if disk.free_bytes < disk.reserve_bytes { StatusStyle::Bad } else { StatusStyle::Good };
     let label = format!("{} of {} are free", size(free), size(total));
     amount(&[(look, free)], total, &label, &format!("{} free", size(free)))
 }

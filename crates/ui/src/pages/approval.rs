@@ -7,7 +7,7 @@ use crate::parts::{Action, Field};
 
 /// A try that waits for an approval.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Awaited<'a> {
+pub(super) struct ApprovalView<'a> {
     pub(super) request_id: &'a str,
     pub(super) request_type: &'a str,
     pub(super) job_id: &'a str,
@@ -19,7 +19,7 @@ pub(super) struct Awaited<'a> {
     pub(super) passed_by: Option<&'a str>,
 }
 
-impl Awaited<'_> {
+impl ApprovalView<'_> {
     pub(super) fn buttons(self) -> Markup {
         let warning = self
             .passed_by

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     page::{Block, Page, Row, Section},
-    parts::{Look, at, command, empty, failure, head, icon, until},
+    parts::{StatusStyle, at, command, empty, failure, head, icon, until},
 };
 
 /// What the page shows.
@@ -84,7 +84,7 @@ fn blocks(shown: &Cluster, best: &ClusterStatus) -> Vec<Block> {
 fn top(shown: &Cluster, best: &ClusterStatus, votes: Option<&Votes>) -> Markup {
     let (look, effect) = match votes {
         Some(votes) => votes.effect_of_a_failure(best.leader_id.is_some()),
-        None => (Look::Idle, "Only the leader knows which nodes are reachable.".to_owned()),
+        None => (StatusStyle::Idle, "Only the leader knows which nodes are reachable.".to_owned()),
     };
     let leader = match best.leader_id {
         Some(id) => html! { "leader " (node_link(id, Some(&best.name_of(id)))) ", term " (best.term) },
@@ -122,7 +122,7 @@ fn problems(findings: &[Finding]) -> Markup {
     html! {
         @if !findings.is_empty() { h2 { (count(findings.len() as u64, "problem")) } }
         @for found in findings {
-            (finding(found, if is_outage(found) { Look::Bad } else { Look::Asks }))
+            (finding(found, if is_outage(found) { StatusStyle::Bad } else { StatusStyle::Asks }))
             @if let Some((name, address)) = more_about(found.code) {
                 p.more-about { a href=(address) { (name) } }
             }

@@ -14,13 +14,13 @@ use capstan_types::{
 use maud::{Markup, html};
 
 use super::{
-    named::{Listing, Named},
+    named::{ListLayout, NameMatches},
     text::{encoded, shortened},
     volumes,
 };
 use crate::{
     page::{Block, Page, Section},
-    parts::{Action, Look, OutputLine, at, badge, command, empty, failure, head, output, problem},
+    parts::{Action, OutputLine, StatusStyle, at, badge, command, empty, failure, head, output, problem},
 };
 
 /// Longer lines of output and longer messages are shortened to so many characters.
@@ -48,8 +48,8 @@ pub struct TaskOutput {
     pub lines: Result<Vec<receptor::OutputLine>, String>,
 }
 
-pub fn list(shown: &Named<ComposeProject>) -> Page {
-    let listing = Listing {
+pub fn list(shown: &NameMatches<ComposeProject>) -> Page {
+    let listing = ListLayout {
         title: "Compose projects",
         id: "compose",
         columns: html! { th { "Name" } th { "Services" } th { "Release" } th { "Deployed" } },
@@ -81,7 +81,7 @@ pub fn page(shown: &ComposeDetail) -> Page {
     let drift = html! {
         @if !project.differences.is_empty() && last.is_some_and(|last| last.result != ReleaseResult::Unfinished) {
             @let text = html! { "Changed since the last release: " (listed(&project.differences)) };
-            (problem(Look::Asks, "changed", text, None, html! {}))
+            (problem(StatusStyle::Asks, "changed", text, None, html! {}))
         }
     };
     let all = html! { a.go href="/ui/compose" { "All compose projects" } };
@@ -100,20 +100,20 @@ pub fn page(shown: &ComposeDetail) -> Page {
 
 fn state(project: &ComposeProject) -> Markup {
     match project.unready.len() {
-        _ if project.running.is_empty() => badge(Look::Stopped, "down"),
+        _ if project.running.is_empty() => badge(StatusStyle::Stopped, "down"),
         0 if !project.stopped.is_empty() => {
-            badge(Look::Stopped, &format!("{} stopped", project.stopped.len()))
+            badge(StatusStyle::Stopped, &format!("{} stopped", project.stopped.len()))
         }
         0 => html! {},
-        count => badge(Look::Again, &format!("{count} not ready")),
+        count => badge(StatusStyle::Again, &format!("{count} not ready")),
     }
 }
 
 fn result(release: &ComposeRelease) -> Markup {
     let look = match release.result {
-        ReleaseResult::Succeeded => Look::Good,
-        ReleaseResult::Failed => Look::Bad,
-        _ => Look::Runs,
+        ReleaseResult::Succeeded => StatusStyle::Good,
+        ReleaseResult::Failed => StatusStyle::Bad,
+        _ => StatusStyle::Runs,
     };
     badge(look, release.result.name())
 }
@@ -141,9 +141,9 @@ fn services(ComposeDetail { project, .. }: &ComposeDetail) -> Markup {
             tr {
                 td { a href={ "/ui/processes/" (encoded(&service.process_guid)) } { b { (name) } } }
                 td {
-                    @if project.stopped.contains(name) { (badge(Look::Stopped, "stopped")) }
-                    @else if project.unready.contains(name) { (badge(Look::Again, "not ready")) }
-                    @else { (badge(Look::Good, "ready")) }
+                    @if project.stopped.contains(name) { (badge(StatusStyle::Stopped, "stopped")) }
+                    @else if project.unready.contains(name) { (badge(StatusStyle::Again, "not ready")) }
+                    @else { (badge(StatusStyle::Good, "ready")) }
                 }
                 td { (service.instances.map_or_else(|| "global".to_owned(), |count| count.to_string())) }
                 td {

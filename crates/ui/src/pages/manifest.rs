@@ -6,7 +6,7 @@ use maud::html;
 use super::text::encoded;
 use crate::{
     page::{Block, Page, Section},
-    parts::{Look, Tab, badge, command, head, tabs},
+    parts::{StatusStyle, Tab, badge, command, head, tabs},
 };
 
 /// What the page shows.
@@ -33,7 +33,7 @@ pub fn page(VersionManifest { manifest, version, target, kept }: &VersionManifes
         key: None,
         is_open: kept == version,
     });
-    let state = html! { @if version == target { (badge(Look::Idle, "target version")) } };
+    let state = html! { @if version == target { (badge(StatusStyle::Idle, "target version")) } };
     let copy = html! { button type="button" data-copy=(yaml) { "Copy" } };
     let facts = [
         html! { "process " a href=(address) { (guid) } },

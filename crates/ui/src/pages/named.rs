@@ -13,7 +13,7 @@ pub const ROWS_MAX: usize = 100;
 
 /// The first objects whose names contain a string.
 #[derive(Debug, Clone)]
-pub struct Named<T> {
+pub struct NameMatches<T> {
     /// That string; empty for all objects.
     pub name: String,
     pub first: Vec<T>,
@@ -22,7 +22,7 @@ pub struct Named<T> {
 }
 
 /// The fixed parts of such a page.
-pub(super) struct Listing {
+pub(super) struct ListLayout {
     pub(super) title: &'static str,
     /// The last segment of its path.
     pub(super) id: &'static str,
@@ -34,9 +34,9 @@ pub(super) struct Listing {
     pub(super) same: &'static str,
 }
 
-impl Listing {
+impl ListLayout {
     /// `row` returns the name of an object, and its cells.
-    pub(super) fn page<T>(self, shown: &Named<T>, row: impl Fn(&T) -> (String, Markup)) -> Page {
+    pub(super) fn page<T>(self, shown: &NameMatches<T>, row: impl Fn(&T) -> (String, Markup)) -> Page {
         let Self { title, id, columns, none, same } = self;
         let field = find(&format!("/ui/{id}"), "name", &shown.name, "Find: a part of a name");
         let rows = shown.first.iter().map(row).map(|(name, cells)| {

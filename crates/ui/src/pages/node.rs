@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     page::{Block, Page, Row, Section},
-    parts::{Look, badge, command, failure, head, icon, problem, since},
+    parts::{StatusStyle, badge, command, failure, head, icon, problem, since},
 };
 
 /// The most requests, and the most instances, on the page.
@@ -133,14 +133,14 @@ fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
     let rest = html! { @if seen.is_drained() { a.go href="/ui/cluster#drains" { "What is left here" } } };
     html! {
         @if let Some(cell) = restarting {
-            (problem(Look::Again, "restarts", restart_now(cell), None, html! {}))
+            (problem(StatusStyle::Again, "restarts", restart_now(cell), None, html! {}))
         } @else if let Some(error) = seen.error() {
             (failure(&format!("Node {} does not respond: {error}", seen.name())))
         }
         @if !not_ready.is_empty() {
-            (problem(Look::Again, "not ready", html! { "Not ready, because " (not_ready) }, None, rest))
+            (problem(StatusStyle::Again, "not ready", html! { "Not ready, because " (not_ready) }, None, rest))
         }
-        @for alarm in alarms { (problem(Look::Asks, "alarm", html! { (alarm) }, None, html! {})) }
+        @for alarm in alarms { (problem(StatusStyle::Asks, "alarm", html! { (alarm) }, None, html! {})) }
     }
 }
 

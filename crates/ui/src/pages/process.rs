@@ -32,7 +32,7 @@ use serde_json::Value;
 
 pub use self::{
     output::Output,
-    past::{InstanceNews, InstanceStep, Past},
+    past::{InstanceHistory, InstanceNews, InstanceStep},
     versions::{VERSIONS_MAX, Version},
 };
 use super::{
@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{
     page::{Block, Page, Section},
-    parts::{Action, Field, Look, badge, command, head},
+    parts::{Action, Field, StatusStyle, badge, command, head},
 };
 
 /// The most instances on a page.
@@ -64,9 +64,9 @@ pub struct Process {
     pub names: BTreeMap<u64, String>,
     /// Of the instance at `index`; `None` if there is no such index.
     pub usage: Option<UsageHistory>,
-    pub past: Past,
+    pub past: InstanceHistory,
     /// Some of the instances that crash again and again.
-    pub crashing: Vec<Crashing>,
+    pub crashing: Vec<CrashingInstance>,
     /// The number of all such instances.
     pub crashing_count: usize,
     /// The last lines of the instance that made the last update fail; may be empty.
@@ -109,7 +109,7 @@ impl Process {
 
 /// An instance that crashes again and again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Crashing {
+pub struct CrashingInstance {
     pub index: u32,
     /// The end of its output; may be empty.
     pub last_lines: String,
@@ -141,16 +141,16 @@ pub fn page(shown: &Process) -> Page {
 fn top(shown: &Process) -> Markup {
     let guid = &shown.explanation.process_guid;
     let Some(desired) = &shown.desired else {
-        let state = badge(Look::Stopped, "Deleted");
+        let state = badge(StatusStyle::Stopped, "Deleted");
         return head(guid, state, html! {}, &[html! { "Its last instances stop." }]);
     };
     let (running, wanted) = (running(shown), desired.instances());
     let look = if running == wanted as usize {
-        Look::Good
+        StatusStyle::Good
     } else if has_problems(shown) {
-        Look::Bad
+        StatusStyle::Bad
     } else {
-        Look::Runs
+        StatusStyle::Runs
     };
     let state = badge(look, &format!("{running} of {wanted} running"));
     head(guid, state, actions(shown, wanted), &facts(shown, desired))

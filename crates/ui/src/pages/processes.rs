@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     page::{Block, Page, Row, Section},
-    parts::{Look, Tab, badge, command, empty, find, head, icon, tabs},
+    parts::{StatusStyle, Tab, badge, command, empty, find, head, icon, tabs},
 };
 
 /// The most processes, and the most tasks, on a page.
@@ -140,7 +140,7 @@ impl Filter {
 
 fn top(shown: &Processes) -> Markup {
     let Processes { filter, running, wanted, .. } = shown;
-    let look = if running >= wanted { Look::Good } else { Look::Again };
+    let look = if running >= wanted { StatusStyle::Good } else { StatusStyle::Again };
     let state = html! {
         @if *wanted > 0 { (badge(look, &format!("{running} of {wanted} instances running"))) }
     };
@@ -241,20 +241,20 @@ fn heading(shown: &Processes, name: &str) -> Row {
 fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row {
     let LrpSummary { process_guid: guid, wanted, running, crashed, unplaced, problem, .. } = lrp;
     let (look, word) = if *unplaced > 0 {
-        (Look::Bad, "has no cell for all instances")
+        (StatusStyle::Bad, "has no cell for all instances")
     } else if *crashed > 0 {
-        (Look::Again, "crashes")
+        (StatusStyle::Again, "crashes")
     } else if running < wanted {
-        (Look::Runs, "starts")
+        (StatusStyle::Runs, "starts")
     } else if *wanted == 0 {
-        (Look::Idle, "no instance is wanted")
+        (StatusStyle::Idle, "no instance is wanted")
     } else {
-        (Look::Good, "runs")
+        (StatusStyle::Good, "runs")
     };
     let parts = [
-        (Look::Good, u64::from(*running)),
-        (Look::Bad, u64::from(*unplaced)),
-        (Look::Again, u64::from(*crashed)),
+        (StatusStyle::Good, u64::from(*running)),
+        (StatusStyle::Bad, u64::from(*unplaced)),
+        (StatusStyle::Again, u64::from(*crashed)),
     ];
     let words = format!("{running} of {wanted}");
     let update = shown.updates.get(guid).and_then(updates::state);

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use super::{
     amounts::count,
-    named::{Listing, Named},
+    named::{ListLayout, NameMatches},
     text::encoded,
 };
 use crate::{
@@ -16,9 +16,9 @@ use crate::{
 /// The most users that a row names.
 const USERS_MAX: usize = 10;
 
-pub fn page(shown: &Named<SecretEntry>) -> Page {
+pub fn page(shown: &NameMatches<SecretEntry>) -> Page {
     let none = "Secrets are values that only the jobs and instances that name them get. There is none yet.";
-    let listing = Listing {
+    let listing = ListLayout {
         title: "Secrets",
         id: "secrets",
         columns: html! { th { "Name" } th.wide { "Revision" } th { "Changed" } th { "Used by" } },
@@ -65,6 +65,6 @@ mod tests {
                 "outdated": [{ "process_guid": ODD, "instances": 6 }] },
         ]);
         let first = serde_json::from_value(first).unwrap();
-        compare(&page(&Named { name: ODD.to_owned(), first, more: 0 }), "secrets.html");
+        compare(&page(&NameMatches { name: ODD.to_owned(), first, more: 0 }), "secrets.html");
     }
 }

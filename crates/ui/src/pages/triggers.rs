@@ -5,13 +5,13 @@ use maud::{Markup, html};
 
 use super::{
     amounts::count,
-    named::{Listing, Named},
+    named::{ListLayout, NameMatches},
     request::steps::state_word,
     text::{encoded, shortened},
 };
 use crate::{
     page::Page,
-    parts::{Action, Look, at, empty, icon, until},
+    parts::{Action, StatusStyle, at, empty, icon, until},
 };
 
 /// The longest reason of a missed start, in characters.
@@ -24,10 +24,10 @@ pub struct ListedTrigger {
     pub refused: Option<String>,
 }
 
-pub fn page(shown: &Named<ListedTrigger>, now: UtcTime) -> Page {
+pub fn page(shown: &NameMatches<ListedTrigger>, now: UtcTime) -> Page {
     let none =
         "Triggers start requests on a schedule, on a webhook or after an end. The specs declare none yet.";
-    let listing = Listing {
+    let listing = ListLayout {
         title: "Triggers",
         id: "triggers",
         columns: html! { th { "Trigger" } th { "When" } th { "Next" } th { "Last" } th {} },
@@ -51,7 +51,7 @@ pub fn page(shown: &Named<ListedTrigger>, now: UtcTime) -> Page {
 fn next(entry: &TriggerEntry, now: UtcTime) -> Markup {
     html! {
         @if let Some(pause) = &entry.paused {
-            (icon(Look::Again, "paused")) " paused" @if !pause.by.is_empty() { " by " (pause.by) }
+            (icon(StatusStyle::Again, "paused")) " paused" @if !pause.by.is_empty() { " by " (pause.by) }
             " at " (at(pause.since))
         } @else if let Some(due) = entry.next.first() {
             (due.local) " " small.dim { "in " (until(due.at, now)) }
@@ -65,13 +65,13 @@ fn last(entry: &TriggerEntry) -> Markup {
     html! {
         @if let Some(missed) = entry.missed.as_ref().filter(|missed| started_at <= Some(missed.at)) {
             p.bad {
-                (icon(Look::Bad, "missed")) " missed " (count(missed.count.into(), "start"))
+                (icon(StatusStyle::Bad, "missed")) " missed " (count(missed.count.into(), "start"))
                 " at " (at(missed.at)) ": " (shortened(&missed.reason, REASON_CHARS_MAX))
             }
         }
         @if let Some(last) = &entry.last {
             @let word = state_word(&last.state);
-            (icon(Look::of_state(&last.state), word)) " " a href={ "/ui/requests/" (last.id) } { (word) }
+            (icon(StatusStyle::of_state(&last.state), word)) " " a href={ "/ui/requests/" (last.id) } { (word) }
             " " (at(last.created_at))
         } @else {
             span.dim { "never ran" }
@@ -143,7 +143,7 @@ mod tests {
             HookDelivery::new(at(9), 400, Err(ODD.to_owned())),
             HookDelivery::new(at(5), 201, Ok("dc05ckj8di16o61bq710".to_owned())),
         ];
-        let page = page(&Named { name: String::new(), first, more: 3 }, at(60));
+        let page = page(&NameMatches { name: String::new(), first, more: 3 }, at(60));
         let markup = page.content().into_string();
         assert_eq!(markup.matches("missed 2 starts").count(), 1, "{markup}");
         assert_eq!(markup.matches(" disabled").count(), 2, "{markup}");

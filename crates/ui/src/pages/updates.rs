@@ -8,17 +8,17 @@ use maud::{Markup, html};
 use serde_json::json;
 
 use super::{crash, text::encoded};
-use crate::parts::{Action, Look, since, until};
+use crate::parts::{Action, StatusStyle, since, until};
 
 /// The state of an update in a few words; `None` if it is complete without a [`failure`].
-pub(super) fn state(update: &LrpUpdate) -> Option<(Look, &'static str)> {
+pub(super) fn state(update: &LrpUpdate) -> Option<(StatusStyle, &'static str)> {
     match update.stage {
-        _ if failure(update).is_some() => Some((Look::Bad, "update failed")),
-        UpdateStage::Waiting => Some((Look::Asks, "waits for promotion")),
+        _ if failure(update).is_some() => Some((StatusStyle::Bad, "update failed")),
+        UpdateStage::Waiting => Some((StatusStyle::Asks, "waits for promotion")),
         UpdateStage::Canaries | UpdateStage::Rolling | UpdateStage::Reverting => {
-            Some((Look::Runs, "updating"))
+            Some((StatusStyle::Runs, "updating"))
         }
-        UpdateStage::Halted => Some((Look::Bad, "update failed")),
+        UpdateStage::Halted => Some((StatusStyle::Bad, "update failed")),
         UpdateStage::Complete | UpdateStage::Unknown => None,
     }
 }
@@ -165,8 +165,8 @@ pub(super) mod tests {
     #[test]
     fn a_failure_matters_until_its_version_is_tried_again() {
         use UpdateStage::{Canaries, Complete, Halted, Reverting, Rolling, Unknown, Waiting};
-        let (bad, runs) = (Some((Look::Bad, "update failed")), Some((Look::Runs, "updating")));
-        let asks = Some((Look::Asks, "waits for promotion"));
+        let (bad, runs) = (Some((StatusStyle::Bad, "update failed")), Some((StatusStyle::Runs, "updating")));
+        let asks = Some((StatusStyle::Asks, "waits for promotion"));
         // The stage, and the states: without a failure, after that of this version, and of another one.
         let cases = [
             (Canaries, [runs, runs, runs]),

@@ -7,20 +7,20 @@ use capstan_types::{
 use maud::{Markup, html};
 
 use super::{
-    named::{Listing, Named},
+    named::{ListLayout, NameMatches},
     text::encoded,
 };
 use crate::{
     page::Page,
-    parts::{Look, badge, empty},
+    parts::{StatusStyle, badge, empty},
 };
 
 /// The most processes, and the most tasks, that a row names.
 const USERS_MAX: usize = 10;
 
-pub fn page(shown: &Named<VolumeEntry>) -> Page {
+pub fn page(shown: &NameMatches<VolumeEntry>) -> Page {
     let none = "A volume is a directory on one cell that outlives instances. There is none yet.";
-    let listing = Listing {
+    let listing = ListLayout {
         title: "Volumes",
         id: "volumes",
         columns: html! { th { "Name" } th { "Cell" } th { "State" } th { "Mounted by" } },
@@ -45,11 +45,11 @@ pub fn page(shown: &Named<VolumeEntry>) -> Page {
 
 pub(super) fn state(state: VolumeState) -> Markup {
     match state {
-        VolumeState::New => badge(Look::Idle, "never mounted"),
-        VolumeState::Used => badge(Look::Good, "has data"),
-        VolumeState::Removing => badge(Look::Stopped, "being removed"),
-        VolumeState::Lost => badge(Look::Bad, "node removed"),
-        VolumeState::Unknown => badge(Look::Idle, "unknown"),
+        VolumeState::New => badge(StatusStyle::Idle, "never mounted"),
+        VolumeState::Used => badge(StatusStyle::Good, "has data"),
+        VolumeState::Removing => badge(StatusStyle::Stopped, "being removed"),
+        VolumeState::Lost => badge(StatusStyle::Bad, "node removed"),
+        VolumeState::Unknown => badge(StatusStyle::Idle, "unknown"),
     }
 }
 
@@ -80,6 +80,6 @@ mod tests {
             { "name": ODD, "cell": "cell-4", "state": "lost", "lrps": [ODD], "tasks": [ODD] },
         ]);
         let first = serde_json::from_value(first).unwrap();
-        compare(&page(&Named { name: String::new(), first, more: 0 }), "volumes.html");
+        compare(&page(&NameMatches { name: String::new(), first, more: 0 }), "volumes.html");
     }
 }

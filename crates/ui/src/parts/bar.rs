@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::Look;
+use super::StatusStyle;
 
 /// The width of a bar in its own units.
 const WIDTH: u64 = 1_000;
@@ -11,7 +11,7 @@ const PART_WIDTH_MIN: u64 = 6;
 
 /// A bar whose parts are as long as their numbers; `label` says the same in words. The rest of `total` stays
 /// empty.
-pub fn bar(parts: &[(Look, u64)], total: u64, label: &str) -> Markup {
+pub fn bar(parts: &[(StatusStyle, u64)], total: u64, label: &str) -> Markup {
     html! {
         svg.bar viewBox={ "0 0 " (WIDTH) " 6" } preserveAspectRatio="none" role="img" aria-label=(label) {
             title { (label) }
@@ -23,9 +23,9 @@ pub fn bar(parts: &[(Look, u64)], total: u64, label: &str) -> Markup {
 }
 
 /// Where each part begins, and its width.
-fn placed(parts: &[(Look, u64)], total: u64) -> Vec<(Look, u64, u64)> {
+fn placed(parts: &[(StatusStyle, u64)], total: u64) -> Vec<(StatusStyle, u64, u64)> {
     let total = total.max(1);
-    let mut widths: Vec<(Look, u64)> = parts
+    let mut widths: Vec<(StatusStyle, u64)> = parts
         .iter()
         .filter(|(_, number)| *number > 0)
         .map(|(look, number)| (*look, (number.saturating_mul(WIDTH) / total).max(PART_WIDTH_MIN)))
@@ -52,9 +52,9 @@ mod tests {
 
     #[test]
     fn every_part_is_visible_and_none_covers_another() {
-        use Look::{Bad, Good, Runs};
+        use StatusStyle::{Bad, Good, Runs};
 
-        type Case = (&'static [(Look, u64)], u64, &'static [(Look, u64, u64)]);
+        type Case = (&'static [(StatusStyle, u64)], u64, &'static [(StatusStyle, u64, u64)]);
         let cases: [Case; 5] = [
             (&[], 0, &[]),
             (&[(Good, 3), (Runs, 0)], 6, &[(Good, 0, 500)]),

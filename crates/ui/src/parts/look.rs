@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 /// The kinds of states. Each has its colour and its shape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Look {
+pub enum StatusStyle {
     /// It failed, or does not work.
     Bad,
     /// A person has to decide or to look.
@@ -19,7 +19,7 @@ pub enum Look {
     Idle,
 }
 
-impl Look {
+impl StatusStyle {
     /// The look of a request or a job in this state, by its name in Spin Cycle.
     pub fn of_state(state: &str) -> Self {
         match state {
@@ -47,7 +47,7 @@ impl Look {
 }
 
 /// The shape of a state. Screen readers read `word`, and it shows when the mouse is over the shape.
-pub fn icon(look: Look, word: &str) -> Markup {
+pub fn icon(look: StatusStyle, word: &str) -> Markup {
     html! {
         svg class={ "icon " (look.class()) } viewBox="0 0 16 16" role="img" aria-label=(word) {
             title { (word) }
@@ -57,6 +57,6 @@ pub fn icon(look: Look, word: &str) -> Markup {
 }
 
 /// A state as a word in a coloured frame.
-pub fn badge(look: Look, word: &str) -> Markup {
+pub fn badge(look: StatusStyle, word: &str) -> Markup {
     html! { span class={ "badge " (look.class()) } { (word) } }
 }

@@ -9,7 +9,7 @@
 //! * `data-method`, `data-path` and others: the button makes a call. Use [`Action`].
 //!
 //! The keys `j`, `k` and `e` move between the elements directly in one whose id ends in `-rows`, and between
-//! problems. `e` stops where the first [`icon`] is [`Look::Bad`]. `Enter` opens the first link of a row.
+//! problems. `e` stops where the first [`icon`] is [`StatusStyle::Bad`]. `Enter` opens the first link of a row.
 //!
 //! Fields need an id that stays the same from one version of the page to the next. Otherwise the page stops
 //! changing while a user types in one.
@@ -29,7 +29,7 @@ pub use self::{
     ansi::plain,
     bar::bar,
     heading::{Tab, find, head, tabs},
-    look::{Look, badge, icon},
+    look::{StatusStyle, badge, icon},
     notice::{command, copy_link, empty, failure, problem},
     output::{OutputLine, coloured, output, output_with_search},
     time::{at, clock, counted, duration, since, took, until},

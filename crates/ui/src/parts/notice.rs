@@ -2,11 +2,17 @@
 
 use maud::{Markup, html};
 
-use super::{Look, icon, plain};
+use super::{StatusStyle, icon, plain};
 
 /// A problem that a person must solve. `headline` names it. `detail` is its evidence, such as the end of an
 /// output.
-pub fn problem(look: Look, word: &str, headline: Markup, detail: Option<&str>, actions: Markup) -> Markup {
+pub fn problem(
+    look: StatusStyle,
+    word: &str,
+    headline: Markup,
+    detail: Option<&str>,
+    actions: Markup,
+) -> Markup {
     html! {
         div class={ "problem " (look.class()) } {
             p { (icon(look, word)) " " (headline) }
@@ -37,5 +43,5 @@ pub fn empty(what: &str, line: Option<&str>) -> Markup {
 
 /// The error in place of a part of a page. The rest of the page stays.
 pub fn failure(message: &str) -> Markup {
-    html! { p.failure role="alert" { (icon(Look::Bad, "error")) " " (message) } }
+    html! { p.failure role="alert" { (icon(StatusStyle::Bad, "error")) " " (message) } }
 }

@@ -6,7 +6,7 @@ use capstan_types::spin_cycle::UtcTime;
 use maud::{Markup, html};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Look, ansi, clock};
+use super::{StatusStyle, ansi, clock};
 use crate::page::{Block, Row};
 
 /// A line of an output.
@@ -18,8 +18,8 @@ pub struct OutputLine<'a> {
     pub instance: Option<&'a str>,
     pub text: &'a str,
     pub is_stderr: bool,
-    /// [`Look::Bad`] for errors; [`Look::Idle`] for lines that the page adds, such as the end of an instance.
-    pub look: Option<Look>,
+    /// [`StatusStyle::Bad`] for errors; [`StatusStyle::Idle`] for lines that the page adds, such as the end of an instance.
+    pub look: Option<StatusStyle>,
 }
 
 /// A panel with the last lines of an output. It scrolls to new lines as long as the reader is at its
@@ -53,7 +53,7 @@ pub fn output_with_search(
         let copy = copies.entry(hash).and_modify(|copy| *copy += 1).or_insert(0);
         let id = format!("{id}-{hash:08x}-{copy}");
         let markup = html! {
-            div id=(id) class=[line.look.map(Look::class)] {
+            div id=(id) class=[line.look.map(StatusStyle::class)] {
                 @if let Some(at) = line.at { time data-at=(at) { (clock(at)) } }
                 @if let Some(instance) = line.instance { b.instance { (instance) } }
                 @if line.is_stderr { abbr title="standard error" { "err" } }
@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        changes::Sent,
+        changes::SentPage,
         page::{Page, Section},
     };
 
@@ -172,7 +172,7 @@ mod tests {
             let block = output("log", &lines, html! {}, None, html! {});
             Page { title: "t".to_owned(), section: Section::Requests, blocks: vec![block] }
         };
-        let steps = Sent::of(&page(&["a", "b", "b"])).steps_to(&page(&["b", "b", "b", "c"]));
+        let steps = SentPage::of(&page(&["a", "b", "b"])).steps_to(&page(&["b", "b", "b", "c"]));
         let names: Vec<Value> =
             steps.unwrap().as_array().unwrap().iter().map(|step| step[0].clone()).collect();
         assert_eq!(names, ["cut", "add", "version"]);

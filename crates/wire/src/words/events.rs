@@ -89,9 +89,11 @@ pub enum Part {
     Variable(String),
 }
 
-type Told = (Effect, Vec<Part>);
+type EventWords = (Effect, Vec<Part>);
 
-fn volume_left(VolumeLeftEvent { process_guid: guid, volume, cell_id, .. }: VolumeLeftEvent) -> Option<Told> {
+fn volume_left(
+    VolumeLeftEvent { process_guid: guid, volume, cell_id, .. }: VolumeLeftEvent,
+) -> Option<EventWords> {
     let text = Part::Text(format!(" has moved without its data, which is in the volume {volume} on "));
     Some((Effect::Bad, vec![Part::Process { guid, index: None }, text, Part::Cell(cell_id)]))
 }
@@ -200,20 +202,20 @@ fn text(text: impl Into<String>) -> Part {
 }
 
 /// `None` if this version cannot read the data, or has no words for the event.
-fn read<T: DeserializeOwned>(data: &str, tell: impl FnOnce(T) -> Option<Told>) -> Option<Told> {
+fn read<T: DeserializeOwned>(data: &str, tell: impl FnOnce(T) -> Option<EventWords>) -> Option<EventWords> {
     serde_json::from_str(data).ok().and_then(tell)
 }
 
 fn time(data: &str) -> Option<UtcTime> {
     #[derive(Deserialize)]
-    struct Timed {
+    struct TimeField {
         at: Option<UtcTime>,
     }
 
-    serde_json::from_str::<Timed>(data).ok()?.at
+    serde_json::from_str::<TimeField>(data).ok()?.at
 }
 
-fn request(news: &str, event: RequestEvent) -> Option<Told> {
+fn request(news: &str, event: RequestEvent) -> Option<EventWords> {
     let RequestEvent { id, request_type, title, state, node, reason, .. } = event;
     let (effect, verb) = match news {
         "created" => (Effect::Other, "was created"),
@@ -241,7 +243,7 @@ fn end(state: &str) -> (Effect, &'static str) {
     }
 }
 
-fn job(news: &str, event: JobEvent) -> Option<Told> {
+fn job(news: &str, event: JobEvent) -> Option<EventWords> {
     let JobEvent { request_id: request, id, name, try_no, state, decision, reason, .. } = event;
     let (effect, verb) = match (news, &decision) {
         ("started", _) => (Effect::Runs, "started"),
@@ -261,7 +263,7 @@ fn job(news: &str, event: JobEvent) -> Option<Told> {
     Some((effect, vec![Part::Job { request, id, name, try_no }, text(" of "), of, text(words)]))
 }
 
-fn node(news: &str, id: u64) -> Option<Told> {
+fn node(news: &str, id: u64) -> Option<EventWords> {
     let (effect, words) = match news {
         "joined" => (Effect::Good, " joined"),
         "lost" => (Effect::Bad, " was lost"),
@@ -274,7 +276,7 @@ fn node(news: &str, id: u64) -> Option<Told> {
     Some((effect, vec![Part::Node(id), text(words)]))
 }
 
-fn trigger(event: TriggerEvent) -> Option<Told> {
+fn trigger(event: TriggerEvent) -> Option<EventWords> {
     let name = format!("trigger {}", event.trigger);
     Some(match event.request_id {
         Some(id) => {
@@ -294,13 +296,13 @@ fn trigger(event: TriggerEvent) -> Option<Told> {
     })
 }
 
-fn secret(event: SecretEvent) -> Option<Told> {
+fn secret(event: SecretEvent) -> Option<EventWords> {
     let change =
         event.revision.map_or("was deleted".to_owned(), |revision| format!("was set, revision {revision}"));
     Some((Effect::Other, vec![text(format!("secret {} {change}", event.name))]))
 }
 
-fn variable(news: &str, event: VariableEvent) -> Option<Told> {
+fn variable(news: &str, event: VariableEvent) -> Option<EventWords> {
     let words = match (news, event.revision) {
         ("set", Some(revision)) => format!(" was set, revision {revision}"),
         ("deleted", _) => " was deleted".to_owned(),
@@ -309,7 +311,7 @@ fn variable(news: &str, event: VariableEvent) -> Option<Told> {
     Some((Effect::Other, vec![text("variable "), Part::Variable(event.name), text(words)]))
 }
 
-fn task(news: &str, event: TaskEvent) -> Option<Told> {
+fn task(news: &str, event: TaskEvent) -> Option<EventWords> {
     let (effect, words) = match (news, event.state.as_deref()) {
         ("created", _) => (Effect::Other, " was created"),
         ("removed", _) => (Effect::Other, " was removed"),
@@ -332,7 +334,7 @@ fn on_cell(id: String) -> impl Iterator<Item = Part> {
     parts.into_iter().flatten()
 }
 
-fn lrp(name: &str, data: &str) -> Option<Told> {
+fn lrp(name: &str, data: &str) -> Option<EventWords> {
     match name {
         receptor::DESIRED_LRP_CREATED => read(data, |event: DesiredLrpEvent| {
             let lrp = event.desired_lrp.manifest;
@@ -364,7 +366,7 @@ fn lrp(name: &str, data: &str) -> Option<Told> {
     }
 }
 
-fn update(event: LrpUpdateEvent) -> Option<Told> {
+fn update(event: LrpUpdateEvent) -> Option<EventWords> {
     let LrpUpdateEvent { process_guid: guid, version, label, step, reason, back_to, .. } = event;
     let version = label.map_or_else(|| version.to_string(), |label| format!("{version} ({label})"));
     let (effect, mut words) = match (step, back_to) {
@@ -386,7 +388,7 @@ fn update(event: LrpUpdateEvent) -> Option<Told> {
     Some((effect, vec![Part::Process { guid, index: None }, text(words)]))
 }
 
-fn desired(guid: String, words: String) -> Told {
+fn desired(guid: String, words: String) -> EventWords {
     (Effect::Other, vec![Part::Process { guid, index: None }, text(words)])
 }
 
@@ -424,7 +426,7 @@ fn has_crashed(change: &ActualLrpChange) -> bool {
         && (before.crash_count, &before.crash_reason) != (after.crash_count, &after.crash_reason)
 }
 
-fn instance(lrp: ActualLrp, has_crashed: bool, before: Option<ActualLrpState>) -> Told {
+fn instance(lrp: ActualLrp, has_crashed: bool, before: Option<ActualLrpState>) -> EventWords {
     let (effect, words, reason) = match if has_crashed { ActualLrpState::Crashed } else { lrp.state } {
         ActualLrpState::Unclaimed if lrp.placement_error.is_empty() => {
             (Effect::Waits, " waits for a cell".to_owned(), "")

@@ -7,14 +7,14 @@ use capstan_model::{
     failpoint,
     ids::GuardianId,
     mutant,
-    placement::assignment::{Assignment, Report},
+    placement::assignment::{Assignment, HostReport},
     requests::placement::adoption::Adoption,
 };
 use tokio::time::sleep;
 
 use crate::{
     actors::sequence::TryTools,
-    net::link::{Link, Reported},
+    net::link::{Link, ReportOutcome},
     work::executor::{Executor, ProcessKey, TryKey},
 };
 
@@ -73,7 +73,7 @@ impl Adopter {
 
 async fn report(link: Arc<dyn Link>, guardian: Option<GuardianId>) {
     failpoint!("adoption: not reported");
-    while link.report(Report::Guardian(guardian)).await != Ok(Reported::Accepted) {
+    while link.report(HostReport::Guardian(guardian)).await != Ok(ReportOutcome::Accepted) {
         sleep(TRY_AGAIN).await;
     }
 }

@@ -10,7 +10,7 @@ use std::{
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
 use capstan_model::{
     failpoint, mutant,
-    placement::assignment::{AssignedInstance, Assignment, DesiredState, Report},
+    placement::assignment::{AssignedInstance, Assignment, DesiredState, HostReport},
     processes::{
         lrp::{
             actual::{ActualKey, InstanceKey},
@@ -18,7 +18,7 @@ use capstan_model::{
             guid::Guid,
             rollout::Rules,
         },
-        task::Outcome,
+        task::TaskResult,
         volumes::{VolumeName, instance as own_volume},
     },
     secrets::SecretRefs,
@@ -38,9 +38,9 @@ use crate::{
     work::{
         cell::{
             CellTools,
-            counted::Counted,
+            counted::CellMetrics,
             healing::Healer,
-            plan::{CellAction, Held, Unit, plan},
+            plan::{CellAction, Unit, UnitStage, plan},
             preparation::{Preparation, Preparations},
             report::{Reporter, Subject},
             transfers,
@@ -48,7 +48,7 @@ use crate::{
         },
         instance::{
             driver::OpenError,
-            run::{Clearance, InstanceRun},
+            run::{InstanceRun, StartPermission},
             secrets::Secrets,
             stop::StopRules,
             task::TaskRun,
@@ -80,7 +80,7 @@ pub(crate) struct Cell {
     alarm: Alarm,
     cell: CellTools,
     reporter: Reporter,
-    held: BTreeMap<Unit, Holding>,
+    held: BTreeMap<Unit, HeldUnit>,
     /// The number of kept units that are ending. Their volumes and ports are unknown.
     kept_ending: usize,
     volume_work: VolumeWork,
@@ -94,7 +94,7 @@ pub(crate) struct Cell {
 }
 
 /// An instance or task that runs here, or whose end is being reported.
-struct Holding {
+struct HeldUnit {
     /// Cancelling it ends the instance or task.
     stop: CancellationToken,
     bindings: Option<Arc<Bindings>>,
@@ -108,7 +108,7 @@ impl Cell {
             cell,
             reporter: Reporter {
                 link: Arc::clone(&tools.link),
-                counted: Counted::new(),
+                counted: CellMetrics::new(),
                 lingering: Default::default(),
             },
             held: BTreeMap::new(),
@@ -235,7 +235,7 @@ impl Cell {
         }
         let CellTools { zone, capacity, rootfs, isolation, drivers, .. } = self.cell.clone();
         let kept = if mutant!("kept-not-announced") { vec![] } else { drivers.kept() };
-        let announced = self.link.report(Report::Announce { zone, capacity, rootfs, isolation, kept });
+        let announced = self.link.report(HostReport::Announce { zone, capacity, rootfs, isolation, kept });
         ctx.spawn(announced.into_actor(self).map(|announced, cell, _ctx| {
             match announced.map(|reported| reported.refusal()) {
                 Ok(None) => tracing::info!("the cluster knows this node as a cell"),
@@ -366,8 +366,8 @@ impl Cell {
         instance: Option<Subject>,
         refs: SecretRefs,
         continues: bool,
-    ) -> Clearance {
-        let Holding { stop, bindings } = &self.held[unit];
+    ) -> StartPermission {
+        let HeldUnit { stop, bindings } = &self.held[unit];
         // A kept unit has got its volumes before it was opened.
         let names = bindings.iter().filter(|_| !continues).flat_map(|bindings| bindings.volumes.clone());
         let (names, stop): (Vec<_>, _) = (names.collect(), stop.clone());
@@ -416,7 +416,7 @@ impl Cell {
 
     fn hold(&mut self, unit: &Unit) -> CancellationToken {
         let (stop, bindings) = (self.cell.shutdown.token(), self.bindings(unit));
-        self.held.insert(unit.clone(), Holding { stop: stop.clone(), bindings });
+        self.held.insert(unit.clone(), HeldUnit { stop: stop.clone(), bindings });
         stop
     }
 
@@ -468,14 +468,14 @@ impl Cell {
     }
 }
 
-fn failed_task(reason: &str) -> Outcome {
+fn failed_task(reason: &str) -> TaskResult {
     let failure_reason = format!("failed to initialize container: {reason}").into();
-    Outcome { failed: true, failure_reason, result: "".into() }
+    TaskResult { failed: true, failure_reason, result: "".into() }
 }
 
-impl Holding {
-    fn view(&self) -> Held {
-        if self.stop.is_cancelled() { Held::Stopping } else { Held::Active }
+impl HeldUnit {
+    fn view(&self) -> UnitStage {
+        if self.stop.is_cancelled() { UnitStage::Stopping } else { UnitStage::Active }
     }
 }
 

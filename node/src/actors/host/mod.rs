@@ -17,7 +17,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use self::{
     cell::{Cell, CellMessage},
-    placed::Placed,
+    placed::PlacedJobs,
 };
 use super::{
     Alarm,
@@ -27,7 +27,7 @@ use crate::{
     net::link::Link,
     work::{
         cell::CellTools,
-        executor::{ExecEvent, Executor, Outcome, ProcessKey, Standing, TryKey},
+        executor::{ExecEvent, Executor, Outcome, ProcessKey, ProcessStatus, TryKey},
         jobs::JobTypes,
     },
 };
@@ -79,7 +79,7 @@ async fn dispatch(tools: HostTools, owner: Option<&Addr<Owner>>) {
     let (mut changes, mut events) = (tools.link.changes(), tools.executor.events());
     let cell = tools.cell.clone().map(|cell| Cell::new(&tools, cell).start());
     let (link, executor) = (Arc::clone(&tools.link), Arc::clone(&tools.executor));
-    let mut placed = Placed::new(tools);
+    let mut placed = PlacedJobs::new(tools);
     changes.mark_changed();
     loop {
         tokio::select! {
@@ -125,7 +125,7 @@ async fn ended_tries(
             tracing::warn!(missed, "missed the ends of processes: reading them from the register");
             let register = executor.register().await.unwrap_or_default();
             let ended = register.into_iter().filter_map(|entry| match (entry.key, entry.standing) {
-                (ProcessKey::Try(key), Standing::Ended(outcome)) => Some((key, outcome)),
+                (ProcessKey::Try(key), ProcessStatus::Ended(outcome)) => Some((key, outcome)),
                 _ => None,
             });
             Some(ended.collect())

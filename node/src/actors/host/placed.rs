@@ -14,12 +14,12 @@ use super::{HostTools, adoption::Adopter};
 use crate::{
     actors::{
         mailbox::deliver,
-        sequence::{Sequence, SequenceMessage, Source, TryTools},
+        sequence::{Sequence, SequenceMessage, TryTools, WorkSource},
     },
     work::executor::{Outcome, TryKey},
 };
 
-pub(super) struct Placed {
+pub(super) struct PlacedJobs {
     tools: Rc<TryTools>,
     /// The sequences read this one, not that of the link. So none starts a try whose end this could not route.
     known: Rc<RefCell<Arc<Assignment>>>,
@@ -27,10 +27,10 @@ pub(super) struct Placed {
     adopter: Adopter,
 }
 
-impl Placed {
+impl PlacedJobs {
     pub(crate) fn new(host: HostTools) -> Self {
         let known = Rc::<RefCell<Arc<Assignment>>>::default();
-        let tools = Rc::new(TryTools::new(host, Source::Host(Rc::clone(&known))));
+        let tools = Rc::new(TryTools::new(host, WorkSource::Host(Rc::clone(&known))));
         let adopter = Adopter::new(&*tools.host.executor);
         tools.staged.borrow_mut().extend(&adopter.unadopted);
         Self { adopter, tools, known, sequences: BTreeMap::new() }

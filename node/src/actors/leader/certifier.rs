@@ -6,7 +6,7 @@ use std::{
 };
 
 use capstan_model::{
-    certificates::{CertificateCommand, SealedValue, Source, host_secret, keys_secret, plan},
+    certificates::{CertificateCommand, CertificateOrigin, SealedValue, host_secret, keys_secret, plan},
     machine::{command::Command, rejection::Rejection, versions},
     secrets::SecretName,
     time::Timestamp,
@@ -102,7 +102,8 @@ async fn follow_renewal_windows(tools: &Tools) {
             continue;
         };
         let (now, wall) = (clock.at(&view, tools.clock.monotonic()), tools.clock.wall());
-        let is_current = |host: &str, source: &Source| plan::source(state, host).as_ref() == Some(source);
+        let is_current =
+            |host: &str, source: &CertificateOrigin| plan::source(state, host).as_ref() == Some(source);
         let due =
             plan::hosts(state).into_iter().filter(|host| !asks_at.contains_key(host)).filter_map(|host| {
                 let issued = state.certificates.issued(&host).filter(|it| it.source.is_acme())?;
@@ -141,7 +142,7 @@ fn time_in(
     Some(start.after(Duration::from_nanos((tools.entropy.u128() % span).try_into().ok()?)))
 }
 
-async fn attempt(tools: &Tools, host: &str, source: Source) {
+async fn attempt(tools: &Tools, host: &str, source: CertificateOrigin) {
     match commit(tools, CertificateCommand::Begin { host: host.to_owned(), source: source.clone() }).await {
         Ok(true) => {}
         Ok(false) => return,
@@ -157,13 +158,14 @@ async fn attempt(tools: &Tools, host: &str, source: Source) {
     }
 }
 
-async fn obtain(tools: &Tools, host: &str, source: &Source) -> Result<(), OrderError> {
+async fn obtain(tools: &Tools, host: &str, source: &CertificateOrigin) -> Result<(), OrderError> {
     let order = {
         let view = tools.cluster.view();
         let state = view.state();
         let is_wanted = plan::source(state, host).as_ref() == Some(source);
         let Some(config) = state.certificates.config().filter(|_| is_wanted).cloned() else { return Ok(()) };
-        let name = if let Source::Own { secret, .. } = source { secret.clone() } else { keys_secret() };
+        let name =
+            if let CertificateOrigin::Own { secret, .. } = source { secret.clone() } else { keys_secret() };
         let secret = tools.secret_keys.decrypt(state, &name).await.map_err(|error| error.to_string())?;
         let replaces = match state.certificates.issued(host) {
             Some(old) if old.source == *source => {

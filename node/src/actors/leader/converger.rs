@@ -79,19 +79,19 @@ pub struct Converger {
     trims_from: Duration,
     /// The end of the rest after the last look, on the monotonic clock.
     rests_until: Duration,
-    counted: Counted,
+    counted: ConvergerMetrics,
     is_proposing: bool,
     /// For the next look.
     timer: Option<SpawnHandle>,
 }
 
-struct Counted {
+struct ConvergerMetrics {
     passes: Counter,
     lrp_steps: Counter,
     task_steps: Counter,
 }
 
-impl Counted {
+impl ConvergerMetrics {
     fn new() -> Self {
         let steps = |of| STEPS.as_counter(&[of]);
         Self { passes: PASSES.as_counter(&[]), lrp_steps: steps("lrps"), task_steps: steps("tasks") }
@@ -100,15 +100,15 @@ impl Counted {
 
 /// The content of the next `Converge`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Next {
+struct NextBatch {
     steps: u32,
     /// The number of steps that replace records of lost cells.
     replaced: u32,
 }
 
 /// `None` if there is nothing to do.
-fn next(state: &State, at: Timestamp) -> Option<Next> {
-    let mut next = Next { steps: 0, replaced: 0 };
+fn next(state: &State, at: Timestamp) -> Option<NextBatch> {
+    let mut next = NextBatch { steps: 0, replaced: 0 };
     for step in convergence::steps(state, at).take(STEPS_MAX) {
         next.steps += 1;
         next.replaced += u32::from(matches!(step, ConvergenceStep::Replace { .. }));
@@ -145,7 +145,7 @@ impl Converger {
             replaces_from: now,
             trims_from: now,
             rests_until: now,
-            counted: Counted::new(),
+            counted: ConvergerMetrics::new(),
             is_proposing: false,
             timer: None,
             tools,
@@ -271,13 +271,13 @@ mod tests {
         ids::{CommandId, DiskId, Incarnation, NodeId},
         machine::{
             apply::apply,
-            command::{Entry, NodeJoined, Sealed},
+            command::{EncodedCommand, Entry, NodeJoined},
         },
         processes::lrp::{
             actual::InstanceKey,
             cell::{Announcement, Capacity},
             command::{AuctionResults, Desire, Placement},
-            definition::Changeable,
+            definition::MutableFields,
         },
     };
 
@@ -289,7 +289,8 @@ mod tests {
     fn commit(state: &mut State, command: Command) {
         let index = state.index() + 1;
         let commands = vec![
-            Sealed::new(CommandId { incarnation: INCARNATION, seq: index }, None, command).expect("small"),
+            EncodedCommand::new(CommandId { incarnation: INCARNATION, seq: index }, None, command)
+                .expect("small"),
         ];
         let entry = Entry::V1 { time: Timestamp(index), settled: vec![], commands };
         let applied = apply(state, index, &entry);
@@ -322,7 +323,7 @@ mod tests {
         let desire = Desire {
             guid: guid.clone(),
             definition: Default::default(),
-            changeable: Changeable { instances: INSTANCES, ..Changeable::default() },
+            changeable: MutableFields { instances: INSTANCES, ..MutableFields::default() },
             draw: 1,
         };
         commit(&mut state, Command::Lrp(LrpCommand::Desire(Arc::new(desire))));
@@ -349,7 +350,7 @@ mod tests {
         let silent = LrpCommand::CellSilent { incarnation: INCARNATION, term: state.term() };
         commit(&mut state, Command::Lrp(silent));
         for expected in [Some(256), Some(44), None] {
-            let expected = expected.map(|count| Next { steps: count, replaced: count });
+            let expected = expected.map(|count| NextBatch { steps: count, replaced: count });
             assert_eq!(next(&state, state.log_time()), expected);
             commit(&mut state, Command::Lrp(LrpCommand::Converge { draw: 2 }));
         }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use capstan_model::{
     machine::command::Command,
     mutant,
-    requests::placement::adoption::{AdoptionCommand, Detached},
+    requests::placement::adoption::{AdoptionCommand, DetachedWork},
 };
 use tokio::time::sleep;
 
@@ -19,7 +19,7 @@ const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs for one term. A new leader counts from the start.
 pub(super) async fn run(tools: Tools) {
-    let mut seen_at = BTreeMap::<Detached, Duration>::new();
+    let mut seen_at = BTreeMap::<DetachedWork, Duration>::new();
     loop {
         sleep(POLL_EVERY).await;
         let detached = tools.cluster.view().state().detached();

@@ -91,7 +91,7 @@ fn plan_now(tools: &Tools) -> (Vec<PartPlacement>, bool) {
 }
 
 async fn fail_unmatched(tools: &Tools) {
-    let (mut clock, mut unmatched) = (LogClock::new(tools.clock.monotonic()), Unmatched::default());
+    let (mut clock, mut unmatched) = (LogClock::new(tools.clock.monotonic()), UnmatchedSince::default());
     let mut searches = interval(SEARCH_EVERY);
     searches.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -106,9 +106,9 @@ async fn fail_unmatched(tools: &Tools) {
 
 /// The log time since which each job has been unmatched in every search. A new leader counts from the start.
 #[derive(Default)]
-struct Unmatched(BTreeMap<WaitingTry, Timestamp>);
+struct UnmatchedSince(BTreeMap<WaitingTry, Timestamp>);
 
-impl Unmatched {
+impl UnmatchedSince {
     /// The commands for the jobs whose time is over.
     fn search(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
         let found: Vec<_> =

@@ -138,7 +138,7 @@ mod tests {
     use std::sync::Mutex;
 
     use capstan_model::{
-        processes::task::{Completed, Outcome, Phase, definition::TaskDefinition},
+        processes::task::{TaskCompletion, TaskPhase, TaskResult, definition::TaskDefinition},
         time::Timestamp,
     };
     use futures::future::{BoxFuture, FutureExt};
@@ -161,7 +161,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_busy_receiver_is_called_three_times_and_a_missing_one_once() {
-        let outcome = Outcome { failed: true, failure_reason: "why".into(), result: "".into() };
+        let outcome = TaskResult { failed: true, failure_reason: "why".into(), result: "".into() };
         let task = Arc::new(Task {
             guid: "some-task".parse().unwrap(),
             definition: Arc::new(TaskDefinition {
@@ -171,7 +171,7 @@ mod tests {
             }),
             created_at: Timestamp(7),
             updated_at: Timestamp(8),
-            phase: Phase::Resolving(Completed { cell: None, at: Timestamp(8), outcome }),
+            phase: TaskPhase::Resolving(TaskCompletion { cell: None, at: Timestamp(8), outcome }),
         });
         let missing = || Err("refused".to_owned());
         let cases = [

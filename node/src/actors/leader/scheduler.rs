@@ -11,13 +11,16 @@ use capstan_model::{
     failpoint,
     machine::{command::Command, rejection::Rejection, state::State, versions},
     requests::{
-        build::graph::{BuildError, Built},
+        build::graph::{BuildError, BuiltRequest},
         command::CreateWithTerms,
         json::JsonText,
         spec::Specs,
         spec_store::SpecsId,
         steps::{Scope, url_of_request},
-        triggers::{self, Cause, Declared, Fire, Overlap, Pending, Schedule, TriggerCommand, When},
+        triggers::{
+            self, Cause, DeclaredTrigger, Fire, Overlap, PendingStart, Schedule, TriggerCommand,
+            TriggerSource,
+        },
     },
     time::Timestamp,
 };
@@ -189,7 +192,7 @@ impl Rounds {
         state: &State,
         specs: &Result<Arc<Specs>, SpecsError>,
         key @ (name, number): &StartKey,
-        pending: Option<&Pending>,
+        pending: Option<&PendingStart>,
         now: Timestamp,
     ) -> Attempt {
         let (cause, too_late) =
@@ -235,7 +238,7 @@ impl Rounds {
         state: &State,
         specs: &Result<Arc<Specs>, SpecsError>,
         name: &str,
-        pending: Option<&Pending>,
+        pending: Option<&PendingStart>,
     ) -> Result<CreateWithTerms, (String, bool)> {
         let specs = specs.as_ref().map_err(|error| (error.to_string(), true))?;
         let trigger =
@@ -252,7 +255,7 @@ impl Rounds {
             .map_err(|_| ("its job types did not respond in time".to_owned(), true))?;
         let built =
             built.map_err(|error| (error.to_string(), matches!(error, BuildError::NotCreated { .. })))?;
-        let built = Built { specs: state.specs.current_id(), ..built };
+        let built = BuiltRequest { specs: state.specs.current_id(), ..built };
         Ok(built.with_terms(generate_request_id(&**clock, &**entropy), format!("trigger {name}").into()))
     }
 
@@ -263,12 +266,12 @@ impl Rounds {
     }
 }
 
-fn declared(state: &State, specs: &Specs, from: Timestamp) -> Vec<Declared> {
+fn declared(state: &State, specs: &Specs, from: Timestamp) -> Vec<DeclaredTrigger> {
     let declared = specs.sequences().flat_map(|sequence| {
         let is_of_cluster = sequence.project.is_none() && state.allows(versions::V6);
         sequence.options.triggers.iter().map(move |trigger| {
             let next = trigger.when.schedule().and_then(|schedule| schedule.after(from));
-            Declared { name: trigger.name.clone(), when: trigger.when.clone(), next, is_of_cluster }
+            DeclaredTrigger { name: trigger.name.clone(), when: trigger.when.clone(), next, is_of_cluster }
         })
     });
     declared.collect()
@@ -277,7 +280,8 @@ fn declared(state: &State, specs: &Specs, from: Timestamp) -> Vec<Declared> {
 /// The due times of a schedule, and the reason if even the newest one is too late.
 fn due(state: &State, name: &str, now: Timestamp) -> (Cause, Option<String>) {
     let trigger = state.triggers.get(name).expect("the index has only triggers of the state");
-    let (When::Cron { cron, zone, overlap, late }, Some(first)) = (&trigger.when, trigger.next) else {
+    let (TriggerSource::Cron { cron, zone, overlap, late }, Some(first)) = (&trigger.when, trigger.next)
+    else {
         unreachable!("the index has only schedules")
     };
     let cause = match Schedule::new(cron, zone) {
@@ -308,7 +312,7 @@ fn due(state: &State, name: &str, now: Timestamp) -> (Cause, Option<String>) {
     )
 }
 
-fn scope_of(state: &State, pending: &Pending) -> Scope {
+fn scope_of(state: &State, pending: &PendingStart) -> Scope {
     let mut event: serde_json::Map<_, _> =
         pending.event.iter().map(|(name, value)| (name.to_string(), value.to_value())).collect();
     let request = event.get("id").and_then(|id| id.as_str()?.parse().ok());

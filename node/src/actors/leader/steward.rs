@@ -12,7 +12,7 @@ use capstan_model::{
     cluster::{
         members::{
             MembersCommand, Raise, Role,
-            plan::{Blocked, MembershipChange, RaftMembers, plan},
+            plan::{MembershipChange, MembershipObstacle, RaftMembers, plan},
         },
         workers::{self, WorkersCommand},
     },
@@ -46,7 +46,7 @@ pub struct Steward {
     tools: Tools,
     is_busy: bool,
     /// The reason in the last line of the log.
-    blocked: Option<Blocked>,
+    blocked: Option<MembershipObstacle>,
 }
 
 /// One step.
@@ -271,7 +271,7 @@ mod tests {
         ids::{ClusterId, CommandId, DiskId, Incarnation},
         machine::{
             apply::apply,
-            command::{Act, Entry, NodeJoined, Sealed},
+            command::{Act, EncodedCommand, Entry, NodeJoined},
         },
     };
 
@@ -284,7 +284,7 @@ mod tests {
     fn commit(state: &mut State, command: Command) {
         let index = state.index() + 1;
         let id = CommandId { incarnation: incarnation(1), seq: index };
-        let commands = vec![Sealed::new(id, None, command).expect("small")];
+        let commands = vec![EncodedCommand::new(id, None, command).expect("small")];
         let entry = Entry::V1 { time: Timestamp(index), settled: vec![], commands };
         let applied = apply(state, index, &entry);
         assert!(applied.replies.iter().all(|(_, reply)| reply.is_ok()), "{:?}", applied.replies);

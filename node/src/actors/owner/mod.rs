@@ -18,7 +18,7 @@ use super::{
     Alarm, Tools,
     host::HostTools,
     mailbox::{deliver, is_full},
-    sequence::{Source, TryTools},
+    sequence::{TryTools, WorkSource},
 };
 use crate::{
     net::link::ServerLink,
@@ -61,7 +61,7 @@ pub(super) async fn wake(owner: &Addr<Owner>, cluster: &ClusterHandle) {
 impl Owner {
     pub(super) fn new(host: HostTools, tools: Tools, link: Arc<ServerLink>) -> Self {
         let (cluster, _alarm) = (tools.cluster.clone(), tools.alarm.clone());
-        let tools = Rc::new(TryTools::new(host, Source::Owner(Box::new(tools), Default::default())));
+        let tools = Rc::new(TryTools::new(host, WorkSource::Owner(Box::new(tools), Default::default())));
         Self { cluster, link, tools, _alarm, requests: BTreeMap::new() }
     }
 

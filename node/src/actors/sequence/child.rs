@@ -5,18 +5,18 @@ use std::{sync::Arc, time::Duration};
 use capstan_api::{build_request, generate_request_id};
 use capstan_model::requests::{
     archive,
-    build::graph::{BuildError, Built, CreateError},
+    build::graph::{BuildError, BuiltRequest, CreateError},
     command::{CreateWithTerms, StartChild, TryId},
     json::JsonMap,
-    steps::{StepTry, Work},
+    steps::{StepTry, StepWork},
     view::RunningTry,
 };
 use capstan_raft_store::{handle::View, runtime};
 use tokio::{sync::Semaphore, time::sleep};
 
 use super::{
-    Source,
-    prepare::{Obstacle, Prepared},
+    WorkSource,
+    prepare::{Obstacle, PreparedTry},
 };
 use crate::actors::Tools;
 
@@ -40,8 +40,8 @@ impl Default for ChildStarts {
 }
 
 /// `None` if the state no longer wants the try.
-pub(super) async fn prepare(source: &Source, id: TryId) -> Option<Result<Prepared, Obstacle>> {
-    let Source::Owner(tools, starts) = source else {
+pub(super) async fn prepare(source: &WorkSource, id: TryId) -> Option<Result<PreparedTry, Obstacle>> {
+    let WorkSource::Owner(tools, starts) = source else {
         return Some(Err(Obstacle::Lasting("only the owner of the request can run this step".to_owned())));
     };
     loop {
@@ -62,9 +62,9 @@ pub(super) async fn prepare(source: &Source, id: TryId) -> Option<Result<Prepare
             match (Delegation { tools, view: &view, running }).run().await {
                 Ok(Some(child)) if child.terms.bytes_with(&child.create.chain) > bytes_max => {}
                 Ok(Some(child)) => {
-                    return Some(Ok(Prepared::Child(Box::new(StartChild { id, child }), permits)));
+                    return Some(Ok(PreparedTry::Child(Box::new(StartChild { id, child }), permits)));
                 }
-                Ok(None) => return Some(Ok(Prepared::skipped(tools.clock.wall()))),
+                Ok(None) => return Some(Ok(PreparedTry::skipped(tools.clock.wall()))),
                 Err(obstacle) => return Some(Err(obstacle)),
             }
         }
@@ -94,19 +94,19 @@ impl Delegation<'_> {
         });
         let Some(work) = work.await? else { return Ok(None) };
         match work {
-            Work::Child(built) => self.child(*built).await.map(Some),
-            Work::Request { request_type, args } => {
+            StepWork::Child(built) => self.child(*built).await.map(Some),
+            StepWork::Request { request_type, args } => {
                 let mut built = self.build(&request_type, &args).await?;
                 built.terms.limit.take_if(|limit| self.view.state().requests.is_held_around(live, limit));
                 built.limit_time(live.step(place).and_then(|step| step.timeout.clone()));
                 self.child(built).await.map(Some)
             }
-            Work::Run(..) | Work::Job(..) => unreachable!("the job type of the step starts a child"),
+            StepWork::Run(..) | StepWork::Job(..) => unreachable!("the job type of the step starts a child"),
         }
     }
 
     /// Builds a request from the specs of its parent.
-    async fn build(&self, request_type: &str, args: &JsonMap) -> Result<Built, Obstacle> {
+    async fn build(&self, request_type: &str, args: &JsonMap) -> Result<BuiltRequest, Obstacle> {
         let specs = self.tools.specs.version(self.view.state(), self.running.live.created.specs).await;
         let specs = specs.map_err(|error| Obstacle::Lasting(error.to_string()))?;
         let built = build_request(
@@ -126,7 +126,7 @@ impl Delegation<'_> {
     }
 
     /// In a retried request, the first child of a job continues the one that ran for it before.
-    async fn child(self, mut built: Built) -> Result<CreateWithTerms, Obstacle> {
+    async fn child(self, mut built: BuiltRequest) -> Result<CreateWithTerms, Obstacle> {
         let (live, job) = (self.running.live, self.running.place);
         let mut retry = None;
         if let Some(retried) =

@@ -38,12 +38,12 @@ use tracing::{Instrument, Span, error_span};
 
 pub(super) use self::{
     child::ChildStarts,
-    source::{Source, TryTools},
+    source::{TryTools, WorkSource},
 };
 use self::{
     plan::{HeldView, SequenceAction, plan},
-    prepare::Prepared,
-    source::{Snapshot, Wanted},
+    prepare::PreparedTry,
+    source::{Snapshot, WantedWork},
     waits::{Wait, Waits},
 };
 use super::Alarm;
@@ -51,7 +51,7 @@ use crate::{
     actors::traces::ids::{self, TRACEPARENT},
     config::environment::MACHINE_NAME,
     work::{
-        executor::{Outcome, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey},
+        executor::{Outcome, ProcessKey, ProcessStatus, StartOutcome, StartRefused, StartSpec, TryKey},
         jobs::{Run, RunInput, container},
     },
 };
@@ -72,10 +72,10 @@ pub enum SequenceMessage {
     AnythingChanged(Vec<JobId>),
     Ended(TryKey, Arc<Outcome>),
     /// `None` if the state no longer wanted the try.
-    Prepared(TryKey, Option<Prepared>),
+    Prepared(TryKey, Option<PreparedTry>),
     /// The child of a try cannot be created, for this reason.
     ChildRefused(TryKey, String),
-    StartAnswered(TryKey, Result<Started, StartRefused>),
+    StartAnswered(TryKey, Result<StartOutcome, StartRefused>),
     /// The report of a try is committed, or refused for good.
     Reported(TryKey),
     /// A retry was proposed.
@@ -94,7 +94,7 @@ pub struct Sequence {
     span: Span,
     tools: Rc<TryTools>,
     alarm: Alarm,
-    held: BTreeMap<TryKey, Held>,
+    held: BTreeMap<TryKey, StartedTry>,
     /// Retries that wait, with the ends of their waits; `None` once the retry is proposed.
     waking: BTreeMap<TryKey, Option<Instant>>,
     waits: Waits,
@@ -103,7 +103,7 @@ pub struct Sequence {
 }
 
 /// A try that this actor has started.
-struct Held {
+struct StartedTry {
     span: Span,
     stream_bytes_max: usize,
     trace_parent: Option<TraceParent>,
@@ -143,7 +143,7 @@ impl Sequence {
     fn reconcile(&mut self, jobs: &[JobId], ctx: &mut Context<Self>) {
         failpoint!("actor: a sequence looks");
         let snapshot = self.tools.snapshot();
-        let Wanted { tries: wanted, retries } = self.tools.wanted(&snapshot, self.request, jobs);
+        let WantedWork { tries: wanted, retries } = self.tools.wanted(&snapshot, self.request, jobs);
         let (mut held, mut waking) = (BTreeMap::new(), BTreeSet::new());
         for job in jobs {
             held.extend(of_job(&self.held, self.request, *job).map(|(key, held)| (*key, held.view())));
@@ -176,7 +176,7 @@ impl Sequence {
         let (id, span, tools) = (self.tools.id(key), self.span_of(key), Rc::clone(&self.tools));
         let (job, stream_bytes_max) = snapshot.job(id).expect("the plan found it in this snapshot");
         tracing::debug!(parent: &span, name = &*job.name, "starting");
-        let hold = |stage| Held {
+        let hold = |stage| StartedTry {
             span,
             stream_bytes_max,
             trace_parent: job.trace_parent,
@@ -239,21 +239,21 @@ impl Sequence {
         let (register, actor) = (self.tools.host.executor.register(), ctx.address());
         actix::spawn(async move {
             let entry = register.await.into_iter().flatten().find(|entry| entry.key == ProcessKey::Try(key));
-            if let Some(Standing::Ended(outcome)) = entry.map(|entry| entry.standing) {
+            if let Some(ProcessStatus::Ended(outcome)) = entry.map(|entry| entry.standing) {
                 sometimes!("a try has ended before its adoption");
                 actor.do_send(SequenceMessage::Ended(key, outcome));
             }
         });
     }
 
-    fn prepared(&mut self, key: TryKey, prepared: Option<Prepared>, ctx: &mut Context<Self>) {
+    fn prepared(&mut self, key: TryKey, prepared: Option<PreparedTry>, ctx: &mut Context<Self>) {
         // A stop may have come first.
-        if !matches!(self.held.get(&key), Some(Held { stage: Stage::Preparing, .. })) {
+        if !matches!(self.held.get(&key), Some(StartedTry { stage: Stage::Preparing, .. })) {
             return;
         }
         match prepared {
-            Some(Prepared::Run(run)) => self.run(key, run, ctx),
-            Some(Prepared::Child(start, permits)) => self.delegate(key, start, permits, ctx),
+            Some(PreparedTry::Run(run)) => self.run(key, run, ctx),
+            Some(PreparedTry::Child(start, permits)) => self.delegate(key, start, permits, ctx),
             None => drop(self.held.remove(&key)),
         }
         self.end_waits(ctx);
@@ -266,7 +266,7 @@ impl Sequence {
                 if self.tools.host.executor.is_traced() {
                     spec.env.push((TRACEPARENT.to_owned(), ids::parent_of(&key, held.trace_parent)));
                 }
-                if let Source::Host(assignment) = &self.tools.source {
+                if let WorkSource::Host(assignment) = &self.tools.source {
                     spec.env.push((MACHINE_NAME.to_owned(), assignment.borrow().name.to_string()));
                 }
                 spec.grace = held.grace;
@@ -301,12 +301,14 @@ impl Sequence {
     fn start_answered(
         &mut self,
         key: TryKey,
-        answer: Result<Started, StartRefused>,
+        answer: Result<StartOutcome, StartRefused>,
         ctx: &mut Context<Self>,
     ) {
         match answer {
-            Ok(Started::Now | Started::Before(Standing::Running)) => failpoint!("try: started"),
-            Ok(Started::Before(Standing::Ended(outcome))) => self.ended(key, outcome, ctx),
+            Ok(StartOutcome::Now | StartOutcome::Before(ProcessStatus::Running)) => {
+                failpoint!("try: started");
+            }
+            Ok(StartOutcome::Before(ProcessStatus::Ended(outcome))) => self.ended(key, outcome, ctx),
             Err(StartRefused::Settled { .. }) => {
                 // It ran, and its end was committed. The state of this node shows that already, or soon.
                 if let Some(held) = self.held.get_mut(&key) {
@@ -324,7 +326,7 @@ impl Sequence {
                     return;
                 }
                 ctx.run_later(TRY_AGAIN, move |actor, ctx| {
-                    if matches!(actor.held.get(&key), Some(Held { stage: Stage::Process { .. }, .. })) {
+                    if matches!(actor.held.get(&key), Some(StartedTry { stage: Stage::Process { .. }, .. })) {
                         actor.held.remove(&key);
                         actor.reconcile(&[key.job], ctx);
                     }
@@ -361,7 +363,7 @@ impl Sequence {
     }
 }
 
-impl Held {
+impl StartedTry {
     fn view(&self) -> HeldView {
         HeldView {
             reporting: matches!(self.stage, Stage::Reporting),
@@ -392,7 +394,7 @@ impl Handler<SequenceMessage> for Sequence {
             SequenceMessage::JobsChanged(jobs) => self.reconcile(&jobs, ctx),
             SequenceMessage::AnythingChanged(jobs) => self.reconcile_all(jobs, ctx),
             SequenceMessage::Ended(key, outcome) => {
-                if matches!(self.held.get(&key), Some(Held { stage: Stage::Process { .. }, .. })) {
+                if matches!(self.held.get(&key), Some(StartedTry { stage: Stage::Process { .. }, .. })) {
                     self.ended(key, outcome, ctx);
                 }
             }

@@ -8,14 +8,14 @@ use capstan_api::ports::SecretError;
 use capstan_container::PROGRAM;
 use capstan_model::{
     mutant,
-    placement::assignment::{AssignedJob, JobInput, Report},
+    placement::assignment::{AssignedJob, HostReport, JobInput},
     requests::{
         build::graph::CreateError,
         command::{StartChild, TryEnd, TryId},
         json::{JsonMap, JsonText},
         steps::{
             ARTIFACT, BUILD, COMPOSE_FILES, COMPOSE_UP, Process, STATE, Scope, ServiceRun, StepError,
-            StepRun, Work,
+            StepRun, StepWork,
         },
     },
     secrets::{JobSecrets, SecretName},
@@ -29,7 +29,7 @@ use tokio::{
 
 use super::{TRY_AGAIN, TryTools, artifacts, child, image_build, resources};
 use crate::{
-    net::link::Reported,
+    net::link::ReportOutcome,
     work::{
         executor::{Outcome, StartSpec, TryKey},
         jobs::{JobType, Run, RunInput, compose, container},
@@ -46,7 +46,7 @@ const PROXY_VARIABLES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "N
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "most tries have the large variant")]
-pub enum Prepared {
+pub enum PreparedTry {
     Run(Run),
     /// With its place among the children that are starting.
     Child(Box<StartChild>, Vec<OwnedSemaphorePermit>),
@@ -58,7 +58,7 @@ pub(super) enum Obstacle {
     Passing(String),
 }
 
-impl Prepared {
+impl PreparedTry {
     /// The end of a step whose `if` is false.
     pub(super) fn skipped(now: Timestamp) -> Self {
         Self::Run(Run::Done(Box::new(Outcome {
@@ -69,7 +69,7 @@ impl Prepared {
 }
 
 /// `None` if the cluster no longer wants the try.
-pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJob>) -> Option<Prepared> {
+pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJob>) -> Option<PreparedTry> {
     if job.is_offer && !mutant!("offer-started-unaccepted") {
         accept(tools, id).await?;
     }
@@ -98,13 +98,13 @@ pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJo
         sleep(TRY_AGAIN).await;
         (job, _) = tools.snapshot().job(id)?;
     };
-    Some(Prepared::Run(Run::Done(Box::new(outcome))))
+    Some(PreparedTry::Run(Run::Done(Box::new(outcome))))
 }
 
 /// Returns once the acceptance of an offer is committed; `None` if the offer is withdrawn.
 async fn accept(tools: &TryTools, id @ TryId { request, job, try_no, epoch, .. }: TryId) -> Option<()> {
-    while tools.host.link.report(Report::TryAccepted { request, job, try_no, epoch }).await
-        != Ok(Reported::Accepted)
+    while tools.host.link.report(HostReport::TryAccepted { request, job, try_no, epoch }).await
+        != Ok(ReportOutcome::Accepted)
     {
         sleep(TRY_AGAIN).await;
         tools.snapshot().job(id)?;
@@ -119,9 +119,9 @@ struct Preparation<'a> {
 }
 
 impl Preparation<'_> {
-    async fn step(&self, run: &StepRun) -> Result<Prepared, Obstacle> {
+    async fn step(&self, run: &StepRun) -> Result<PreparedTry, Obstacle> {
         if self.evaluate(run, |run| run.is_skipped()).await?? {
-            return Ok(Prepared::skipped(self.tools.host.clock.wall()));
+            return Ok(PreparedTry::skipped(self.tools.host.clock.wall()));
         }
         let mut launch = self.reveal().await?;
         launch.lacks_grace = run.step.has_grace() && self.job.grace.is_zero();
@@ -146,24 +146,26 @@ impl Preparation<'_> {
         let secrets = launch.secrets.variables.clone();
         let work = self.evaluate(run, move |run| run.work(&secrets)).await?;
         let (run, process) = match work.map_err(|error| launch.masks().text(&error.to_string()))? {
-            Work::Run(words, process) => (self.program(words), process),
-            Work::Job(args, process) if *self.job.job_type == *BUILD => {
+            StepWork::Run(words, process) => (self.program(words), process),
+            StepWork::Job(args, process) if *self.job.job_type == *BUILD => {
                 (self.program(Vec::new()), image_build::prepare(&args, self.job, &mut launch, process)?)
             }
-            Work::Job(args, process) if self.job_type().needs_images() => {
+            StepWork::Job(args, process) if self.job_type().needs_images() => {
                 let (words, Process { image, .. }) =
                     container::work(&args).map_err(|error| error.to_string())?;
                 (self.program(words), Process { image, ..process })
             }
-            Work::Job(mut args, process) if matches!(&*self.job.job_type, COMPOSE_FILES | COMPOSE_UP) => {
+            StepWork::Job(mut args, process) if matches!(&*self.job.job_type, COMPOSE_FILES | COMPOSE_UP) => {
                 let process = compose::detach(&mut args, process, &mut launch.secrets);
                 (self.run(self.create(args, &launch).await?, Arc::default()), process)
             }
             // A step gets the outputs of others only through expressions, not as job data.
-            Work::Job(args, process) => {
+            StepWork::Job(args, process) => {
                 (self.run(self.create(args, &launch).await?, Arc::default()), process)
             }
-            Work::Child(_) | Work::Request { .. } => unreachable!("the work of a `StepRun` is no child"),
+            StepWork::Child(_) | StepWork::Request { .. } => {
+                unreachable!("the work of a `StepRun` is no child")
+            }
         };
         self.surround(run, launch, process).await
     }
@@ -199,7 +201,7 @@ impl Preparation<'_> {
         data: &Arc<JsonMap>,
         args: &JsonMap,
         secrets: Option<&JobSecrets>,
-    ) -> Result<Prepared, Obstacle> {
+    ) -> Result<PreparedTry, Obstacle> {
         let launch = self.reveal().await?;
         if self.job_type().needs_images() {
             let (words, process) = container::work(args).map_err(|error| error.to_string())?;
@@ -207,7 +209,7 @@ impl Preparation<'_> {
         }
         let mut bytes = bytes.clone();
         let Some(JobSecrets { templates, .. }) = secrets else {
-            return Ok(Prepared::Run(self.run(bytes, Arc::clone(data))));
+            return Ok(PreparedTry::Run(self.run(bytes, Arc::clone(data))));
         };
         if !templates.is_empty() {
             let others =
@@ -266,8 +268,8 @@ impl Preparation<'_> {
         run: Run,
         mut launch: JobLaunch,
         process: Process,
-    ) -> Result<Prepared, Obstacle> {
-        let Run::Process(spec) = run else { return Ok(Prepared::Run(run)) };
+    ) -> Result<PreparedTry, Obstacle> {
+        let Run::Process(spec) = run else { return Ok(PreparedTry::Run(run)) };
         if self.job.project.is_some() && spec.program == PROGRAM && process.image.is_none() {
             let is_http = &*self.job.job_type == "http-request";
             launch.secrets.withhold_variables(if is_http { &PROXY_VARIABLES } else { &[] });
@@ -303,7 +305,7 @@ impl Preparation<'_> {
             (Some(_), None) => return Err(Obstacle::Lasting("this node runs no images".to_owned())),
             (None, _) => None,
         };
-        Ok(Prepared::Run(Run::Process(
+        Ok(PreparedTry::Run(Run::Process(
             JobLaunch {
                 env: env.into_iter().collect(),
                 dir,

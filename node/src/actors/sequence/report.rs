@@ -6,7 +6,7 @@ use actix::{AsyncContext, Context};
 use capstan_model::{
     buggify, failpoint,
     machine::{command::Command, rejection::Rejection},
-    placement::assignment::Report,
+    placement::assignment::HostReport,
     requests::{command::StartChild, output::STREAM_BYTES_LEFT},
     sometimes,
 };
@@ -16,7 +16,7 @@ use tracing::Instrument;
 
 use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN, artifacts, image_build};
 use crate::{
-    net::link::Reported,
+    net::link::ReportOutcome,
     work::executor::{Outcome, TryKey},
 };
 
@@ -52,14 +52,14 @@ impl Sequence {
             let mut report = cut_to(stream_bytes_max);
             loop {
                 let ended =
-                    Report::TryEnded { request, job, try_no, epoch, report: Box::new(report.clone()) };
+                    HostReport::TryEnded { request, job, try_no, epoch, report: Box::new(report.clone()) };
                 match tools.host.link.report(ended).await {
                     Ok(reported) => {
                         failpoint!("try: reported, not forgotten");
                         let Some(rejection) = reported.refusal() else { break };
                         sometimes!("the report of a try is refused");
                         tracing::info!(%rejection, "the report of a try was refused");
-                        let Reported::Rejected(rejection) = reported else { break };
+                        let ReportOutcome::Rejected(rejection) = reported else { break };
                         let Some(less) = cut_after(&rejection, stream_bytes_max) else { break };
                         stream_bytes_max = less;
                         report = cut_to(stream_bytes_max);

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use capstan_container::request::Bind;
 use capstan_guardian::protocol::instance::Resources;
-use capstan_model::{processes::lrp::sandbox::Source, requests::steps::StepResources};
+use capstan_model::{processes::lrp::sandbox::MountOrigin, requests::steps::StepResources};
 
 use super::prepare::Obstacle;
 use crate::{
     actors::host::HostTools,
-    work::cell::{counted::Counted, report::Reporter, volumes},
+    work::cell::{counted::CellMetrics, report::Reporter, volumes},
 };
 
 /// `None` if the step needs no cgroup.
@@ -22,10 +22,10 @@ pub(super) fn limits(&StepResources { memory_mb, cpu_millis, .. }: &StepResource
 pub(super) async fn mounts(host: &HostTools, resources: &StepResources) -> Result<Vec<Bind>, Obstacle> {
     let drivers = &*host.cell.as_ref().ok_or_else(|| "this machine is no longer a cell".to_owned())?.drivers;
     let reporter =
-        Reporter { link: Arc::clone(&host.link), counted: Counted::new(), lingering: Default::default() };
+        Reporter { link: Arc::clone(&host.link), counted: CellMetrics::new(), lingering: Default::default() };
     let mut binds = Vec::new();
     for mount in &resources.volumes {
-        if let Source::Volume(name) = &mount.source {
+        if let MountOrigin::Volume(name) = &mount.source {
             volumes::provide(name, drivers, &reporter).await.map_err(|error| error.to_string())?;
         }
         binds.push(drivers.bind(mount.clone()).await.map_err(|error| error.to_string())?);

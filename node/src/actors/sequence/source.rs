@@ -25,7 +25,7 @@ use crate::{
 /// The dependencies of sequences. All sequences with the same source share them.
 pub(in crate::actors) struct TryTools {
     pub(in crate::actors) host: HostTools,
-    pub(in crate::actors) source: Source,
+    pub(in crate::actors) source: WorkSource,
     /// Held while the expensive expressions of a step are evaluated.
     pub(super) evaluating: Mutex<()>,
     /// The tries that an earlier incarnation has started.
@@ -34,7 +34,7 @@ pub(in crate::actors) struct TryTools {
     pub(in crate::actors) staged: RefCell<BTreeSet<TryKey>>,
 }
 
-pub(in crate::actors) enum Source {
+pub(in crate::actors) enum WorkSource {
     /// The tries that are not placed, and the waits before all retries.
     Owner(Box<Tools>, ChildStarts),
     /// The placed tries.
@@ -49,7 +49,7 @@ pub(super) enum Snapshot {
 
 /// The work that the cluster wants for some jobs.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct WantedWork {
     /// Each with whether it has to stop.
     pub(super) tries: BTreeMap<TryKey, bool>,
     /// The failed tries whose retries wait, each with the time that is left.
@@ -57,7 +57,7 @@ pub(super) struct Wanted {
 }
 
 impl TryTools {
-    pub(in crate::actors) fn new(host: HostTools, source: Source) -> Self {
+    pub(in crate::actors) fn new(host: HostTools, source: WorkSource) -> Self {
         Self {
             host,
             source,
@@ -78,15 +78,15 @@ impl TryTools {
     /// Only an owner has retries and children.
     pub(super) fn owner(&self) -> Option<&Tools> {
         match &self.source {
-            Source::Owner(tools, _) => Some(tools),
-            Source::Host(_) => None,
+            WorkSource::Owner(tools, _) => Some(tools),
+            WorkSource::Host(_) => None,
         }
     }
 
     pub(super) fn snapshot(&self) -> Snapshot {
         match &self.source {
-            Source::Owner(tools, _) => Snapshot::Owner(tools.cluster.view()),
-            Source::Host(assignment) => Snapshot::Host(Arc::clone(&assignment.borrow())),
+            WorkSource::Owner(tools, _) => Snapshot::Owner(tools.cluster.view()),
+            WorkSource::Host(assignment) => Snapshot::Host(Arc::clone(&assignment.borrow())),
         }
     }
 
@@ -94,8 +94,8 @@ impl TryTools {
         TryId { request, job, try_no, epoch, incarnation: self.host.link.incarnation() }
     }
 
-    pub(super) fn wanted(&self, snapshot: &Snapshot, request: RequestId, jobs: &[JobId]) -> Wanted {
-        let (mut wanted, me) = (Wanted::default(), self.host.link.incarnation());
+    pub(super) fn wanted(&self, snapshot: &Snapshot, request: RequestId, jobs: &[JobId]) -> WantedWork {
+        let (mut wanted, me) = (WantedWork::default(), self.host.link.incarnation());
         for job in jobs {
             match snapshot {
                 Snapshot::Owner(view) => {

@@ -9,7 +9,7 @@ use actix::{AsyncContext, Context, SpawnHandle};
 use capstan_model::requests::command::TryEnd;
 use tokio::time::Instant;
 
-use super::{Held, Sequence, Stage};
+use super::{Sequence, Stage, StartedTry};
 use crate::work::executor::{Outcome, TryKey};
 
 /// The most waits that end in one turn of the actor. Their reports leave before the next turn.
@@ -76,7 +76,7 @@ impl Sequence {
     }
 
     fn wait_ended(&mut self, key: TryKey, ctx: &mut Context<Self>) {
-        if let Some(Held { stage: Stage::Timer { began, .. }, .. }) = self.held.get(&key) {
+        if let Some(StartedTry { stage: Stage::Timer { began, .. }, .. }) = self.held.get(&key) {
             let outcome = Outcome::plain(TryEnd::Complete, *began, self.tools.host.clock.wall());
             self.ended(key, outcome, ctx);
         }

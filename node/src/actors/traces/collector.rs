@@ -29,7 +29,7 @@ pub(super) struct Collector {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum ExportOutcome {
     /// The collector has all spans but the `refused` ones, which must not be sent again.
     Final { refused: u64, message: String },
     /// The same request may succeed later, but not before `after`.
@@ -48,7 +48,7 @@ impl Collector {
     }
 
     /// Sends a body with this many spans, once.
-    pub(super) async fn post(&self, body: String, spans: u64) -> Outcome {
+    pub(super) async fn post(&self, body: String, spans: u64) -> ExportOutcome {
         let request = self.agent.post(&self.url).header(header::CONTENT_TYPE, "application/json");
         // A redirect would turn the POST into a GET without the spans.
         let request = request.config().max_redirects(0).build();
@@ -60,18 +60,18 @@ impl Collector {
         let posted = posted.await.map_err(|error| error.to_string());
         match posted.and_then(|posted| posted.map_err(|error| error.to_string())) {
             Ok(response) => outcome(&response, spans, SystemClock.wall()),
-            Err(reason) => Outcome::Retry { reason, after: Duration::ZERO },
+            Err(reason) => ExportOutcome::Retry { reason, after: Duration::ZERO },
         }
     }
 }
 
-fn outcome(response: &Response<Vec<u8>>, spans: u64, now: Timestamp) -> Outcome {
+fn outcome(response: &Response<Vec<u8>>, spans: u64, now: Timestamp) -> ExportOutcome {
     let header = |name: HeaderName| response.headers().get(name).and_then(|value| value.to_str().ok());
     let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     let text = |value: &Value| {
         value.as_str().unwrap_or_default().chars().take(MESSAGE_CHARS_MAX).collect::<String>()
     };
-    let all_refused = |message| Outcome::Final { refused: spans, message };
+    let all_refused = |message| ExportOutcome::Final { refused: spans, message };
     match response.status().as_u16() {
         200..300 if header(header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html")) => {
             all_refused("the response is a web page: set telemetry.otlp to a collector".to_owned())
@@ -81,7 +81,7 @@ fn outcome(response: &Response<Vec<u8>>, spans: u64, now: Timestamp) -> Outcome 
             // Protobuf's JSON has 64-bit integers as strings or as numbers.
             let rejected = &partial["rejectedSpans"];
             let rejected = rejected.as_u64().or_else(|| rejected.as_str()?.parse().ok()).unwrap_or(0);
-            Outcome::Final { refused: rejected.min(spans), message: text(&partial["errorMessage"]) }
+            ExportOutcome::Final { refused: rejected.min(spans), message: text(&partial["errorMessage"]) }
         }
         status @ 300..400 => {
             // The query of a sign-in page may have secrets.
@@ -92,7 +92,7 @@ fn outcome(response: &Response<Vec<u8>>, spans: u64, now: Timestamp) -> Outcome 
         }
         status @ (429 | 502..=504) => {
             let after = header(header::RETRY_AFTER).and_then(|value| retry_after(value, now));
-            Outcome::Retry {
+            ExportOutcome::Retry {
                 reason: format!("HTTP {status}"),
                 after: after.unwrap_or_default().min(RETRY_AFTER_MAX),
             }
@@ -126,7 +126,7 @@ mod tests {
     /// 2026-12-18T12:05:00Z.
     const NOW: Timestamp = Timestamp(1_797_595_500_000_000_000);
 
-    fn of(status: u16, (name, value): (&str, &str), body: &str) -> Outcome {
+    fn of(status: u16, (name, value): (&str, &str), body: &str) -> ExportOutcome {
         outcome(&Response::builder().status(status).header(name, value).body(body.into()).unwrap(), 5, NOW)
     }
 
@@ -145,12 +145,12 @@ mod tests {
         ] {
             assert_eq!(
                 of(status, json, body),
-                Outcome::Final { refused, message: message.to_owned() },
+                ExportOutcome::Final { refused, message: message.to_owned() },
                 "{body}"
             );
         }
         let page = of(200, ("content-type", "text/html; charset=utf-8"), "<p>Sign in");
-        assert!(matches!(page, Outcome::Final { refused: 5, .. }), "{page:?}");
+        assert!(matches!(page, ExportOutcome::Final { refused: 5, .. }), "{page:?}");
     }
 
     #[test]
@@ -162,8 +162,10 @@ mod tests {
             (429, "999999999", 3_600),
             (502, "soon", 0),
         ] {
-            let expected =
-                Outcome::Retry { reason: format!("HTTP {status}"), after: Duration::from_secs(seconds) };
+            let expected = ExportOutcome::Retry {
+                reason: format!("HTTP {status}"),
+                after: Duration::from_secs(seconds),
+            };
             assert_eq!(of(status, ("retry-after", value), ""), expected, "{value}");
         }
     }
@@ -183,7 +185,7 @@ mod tests {
             let (outcome, ()) = tokio::join!(collector.post("{}".to_owned(), 5), redirect);
             let message =
                 format!("HTTP {status} redirects to /login: set telemetry.otlp to the collector itself");
-            assert_eq!(outcome, Outcome::Final { refused: 5, message });
+            assert_eq!(outcome, ExportOutcome::Final { refused: 5, message });
         }
     }
 

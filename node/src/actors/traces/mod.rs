@@ -17,7 +17,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use capstan_api::metrics::Metric;
 use capstan_model::{
-    history::{PublicEvent, Recorded, RequestNews, events_from},
+    history::{PublicEvent, RecordedEvent, RequestNews, events_from},
     ids::{NodeId, RequestId},
     machine::{rows::LoadError, state::State},
     requests::{
@@ -31,7 +31,7 @@ use serde_json::Value;
 use tokio::{task::spawn_blocking, time::sleep};
 use tracing::warn;
 
-use self::collector::{Collector, Outcome};
+use self::collector::{Collector, ExportOutcome};
 
 const SPANS: Metric = Metric::counter(
     "capstan_trace_spans_total",
@@ -111,7 +111,7 @@ impl Exporter {
         let (url, count, mut pause) = (self.collector.url(), spans.len() as u64, LOOK_EVERY);
         loop {
             match self.collector.post(spans::body(self.cluster.node_id(), spans), count).await {
-                Outcome::Final { refused, message } => {
+                ExportOutcome::Final { refused, message } => {
                     if refused > 0 {
                         warn!(
                             url,
@@ -125,7 +125,7 @@ impl Exporter {
                     self.sent.increment(count - refused);
                     return self.refused.increment(refused);
                 }
-                Outcome::Retry { reason, after } => {
+                ExportOutcome::Retry { reason, after } => {
                     if pause == LOOK_EVERY {
                         warn!(url, reason, "cannot send traces: trying again");
                     }
@@ -162,7 +162,7 @@ impl EventCursor {
     }
 
     /// Moves behind these events. Returns the requests that have finished and that this node owned last.
-    fn pass(&mut self, events: &[Recorded], me: NodeId) -> Vec<RequestId> {
+    fn pass(&mut self, events: &[RecordedEvent], me: NodeId) -> Vec<RequestId> {
         let mut finished = Vec::new();
         for recorded in events {
             self.next = recorded.number + 1;
@@ -217,9 +217,9 @@ mod tests {
         ];
         let recorded = |(number, news): (usize, RequestNews)| {
             let (number, id) = (number as u64 + 5, EventId { index: 1, ordinal: 0 });
-            Recorded { number, id, at: Timestamp::ZERO, event: PublicEvent::Request(news) }
+            RecordedEvent { number, id, at: Timestamp::ZERO, event: PublicEvent::Request(news) }
         };
-        let events: Vec<Recorded> = news.into_iter().enumerate().map(recorded).collect();
+        let events: Vec<RecordedEvent> = news.into_iter().enumerate().map(recorded).collect();
         let pass = |node| {
             let mut place = EventCursor { next: 5, owned: Arc::default() };
             let finished = place.pass(&events, NodeId(node));

@@ -4,7 +4,7 @@ use std::{fmt::Write, time::Duration};
 
 use capstan_client::spin_cycle::{ArgKind, RequestListEntry};
 
-use super::{layout::Layout, output};
+use super::{layout::ClusterLayout, output};
 
 /// The most requests that the message suggests.
 const REQUESTS_SHOWN: usize = 3;
@@ -13,7 +13,7 @@ const DEFAULT_BASE_PORT: u16 = 8641;
 
 /// `context` is the one that client commands call without --addr.
 pub(super) fn text(
-    layout: &Layout,
+    layout: &ClusterLayout,
     took: Duration,
     requests: &[RequestListEntry],
     program: &str,
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn every_suggestion_runs_as_it_is() {
         let directory = tempfile::tempdir().unwrap();
-        let layout = Layout::plan(directory.path(), 2, 9000).unwrap();
+        let layout = ClusterLayout::plan(directory.path(), 2, 9000).unwrap();
         let request = |name: &str, kind: &str| -> RequestListEntry {
             let arg = json!({
                 "Pos": 0, "Name": "host", "Desc": "", "Type": kind, "Given": false, "Default": null, "Value": null,
@@ -114,7 +114,7 @@ Ctrl-C stops the cluster; the data stays.
     #[test]
     fn no_suggestion_calls_the_cluster_of_the_current_context() {
         let directory = tempfile::tempdir().unwrap();
-        let layout = Layout::plan(directory.path(), 1, DEFAULT_BASE_PORT).unwrap();
+        let layout = ClusterLayout::plan(directory.path(), 1, DEFAULT_BASE_PORT).unwrap();
         let text = text(&layout, Duration::ZERO, &[], "capstan", Some("prod"));
         assert!(text.contains("  capstan cluster status --addr 127.0.0.1:8641\n"), "{text}");
         assert!(

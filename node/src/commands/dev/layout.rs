@@ -9,13 +9,13 @@ use std::{
 };
 
 use capstan_container::{PROGRAM, request::ImageRequest};
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 use capstan_raft_store::ports::Entropy;
 use nix::fcntl::{Flock, FlockArg};
 
 use super::{
     DevError,
-    settings::Given,
+    settings::UserSettings,
     workers::{WORKERS_MAX, WorkerLayout},
 };
 use crate::{
@@ -31,7 +31,7 @@ pub(super) const CONFIG: &str = "capstan.toml";
 const LOCK: &str = "dev.lock";
 
 #[derive(Debug)]
-pub(super) struct Layout {
+pub(super) struct ClusterLayout {
     /// Has a directory for each node; absolute.
     pub(super) directory: PathBuf,
     /// In order of their ids, from 1.
@@ -64,7 +64,7 @@ impl NodeLayout {
     }
 }
 
-impl Layout {
+impl ClusterLayout {
     /// Plans a cluster in `directory`, or finds the one that is there. Writes only a lock.
     ///
     /// # Errors
@@ -99,7 +99,7 @@ impl Layout {
     }
 
     /// Creates the directories of the nodes, and writes their configuration files.
-    pub(super) fn write_configs(&self, given: &Given) -> Result<(), DevError> {
+    pub(super) fn write_configs(&self, given: &UserSettings) -> Result<(), DevError> {
         let secret = format!("{:032x}", SystemEntropy.u128());
         let of_nodes =
             self.nodes.iter().map(|place| (&place.directory, given.text_for(place, self, &secret)));
@@ -176,16 +176,16 @@ fn lock(directory: &Path) -> Result<Flock<File>, DevError> {
 pub(super) fn write_whole(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
-    Draft::create(path.with_file_name(name), mode, content)?.rename(path)
+    DraftFile::create(path.with_file_name(name), mode, content)?.rename(path)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn plan(directory: &Path, nodes: usize) -> Result<Layout, DevError> {
-        let layout = Layout::plan(directory, nodes, 8641)?;
-        layout.write_configs(&Given::default())?;
+    fn plan(directory: &Path, nodes: usize) -> Result<ClusterLayout, DevError> {
+        let layout = ClusterLayout::plan(directory, nodes, 8641)?;
+        layout.write_configs(&UserSettings::default())?;
         Ok(layout)
     }
 
@@ -241,7 +241,7 @@ mod tests {
             assert!(matches!(plan(directory.path(), nodes), Err(DevError::NodeCount { .. })));
         }
         for port in [0, 65_436, 65_535] {
-            let refused = Layout::plan(directory.path(), 1, port);
+            let refused = ClusterLayout::plan(directory.path(), 1, port);
             assert!(matches!(refused, Err(DevError::BasePort { .. })), "{port}");
         }
     }
@@ -251,7 +251,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
-        let layout = Layout::plan(directory.path(), 1, port);
+        let layout = ClusterLayout::plan(directory.path(), 1, port);
         // The system may hand out a port so high that the peers' ports do not fit.
         let Ok(layout) = layout else { return };
         let error = layout.check_ports().unwrap_err().to_string();

@@ -35,11 +35,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    layout::Layout,
+    layout::ClusterLayout,
     node_process::{Launch, MachineKey, MachineLayout, NodeEvent},
     output::say,
-    settings::Given,
-    variables::Withheld,
+    settings::UserSettings,
+    variables::WithheldVariables,
 };
 use crate::{
     config::{FileError, directory, home},
@@ -133,12 +133,12 @@ pub fn run(args: &DevArgs) -> Result<(), DevError> {
         return Ok(());
     }
     let begun = Instant::now();
-    let given = Given::read(args)?;
+    let given = UserSettings::read(args)?;
     if let Some(directory) = &given.specs {
         // Reports errors once, not once for each node.
         specs::directory::load(directory)?;
     }
-    let mut layout = Layout::plan(&args.data, args.nodes, args.base_port)?;
+    let mut layout = ClusterLayout::plan(&args.data, args.nodes, args.base_port)?;
     layout.workers = workers::plan(&layout.directory, args.workers)?;
     layout.check_ports()?;
     layout.write_configs(&given)?;
@@ -149,7 +149,7 @@ pub fn run(args: &DevArgs) -> Result<(), DevError> {
         say(&format!("not starting worker {}: it was removed from the cluster", place.name()));
     }
     let variables = std::env::vars_os().filter(|(_, value)| !value.is_empty());
-    let withheld = Withheld::among(variables.map(|(name, _)| name));
+    let withheld = WithheldVariables::among(variables.map(|(name, _)| name));
     for name in &withheld.without_effect {
         say(&format!("{name} has no effect: capstan dev sets it for each node"));
     }
@@ -183,7 +183,7 @@ pub fn run(args: &DevArgs) -> Result<(), DevError> {
 }
 
 /// Flags for the log of the nodes. Without them, the configuration file or the environment applies.
-fn log_args(args: &DevArgs, given: &Given) -> Vec<OsString> {
+fn log_args(args: &DevArgs, given: &UserSettings) -> Vec<OsString> {
     let mut log_args = Vec::new();
     if let Some(level) = &args.log_level {
         log_args.extend(["--log-level", level].map(OsString::from));
@@ -197,7 +197,7 @@ fn log_args(args: &DevArgs, given: &Given) -> Vec<OsString> {
 }
 
 struct Cluster<'a> {
-    layout: Layout,
+    layout: ClusterLayout,
     /// The last process of each machine.
     pids: BTreeMap<MachineKey, u32>,
     /// The machines whose last process was ready.

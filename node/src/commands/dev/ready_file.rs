@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, io, path::Path};
 use serde::Serialize;
 
 use super::{
-    layout::{self, Layout},
+    layout::{self, ClusterLayout},
     node_process::MachineKey,
 };
 
@@ -34,7 +34,7 @@ struct ReadyWorker<'a> {
     data_dir: &'a Path,
 }
 
-pub(super) fn write(path: &Path, layout: &Layout, pids: &BTreeMap<MachineKey, u32>) -> io::Result<()> {
+pub(super) fn write(path: &Path, layout: &ClusterLayout, pids: &BTreeMap<MachineKey, u32>) -> io::Result<()> {
     let nodes = layout.nodes.iter().filter_map(|place| {
         let pid = *pids.get(&MachineKey::Server(place.id))?;
         Some(ReadyNode { id: place.id, url: place.url(), pid, data_dir: &place.directory })
@@ -63,7 +63,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (link, file) = (folder.path().join("link"), folder.path().join("file"));
         symlink(&file, &link).unwrap();
-        write(&link, &Layout::plan(folder.path(), 1, 8641).unwrap(), &BTreeMap::new()).unwrap();
+        write(&link, &ClusterLayout::plan(folder.path(), 1, 8641).unwrap(), &BTreeMap::new()).unwrap();
         assert!(link.is_symlink() && fs::read_to_string(file).unwrap().contains("nodes"));
     }
 }

@@ -8,20 +8,20 @@ use toml::{Table, Value};
 
 use super::{
     DevArgs, DevError,
-    layout::{CONFIG, Layout, NodeLayout},
+    layout::{CONFIG, ClusterLayout, NodeLayout},
     workers::WorkerLayout,
 };
 use crate::config::{CellSettings, Settings, VOTERS_MAX, home};
 
 /// The user's settings for all nodes.
 #[derive(Debug, Default)]
-pub(super) struct Given {
+pub(super) struct UserSettings {
     table: Table,
     /// The directory with the first request specs.
     pub(super) specs: Option<PathBuf>,
 }
 
-impl Given {
+impl UserSettings {
     /// Reads the file of `--config`, and replaces settings by `--specs`, `--jobs` and `--images`.
     pub(super) fn read(args: &DevArgs) -> Result<Self, DevError> {
         let mut given = match &args.config {
@@ -61,7 +61,7 @@ impl Given {
     }
 
     /// The settings that servers and workers share. `position` counts both kinds, from 0.
-    fn shared(&self, directory: &Path, position: usize, layout: &Layout) -> Table {
+    fn shared(&self, directory: &Path, position: usize, layout: &ClusterLayout) -> Table {
         let mut table = self.table.clone();
         for (key, default) in [
             // Manifests of Cloud Foundry have this root file system.
@@ -88,7 +88,7 @@ impl Given {
     }
 
     /// The file of one worker, without the settings that only servers have.
-    pub(super) fn text_for_worker(&self, place: &WorkerLayout, layout: &Layout) -> String {
+    pub(super) fn text_for_worker(&self, place: &WorkerLayout, layout: &ClusterLayout) -> String {
         let mut table = self.shared(&place.directory, layout.nodes.len() + place.number - 1, layout);
         for section in ["http", "receptor", "peer", "voter", "specs", "backup", "timing"] {
             table.remove(section);
@@ -104,7 +104,7 @@ impl Given {
     }
 
     /// The file of one server. `secret` is for the peers, and the same for all.
-    pub(super) fn text_for(&self, place: &NodeLayout, layout: &Layout, secret: &str) -> String {
+    pub(super) fn text_for(&self, place: &NodeLayout, layout: &ClusterLayout, secret: &str) -> String {
         let mut table = self.shared(&place.directory, place.id - 1, layout);
         for (section, key, decided) in [
             ("node", "id", number(place.id)),
@@ -148,7 +148,7 @@ fn remove(table: &mut Table, section: &str, key: &str) {
 }
 
 /// An equal part of the default range for each node, since all are on this machine.
-fn instance_ports(position: usize, layout: &Layout) -> String {
+fn instance_ports(position: usize, layout: &ClusterLayout) -> String {
     let all = CellSettings::default().ports;
     let machines = layout.nodes.len() + layout.workers.last().map_or(0, |worker| worker.number);
     let size = (all.end() - all.start()) / part(machines.max(VOTERS_MAX));
@@ -186,10 +186,10 @@ mod tests {
     fn every_node_gets_a_configuration_that_starts_it_alone() {
         let directory = tempfile::tempdir().unwrap();
         let below = directory.path().canonicalize().unwrap();
-        let layout = Layout::plan(directory.path(), 3, 8641).unwrap();
+        let layout = ClusterLayout::plan(directory.path(), 3, 8641).unwrap();
         let (specs, jobs) = (Some(below.clone()), Some(below.clone()));
         let args = DevArgs { specs, jobs, images: true, ..DevArgs::default() };
-        layout.write_configs(&Given::read(&args).unwrap()).unwrap();
+        layout.write_configs(&UserSettings::read(&args).unwrap()).unwrap();
         let (mut port_max, mut secrets) = (0, BTreeSet::new());
         for place in &layout.nodes {
             let config = load(place);
@@ -227,10 +227,11 @@ mod tests {
         );
         // As Windows saves it.
         fs::write(&file, format!("\u{feff}{}", mine.replace('\n', "\r\n"))).unwrap();
-        let given = Given::read(&DevArgs { config: Some(file.clone()), ..DevArgs::default() }).unwrap();
+        let given =
+            UserSettings::read(&DevArgs { config: Some(file.clone()), ..DevArgs::default() }).unwrap();
         assert_eq!(given.specs.as_deref(), Some(directory.path()));
-        assert!(given.has_log_color() && !Given::default().has_log_color());
-        let layout = Layout::plan(&directory.path().join("data"), 2, 8641).unwrap();
+        assert!(given.has_log_color() && !UserSettings::default().has_log_color());
+        let layout = ClusterLayout::plan(&directory.path().join("data"), 2, 8641).unwrap();
         layout.write_configs(&given).unwrap();
         for place in &layout.nodes {
             let config = load(place);
@@ -247,7 +248,7 @@ mod tests {
         let settings = Settings::parse(&given.text_for_worker(&worker, &layout), &file).unwrap();
         assert_eq!(settings.endpoints.dns.map(|dns| dns.port()), Some(0));
         fs::write(&file, "cell = { netsn = true }").unwrap();
-        let error = Given::read(&DevArgs { config: Some(file), ..DevArgs::default() }).unwrap_err();
+        let error = UserSettings::read(&DevArgs { config: Some(file), ..DevArgs::default() }).unwrap_err();
         assert!(error.to_string().contains("did you mean `netns`?"), "{error}");
     }
 }

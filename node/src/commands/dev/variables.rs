@@ -28,14 +28,14 @@ const TAKEN: [&str; 3] = ["CAPSTAN_CONFIG", "CAPSTAN_SPECS_DIRECTORY", "CAPSTAN_
 
 /// The variables that the nodes do not inherit.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Withheld {
+pub(super) struct WithheldVariables {
     /// Includes the variables for client commands.
     pub(super) all: Vec<OsString>,
     /// Settings of a node that have no effect under `capstan dev`.
     pub(super) without_effect: Vec<String>,
 }
 
-impl Withheld {
+impl WithheldVariables {
     pub(super) fn among(names: impl Iterator<Item = OsString>) -> Self {
         let server = ServerArgs::augment_args(Command::new("server"));
         let settings: Vec<_> = server.get_arguments().filter_map(|arg| arg.get_env()).collect();
@@ -70,7 +70,7 @@ mod tests {
             "CAPSTAN_JOBS_DIRECTORY",
             "CAPSTAN_ADDR",
         ];
-        let withheld = Withheld::among(names.map(OsString::from).into_iter());
+        let withheld = WithheldVariables::among(names.map(OsString::from).into_iter());
         assert_eq!(withheld.all, ["CAPSTAN_NODE_ID", "CAPSTAN_JOBS_DIRECTORY", "CAPSTAN_ADDR"]);
         assert_eq!(withheld.without_effect, ["CAPSTAN_NODE_ID"]);
     }

@@ -25,7 +25,7 @@ use super::{
     home, log_level,
     secret::Secret,
     settings::{BackupSettings, CellSettings, LogSettings, ReceptorSettings, Settings, TelemetrySettings},
-    start::{Restoration, Start, Wishes},
+    start::{RestoreSource, Start, StartFlags},
 };
 use crate::config::worker_identity;
 
@@ -40,7 +40,7 @@ const BACKUP_EVERY_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
 const LOG_KEPT_FOR_BACKUPS: u64 = 16 * 1024;
 
 /// Turns settings into a configuration, or returns a message for each problem.
-pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, Vec<String>> {
+pub(super) fn check(mut settings: Settings, wishes: &StartFlags) -> Result<Config, Vec<String>> {
     let mut problems = Vec::new();
     directories(&mut settings, &mut problems);
     let mut voters = voters(&settings.voter, &mut problems);
@@ -168,7 +168,7 @@ fn directories(settings: &mut Settings, problems: &mut Vec<String>) {
 fn start(
     settings: &Settings,
     voters: &[Voter],
-    wishes: &Wishes,
+    wishes: &StartFlags,
     problems: &mut Vec<String>,
 ) -> (Option<Start>, Directory) {
     let id = settings.node.id.map(NodeId);
@@ -191,7 +191,7 @@ fn start(
 
 /// Checks that the backups of a restore are there.
 fn restoration(start: Option<&Start>, problems: &mut Vec<String>) {
-    let Some(Start::Restore(restoration @ Restoration { from, until })) = start else { return };
+    let Some(Start::Restore(restoration @ RestoreSource { from, until })) = start else { return };
     let from_text = from.display();
     if restoration.is_stdin() && io::stdin().is_terminal() {
         problems.push("--restore -: standard input is a terminal: pipe a backup into the node".to_owned());

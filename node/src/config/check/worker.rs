@@ -2,11 +2,11 @@
 
 use std::{fs, mem::take};
 
-use crate::config::{settings::Settings, start::Wishes};
+use crate::config::{settings::Settings, start::StartFlags};
 
 /// Resets the settings that only servers use, and returns a message if any was set. They do not keep a worker
 /// from starting, because servers and workers often share one file.
-pub(super) fn drop_server_settings(settings: &mut Settings, wishes: &Wishes) -> Option<String> {
+pub(super) fn drop_server_settings(settings: &mut Settings, wishes: &StartFlags) -> Option<String> {
     fn was_set<T: Default + PartialEq>(setting: &mut T) -> bool {
         take(setting) != T::default()
     }
@@ -44,13 +44,17 @@ mod tests {
         kept.jobs.slots = Some(3);
         let mut settings = kept.clone();
         settings.specs.directory = Some(specs.path().to_owned());
-        assert_eq!(drop_server_settings(&mut settings, &Wishes::default()), None, "as the package sets it");
+        assert_eq!(
+            drop_server_settings(&mut settings, &StartFlags::default()),
+            None,
+            "as the package sets it"
+        );
 
         fs::write(specs.path().join("a.yaml"), "").unwrap();
         settings.specs.directory = Some(specs.path().to_owned());
         settings.http.listen = "127.0.0.1:1".parse().ok();
         settings.jobs.token = "a.b".parse().ok();
-        let message = drop_server_settings(&mut settings, &Wishes::default()).unwrap();
+        let message = drop_server_settings(&mut settings, &StartFlags::default()).unwrap();
         assert!(message.ends_with("leave out http.*, jobs.token, specs.directory"), "{message}");
         assert_eq!(settings, kept);
     }

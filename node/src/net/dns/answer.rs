@@ -1,6 +1,6 @@
 //! Makes the answer to a query.
 
-use capstan_model::processes::lrp::endpoints::Table;
+use capstan_model::processes::lrp::endpoints::EndpointTable;
 use hickory_proto::{
     ProtoError,
     op::{Edns, Header, Message, OpCode, ResponseCode, emit_message_parts},
@@ -11,7 +11,7 @@ use rand::seq::SliceRandom;
 use tracing::warn;
 
 use super::{
-    query::{self, Odd},
+    query::{self, InvalidQuery},
     zone,
 };
 
@@ -32,11 +32,11 @@ pub enum Transport {
 
 /// Answers a message. `table` is the newest one, or `None` if the node does not know it yet. Returns `None`
 /// for a message that gets no answer.
-pub fn answer(table: Option<&Table>, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
+pub fn answer(table: Option<&EndpointTable>, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let asked = match query::read(message) {
         Ok(asked) => asked,
-        Err(Odd::Ignored) => return None,
-        Err(Odd::Refused(refusal)) => return Some(refusal),
+        Err(InvalidQuery::Ignored) => return None,
+        Err(InvalidQuery::Refused(refusal)) => return Some(refusal),
     };
     let mut answer = Message::response(asked.id, OpCode::Query);
     answer.metadata.recursion_desired = asked.wants_recursion;
@@ -84,7 +84,7 @@ enum Order {
 
 /// Writes as many records as there is room for. The header has their numbers, and whether some are missing.
 fn write(answer: &Message, order: Order, size_max: u16) -> Result<(Vec<u8>, Header), ProtoError> {
-    let mut answers: Vec<Answered<'_>> = answer.answers.iter().map(Answered).collect();
+    let mut answers: Vec<AnswerRecord<'_>> = answer.answers.iter().map(AnswerRecord).collect();
     if order == Order::Random {
         answers.shuffle(&mut rand::rng());
     }
@@ -108,9 +108,9 @@ fn write(answer: &Message, order: Order, size_max: u16) -> Result<(Vec<u8>, Head
 
 /// A record under the name of the question. `hickory_proto` shortens only the first 120 names of a message,
 /// and a thousand whole names do not fit into one.
-struct Answered<'a>(&'a Record);
+struct AnswerRecord<'a>(&'a Record);
 
-impl BinEncodable for Answered<'_> {
+impl BinEncodable for AnswerRecord<'_> {
     fn emit(&self, encoder: &mut BinEncoder<'_>) -> Result<(), ProtoError> {
         let Record { dns_class, ttl, data, .. } = self.0;
         encoder.emit_u16(QUESTION)?;

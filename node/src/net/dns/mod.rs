@@ -18,7 +18,7 @@ use std::{
 };
 
 use capstan_api::Tables;
-use capstan_model::processes::lrp::endpoints::Table;
+use capstan_model::processes::lrp::endpoints::EndpointTable;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
@@ -62,7 +62,7 @@ pub enum Lists {
 impl Lists {
     /// A table with the list that `query` asks for. `None` if this node has not caught up with the cluster
     /// yet, follows it no longer, or cannot fetch the list.
-    async fn table_for(&self, query: &[u8]) -> Option<Arc<Table>> {
+    async fn table_for(&self, query: &[u8]) -> Option<Arc<EndpointTable>> {
         match self {
             Self::Own(tables) => {
                 tables.has_changed().ok()?;

@@ -15,7 +15,7 @@ const OPT: u16 = 41;
 const TSIG: u16 = 250;
 
 /// A query that the zone can answer.
-pub(super) struct Asked {
+pub(super) struct ValidQuery {
     pub(super) id: u16,
     pub(super) wants_recursion: bool,
     pub(super) checking_disabled: bool,
@@ -33,7 +33,7 @@ pub(super) struct Edns {
     pub(super) dnssec_ok: bool,
 }
 
-pub(super) enum Odd {
+pub(super) enum InvalidQuery {
     /// The message is no query. An answer to it could begin an endless exchange with another server.
     Ignored,
     /// The message gets this answer: a header with the reason, and an OPT record if it has one.
@@ -48,12 +48,12 @@ struct RecordHead {
     edns: Edns,
 }
 
-pub(super) fn read(message: &[u8]) -> Result<Asked, Odd> {
-    let header: &[u8; HEADER] = message.first_chunk().ok_or(Odd::Ignored)?;
+pub(super) fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
+    let header: &[u8; HEADER] = message.first_chunk().ok_or(InvalidQuery::Ignored)?;
     let [_, _, flags, more_flags, ..] = *header;
     let (is_answer, operation) = (flags & 0x80 != 0, flags & 0x78);
     if is_answer {
-        return Err(Odd::Ignored);
+        return Err(InvalidQuery::Ignored);
     }
     let number = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
     let [id, questions, answers, authorities, additionals] = [0, 4, 6, 8, 10].map(number);
@@ -62,7 +62,7 @@ pub(super) fn read(message: &[u8]) -> Result<Asked, Odd> {
     let records = end.and_then(|end| record_heads(message, end, count));
     let extensions: Vec<&RecordHead> = records.iter().flatten().filter(|record| record.kind == OPT).collect();
     let edns = extensions.first().map(|record| record.edns);
-    let refused = |code| Odd::Refused(refusal(header, code, edns));
+    let refused = |code| InvalidQuery::Refused(refusal(header, code, edns));
     if operation != 0 {
         return Err(refused(ResponseCode::NotImp));
     }
@@ -76,7 +76,7 @@ pub(super) fn read(message: &[u8]) -> Result<Asked, Odd> {
     alone[10..HEADER].fill(0);
     let parsed = Message::from_vec(&alone).ok().and_then(|mut message| message.queries.pop());
     let question = parsed.ok_or_else(|| refused(ResponseCode::FormErr))?;
-    Ok(Asked {
+    Ok(ValidQuery {
         id,
         wants_recursion: flags & 1 != 0,
         checking_disabled: more_flags & 0x10 != 0,

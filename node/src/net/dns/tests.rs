@@ -2,14 +2,14 @@ use capstan_model::{
     ids::{CommandId, DiskId, Incarnation, NodeId},
     machine::{
         apply::apply,
-        command::{Command, Entry, NodeJoined, Sealed},
+        command::{Command, EncodedCommand, Entry, NodeJoined},
         state::State,
     },
     processes::lrp::{
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
         cell::{Announcement, Capacity},
         command::{AuctionResults, Desire, LrpCommand, Placement},
-        definition::Changeable,
+        definition::MutableFields,
         endpoints::Endpoints,
     },
     time::Timestamp,
@@ -34,18 +34,18 @@ const TWO: &[Instance<'_>] =
 fn commit(state: &mut State, command: Command) {
     let index = state.index() + 1;
     let id = CommandId { incarnation: ME, seq: index };
-    let commands = vec![Sealed::new(id, None, command).unwrap()];
+    let commands = vec![EncodedCommand::new(id, None, command).unwrap()];
     let applied = apply(state, index, &Entry::V1 { time: Timestamp(index), settled: vec![], commands });
     assert!(applied.replies.iter().all(|(_, reply)| reply.is_ok()), "{:?}", applied.replies);
 }
 
 /// A table with the LRP `web`, which has these healthy instances.
-fn table(instances: &[Instance<'_>]) -> Table {
+fn table(instances: &[Instance<'_>]) -> EndpointTable {
     table_of("web", instances)
 }
 
 /// A table with one LRP.
-fn table_of(guid: &str, instances: &[Instance<'_>]) -> Table {
+fn table_of(guid: &str, instances: &[Instance<'_>]) -> EndpointTable {
     let mut state = State::default();
     commit(
         &mut state,
@@ -68,7 +68,10 @@ fn table_of(guid: &str, instances: &[Instance<'_>]) -> Table {
     let desire = Desire {
         guid: guid.parse().unwrap(),
         definition: Default::default(),
-        changeable: Changeable { instances: instances.len().try_into().unwrap(), ..Changeable::default() },
+        changeable: MutableFields {
+            instances: instances.len().try_into().unwrap(),
+            ..MutableFields::default()
+        },
         draw: 1,
     };
     commit(&mut state, Command::Lrp(LrpCommand::AnnounceCell(Box::new(announcement))));
@@ -101,12 +104,12 @@ fn query(name: &str, kind: RecordType) -> Message {
     query
 }
 
-fn ask_over(transport: Transport, table: Option<&Table>, query: &Message) -> Message {
+fn ask_over(transport: Transport, table: Option<&EndpointTable>, query: &Message) -> Message {
     let answer = answer(table, &query.to_vec().unwrap(), transport).unwrap();
     Message::from_vec(&answer).unwrap()
 }
 
-fn ask(table: &Table, name: &str, kind: RecordType) -> Message {
+fn ask(table: &EndpointTable, name: &str, kind: RecordType) -> Message {
     ask_over(Transport::Tcp, Some(table), &query(name, kind))
 }
 

@@ -10,7 +10,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use capstan_model::processes::lrp::endpoints::{Endpoint, List, Table};
+use capstan_model::processes::lrp::endpoints::{Endpoint, EndpointTable, List};
 use hickory_proto::{
     op::{Message, Query, ResponseCode},
     rr::{
@@ -30,7 +30,7 @@ const UNUSED: i32 = 60;
 const WEIGHT: u16 = 1;
 
 /// Answers a question. `table` is the newest one, or `None` if the node does not know it yet.
-pub(super) fn look_up(table: Option<&Table>, question: &Query, answer: &mut Message) {
+pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, answer: &mut Message) {
     let labels = labels_of(question);
     let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
     let is_transfer = matches!(question.query_type(), RecordType::AXFR | RecordType::IXFR);
@@ -80,7 +80,7 @@ fn labels_of(question: &Query) -> Vec<String> {
 }
 
 /// The data under a name, which is without the zone. `None` if there is no such name.
-fn data(table: &Table, name: &[&str]) -> Option<Vec<RData>> {
+fn data(table: &EndpointTable, name: &[&str]) -> Option<Vec<RData>> {
     match name {
         // As in RFC 6303, the zone is the name of its own server.
         [] => Some(vec![authority(table), RData::NS(NS(full_name("")))]),
@@ -107,7 +107,7 @@ fn data(table: &Table, name: &[&str]) -> Option<Vec<RData>> {
 }
 
 /// The addresses of the cells with healthy instances, each once.
-fn cells(table: &Table, list: &List) -> Vec<RData> {
+fn cells(table: &EndpointTable, list: &List) -> Vec<RData> {
     let addresses = table.endpoints(list).filter_map(|endpoint| endpoint.address.parse().ok());
     addresses.collect::<BTreeSet<IpAddr>>().into_iter().map(data_of).collect()
 }
@@ -147,7 +147,7 @@ fn data_of(address: IpAddr) -> RData {
     }
 }
 
-fn authority(table: &Table) -> RData {
+fn authority(table: &EndpointTable) -> RData {
     // Serial numbers start again after the last one.
     let serial = table.index() as u32;
     let (server, person) = (full_name(""), full_name(""));

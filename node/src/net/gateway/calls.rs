@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{Batch, Gateway, RelayError, Shared, Verdicts, protocol::Numbered, sessions::Call};
+use super::{Batch, Gateway, GatewayState, RelayError, Verdicts, protocol::NumberedPayload, sessions::Call};
 use crate::net::calls::PeerCall;
 
 /// Takes the heartbeats of workers from a gateway to the leader. Nodes know this call and the next two from
@@ -21,7 +21,7 @@ pub const WORKER_HEARTBEATS: PeerCall<Batch, Result<Verdicts, String>> = PeerCal
 /// Asks the leader for the gateway of a worker.
 const FIND_WORKER: PeerCall<NodeId, Result<NodeId, String>> = PeerCall::new(23, 21);
 /// Passes another call to a worker of this gateway, with the time for which its caller waits.
-pub const CALL_WORKER: PeerCall<(NodeId, Numbered, Duration), Result<Numbered, CallError>> =
+pub const CALL_WORKER: PeerCall<(NodeId, NumberedPayload, Duration), Result<NumberedPayload, CallError>> =
     PeerCall::new(24, 22);
 
 /// Why a call to a worker has no reply. Nodes exchange it, so new variants go at the end.
@@ -36,7 +36,7 @@ pub enum CallError {
 }
 
 struct WithWorkers {
-    shared: Arc<Shared>,
+    shared: Arc<GatewayState>,
     servers: Arc<dyn Transport>,
 }
 
@@ -91,13 +91,13 @@ impl Transport for WithWorkers {
     }
 }
 
-impl Shared {
+impl GatewayState {
     async fn call(
         &self,
         worker: NodeId,
-        request: Numbered,
+        request: NumberedPayload,
         time_max: Duration,
-    ) -> Result<Numbered, CallError> {
+    ) -> Result<NumberedPayload, CallError> {
         let gateway = self.find(worker, time_max).await?;
         if gateway == self.parts.cluster.node_id() {
             return self.call_own(worker, request, time_max).await;
@@ -131,9 +131,9 @@ impl Shared {
     async fn call_own(
         &self,
         worker: NodeId,
-        request: Numbered,
+        request: NumberedPayload,
         time_max: Duration,
-    ) -> Result<Numbered, CallError> {
+    ) -> Result<NumberedPayload, CallError> {
         let (reply, replied) = oneshot::channel();
         let session = self.sessions.get(worker).ok_or(RelayError::NotConnected)?;
         session.post(|mail| mail.calls.push(Call { request, time_max, reply }));

@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use capstan_model::{buggify, cluster::members::Present, machine::state::State, placement::assignment};
+use capstan_model::{buggify, cluster::members::PresentMember, machine::state::State, placement::assignment};
 use capstan_raft_store::peer::KnownPeer;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::Shared;
+use super::GatewayState;
 
 /// The pause between two comparisons, in which the changes of a busy cluster add up.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -21,12 +21,12 @@ const NETWORKS_PAUSE: Duration = Duration::from_millis(250);
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
-pub(super) struct Followed {
+pub(super) struct FollowedState {
     pub(super) state: Arc<State>,
     pub(super) servers: Arc<[KnownPeer]>,
 }
 
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<GatewayState>) {
     loop {
         shared.sessions.any().await;
         follow(&shared).await;
@@ -35,14 +35,14 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Returns when the last session has ended.
-async fn follow(shared: &Shared) {
+async fn follow(shared: &GatewayState) {
     let mut applied = shared.parts.cluster.watch();
     let (mut networks, mut networks_due) = (BTreeSet::new(), Instant::now());
     while !shared.sessions.is_empty() {
         applied.mark_unchanged();
         let state = Arc::new(shared.parts.cluster.view().state().clone());
         let servers = servers(&state);
-        let now = Followed { state: Arc::clone(&state), servers: Arc::clone(&servers) };
+        let now = FollowedState { state: Arc::clone(&state), servers: Arc::clone(&servers) };
         match shared.followed.send_replace(Some(now)) {
             Some(before) if before.servers == servers => {
                 let changed = assignment::changed(&before.state, &state).into_iter();
@@ -64,7 +64,7 @@ async fn follow(shared: &Shared) {
 }
 
 fn servers(state: &State) -> Arc<[KnownPeer]> {
-    let peer = |(node, member): (_, &Present)| {
+    let peer = |(node, member): (_, &PresentMember)| {
         let address = state.nodes.get(&node).map_or(&member.address, |record| &record.peer_address);
         KnownPeer { node, key: Some(member.key), address: Arc::clone(address) }
     };

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::sleep};
 
 use super::{
-    RelayError, Shared, WORKER_HEARTBEATS,
+    GatewayState, RelayError, WORKER_HEARTBEATS,
     protocol::{Acknowledgement, Closure, Heartbeat, Hello, RELEASE},
     sessions::{Mailbox, lock},
 };
@@ -41,12 +41,12 @@ const SHED_ABOVE: usize = 10;
 pub struct Batch {
     /// Workers that have closed their connections or stopped sending, through no fault of the gateway.
     pub(crate) gone: Vec<Incarnation>,
-    pub(crate) heartbeats: Vec<Relayed>,
+    pub(crate) heartbeats: Vec<RelayedHeartbeat>,
 }
 
 /// A heartbeat on its way to the leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Relayed {
+pub(crate) struct RelayedHeartbeat {
     pub(crate) incarnation: Incarnation,
     pub(crate) disk: DiskId,
     pub(crate) has_alarm: bool,
@@ -68,19 +68,19 @@ pub struct Verdicts {
 /// The content of the next batch.
 #[derive(Default)]
 pub(super) struct Queue {
-    queued: Mutex<Queued>,
+    queued: Mutex<HeartbeatBatch>,
     filled: Notify,
 }
 
 #[derive(Default)]
-struct Queued {
+struct HeartbeatBatch {
     gone: BTreeMap<NodeId, Incarnation>,
     /// The newest heartbeat of each session, by its serial number, until the leader has replied to it.
-    heartbeats: BTreeMap<u64, Waiting>,
+    heartbeats: BTreeMap<u64, PendingHeartbeat>,
 }
 
 #[derive(Clone)]
-struct Waiting {
+struct PendingHeartbeat {
     session: Arc<Mailbox>,
     hello: Arc<Hello>,
     heartbeat: Heartbeat,
@@ -89,7 +89,7 @@ struct Waiting {
 impl Queue {
     /// Queues a heartbeat. It replaces an earlier one of the same session.
     pub(super) fn push(&self, session: &Arc<Mailbox>, hello: &Arc<Hello>, heartbeat: Heartbeat) {
-        let waiting = Waiting { session: Arc::clone(session), hello: Arc::clone(hello), heartbeat };
+        let waiting = PendingHeartbeat { session: Arc::clone(session), hello: Arc::clone(hello), heartbeat };
         lock(&self.queued).heartbeats.insert(session.serial, waiting);
         self.filled.notify_one();
     }
@@ -103,7 +103,7 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    async fn next(&self) -> (Vec<Incarnation>, Vec<Waiting>) {
+    async fn next(&self) -> (Vec<Incarnation>, Vec<PendingHeartbeat>) {
         loop {
             {
                 let mut queued = lock(&self.queued);
@@ -117,7 +117,7 @@ impl Queue {
     }
 }
 
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<GatewayState>) {
     loop {
         // If a batch fails, the workers in `gone` only get more patience.
         let (gone, waiting) = shared.queue.next().await;
@@ -143,14 +143,14 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-impl Shared {
-    fn batch(&self, gone: Vec<Incarnation>, waiting: &[Waiting]) -> Batch {
+impl GatewayState {
+    fn batch(&self, gone: Vec<Incarnation>, waiting: &[PendingHeartbeat]) -> Batch {
         let view = self.parts.cluster.view();
         let mut joins = 0..JOINS_MAX;
-        let relayed = |Waiting { hello, heartbeat, .. }: &Waiting| {
+        let relayed = |PendingHeartbeat { hello, heartbeat, .. }: &PendingHeartbeat| {
             let record = view.state().record(hello.incarnation.node);
             let is_new = record.is_none_or(|record| record.incarnation != hello.incarnation);
-            Relayed {
+            RelayedHeartbeat {
                 incarnation: hello.incarnation,
                 disk: hello.disk,
                 has_alarm: heartbeat.has_alarm,
@@ -187,12 +187,12 @@ impl Shared {
         Ok(Verdicts { verdicts, timing, servers })
     }
 
-    fn deliver(&self, waiting: Vec<Waiting>, Verdicts { verdicts, timing, servers }: Verdicts) {
+    fn deliver(&self, waiting: Vec<PendingHeartbeat>, Verdicts { verdicts, timing, servers }: Verdicts) {
         let workers = self.parts.cluster.view().state().workers.len();
         let share = workers / servers.max(1);
         let mut excess = self.sessions.count().saturating_sub(share + share / 5 + SHED_ABOVE).min(SHED_MAX);
         let (workers, wall) = (u32::try_from(workers).unwrap_or(u32::MAX), self.parts.clock.wall());
-        for (Waiting { session, heartbeat: Heartbeat { sent, .. }, .. }, verdict) in
+        for (PendingHeartbeat { session, heartbeat: Heartbeat { sent, .. }, .. }, verdict) in
             waiting.into_iter().zip(verdicts)
         {
             self.dequeue(&session, sent);

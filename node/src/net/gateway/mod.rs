@@ -45,7 +45,7 @@ pub use self::{
     wire::Stream,
 };
 use self::{
-    follow::Followed,
+    follow::FollowedState,
     heartbeats::Queue,
     protocol::{Closure, FROM_WORKER_BYTES_MAX, ToWorker},
     sessions::Sessions,
@@ -87,13 +87,13 @@ pub struct GatewayParts {
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Gateway(Arc<Shared>);
+pub struct Gateway(Arc<GatewayState>);
 
-struct Shared {
+struct GatewayState {
     parts: GatewayParts,
     sessions: Sessions,
     /// `None` while no worker is connected.
-    followed: watch::Sender<Option<Followed>>,
+    followed: watch::Sender<Option<FollowedState>>,
     queue: Queue,
     roster: Roster,
     reports: Semaphore,
@@ -103,7 +103,7 @@ struct Shared {
 impl Gateway {
     /// Starts the tasks of a gateway. They sleep until a worker connects.
     pub fn start(parts: GatewayParts) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(GatewayState {
             roster: Roster::new(parts.timing.workers()),
             parts,
             sessions: Sessions::default(),
@@ -151,7 +151,7 @@ impl Gateway {
     }
 }
 
-impl Shared {
+impl GatewayState {
     async fn identify(&self, key: KeyHash) -> Result<NodeId, Closure> {
         self.check_current()?;
         let mut view = self.parts.cluster.view();

@@ -14,8 +14,8 @@ use capstan_api::ports::SecretError;
 use capstan_model::{
     blobs::BlobError,
     ids::{DiskId, Incarnation},
-    placement::assignment::{Assignment, Difference, Report},
-    processes::lrp::endpoints::Table,
+    placement::assignment::{Assignment, Difference, HostReport},
+    processes::lrp::endpoints::EndpointTable,
     secrets::SecretName,
     time::Timestamp,
 };
@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::net::{
     blobs::{BlobCall, BlobReply},
-    link::Reported,
+    link::ReportOutcome,
 };
 
 /// The most requests of a worker that await their responses.
@@ -48,7 +48,7 @@ pub enum FromWorker {
     /// Its response has the same id.
     Request(u64, Box<Request>),
     /// Follows the [`ToWorker::Call`] with this id: a reply of [`crate::net::calls`], or why there is none.
-    Reply(u64, Result<Numbered, String>),
+    Reply(u64, Result<NumberedPayload, String>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -64,11 +64,11 @@ pub enum ToWorker {
     Difference(Box<Difference>),
     Response(u64, Box<Response>),
     /// A request of [`crate::net::calls`], with an id and the time for which its caller waits.
-    Call(u64, Numbered, Duration),
+    Call(u64, NumberedPayload, Duration),
 }
 
 /// The fields of a [`capstan_raft_store::peer::Opaque`].
-pub type Numbered = (u32, Bytes);
+pub type NumberedPayload = (u32, Bytes);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Hello {
@@ -107,7 +107,7 @@ pub struct Acknowledgement {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Request {
-    Report(Report),
+    Report(HostReport),
     Secret(SecretName),
     /// The endpoints of a name.
     Endpoints(String),
@@ -118,10 +118,10 @@ pub enum Request {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Response {
     /// With the log index of the decision. An assignment with that index comes before it.
-    Reported(Reported, u64),
+    Reported(ReportOutcome, u64),
     Secret(Result<Vec<u8>, SecretError>),
     /// It has at most the name that was requested.
-    Endpoints(Table),
+    Endpoints(EndpointTable),
     /// Another attempt may succeed. A report may have been committed nevertheless.
     Failed(String),
     Blob(Result<BlobReply, BlobError>),

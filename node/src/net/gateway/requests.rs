@@ -11,7 +11,7 @@ use capstan_model::{
     ids::Incarnation,
     machine::{rejection::Rejection, state::State},
     mutant,
-    placement::assignment::{Assignment, REPORT_BYTES_MAX, Report},
+    placement::assignment::{Assignment, HostReport, REPORT_BYTES_MAX},
     requests::command::TryId,
     secrets::SecretName,
 };
@@ -19,14 +19,14 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered}
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    Shared,
-    follow::Followed,
+    GatewayState,
+    follow::FollowedState,
     protocol::{REQUESTS_MAX, Request, Response},
     wire::WireError,
 };
 use crate::net::{
     blobs::BlobCall,
-    link::{self, Reported},
+    link::{self, ReportOutcome},
 };
 
 /// A worker may send 100 requests a second.
@@ -84,7 +84,7 @@ impl Request {
     /// How many times its bytes count against the rate.
     pub(super) fn weight(&self) -> usize {
         match self {
-            Self::Report(Report::TryEnded { .. })
+            Self::Report(HostReport::TryEnded { .. })
             | Self::Secret(_)
             | Self::Endpoints(_)
             | Self::Blob(BlobCall::DeclareImage(_)) => 1,
@@ -136,7 +136,7 @@ impl Requests {
     }
 }
 
-impl Shared {
+impl GatewayState {
     /// Serves a request of the worker `from`, which was last sent this assignment.
     pub(super) async fn respond(
         self: Arc<Self>,
@@ -156,7 +156,7 @@ impl Shared {
         response.unwrap_or_else(Response::Failed)
     }
 
-    async fn report(&self, from: Incarnation, report: Report) -> Result<Response, String> {
+    async fn report(&self, from: Incarnation, report: HostReport) -> Result<Response, String> {
         let (reported, index) = if let Some(refused) = self.refuse_stale_try(from, &report) {
             refused
         } else {
@@ -169,7 +169,8 @@ impl Shared {
             return Ok(Response::Reported(reported, 0));
         }
         // The session sends the assignment of this index before the response.
-        let is_reached = |now: &Option<Followed>| now.as_ref().is_some_and(|now| now.state.index() >= index);
+        let is_reached =
+            |now: &Option<FollowedState>| now.as_ref().is_some_and(|now| now.state.index() >= index);
         self.followed.subscribe().wait_for(is_reached).await.map_err(|closed| closed.to_string())?;
         Ok(Response::Reported(reported, index))
     }
@@ -178,16 +179,16 @@ impl Shared {
     ///
     /// A session takes requests only after this server has reached the index of the worker's assignment. So even a
     /// server that lags has the start of every try that the worker knows, and a missing try is over.
-    fn refuse_stale_try(&self, from: Incarnation, report: &Report) -> Option<(Reported, u64)> {
-        let (Report::TryEnded { request, job, try_no, epoch, .. }
-        | Report::TryAccepted { request, job, try_no, epoch }) = *report
+    fn refuse_stale_try(&self, from: Incarnation, report: &HostReport) -> Option<(ReportOutcome, u64)> {
+        let (HostReport::TryEnded { request, job, try_no, epoch, .. }
+        | HostReport::TryAccepted { request, job, try_no, epoch }) = *report
         else {
             return None;
         };
         let (id, view) =
             (TryId { request, job, try_no, epoch, incarnation: from }, self.parts.cluster.view());
         let runs = view.state().placed_under(from).any(|running| running.id == id);
-        (!runs).then(|| (Reported::Rejected(Rejection::TryOver { job, try_no }), view.index()))
+        (!runs).then(|| (ReportOutcome::Rejected(Rejection::TryOver { job, try_no }), view.index()))
     }
 
     /// A worker reads only the inputs and images of its work, and uploads only for tries with artifacts and for builds.

@@ -2,7 +2,7 @@
 //!
 //! The proof of `docs/design/adr/0005` holds for workers because of three rules. A heartbeat is recorded before it
 //! is acknowledged, so its lease begins before its silence. Only a leader with a recent quorum records any.
-//! And after [`Table::give_up`] the incarnation gets no acknowledgement in this term.
+//! And after [`RosterTable::give_up`] the incarnation gets no acknowledgement in this term.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,7 @@ use capstan_raft_store::{
 use capstan_types::cluster::WorkerHealth;
 
 use super::{
-    heartbeats::{Batch, Relayed},
+    heartbeats::{Batch, RelayedHeartbeat},
     protocol::Closure,
     sessions::lock,
 };
@@ -31,13 +31,13 @@ use super::{
 #[derive(Clone)]
 pub struct Roster {
     timing: WorkerTiming,
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<RosterTable>>,
 }
 
-pub(crate) struct Table {
+pub(crate) struct RosterTable {
     term: u64,
     timing: WorkerTiming,
-    heard: BTreeMap<NodeId, Heard>,
+    heard: BTreeMap<NodeId, LastHeartbeat>,
     given_up: BTreeMap<NodeId, Incarnation>,
     /// New incarnations with their newest versions, until the liveness actor takes them.
     pub(crate) joining: BTreeMap<NodeId, (NodeJoined, u32)>,
@@ -46,7 +46,7 @@ pub(crate) struct Table {
 }
 
 /// The last heartbeat of a worker.
-pub(crate) struct Heard {
+pub(crate) struct LastHeartbeat {
     pub(crate) incarnation: Incarnation,
     /// The time of its arrival, on the monotonic clock.
     pub(crate) at: Duration,
@@ -66,7 +66,7 @@ impl Default for Roster {
 
 impl Roster {
     pub(super) fn new(timing: WorkerTiming) -> Self {
-        Self { timing, table: Arc::new(Mutex::new(Table::new(0, timing))) }
+        Self { timing, table: Arc::new(Mutex::new(RosterTable::new(0, timing))) }
     }
 
     pub fn timing(&self) -> WorkerTiming {
@@ -94,28 +94,28 @@ impl Roster {
     }
 
     /// The table of a term; `None` if a later term has begun.
-    pub(crate) fn of_term(&self, term: u64) -> Option<MutexGuard<'_, Table>> {
+    pub(crate) fn of_term(&self, term: u64) -> Option<MutexGuard<'_, RosterTable>> {
         let mut table = lock(&self.table);
         if table.term < term {
-            *table = Table::new(term, self.timing);
+            *table = RosterTable::new(term, self.timing);
         }
         (table.term == term).then_some(table)
     }
 
     /// The table of the present term; `None` unless this node leads.
-    pub(super) fn of_leader(&self, cluster: &ClusterHandle) -> Option<MutexGuard<'_, Table>> {
+    pub(super) fn of_leader(&self, cluster: &ClusterHandle) -> Option<MutexGuard<'_, RosterTable>> {
         let term = *cluster.leadership().borrow();
         self.of_term(term?)
     }
 }
 
-impl Table {
+impl RosterTable {
     pub(crate) fn new(term: u64, timing: WorkerTiming) -> Self {
         let (heard, given_up, joining, summary) = Default::default();
         Self { term, timing, heard, given_up, joining, summary }
     }
 
-    pub(crate) fn heard(&self, node: NodeId) -> Option<&Heard> {
+    pub(crate) fn heard(&self, node: NodeId) -> Option<&LastHeartbeat> {
         self.heard.get(&node)
     }
 
@@ -151,10 +151,11 @@ impl Table {
                 heard.is_gone |= heard.gateway == gateway && heard.incarnation == incarnation;
             }
         }
-        let record = |heartbeat: Relayed| {
+        let record = |heartbeat: RelayedHeartbeat| {
             self.check(state, &heartbeat, now)?;
-            let Relayed { incarnation, disk, has_alarm, has_other_binary, joining } = heartbeat;
-            let heard = Heard { incarnation, at: now, gateway, is_gone: false, has_alarm, has_other_binary };
+            let RelayedHeartbeat { incarnation, disk, has_alarm, has_other_binary, joining } = heartbeat;
+            let heard =
+                LastHeartbeat { incarnation, at: now, gateway, is_gone: false, has_alarm, has_other_binary };
             self.heard.insert(incarnation.node, heard);
             let is_new =
                 || state.record(incarnation.node).is_none_or(|known| known.incarnation != incarnation);
@@ -174,7 +175,7 @@ impl Table {
         batch.heartbeats.into_iter().map(record).collect()
     }
 
-    fn check(&self, state: &State, heartbeat: &Relayed, now: Duration) -> Result<(), Closure> {
+    fn check(&self, state: &State, heartbeat: &RelayedHeartbeat, now: Duration) -> Result<(), Closure> {
         let (incarnation, node) = (heartbeat.incarnation, heartbeat.incarnation.node);
         match state.workers.get(node) {
             Some(worker) if !worker.is_revoked => {}
@@ -196,7 +197,7 @@ impl Table {
             sometimes!("a worker returns after it was declared lost");
             return Err(Closure::Lost);
         }
-        let is_connected = |heard: &Heard| {
+        let is_connected = |heard: &LastHeartbeat| {
             !heard.is_gone && now.saturating_sub(heard.at) <= self.timing.connection_idle_max()
         };
         if heard.is_some_and(|heard| heard.incarnation != incarnation && is_connected(heard)) {

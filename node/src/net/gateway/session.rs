@@ -13,9 +13,9 @@ use tokio::{
 };
 
 use super::{
-    Shared,
-    follow::Followed,
-    protocol::{CALLS_MAX, Closure, FromWorker, Heartbeat, Hello, Numbered, Response, ToWorker},
+    GatewayState,
+    follow::FollowedState,
+    protocol::{CALLS_MAX, Closure, FromWorker, Heartbeat, Hello, NumberedPayload, Response, ToWorker},
     requests::{Rate, Requests},
     sessions::{Call, Mail, Mailbox},
     wire::{Wire, WireError},
@@ -47,7 +47,7 @@ fn invalid(reason: impl ToString) -> End {
 }
 
 struct Session<'a> {
-    shared: &'a Arc<Shared>,
+    shared: &'a Arc<GatewayState>,
     mailbox: &'a Arc<Mailbox>,
     wire: &'a mut Wire,
     hello: Arc<Hello>,
@@ -61,12 +61,12 @@ struct Session<'a> {
     is_stale: bool,
     requests: Requests,
     /// The calls that await their replies, by id.
-    calls: BTreeMap<u64, oneshot::Sender<Result<Numbered, String>>>,
+    calls: BTreeMap<u64, oneshot::Sender<Result<NumberedPayload, String>>>,
     last_call: u64,
 }
 
 /// Removes a session from the gateway, also if its task is dropped.
-struct Registration<'a>(&'a Shared, Arc<Mailbox>);
+struct Registration<'a>(&'a GatewayState, Arc<Mailbox>);
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
@@ -76,7 +76,7 @@ impl Drop for Registration<'_> {
 }
 
 /// Serves a worker until the connection ends. Returns what the worker should be told.
-pub(super) async fn run(shared: &Arc<Shared>, node: NodeId, wire: &mut Wire) -> Option<Closure> {
+pub(super) async fn run(shared: &Arc<GatewayState>, node: NodeId, wire: &mut Wire) -> Option<Closure> {
     let registration = Registration(shared, shared.sessions.open(node));
     let mailbox = &registration.1;
     let greeted = timeout(shared.roster.timing().connection_idle_max(), greet(mailbox, wire)).await;
@@ -136,7 +136,7 @@ async fn greet(mailbox: &Mailbox, wire: &mut Wire) -> Result<(Box<Hello>, Heartb
 
 impl<'a> Session<'a> {
     fn new(
-        shared: &'a Arc<Shared>,
+        shared: &'a Arc<GatewayState>,
         mailbox: &'a Arc<Mailbox>,
         wire: &'a mut Wire,
         hello: Box<Hello>,
@@ -268,7 +268,8 @@ impl<'a> Session<'a> {
     /// Sends what has changed. If only the index has, it is sent only to a worker that lacks `reported`.
     fn send_assignment(&mut self, reported: u64) -> Result<(), End> {
         let followed = self.shared.followed.borrow().clone();
-        let Some(Followed { state, servers }) = followed.filter(|it| it.state.index() >= self.hello.index)
+        let Some(FollowedState { state, servers }) =
+            followed.filter(|it| it.state.index() >= self.hello.index)
         else {
             sometimes!("a gateway lacks the state that its worker has seen");
             return Ok(());

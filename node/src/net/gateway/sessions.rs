@@ -13,7 +13,7 @@ use std::{
 use capstan_model::{ids::NodeId, sometimes};
 use tokio::sync::{Notify, oneshot};
 
-use super::protocol::{Acknowledgement, Closure, Numbered};
+use super::protocol::{Acknowledgement, Closure, NumberedPayload};
 
 #[derive(Default)]
 pub(super) struct Sessions {
@@ -50,9 +50,9 @@ pub(super) struct Mail {
 }
 
 pub(super) struct Call {
-    pub(super) request: Numbered,
+    pub(super) request: NumberedPayload,
     pub(super) time_max: Duration,
-    pub(super) reply: oneshot::Sender<Result<Numbered, String>>,
+    pub(super) reply: oneshot::Sender<Result<NumberedPayload, String>>,
 }
 
 impl Mailbox {

@@ -34,7 +34,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// The payload of a frame. A released version never changes.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Frame {
+pub enum GatewayFrame {
     V1(Piece, Bytes),
 }
 
@@ -152,11 +152,11 @@ impl Wire {
     }
 
     fn write(&mut self, piece: Piece, bytes: Bytes) {
-        frame::encode(&Frame::V1(piece, bytes), &mut self.out).expect("a piece fits a frame");
+        frame::encode(&GatewayFrame::V1(piece, bytes), &mut self.out).expect("a piece fits a frame");
     }
 
     fn take<M: DeserializeOwned>(&mut self) -> Result<Option<(M, usize)>, WireError> {
-        while let Some(Frame::V1(piece, bytes)) = self.frames.take_as().map_err(WireError::invalid)? {
+        while let Some(GatewayFrame::V1(piece, bytes)) = self.frames.take_as().map_err(WireError::invalid)? {
             if self.partial.len() + bytes.len() > self.bytes_max {
                 return Err(WireError::Invalid(format!("it has more than {} bytes", self.bytes_max)));
             }

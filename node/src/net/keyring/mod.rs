@@ -54,9 +54,9 @@ pub trait KeyStore: Send + Sync + 'static {
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Keyring(Arc<Shared>);
+pub struct Keyring(Arc<KeyringState>);
 
-struct Shared {
+struct KeyringState {
     cluster: ClusterHandle,
     transport: Arc<dyn Transport>,
     entropy: Arc<dyn Entropy>,
@@ -76,7 +76,14 @@ impl Keyring {
         entropy: Arc<dyn Entropy>,
     ) -> io::Result<Self> {
         let keys = Mutex::new(store.load()?.into_iter().map(|key| (key.id(), key)).collect());
-        Ok(Self(Arc::new(Shared { cluster, transport, entropy, store, keys, changing: Mutex::default() })))
+        Ok(Self(Arc::new(KeyringState {
+            cluster,
+            transport,
+            entropy,
+            store,
+            keys,
+            changing: Mutex::default(),
+        })))
     }
 
     /// A key of this node.

@@ -1,6 +1,6 @@
 //! The connection between the actors that run work and the cluster.
 //!
-//! They read an [`Assignment`] and send [`Report`]s. [`ServerLink`] serves both from the state of this node. A
+//! They read an [`Assignment`] and send [`HostReport`]s. [`ServerLink`] serves both from the state of this node. A
 //! worker gets both through its gateway.
 
 mod server;
@@ -12,7 +12,7 @@ use capstan_model::{
     blobs::BlobError,
     ids::Incarnation,
     machine::rejection::Rejection,
-    placement::assignment::{Assignment, ForeignReport, Networks, Report},
+    placement::assignment::{Assignment, ForeignReport, HostReport, Networks},
     secrets::SecretName,
 };
 use capstan_raft_store::handle::ProposeError;
@@ -39,7 +39,7 @@ pub trait Link: Send + Sync {
 
     /// One attempt. It succeeds when the report is committed or refused, and [`Self::assignment`] has reached that
     /// log index. Otherwise a cell would forget an ended task, still find it assigned, and start it again.
-    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, LinkError>>;
+    fn report(&self, report: HostReport) -> BoxFuture<'static, Result<ReportOutcome, LinkError>>;
 
     /// The value of a secret. A worker gets only those that its assignment names, and keeps none.
     fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>>;
@@ -55,7 +55,7 @@ pub fn blob_caller(link: Arc<dyn Link>) -> BlobCaller {
 
 /// The final result of a report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reported {
+pub enum ReportOutcome {
     Accepted,
     /// Apply or the gateway has refused it, usually because the work is over.
     Rejected(Rejection),
@@ -81,7 +81,7 @@ pub enum LinkError {
     Unexpected,
 }
 
-impl Reported {
+impl ReportOutcome {
     /// The reason for a refusal.
     pub fn refusal(&self) -> Option<String> {
         match self {

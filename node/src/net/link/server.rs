@@ -8,7 +8,7 @@ use capstan_model::{
     cluster::labels::LabelTable,
     ids::Incarnation,
     machine::state::State,
-    placement::assignment::{Assignment, Networks, Report},
+    placement::assignment::{Assignment, HostReport, Networks},
     processes::{
         lrp::{Lrps, network},
         task::Tasks,
@@ -22,7 +22,7 @@ use capstan_raft_store::{
 use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::watch;
 
-use super::{Link, LinkError, Reported};
+use super::{Link, LinkError, ReportOutcome};
 use crate::net::blobs::{BlobCall, BlobReply, BlobStore};
 
 /// Computes the assignment when an actor asks for it. So it is always as new as the state, and log entries about
@@ -32,13 +32,13 @@ pub struct ServerLink {
     secret_keys: Arc<dyn SecretKeys>,
     blobs: BlobStore,
     entropy: Arc<dyn Entropy>,
-    newest: Mutex<Newest>,
+    newest: Mutex<CachedAssignment>,
     changes: watch::Sender<u64>,
 }
 
 /// An assignment, and the parts of the state that its instances and tasks come from.
 #[derive(Default)]
-struct Newest {
+struct CachedAssignment {
     assignment: Arc<Assignment>,
     lrps: Lrps,
     tasks: Tasks,
@@ -83,7 +83,7 @@ impl ServerLink {
         }
     }
 
-    fn newest(&self) -> MutexGuard<'_, Newest> {
+    fn newest(&self) -> MutexGuard<'_, CachedAssignment> {
         self.newest.lock().expect("no holder panics")
     }
 }
@@ -127,8 +127,8 @@ impl Link for ServerLink {
         network::all(&view.state().lrps).map(|(name, members)| (name, Arc::new(members))).collect()
     }
 
-    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, LinkError>> {
-        let has_draw = matches!(report, Report::Crashed { .. } | Report::Stopped { .. });
+    fn report(&self, report: HostReport) -> BoxFuture<'static, Result<ReportOutcome, LinkError>> {
+        let has_draw = matches!(report, HostReport::Crashed { .. } | HostReport::Stopped { .. });
         let (cluster, draw) = (self.cluster.clone(), if has_draw { self.entropy.u128() } else { 0 });
         async move { Ok(propose(&cluster, report, cluster.incarnation(), draw).await?.0) }.boxed()
     }
@@ -150,20 +150,20 @@ impl Link for ServerLink {
 /// The report is not committed yet.
 pub async fn propose(
     cluster: &ClusterHandle,
-    report: Report,
+    report: HostReport,
     from: Incarnation,
     draw: u128,
-) -> Result<(Reported, u64), LinkError> {
+) -> Result<(ReportOutcome, u64), LinkError> {
     let command = {
         let view = cluster.view();
         if let Some(rejection) = report.refuse_output(view.state()) {
-            return Ok((Reported::Rejected(rejection), view.index()));
+            return Ok((ReportOutcome::Rejected(rejection), view.index()));
         }
         match report.into_command(view.state(), from, draw) {
             Ok(command) => command,
-            Err(foreign) => return Ok((Reported::Foreign(foreign), view.index())),
+            Err(foreign) => return Ok((ReportOutcome::Foreign(foreign), view.index())),
         }
     };
     let committed = cluster.propose(command, ProposeOptions::progress()).await?;
-    Ok((committed.reply.map_or_else(Reported::Rejected, |_| Reported::Accepted), committed.index))
+    Ok((committed.reply.map_or_else(ReportOutcome::Rejected, |_| ReportOutcome::Accepted), committed.index))
 }

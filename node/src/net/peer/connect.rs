@@ -5,8 +5,8 @@ use std::{io, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{
-    proof::Secured,
-    secure::{Dialling, Tls},
+    proof::TlsFacts,
+    secure::{ClientTlsStream, Tls},
     socket,
 };
 
@@ -39,7 +39,7 @@ pub(super) async fn plain(address: &str) -> Result<TcpStream, ConnectError> {
 }
 
 /// Opens an encrypted connection.
-pub(super) async fn encrypted(address: &str, tls: &Tls) -> Result<(Dialling, Secured), ConnectError> {
+pub(super) async fn encrypted(address: &str, tls: &Tls) -> Result<(ClientTlsStream, TlsFacts), ConnectError> {
     let tcp = plain(address).await?;
     tls.connect(tcp).await.map_err(|source| {
         let address = address.to_owned();

@@ -10,16 +10,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tracing::{info, warn};
 
 use super::{
-    Shared,
+    PeerNetState,
     connect::{self, ConnectError},
     hello::{self, HelloError, ThisNode},
     join::{self, AttemptError},
     link::Link,
     message::{Message, PeerMessage},
-    proof::Secured,
+    proof::TlsFacts,
 };
 use crate::net::{
-    exchange::{Broken, exchange},
+    exchange::{ConnectionError, exchange},
     frame::Frames,
 };
 
@@ -44,7 +44,7 @@ enum EndOfLink {
     #[error(transparent)]
     Unproven(#[from] AttemptError),
     #[error(transparent)]
-    Broken(#[from] Broken),
+    Broken(#[from] ConnectionError),
     #[error("the peer sent a message that only the dialling node may send")]
     OutOfTurn,
     #[error("this node is shutting down")]
@@ -52,8 +52,8 @@ enum EndOfLink {
 }
 
 /// Serves `link` over one connection, until it ends or the net is closed.
-pub(super) async fn run(link: Arc<Link>, shared: Arc<Shared>, this: Arc<ThisNode>) {
-    let mut dialling = Dialling { link, reason: "the connection was dropped".to_owned() };
+pub(super) async fn run(link: Arc<Link>, shared: Arc<PeerNetState>, this: Arc<ThisNode>) {
+    let mut dialling = DialGuard { link, reason: "the connection was dropped".to_owned() };
     let link = &dialling.link;
     // The peer may have moved since the last attempt.
     let address = shared.dial.get(&link.peer).cloned().or_else(|| this.service.address_of(link.peer));
@@ -71,12 +71,12 @@ pub(super) async fn run(link: Arc<Link>, shared: Arc<Shared>, this: Arc<ThisNode
 }
 
 /// Fails the calls of the link when dropped, also if the dialler panics.
-struct Dialling {
+struct DialGuard {
     link: Arc<Link>,
     reason: String,
 }
 
-impl Drop for Dialling {
+impl Drop for DialGuard {
     fn drop(&mut self) {
         self.link.ended(&self.reason);
     }
@@ -88,7 +88,7 @@ type Never = std::convert::Infallible;
 async fn connect_and_carry(
     link: &Link,
     address: Option<&str>,
-    shared: &Shared,
+    shared: &PeerNetState,
     this: &ThisNode,
 ) -> Result<Never, EndOfLink> {
     let address = address.ok_or(EndOfLink::NoAddress)?;
@@ -107,7 +107,7 @@ async fn greet_and_carry<S: AsyncRead + AsyncWrite + Unpin>(
     address: &str,
     this: &ThisNode,
     mut socket: S,
-    secured: Option<&Secured>,
+    secured: Option<&TlsFacts>,
 ) -> Result<Never, EndOfLink> {
     let mut frames = Frames::default();
     this.greet(&mut socket, &mut frames, secured, Some(link.peer), link.channel).await?;
@@ -125,7 +125,7 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<Never, EndOfLink> {
     let mut out = BytesMut::new();
     loop {
-        while let Some(PeerMessage::V1(message)) = frames.take().map_err(Broken::Read)? {
+        while let Some(PeerMessage::V1(message)) = frames.take().map_err(ConnectionError::Read)? {
             match message {
                 Message::Reply { id, reply } => link.answer(id, reply),
                 Message::Refused { reason } => return Err(HelloError::RefusedByPeer { reason }.into()),
@@ -148,7 +148,7 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
 /// know must prove that it knows the join token.
 pub(super) async fn members_at(
     address: &str,
-    shared: &Shared,
+    shared: &PeerNetState,
     this: &ThisNode,
 ) -> Result<Vec<KnownPeer>, SeedError> {
     let mut members = ask_for_members(address, None, shared, this).await;
@@ -168,7 +168,7 @@ pub(super) async fn members_at(
 async fn ask_for_members(
     address: &str,
     token: Option<&JoinToken>,
-    shared: &Shared,
+    shared: &PeerNetState,
     this: &ThisNode,
 ) -> Result<Vec<KnownPeer>, EndOfLink> {
     let (mut socket, secured) = connect::encrypted(address, &shared.tls).await?;

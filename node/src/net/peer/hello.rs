@@ -15,9 +15,9 @@ use tokio::{
 };
 
 use super::{
-    join::{self, Invited},
+    join::{self, InvitedPeer},
     message::{Hello, Hello2, Message, PROTOCOL, PeerMessage},
-    proof::{Secured, Side},
+    proof::{ConnectionSide, TlsFacts},
 };
 use crate::net::frame::{self, Frames, ReadError};
 
@@ -71,12 +71,12 @@ impl ThisNode {
         &self,
         socket: &mut S,
         frames: &mut Frames,
-        secured: Option<&Secured>,
+        secured: Option<&TlsFacts>,
         dialled: Option<NodeId>,
         channel: Channel,
     ) -> Result<(), HelloError> {
         let hello = self.introduce(socket, frames, secured, channel).await?;
-        if let Err(reason) = self.check(hello, secured, Side::Dialled, dialled) {
+        if let Err(reason) = self.check(hello, secured, ConnectionSide::Dialled, dialled) {
             return refuse(socket, reason).await;
         }
         frames.trust();
@@ -91,10 +91,10 @@ impl ThisNode {
         &self,
         socket: &mut S,
         frames: &mut Frames,
-        secured: Option<&Secured>,
+        secured: Option<&TlsFacts>,
         channel: Channel,
     ) -> Result<Message, HelloError> {
-        send(socket, self.hello(channel, secured, Side::Dialling)).await?;
+        send(socket, self.hello(channel, secured, ConnectionSide::Dialling)).await?;
         match receive(socket, frames).await? {
             Message::Refused { reason } => Err(HelloError::RefusedByPeer { reason }),
             Message::Removed { reason } => {
@@ -116,13 +116,13 @@ impl ThisNode {
         &self,
         socket: &mut S,
         frames: &mut Frames,
-        secured: Option<&Secured>,
+        secured: Option<&TlsFacts>,
     ) -> Result<Caller, HelloError> {
         let hello = match receive(socket, frames).await {
             Ok(Message::Join { invitation }) => {
                 match join::accept(self, socket, frames, secured, invitation).await? {
-                    Invited::NewMember(node) => return Ok(Caller::NewMember(node)),
-                    Invited::Member(hello) => hello,
+                    InvitedPeer::NewMember(node) => return Ok(Caller::NewMember(node)),
+                    InvitedPeer::Member(hello) => hello,
                 }
             }
             Ok(hello) => hello,
@@ -133,14 +133,14 @@ impl ThisNode {
         };
         let is_removed =
             matches!(&hello, Message::Hello2(hello) if self.service.has_removed(hello.identity.node));
-        let (channel, peer) = match self.check(hello, secured, Side::Dialling, None) {
+        let (channel, peer) = match self.check(hello, secured, ConnectionSide::Dialling, None) {
             Ok(checked) => checked,
             Err(reason) if is_removed => {
                 return close(socket, Message::Removed { reason: reason.clone() }, reason).await;
             }
             Err(reason) => return refuse(socket, reason).await,
         };
-        send(socket, self.hello(channel, secured, Side::Dialled)).await?;
+        send(socket, self.hello(channel, secured, ConnectionSide::Dialled)).await?;
         frames.trust();
         Ok(Caller::Node(channel, peer))
     }
@@ -168,7 +168,7 @@ impl ThisNode {
         self.secret.is_none() && self.service.allows_plain()
     }
 
-    fn hello(&self, channel: Channel, secured: Option<&Secured>, side: Side) -> Message {
+    fn hello(&self, channel: Channel, secured: Option<&TlsFacts>, side: ConnectionSide) -> Message {
         let identity = self.service.identity();
         let Some(secured) = secured else {
             return Message::Hello(Box::new(Hello { protocol: PROTOCOL, channel, identity }));
@@ -187,8 +187,8 @@ impl ThisNode {
     fn check(
         &self,
         hello: Message,
-        secured: Option<&Secured>,
-        side: Side,
+        secured: Option<&TlsFacts>,
+        side: ConnectionSide,
         dialled: Option<NodeId>,
     ) -> Result<(Channel, Introduction), String> {
         let (protocol, channel, peer, proof) = match (hello, secured) {
@@ -230,8 +230,8 @@ impl ThisNode {
         &self,
         peer: &Introduction,
         proof: Option<[u8; 32]>,
-        secured: &Secured,
-        side: Side,
+        secured: &TlsFacts,
+        side: ConnectionSide,
     ) -> Result<(), String> {
         let needs_secret = self.service.allows_plain() && !self.service.knows_keys();
         let Some(secret) = self.secret.as_ref().filter(|_| needs_secret) else {

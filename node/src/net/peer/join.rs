@@ -5,7 +5,7 @@
 //! | machine | `Join` | the id of the invitation |
 //! | member | `JoinProof` | a proof that it knows the invitation |
 //! | machine | `JoinRequest` | the secret of the invitation, and its own address |
-//! | member | `Joined` | the id of the new node, and the members |
+//! | member | `JoinResult` | the id of the new node, and the members |
 //!
 //! A member may also respond with `Refused`, or with `NotNow` while the cluster has no leader or is busy.
 //!
@@ -28,15 +28,15 @@ use capstan_model::{
     ids::NodeId,
     machine::versions,
 };
-use capstan_raft_store::peer::{Channel, JoinRefusal, JoinRequest, Joined};
+use capstan_raft_store::peer::{Channel, JoinRefusal, JoinRequest, JoinResult};
 use futures::future::select_ok;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use super::{
     connect::{self, ConnectError},
     hello::{HelloError, ThisNode, close, receive, receive_within, refuse, send},
-    message::{Applicant, Message},
-    proof::{Secured, Side},
+    message::{JoinApplicant, Message},
+    proof::{ConnectionSide, TlsFacts},
     secure::Tls,
 };
 use crate::net::{frame::Frames, tls::NodeKey};
@@ -89,7 +89,7 @@ pub async fn join(
     token: &JoinToken,
     listens_at: Option<&str>,
     peer_port: u16,
-) -> Result<(Joined, String), JoinError> {
+) -> Result<(JoinResult, String), JoinError> {
     let tls = Tls::new(key);
     at_any(token.addresses.clone(), |address| ask(&tls, address, token, listens_at, peer_port)).await
 }
@@ -127,22 +127,25 @@ async fn ask(
     token: &JoinToken,
     listens_at: Option<&str>,
     peer_port: u16,
-) -> Result<(Joined, String), AttemptError> {
+) -> Result<(JoinResult, String), AttemptError> {
     let (mut socket, secured) = connect::encrypted(&address, tls).await?;
     let local = socket.get_ref().0.get_ref().local_addr().map_err(HelloError::Unsent)?;
     let own_address = advertised(listens_at, local.ip(), peer_port);
-    let applicant =
-        Applicant { secret: token.secret, address: own_address.as_str().into(), newest: versions::NEWEST };
+    let applicant = JoinApplicant {
+        secret: token.secret,
+        address: own_address.as_str().into(),
+        newest: versions::NEWEST,
+    };
     Ok((apply(&mut socket, &secured, token, Message::JoinRequest(applicant)).await?, own_address))
 }
 
 /// Sends a request with the secret of the invitation, once the other end has proved that it knows its hash.
 pub(super) async fn apply<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
-    secured: &Secured,
+    secured: &TlsFacts,
     token: &JoinToken,
     request: Message,
-) -> Result<Joined, AttemptError> {
+) -> Result<JoinResult, AttemptError> {
     let mut frames = Frames::default();
     ask_for_proof(socket, &mut frames, secured, token).await?;
     send(socket, request).await?;
@@ -158,12 +161,14 @@ pub(super) async fn apply<S: AsyncRead + AsyncWrite + Unpin>(
 pub(super) async fn ask_for_proof<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
     frames: &mut Frames,
-    secured: &Secured,
+    secured: &TlsFacts,
     token: &JoinToken,
 ) -> Result<(), AttemptError> {
     send(socket, Message::Join { invitation: token.id }).await?;
     match receive(socket, frames).await? {
-        Message::JoinProof { proof } if secured.is_proof(&proof, &token.hash().0, Side::Dialled) => {
+        Message::JoinProof { proof }
+            if secured.is_proof(&proof, &token.hash().0, ConnectionSide::Dialled) =>
+        {
             frames.trust();
             Ok(())
         }
@@ -214,7 +219,7 @@ pub(crate) async fn issuer(
 }
 
 /// The other end of a connection that began with an invitation.
-pub(super) enum Invited {
+pub(super) enum InvitedPeer {
     /// A machine that has just become this member.
     NewMember(NodeId),
     /// A member that only wanted the proof. This is its hello.
@@ -226,36 +231,36 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     this: &ThisNode,
     socket: &mut S,
     frames: &mut Frames,
-    secured: Option<&Secured>,
+    secured: Option<&TlsFacts>,
     invitation: InvitationId,
-) -> Result<Invited, HelloError> {
+) -> Result<InvitedPeer, HelloError> {
     let Some(secured) = secured else {
         return refuse(socket, "a machine joins over an encrypted connection".to_owned()).await;
     };
     let hash = prove(socket, secured, this.service.invitation(invitation)).await?;
     let applicant = match receive(socket, frames).await? {
         Message::JoinRequest(applicant) => applicant,
-        hello @ Message::Hello2(_) => return Ok(Invited::Member(hello)),
+        hello @ Message::Hello2(_) => return Ok(InvitedPeer::Member(hello)),
         _ => return refuse(socket, "a join request or a hello comes next".to_owned()).await,
     };
     check_secret(socket, &hash, &applicant.secret).await?;
-    let Applicant { address, newest, .. } = applicant;
+    let JoinApplicant { address, newest, .. } = applicant;
     let request = JoinRequest { invitation, hash, key: secured.peer, address, newest };
     let admission = this.service.join(request).await;
-    Ok(Invited::NewMember(conclude(socket, admission).await?))
+    Ok(InvitedPeer::NewMember(conclude(socket, admission).await?))
 }
 
 /// Proves that this member knows the invitation, if it has `found` the hash of its secret.
 pub(super) async fn prove<S: AsyncWrite + Unpin>(
     socket: &mut S,
-    secured: &Secured,
+    secured: &TlsFacts,
     found: Result<SecretHash, JoinRefusal>,
 ) -> Result<SecretHash, HelloError> {
     let hash = match found {
         Ok(hash) => hash,
         Err(refusal) => return turn_away(socket, refusal).await,
     };
-    send(socket, Message::JoinProof { proof: secured.prove(&hash.0, Side::Dialled) }).await?;
+    send(socket, Message::JoinProof { proof: secured.prove(&hash.0, ConnectionSide::Dialled) }).await?;
     Ok(hash)
 }
 
@@ -273,7 +278,7 @@ pub(super) async fn check_secret<S: AsyncWrite + Unpin>(
 /// Sends the decision of the cluster, and closes the connection. Returns the id of the machine.
 pub(super) async fn conclude<S: AsyncWrite + Unpin>(
     socket: &mut S,
-    admission: Result<Joined, JoinRefusal>,
+    admission: Result<JoinResult, JoinRefusal>,
 ) -> Result<NodeId, HelloError> {
     match admission {
         Ok(joined) => {

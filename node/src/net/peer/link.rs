@@ -51,10 +51,10 @@ struct Calls {
     phase: Phase,
     /// Attempts to connect since the last response.
     failures: u32,
-    queue: VecDeque<Queued>,
+    queue: VecDeque<QueuedCall>,
     queue_bytes: usize,
     /// The calls without a response whose callers still wait.
-    waiting: HashMap<u64, Waiting>,
+    waiting: HashMap<u64, PendingReply>,
 }
 
 #[derive(Debug)]
@@ -68,20 +68,20 @@ enum Phase {
 }
 
 #[derive(Debug)]
-struct Queued {
+struct QueuedCall {
     id: u64,
     frame: Bytes,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingReply {
     sent: bool,
     reply: oneshot::Sender<Result<PeerReply, PeerError>>,
 }
 
 /// A queued call. Dropping this gives it up: bytes that were not sent by then are never sent.
 #[derive(Debug)]
-pub(super) struct Ticket {
+pub(super) struct CallHandle {
     link: Arc<Link>,
     id: u64,
     reply: oneshot::Receiver<Result<PeerReply, PeerError>>,
@@ -89,7 +89,7 @@ pub(super) struct Ticket {
 
 /// Whether the caller must start a dialler for a queued call.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Needs {
+pub(super) enum DialNeed {
     Dialler,
     Nothing,
 }
@@ -122,7 +122,7 @@ impl Link {
         self: &Arc<Self>,
         request: PeerRequest,
         deadline: Duration,
-    ) -> Result<(Ticket, Needs), PeerError> {
+    ) -> Result<(CallHandle, DialNeed), PeerError> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
         let mut frame = BytesMut::new();
@@ -131,11 +131,11 @@ impl Link {
 
         let mut calls = self.lock();
         let needs = match &calls.phase {
-            Phase::Dialled => Needs::Nothing,
+            Phase::Dialled => DialNeed::Nothing,
             Phase::Pausing { until, reason } if Instant::now() < *until => {
                 return Err(self.unreachable(reason.clone()));
             }
-            Phase::Idle | Phase::Pausing { .. } => Needs::Dialler,
+            Phase::Idle | Phase::Pausing { .. } => DialNeed::Dialler,
         };
         if calls.queue_bytes + frame.len() > QUEUE_BYTES_MAX {
             return Err(self.unreachable(format!("the queue is full with {} bytes", calls.queue_bytes)));
@@ -143,11 +143,11 @@ impl Link {
         let (sender, reply) = oneshot::channel();
         calls.phase = Phase::Dialled;
         calls.queue_bytes += frame.len();
-        calls.queue.push_back(Queued { id, frame: frame.freeze() });
-        calls.waiting.insert(id, Waiting { sent: false, reply: sender });
+        calls.queue.push_back(QueuedCall { id, frame: frame.freeze() });
+        calls.waiting.insert(id, PendingReply { sent: false, reply: sender });
         drop(calls);
         self.queued.notify_one();
-        Ok((Ticket { link: Arc::clone(self), id, reply }, needs))
+        Ok((CallHandle { link: Arc::clone(self), id, reply }, needs))
     }
 
     /// Moves queued frames to the end of `out`, in order, until it has enough for one write. Their calls
@@ -155,7 +155,7 @@ impl Link {
     pub(super) fn take(&self, out: &mut BytesMut) {
         let mut calls = self.lock();
         while out.len() < WRITE_BYTES {
-            let Some(Queued { id, frame }) = calls.queue.pop_front() else { break };
+            let Some(QueuedCall { id, frame }) = calls.queue.pop_front() else { break };
             calls.queue_bytes -= frame.len();
             if let Some(waiting) = calls.waiting.get_mut(&id) {
                 waiting.sent = true;
@@ -190,7 +190,7 @@ impl Link {
         calls.queue_bytes = 0;
         let waiting = std::mem::take(&mut calls.waiting);
         drop(calls);
-        for Waiting { sent, reply } in waiting.into_values() {
+        for PendingReply { sent, reply } in waiting.into_values() {
             let error =
                 if sent { self.no_answer(reason.to_owned()) } else { self.unreachable(reason.to_owned()) };
             let _ = reply.send(Err(error));
@@ -225,7 +225,7 @@ impl Link {
     }
 }
 
-impl Ticket {
+impl CallHandle {
     /// Waits for the response, at most until `deadline` has passed.
     ///
     /// # Errors
@@ -246,7 +246,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for CallHandle {
     fn drop(&mut self) {
         if !self.reply.is_terminated() {
             self.link.forget(self.id);
@@ -286,9 +286,9 @@ mod tests {
     async fn only_the_first_call_needs_a_dialler() {
         let link = link();
         let (_first, needs) = link.start(append(1), SECOND).unwrap();
-        assert_eq!(needs, Needs::Dialler);
+        assert_eq!(needs, DialNeed::Dialler);
         let (_second, needs) = link.start(append(1), SECOND).unwrap();
-        assert_eq!(needs, Needs::Nothing);
+        assert_eq!(needs, DialNeed::Nothing);
     }
 
     #[tokio::test]
@@ -339,7 +339,7 @@ mod tests {
         let refused = link.start(append(1), SECOND).unwrap_err();
         assert!(refused.to_string().contains("connection refused"), "{refused}");
         tokio::time::advance(PAUSE_MAX).await;
-        assert_eq!(link.start(append(1), SECOND).unwrap().1, Needs::Dialler);
+        assert_eq!(link.start(append(1), SECOND).unwrap().1, DialNeed::Dialler);
     }
 
     #[tokio::test]

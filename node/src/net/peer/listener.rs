@@ -16,10 +16,10 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{
-    Shared,
+    PeerNetState,
     hello::{self, Caller, HelloError, ThisNode},
     log_limit::LogLimit,
-    proof::Secured,
+    proof::TlsFacts,
     secure::FIRST_BYTES,
     serving::{self, EndOfService},
     socket,
@@ -36,7 +36,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The parts that all accepted connections share.
 struct Port {
-    shared: Arc<Shared>,
+    shared: Arc<PeerNetState>,
     this: Arc<ThisNode>,
     workers: Option<WorkerPort>,
     log_limit: LogLimit,
@@ -45,7 +45,7 @@ struct Port {
 /// Accepts and serves connections until the net is closed.
 pub(super) async fn run(
     listener: TcpListener,
-    shared: Arc<Shared>,
+    shared: Arc<PeerNetState>,
     this: Arc<ThisNode>,
     workers: Option<WorkerPort>,
 ) {
@@ -132,7 +132,7 @@ async fn begin_with_peer(
 async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     mut socket: S,
     mut frames: Frames,
-    secured: Option<&Secured>,
+    secured: Option<&TlsFacts>,
     this: &ThisNode,
     address: &str,
     log_limit: &LogLimit,

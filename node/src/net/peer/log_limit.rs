@@ -9,11 +9,11 @@ use std::{
 const REPEAT_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
-pub(crate) struct LogLimit(Mutex<Option<Logged>>);
+pub(crate) struct LogLimit(Mutex<Option<LastLogLine>>);
 
 /// The last text in the log.
 #[derive(Debug)]
-struct Logged {
+struct LastLogLine {
     text: String,
     at: Instant,
     suppressed: u64,
@@ -32,7 +32,7 @@ impl LogLimit {
         }
         let same = last.as_ref().filter(|logged| logged.text == text);
         let suppressed = same.map_or(0, |logged| logged.suppressed);
-        *last = Some(Logged { text: text.to_owned(), at: now, suppressed: 0 });
+        *last = Some(LastLogLine { text: text.to_owned(), at: now, suppressed: 0 });
         Some(suppressed)
     }
 }

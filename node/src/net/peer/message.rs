@@ -6,7 +6,7 @@
 use std::{fmt, sync::Arc};
 
 use capstan_model::{cluster::members::InvitationId, ids::NodeId};
-use capstan_raft_store::peer::{Channel, Joined, PeerIdentity, PeerReply, PeerRequest};
+use capstan_raft_store::peer::{Channel, JoinResult, PeerIdentity, PeerReply, PeerRequest};
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncRead;
 
@@ -51,9 +51,9 @@ pub enum Message {
     /// The member knows the invitation.
     JoinProof { proof: [u8; 32] },
     /// The machine trusts the member from now on.
-    JoinRequest(Applicant),
+    JoinRequest(JoinApplicant),
     /// The machine is a member. The connection ends.
-    Joined(Joined),
+    Joined(JoinResult),
     /// Comes instead of a hello on an encrypted connection: the cluster has removed the node that dialled.
     Removed {
         /// With the remedy.
@@ -92,7 +92,7 @@ pub struct Hello2 {
 
 /// A machine that wants to become a member.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applicant {
+pub struct JoinApplicant {
     /// That of the invitation.
     pub secret: [u8; 16],
     /// `host:port` at which it will listen to its peers.
@@ -102,7 +102,7 @@ pub struct Applicant {
 }
 
 /// The secret stays out of logs.
-impl fmt::Debug for Applicant {
+impl fmt::Debug for JoinApplicant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Applicant({}, version {})", self.address, self.newest)
     }
@@ -286,9 +286,10 @@ mod tests {
         let proven = Hello2 { proof: Some([9; 32]), ..hello.clone() };
         let start = [0, 4, 1, 0, 1, 3, 2, 4, 2, 5, 6, 1, 2, 3, b'a', b':', b'1'];
         let invitation = InvitationId([8; 8]);
-        let applicant = Applicant { secret: [7; 16], address: "a:1".into(), newest: 2 };
+        let applicant = JoinApplicant { secret: [7; 16], address: "a:1".into(), newest: 2 };
         let member = KnownPeer { node: NodeId(1), key: Some(KeyHash([6; 32])), address: "b:2".into() };
-        let joined = Joined { cluster: ClusterId(3), node: NodeId(4), peers: vec![member], learner: true };
+        let joined =
+            JoinResult { cluster: ClusterId(3), node: NodeId(4), peers: vec![member], learner: true };
         check(&[
             (Message::Hello2(hello.into()), &[&start[..], &[0]].concat()),
             (Message::Hello2(proven.into()), &[&start[..], &[1], &[9; 32]].concat()),
@@ -312,7 +313,7 @@ mod tests {
 
     #[test]
     fn the_secret_of_an_invitation_is_never_shown() {
-        let applicant = Applicant { secret: [0xab; 16], address: "a:1".into(), newest: 2 };
+        let applicant = JoinApplicant { secret: [0xab; 16], address: "a:1".into(), newest: 2 };
         let text = format!("{:?}", Message::JoinRequest(applicant));
         assert!(text.contains("a:1") && !text.contains("171") && !text.contains("ab"), "{text}");
     }

@@ -54,7 +54,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 pub(crate) use self::dialer::METRICS;
 use self::{
     hello::ThisNode,
-    link::{Link, Needs},
+    link::{DialNeed, Link},
     secure::Tls,
     workers::WorkerPort,
 };
@@ -62,7 +62,7 @@ use crate::net::tls::NodeKey;
 
 /// The connections of one node.
 #[derive(Clone)]
-pub struct PeerNet(Arc<Shared>);
+pub struct PeerNet(Arc<PeerNetState>);
 
 pub struct PeerNetOptions {
     /// The key that this node shows.
@@ -79,7 +79,7 @@ pub struct PeerNetOptions {
     pub invitation: Option<JoinToken>,
 }
 
-struct Shared {
+struct PeerNetState {
     tls: Tls,
     dial: BTreeMap<NodeId, String>,
     secret: Option<String>,
@@ -103,7 +103,7 @@ impl PeerNet {
     /// Outside a tokio runtime.
     pub fn new(options: PeerNetOptions) -> Self {
         let PeerNetOptions { key, dial, secret, address, newest, invitation } = options;
-        Self(Arc::new(Shared {
+        Self(Arc::new(PeerNetState {
             tls: Tls::new(&key),
             dial,
             secret,
@@ -157,7 +157,7 @@ impl Drop for BeforeServing {
     }
 }
 
-impl Shared {
+impl PeerNetState {
     /// This node, with the service that knows its identity.
     fn introduced_by(&self, service: Arc<dyn PeerService>) -> Arc<ThisNode> {
         Arc::new(ThisNode {
@@ -175,11 +175,11 @@ impl Shared {
         channel: Channel,
         request: PeerRequest,
         deadline: Duration,
-    ) -> Result<link::Ticket, PeerError> {
+    ) -> Result<link::CallHandle, PeerError> {
         let this = self.running().map_err(|reason| PeerError::Unreachable { node: to, reason })?;
         let link = self.link(to, channel);
         let (ticket, needs) = link.start(request, deadline)?;
-        if needs == Needs::Dialler {
+        if needs == DialNeed::Dialler {
             self.runtime.spawn(dialer::run(link, Arc::clone(self), this));
         }
         Ok(ticket)
@@ -238,8 +238,8 @@ impl Transport for PeerNet {
     }
 
     fn before_serving(&self, this: Arc<dyn PeerService>) -> Option<Arc<dyn Transport>> {
-        let Shared { tls, dial, secret, address, newest, invitation, closing, runtime, .. } = &*self.0;
-        let net = PeerNet(Arc::new(Shared {
+        let PeerNetState { tls, dial, secret, address, newest, invitation, closing, runtime, .. } = &*self.0;
+        let net = PeerNet(Arc::new(PeerNetState {
             tls: tls.clone(),
             dial: dial.clone(),
             secret: secret.clone(),

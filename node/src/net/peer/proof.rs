@@ -8,33 +8,33 @@ use ring::hmac::{self, HMAC_SHA256};
 
 /// An end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub enum ConnectionSide {
     Dialling = 1,
     Dialled = 2,
 }
 
 /// The facts that TLS has proved about a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Secured {
+pub struct TlsFacts {
     /// The key of the other end.
     pub peer: KeyHash,
     /// Secret bits that only the two ends can derive from the handshake.
     pub exported: [u8; 32],
 }
 
-impl Secured {
+impl TlsFacts {
     /// Proves that `side` knows `secret`.
-    pub fn prove(&self, secret: &[u8], side: Side) -> [u8; 32] {
+    pub fn prove(&self, secret: &[u8], side: ConnectionSide) -> [u8; 32] {
         let tag = hmac::sign(&hmac::Key::new(HMAC_SHA256, secret), &self.statement(side));
         tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 
     /// Whether `proof` is that of `side`. Takes the same time for every wrong proof.
-    pub fn is_proof(&self, proof: &[u8; 32], secret: &[u8], side: Side) -> bool {
+    pub fn is_proof(&self, proof: &[u8; 32], secret: &[u8], side: ConnectionSide) -> bool {
         hmac::verify(&hmac::Key::new(HMAC_SHA256, secret), &self.statement(side), proof).is_ok()
     }
 
-    fn statement(&self, side: Side) -> [u8; 33] {
+    fn statement(&self, side: ConnectionSide) -> [u8; 33] {
         let mut statement = [side as u8; 33];
         statement[1..].copy_from_slice(&self.exported);
         statement
@@ -47,12 +47,15 @@ mod tests {
 
     #[test]
     fn a_proof_holds_for_one_secret_one_side_and_one_connection() {
-        let here = Secured { peer: KeyHash([1; 32]), exported: [2; 32] };
-        let elsewhere = Secured { exported: [3; 32], ..here.clone() };
-        let proof = here.prove(b"secret", Side::Dialling);
-        assert!(here.is_proof(&proof, b"secret", Side::Dialling));
-        assert!(!here.is_proof(&proof, b"guess", Side::Dialling));
-        assert!(!here.is_proof(&proof, b"secret", Side::Dialled), "sent back by the other end");
-        assert!(!elsewhere.is_proof(&proof, b"secret", Side::Dialling), "passed on by somebody between");
+        let here = TlsFacts { peer: KeyHash([1; 32]), exported: [2; 32] };
+        let elsewhere = TlsFacts { exported: [3; 32], ..here.clone() };
+        let proof = here.prove(b"secret", ConnectionSide::Dialling);
+        assert!(here.is_proof(&proof, b"secret", ConnectionSide::Dialling));
+        assert!(!here.is_proof(&proof, b"guess", ConnectionSide::Dialling));
+        assert!(!here.is_proof(&proof, b"secret", ConnectionSide::Dialled), "sent back by the other end");
+        assert!(
+            !elsewhere.is_proof(&proof, b"secret", ConnectionSide::Dialling),
+            "passed on by somebody between"
+        );
     }
 }

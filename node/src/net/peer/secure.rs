@@ -42,7 +42,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use super::proof::Secured;
+use super::proof::TlsFacts;
 use crate::net::tls::{self, NodeKey};
 
 /// Every TLS connection begins with these bytes. A plain hello has less than 64 KiB, so its third byte is 0.
@@ -56,9 +56,9 @@ const READ_BYTES: usize = 32 * 1024;
 const EXPORTED_FOR: &[u8] = b"EXPORTER-capstan-proof";
 
 /// The end that has dialled.
-pub(super) type Dialling = client::TlsStream<BufReader<TcpStream>>;
+pub(super) type ClientTlsStream = client::TlsStream<BufReader<TcpStream>>;
 /// The end that was dialled. [`FIRST_BYTES`] are read from memory again.
-pub(super) type Dialled =
+pub(super) type ServerTlsStream =
     server::TlsStream<Join<BufReader<Chain<Cursor<[u8; 3]>, OwnedReadHalf>>, OwnedWriteHalf>>;
 
 /// Encrypts the connections of one node.
@@ -101,7 +101,7 @@ impl Tls {
     ///
     /// # Errors
     /// The other end refuses, closes the connection or is silent.
-    pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<(Dialling, Secured)> {
+    pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<(ClientTlsStream, TlsFacts)> {
         self.connect_on(BufReader::with_capacity(READ_BYTES, tcp)).await
     }
 
@@ -109,7 +109,7 @@ impl Tls {
     pub(super) async fn connect_on<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
-    ) -> io::Result<(client::TlsStream<S>, Secured)> {
+    ) -> io::Result<(client::TlsStream<S>, TlsFacts)> {
         // rustls wants a name, and neither sends nor checks it.
         let nobody = ServerName::from(Ipv4Addr::UNSPECIFIED);
         let handshake = self.connector.connect(nobody, stream);
@@ -122,7 +122,7 @@ impl Tls {
     ///
     /// # Errors
     /// The other end refuses, closes the connection or is silent.
-    pub(super) async fn accept(&self, tcp: TcpStream) -> io::Result<(Dialled, Secured)> {
+    pub(super) async fn accept(&self, tcp: TcpStream) -> io::Result<(ServerTlsStream, TlsFacts)> {
         let (read, write) = tcp.into_split();
         let read = BufReader::with_capacity(READ_BYTES, Cursor::new(FIRST_BYTES).chain(read));
         self.accept_on(join(read, write)).await
@@ -132,7 +132,7 @@ impl Tls {
     pub(super) async fn accept_on<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
-    ) -> io::Result<(server::TlsStream<S>, Secured)> {
+    ) -> io::Result<(server::TlsStream<S>, TlsFacts)> {
         let handshake = self.acceptor.accept(stream);
         let socket = timeout(PATIENCE, handshake).await.map_err(too_late)??;
         let secured = secured(socket.get_ref().1)?;
@@ -145,12 +145,12 @@ fn too_late(_: Elapsed) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, reason)
 }
 
-fn secured<D>(session: &ConnectionCommon<D>) -> io::Result<Secured> {
+fn secured<D>(session: &ConnectionCommon<D>) -> io::Result<TlsFacts> {
     let key = session.peer_certificates().and_then(<[_]>::first);
     let key = key.ok_or_else(|| io::Error::other("the other end has shown no key"))?;
     let exported =
         session.export_keying_material([0_u8; 32], EXPORTED_FOR, None).map_err(io::Error::other)?;
-    Ok(Secured { peer: tls::hash_of(key), exported })
+    Ok(TlsFacts { peer: tls::hash_of(key), exported })
 }
 
 /// Accepts every P-256 key whose private half the other end has.
@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     /// The results of a handshake: that of the client, and that of the server.
-    async fn handshake(client: &TlsConnector, server: &Tls) -> (io::Result<Secured>, io::Result<Secured>) {
+    async fn handshake(client: &TlsConnector, server: &Tls) -> (io::Result<TlsFacts>, io::Result<TlsFacts>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let dialling = async {
             let tcp = TcpStream::connect(listener.local_addr().unwrap()).await?;

@@ -29,7 +29,7 @@ use super::{
     message::{Message, PeerMessage},
 };
 use crate::net::{
-    exchange::{Broken, exchange},
+    exchange::{ConnectionError, exchange},
     frame::{self, Frames},
 };
 
@@ -44,7 +44,7 @@ const ADMITTED_FOR: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EndOfService {
     #[error(transparent)]
-    Broken(#[from] Broken),
+    Broken(#[from] ConnectionError),
     #[error("the peer refused this node: {reason}")]
     RefusedByPeer { reason: String },
     #[error("this node no longer serves the peer: {reason}")]
@@ -54,7 +54,7 @@ pub(super) enum EndOfService {
 }
 
 /// The result of a handler.
-struct Served {
+struct HandlerResult {
     id: u64,
     until: Instant,
     outcome: Result<PeerReply, Box<dyn Any + Send>>,
@@ -74,11 +74,9 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let admit = || this.admit(peer);
     let handle = |id: u64, deadline_ms: u32, request: PeerRequest| {
         let until = Instant::now() + Duration::from_millis(u64::from(deadline_ms));
-        AssertUnwindSafe(this.service.handle(from, request)).catch_unwind().map(move |outcome| Served {
-            id,
-            until,
-            outcome,
-        })
+        AssertUnwindSafe(this.service.handle(from, request))
+            .catch_unwind()
+            .map(move |outcome| HandlerResult { id, until, outcome })
     };
     let end = serve_calls(&mut socket, &mut frames, &mut out, &mut running, admit, handle).await;
     if !running.is_empty() {
@@ -96,7 +94,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     end
 }
 
-async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Served> + Unpin>(
+async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = HandlerResult> + Unpin>(
     socket: &mut S,
     frames: &mut Frames,
     out: &mut BytesMut,
@@ -107,7 +105,7 @@ async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Serve
     let mut admitted = Instant::now();
     loop {
         while running.len() < RUNNING_MAX && out.len() < UNWRITTEN_BYTES_MAX {
-            let Some(PeerMessage::V1(message)) = frames.take().map_err(Broken::Read)? else { break };
+            let Some(PeerMessage::V1(message)) = frames.take().map_err(ConnectionError::Read)? else { break };
             let (id, deadline_ms, request) = match message {
                 Message::Call { id, deadline_ms, request } => (id, deadline_ms, request),
                 // The peer checks the hello of this node only after this node has accepted its own.
@@ -138,8 +136,8 @@ async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Serve
 }
 
 /// Appends the reply, unless its caller has given up by now.
-fn encode(served: Served, out: &mut BytesMut) {
-    let Served { id, until, outcome } = served;
+fn encode(served: HandlerResult, out: &mut BytesMut) {
+    let HandlerResult { id, until, outcome } = served;
     if Instant::now() >= until {
         return;
     }

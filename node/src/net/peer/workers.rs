@@ -11,7 +11,7 @@ use capstan_model::{
     ids::NodeId,
     machine::versions,
 };
-use capstan_raft_store::{handle::ClusterHandle, peer::Joined};
+use capstan_raft_store::{handle::ClusterHandle, peer::JoinResult};
 use futures::future::{BoxFuture, FutureExt};
 use rand::seq::SliceRandom;
 use tokio::{io::AsyncWriteExt, net::TcpStream, sync::Semaphore, time::timeout};
@@ -23,7 +23,7 @@ use super::{
     hello::{HelloError, receive, refuse},
     join::{self, AttemptError, JoinError},
     message::{Message, WorkerApplicant},
-    proof::Secured,
+    proof::TlsFacts,
     secure::Tls,
 };
 use crate::net::{
@@ -60,7 +60,7 @@ impl TlsDialer {
     ///
     /// # Errors
     /// No address of the token has a server that accepts this machine.
-    pub async fn join(&self, token: &JoinToken, name: &str) -> Result<(Joined, IpAddr), JoinError> {
+    pub async fn join(&self, token: &JoinToken, name: &str) -> Result<(JoinResult, IpAddr), JoinError> {
         let mut addresses = token.addresses.clone();
         // Thousands of machines may have the same token.
         addresses.shuffle(&mut rand::rng());
@@ -73,7 +73,7 @@ impl TlsDialer {
         address: String,
         token: &JoinToken,
         node: NodeId,
-    ) -> Result<Joined, JoinError> {
+    ) -> Result<JoinResult, JoinError> {
         let asked = self.apply(address.clone(), token, "", Some(node)).await;
         asked.map(|(joined, _)| joined).map_err(|error| match error {
             AttemptError::Refused { reason } => JoinError::Refused { address, reason },
@@ -87,7 +87,7 @@ impl TlsDialer {
         token: &JoinToken,
         name: &str,
         known_as: Option<NodeId>,
-    ) -> Result<(Joined, IpAddr), AttemptError> {
+    ) -> Result<(JoinResult, IpAddr), AttemptError> {
         let (mut socket, secured) = self.connect(&address, JOIN).await?;
         let local = socket.get_ref().0.local_addr().map_err(HelloError::Unsent)?;
         let applicant =
@@ -100,7 +100,7 @@ impl TlsDialer {
         &self,
         address: &str,
         purpose: [u8; 3],
-    ) -> Result<(client::TlsStream<TcpStream>, Secured), ConnectError> {
+    ) -> Result<(client::TlsStream<TcpStream>, TlsFacts), ConnectError> {
         let mut tcp = connect::plain(address).await?;
         let handshake = async {
             tcp.write_all(&purpose).await?;
@@ -166,7 +166,7 @@ impl WorkerPort {
     async fn admit(
         &self,
         mut socket: Box<server::TlsStream<TcpStream>>,
-        secured: &Secured,
+        secured: &TlsFacts,
     ) -> Result<NodeId, HelloError> {
         let (socket, mut frames) = (&mut socket, Frames::default());
         let Message::Join { invitation } = receive(socket, &mut frames).await? else {

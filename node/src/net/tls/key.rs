@@ -6,7 +6,7 @@
 use std::{fmt, fs, io, path::Path, sync::Arc};
 
 use capstan_model::cluster::members::KeyHash;
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 use ring::{
     digest::{SHA256, digest},
     rand::SystemRandom,
@@ -104,7 +104,7 @@ pub(crate) fn hash_of(public_key: &[u8]) -> KeyHash {
 /// Writes the file in one step, readable by this user alone. It survives a power cut.
 fn write(data: &Path, pkcs8: &[u8]) -> io::Result<()> {
     fs::create_dir_all(data)?;
-    Draft::create(data.join(PART), 0o600, pkcs8)?.commit(&data.join(FILE))
+    DraftFile::create(data.join(PART), 0o600, pkcs8)?.commit(&data.join(FILE))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use capstan_model::{
 };
 use capstan_raft_store::{
     handle::{ClusterHandle, Consistency, ProposeOptions},
-    peer::{JoinRefusal, Joined},
+    peer::{JoinRefusal, JoinResult},
 };
 
 /// A machine that asks to become a worker.
@@ -44,7 +44,7 @@ pub fn invitation(cluster: &ClusterHandle, id: InvitationId) -> Result<SecretHas
 ///
 /// # Errors
 /// The cluster refuses the machine, or cannot decide at present.
-pub async fn admit(cluster: &ClusterHandle, application: Application) -> Result<Joined, JoinRefusal> {
+pub async fn admit(cluster: &ClusterHandle, application: Application) -> Result<JoinResult, JoinRefusal> {
     let Application { invitation, hash, key, name, newest, known_as } = application;
     let node = match known_as {
         Some(node) => recognise(cluster, node, key).await?,
@@ -59,7 +59,7 @@ pub async fn admit(cluster: &ClusterHandle, application: Application) -> Result<
     };
     let unfounded = || JoinRefusal::Passing("the cluster is not bootstrapped yet".to_owned());
     let id = cluster.cluster_id().ok_or_else(unfounded)?;
-    Ok(Joined { cluster: id, node, peers: cluster.list_members(), learner: false })
+    Ok(JoinResult { cluster: id, node, peers: cluster.list_members(), learner: false })
 }
 
 /// Checks that `node` is a worker with this key.

@@ -13,7 +13,7 @@ use std::{
 };
 
 use capstan_raft_store::{
-    entry_log::{Beginning, EncodedEntries, EntryReader},
+    entry_log::{EncodedEntries, EntryReader, FileHeader},
     handle::ClusterHandle,
 };
 use tokio::{
@@ -22,12 +22,12 @@ use tokio::{
 };
 use tracing::warn;
 
-use super::{Backups, folder::Folder};
+use super::{Backups, folder::BackupDirectory};
 
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Changes {
-    folder: Folder,
+    folder: BackupDirectory,
     cluster: ClusterHandle,
     backups: Backups,
     /// The last entry in the files.
@@ -44,7 +44,7 @@ struct OpenLog {
 
 impl OpenLog {
     /// Begins a file. It replaces one of the same name, which an interrupted attempt has left.
-    fn begin(folder: &Folder, beginning: Beginning) -> io::Result<Self> {
+    fn begin(folder: &BackupDirectory, beginning: FileHeader) -> io::Result<Self> {
         let path = folder.log(beginning.after);
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
         file.write_all(&beginning.encode())?;
@@ -63,7 +63,7 @@ impl OpenLog {
 }
 
 impl Changes {
-    pub(super) fn new(folder: Folder, cluster: ClusterHandle, backups: Backups) -> Self {
+    pub(super) fn new(folder: BackupDirectory, cluster: ClusterHandle, backups: Backups) -> Self {
         Self { folder, cluster, backups, last: 0, open: None }
     }
 
@@ -140,7 +140,7 @@ impl Changes {
         let written = spawn_blocking(move || {
             let mut open = match open {
                 Some(open) => open,
-                None => OpenLog::begin(&folder, Beginning { cluster, after })?,
+                None => OpenLog::begin(&folder, FileHeader { cluster, after })?,
             };
             open.file.write_all(&entries.bytes)?;
             open.file.sync_data()?;
@@ -184,8 +184,8 @@ mod tests {
     #[test]
     fn a_file_without_a_whole_entry_begins_again() {
         let directory = tempfile::tempdir().unwrap();
-        let folder = Folder::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
-        let beginning = Beginning { cluster: ClusterId(1), after: 7 };
+        let folder = BackupDirectory::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
+        let beginning = FileHeader { cluster: ClusterId(1), after: 7 };
         let path = folder.log(7);
         for end in [&b""[..], b"\x07\0\0", b"\x01\0\0\0x", b"\0\0\0\0\0\0"] {
             OpenLog::begin(&folder, beginning).unwrap().file.write_all(end).unwrap();
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn a_file_that_another_program_has_taken_away_is_noticed() {
         let directory = tempfile::tempdir().unwrap();
-        let folder = Folder::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
+        let folder = BackupDirectory::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
         let changes: [fn(&mut OpenLog) -> io::Result<()>; 5] = [
             |open| fs::remove_file(&open.path),
             |open| fs::rename(&open.path, open.path.with_extension("1")),
@@ -213,7 +213,7 @@ mod tests {
             |open| fs::write(&open.path, "").and_then(|()| open.file.write_all(b"more")),
         ];
         for (number, change) in changes.into_iter().enumerate() {
-            let mut open = OpenLog::begin(&folder, Beginning { cluster: ClusterId(1), after: 7 }).unwrap();
+            let mut open = OpenLog::begin(&folder, FileHeader { cluster: ClusterId(1), after: 7 }).unwrap();
             assert!(open.is_in_place().unwrap());
             change(&mut open).unwrap();
             assert!(!open.is_in_place().unwrap_or(false), "{number}");

@@ -20,13 +20,13 @@ use super::{BACKUP, LOG};
 const PART: &str = "part";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Folder {
+pub(super) struct BackupDirectory {
     path: PathBuf,
     /// The beginning of all names: `capstan-4c532f13-node-3-`.
     owner: String,
 }
 
-impl Folder {
+impl BackupDirectory {
     pub(super) fn new(path: PathBuf, cluster: ClusterId, node: NodeId) -> Self {
         Self { path, owner: format!("capstan-{}-node-{node}-", cluster.short()) }
     }
@@ -108,7 +108,7 @@ fn oldest_index(backups: &[(Timestamp, PathBuf)], now: Timestamp) -> io::Result<
     let from_the_future = backups.iter().take_while(|(made_at, _)| *made_at > now).count();
     let mut oldest: Option<u64> = None;
     for (_, path) in backups.iter().take(from_the_future + 1) {
-        let backup = capstan_backup::Reader::new(File::open(path)?).map_err(io::Error::other)?;
+        let backup = capstan_backup::BackupReader::new(File::open(path)?).map_err(io::Error::other)?;
         let index = backup.header().index;
         oldest = Some(oldest.map_or(index, |oldest| oldest.min(index)));
     }
@@ -136,8 +136,8 @@ mod tests {
 
     const TIME: Timestamp = Timestamp(1_797_595_500_000_000_000);
 
-    fn folder(path: PathBuf) -> Folder {
-        Folder::new(path, ClusterId(0x4c53_2f13 << 96), NodeId(3))
+    fn folder(path: PathBuf) -> BackupDirectory {
+        BackupDirectory::new(path, ClusterId(0x4c53_2f13 << 96), NodeId(3))
     }
 
     #[test]
@@ -153,7 +153,8 @@ mod tests {
     async fn only_own_files_are_found() {
         let directory = tempfile::tempdir().unwrap();
         let own = folder(directory.path().to_owned());
-        let other = Folder::new(directory.path().to_owned(), ClusterId(0x4c53_2f13 << 96), NodeId(33));
+        let other =
+            BackupDirectory::new(directory.path().to_owned(), ClusterId(0x4c53_2f13 << 96), NodeId(33));
         for path in [own.backup(TIME), other.backup(TIME), own.log(5), other.log(6), own.part()] {
             fs::write(path, "").unwrap();
         }

@@ -29,7 +29,7 @@ use tokio::{
 use tracing::{info, warn};
 
 pub(super) use self::folder::first_needed;
-use self::{changes::Changes, folder::Folder};
+use self::{changes::Changes, folder::BackupDirectory};
 use crate::{actors::BackupFirst, config::BackupSettings, os::clock::SystemClock};
 
 const AGE: Metric = Metric::gauge(
@@ -192,17 +192,17 @@ impl Backups {
     }
 
     /// The files of this node, once it has a cluster.
-    async fn folder_of(&self, cluster: &ClusterHandle) -> Folder {
+    async fn folder_of(&self, cluster: &ClusterHandle) -> BackupDirectory {
         loop {
             if let Some(id) = cluster.cluster_id() {
-                return Folder::new(self.directory().to_owned(), id, cluster.node_id());
+                return BackupDirectory::new(self.directory().to_owned(), id, cluster.node_id());
             }
             sleep(LOOK_EVERY).await;
         }
     }
 
     /// The time until the next backup. The last one may be that of an earlier start.
-    async fn until_due(&self, folder: &Folder) -> Duration {
+    async fn until_due(&self, folder: &BackupDirectory) -> Duration {
         let backups = folder.clone().backups().await.unwrap_or_default();
         let now = SystemClock.wall();
         let Some(newest) = backups.into_keys().rfind(|made_at| *made_at <= now) else {

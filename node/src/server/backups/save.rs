@@ -9,14 +9,14 @@ use std::{
 use bytes::Bytes;
 use capstan_backup::{BackupError, Header, verify};
 use capstan_model::{secrets::Key, time::Timestamp};
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 use capstan_raft_store::{
     backup::{Backup, BackupFailure},
     handle::{ClusterHandle, Consistency},
 };
 use tokio::{sync::mpsc::Receiver, task::spawn_blocking};
 
-use super::folder::Folder;
+use super::folder::BackupDirectory;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SaveError {
@@ -33,7 +33,7 @@ pub(super) enum SaveError {
 pub(super) async fn save(
     cluster: &ClusterHandle,
     keys: impl Future<Output = Vec<Key>>,
-    folder: &Folder,
+    folder: &BackupDirectory,
     now: Timestamp,
 ) -> Result<Header, SaveError> {
     // This comes before the snapshot, which is expensive, and useless if the directory takes no file.
@@ -47,7 +47,11 @@ pub(super) async fn save(
     Ok(header)
 }
 
-fn write(folder: &Folder, pieces: Receiver<io::Result<Bytes>>, now: Timestamp) -> Result<(), SaveError> {
+fn write(
+    folder: &BackupDirectory,
+    pieces: Receiver<io::Result<Bytes>>,
+    now: Timestamp,
+) -> Result<(), SaveError> {
     let (part, path) = (folder.part(), folder.backup(now));
     let unwritable = |source| SaveError::Write { path: part.clone(), source };
     let draft = write_part(&part, pieces).map_err(unwritable)?;
@@ -57,11 +61,11 @@ fn write(folder: &Folder, pieces: Receiver<io::Result<Bytes>>, now: Timestamp) -
 }
 
 /// A backup is as secret as the data directory.
-fn open_part(path: &Path) -> io::Result<Draft> {
-    Draft::create(path.to_owned(), 0o600, &[])
+fn open_part(path: &Path) -> io::Result<DraftFile> {
+    DraftFile::create(path.to_owned(), 0o600, &[])
 }
 
-fn write_part(path: &Path, mut pieces: Receiver<io::Result<Bytes>>) -> io::Result<Draft> {
+fn write_part(path: &Path, mut pieces: Receiver<io::Result<Bytes>>) -> io::Result<DraftFile> {
     let mut draft = open_part(path)?;
     while let Some(piece) = pieces.blocking_recv() {
         draft.file.write_all(&piece?)?;
@@ -89,7 +93,7 @@ mod tests {
     #[test]
     fn only_a_verified_backup_gets_its_name() {
         let directory = tempfile::tempdir().unwrap();
-        let folder = Folder::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
+        let folder = BackupDirectory::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
         let unusable = write(&folder, pieces([Ok("CAPSTAN"), Ok(" BACKUP 1\n")]), Timestamp::ZERO);
         assert!(matches!(unusable, Err(SaveError::Unusable(_))), "{unusable:?}");
         let broken = write(&folder, pieces([Ok("CAPSTAN"), Err(io::Error::other("x"))]), Timestamp::ZERO);

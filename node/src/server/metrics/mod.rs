@@ -13,7 +13,7 @@ use capstan_api::{
 };
 use capstan_model::{
     machine::state::State,
-    processes::lrp::cell::{Cell, Used},
+    processes::lrp::cell::{Cell, UsedResources},
 };
 use capstan_raft_store::{
     engine::{EngineKind, FsyncMetrics},
@@ -170,21 +170,21 @@ fn sample_tasks(state: &State) {
 
 /// The sums over all cells in one state.
 #[derive(Default)]
-struct Together {
+struct CellTotals {
     cells: u64,
-    capacity: Used,
-    used: Used,
+    capacity: UsedResources,
+    used: UsedResources,
 }
 
 fn sample_cells(state: &State) {
-    let (mut open, mut silent, mut evacuating) = <(Together, Together, Together)>::default();
+    let (mut open, mut silent, mut evacuating) = <(CellTotals, CellTotals, CellTotals)>::default();
     for (_, cell) in state.lrps.cells() {
         let together = match cell {
             Cell { silent: true, .. } => &mut silent,
             Cell { evacuating: true, .. } => &mut evacuating,
             Cell { .. } => &mut open,
         };
-        let capacity = Used {
+        let capacity = UsedResources {
             memory_mb: cell.capacity.memory_mb.into(),
             disk_mb: cell.capacity.disk_mb.into(),
             containers: cell.capacity.containers.into(),
@@ -207,7 +207,7 @@ fn sample_cells(state: &State) {
 mod tests {
     use std::{collections::BTreeSet, fs, io::Write, path::Path};
 
-    use capstan_api::metrics::Kind;
+    use capstan_api::metrics::MetricKind;
     use goldenfile::Mint;
 
     use super::*;
@@ -222,9 +222,9 @@ those that deserve an alarm.
     fn table<'a>(title: &str, metrics: impl Iterator<Item = &'a Metric>) -> String {
         let rows = metrics.map(|Metric { name, kind, labels, help }| {
             let kind = match kind {
-                Kind::Counter => "counter",
-                Kind::Gauge => "gauge",
-                Kind::Histogram => "histogram",
+                MetricKind::Counter => "counter",
+                MetricKind::Gauge => "gauge",
+                MetricKind::Histogram => "histogram",
             };
             format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", "))
         });

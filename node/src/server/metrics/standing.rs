@@ -9,7 +9,7 @@ use capstan_api::{
 use capstan_client::cluster::WorkerHealth;
 use capstan_model::{
     cluster::members::SERVERS_MAX,
-    machine::{budget::Part, state::State},
+    machine::{budget::StatePart, state::State},
     requests::request::RequestState,
 };
 use capstan_raft_store::{
@@ -178,7 +178,7 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     flag(HELD, state.is_held());
     flag(AUTH, state.auth.policy().required);
     UNCONFINED.as_gauge(&[]).set(state.auth.unconfined_tokens().count() as f64);
-    for part in Part::ALL {
+    for part in StatePart::ALL {
         STATE.as_gauge(&[part.name()]).set(state.usage().of(part) as f64);
     }
     if let Some(budget) = state.budget() {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use capstan_model::{
-    failpoint, ids::Incarnation, ingress::PROXY, machine::state::State, placement::assignment::Report,
+    failpoint, ids::Incarnation, ingress::PROXY, machine::state::State, placement::assignment::HostReport,
     processes::lrp::convergence::outlasts_drain, sometimes,
 };
 use capstan_raft_store::handle::ClusterHandle;
@@ -11,7 +11,7 @@ use futures::TryFutureExt;
 use tokio::{sync::watch, time::timeout};
 use tracing::{info, warn};
 
-use crate::net::link::{self, Link, LinkError, Reported};
+use crate::net::link::{self, Link, LinkError, ReportOutcome};
 
 /// Time for an announcement that this node leaves or restarts. The last node to stop has no leader that could
 /// take it.
@@ -61,18 +61,18 @@ pub async fn as_worker(link: &dyn Link, restarts: bool, unacknowledged: impl Fut
 }
 
 /// Announces that this node leaves, and waits until its work is `handed_over`.
-async fn hand_over<F: Future<Output = Result<Reported, LinkError>>>(
+async fn hand_over<F: Future<Output = Result<ReportOutcome, LinkError>>>(
     restarts: bool,
     may_keep_steps: impl Fn() -> bool,
-    send: impl Fn(Report) -> F,
+    send: impl Fn(HostReport) -> F,
     handed_over: impl Future<Output = ()>,
     unacknowledged: impl Future<Output = ()>,
 ) {
     let late = |_| LinkError::Timeout(ANNOUNCEMENT);
     // This announcement comes first, because the cluster moves the instances of a leaving node.
     if restarts {
-        match timeout(ANNOUNCEMENT, send(Report::Away)).await.map_err(late).flatten() {
-            Ok(Reported::Accepted) => {}
+        match timeout(ANNOUNCEMENT, send(HostReport::Away)).await.map_err(late).flatten() {
+            Ok(ReportOutcome::Accepted) => {}
             Ok(refused) => {
                 let rejection = refused.refusal();
                 info!(rejection, "the cluster replaces the instances of this node while it restarts");
@@ -81,13 +81,14 @@ async fn hand_over<F: Future<Output = Result<Reported, LinkError>>>(
             Err(error) => return info!(%error, "cannot announce that this node restarts"),
         }
         if may_keep_steps()
-            && let Err(error) = timeout(ANNOUNCEMENT, send(Report::Restarting)).await.map_err(late).flatten()
+            && let Err(error) =
+                timeout(ANNOUNCEMENT, send(HostReport::Restarting)).await.map_err(late).flatten()
         {
             return info!(%error, "cannot announce that this node keeps its steps");
         }
         failpoint!("restart: away, not left");
     }
-    if let Err(error) = timeout(ANNOUNCEMENT, send(Report::Leaving)).await.map_err(late).flatten() {
+    if let Err(error) = timeout(ANNOUNCEMENT, send(HostReport::Leaving)).await.map_err(late).flatten() {
         return info!(%error, "cannot announce that this node leaves");
     }
     tokio::select! {

@@ -7,7 +7,7 @@
 
 use std::{convert::Infallible, io, os::unix::process::CommandExt, process::Command, time::Duration};
 
-use capstan_model::placement::assignment::Standing;
+use capstan_model::placement::assignment::IncarnationStatus;
 use capstan_raft_store::handle::ClusterHandle;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -18,7 +18,7 @@ pub async fn declared(cluster: ClusterHandle) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     loop {
         looks.tick().await;
-        if Standing::of(cluster.view().state(), me).is_lost {
+        if IncarnationStatus::of(cluster.view().state(), me).is_lost {
             return;
         }
     }

@@ -8,7 +8,7 @@ use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use super::stopping::Role;
 use crate::server::{
-    End,
+    ExitReason,
     error::ServerError,
     health::Health,
     open_node::{OpenNode, removal},
@@ -28,15 +28,15 @@ pub(crate) struct Server {
 }
 
 impl Role for Server {
-    async fn ended(&mut self) -> Result<End, ServerError> {
+    async fn ended(&mut self) -> Result<ExitReason, ServerError> {
         let cluster = &self.node.cluster;
         tokio::select! {
-            () = cluster.removed() => Ok(End::Removed),
+            () = cluster.removed() => Ok(ExitReason::Removed),
             reason = refused_as_removed(cluster) => Err(ServerError::Refused { reason }),
             // Its removal ends this incarnation too.
             () = lost::declared(cluster.clone()) => match removal(cluster) {
-                Some(_) => Ok(End::Removed),
-                None => Ok(End::Lost),
+                Some(_) => Ok(ExitReason::Removed),
+                None => Ok(ExitReason::Lost),
             },
             Ok(Err(error)) = &mut self.http => Err(error),
         }

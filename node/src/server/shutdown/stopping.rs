@@ -13,10 +13,10 @@ use super::signals::Stop;
 use crate::{
     config::EXIT_CONFIG,
     net::link::Link,
-    server::{End, actor_thread::ActorThread, error::ServerError},
+    server::{ExitReason, actor_thread::ActorThread, error::ServerError},
     work::{
         cell::CellTools,
-        executor::{ExecEvent, Executor, Standing, local::HostExecutor},
+        executor::{ExecEvent, Executor, ProcessStatus, local::HostExecutor},
     },
 };
 
@@ -47,7 +47,7 @@ async fn guardian_gone(mut events: broadcast::Receiver<ExecEvent>) {
 /// The steps of stopping in which servers and workers differ.
 pub(crate) trait Role {
     /// Waits until the cluster, or a part that only this kind of node has, ends the node.
-    async fn ended(&mut self) -> Result<End, ServerError>;
+    async fn ended(&mut self) -> Result<ExitReason, ServerError>;
 
     /// Whether the next incarnation of this node takes over the steps, instances and tasks of this one.
     fn keeps_instances(&self) -> bool;
@@ -68,7 +68,7 @@ pub(crate) trait Role {
 }
 
 /// A node that runs, with the parts that have to end in order.
-pub(crate) struct Running<R> {
+pub(crate) struct RunningNode<R> {
     pub(crate) role: R,
     pub(crate) link: Arc<dyn Link>,
     pub(crate) executor: Arc<HostExecutor>,
@@ -95,13 +95,13 @@ fn longest_pinned_stop(link: &dyn Link) -> Duration {
     Duration::from_millis(stops.map(|(after, within)| after.saturating_add(within)).max().unwrap_or_default())
 }
 
-impl<R: Role> Running<R> {
+impl<R: Role> RunningNode<R> {
     /// Runs until the node has a reason to stop, and stops it. Returns the reason.
-    pub(crate) async fn until_stopped(&mut self, stop: &mut Stop) -> Result<End, ServerError> {
+    pub(crate) async fn until_stopped(&mut self, stop: &mut Stop) -> Result<ExitReason, ServerError> {
         let reason = tokio::select! {
             request = stop.requested() => {
                 info!("stopping: {request}");
-                Ok(End::Stopped)
+                Ok(ExitReason::Stopped)
             }
             reason = self.role.ended() => reason,
             () = &mut self.guardian_end => Err(ServerError::Guardian),
@@ -113,26 +113,26 @@ impl<R: Role> Running<R> {
 
     /// Hands the work over if other nodes can still take it, and ends everything. If the node starts again
     /// soon, a guardian service keeps its instances and tasks.
-    async fn stop(&mut self, reason: &Result<End, ServerError>, stop: &mut Stop) {
+    async fn stop(&mut self, reason: &Result<ExitReason, ServerError>, stop: &mut Stop) {
         match reason {
-            Ok(End::Stopped) => {}
-            Ok(End::Lost) => {
+            Ok(ExitReason::Stopped) => {}
+            Ok(ExitReason::Lost) => {
                 warn!("the cluster has declared this node lost and given its work to others: restarting");
                 self.executor.await_successor().await;
             }
-            Ok(End::Removed) => warn!("this node was removed from its cluster: stopping"),
+            Ok(ExitReason::Removed) => warn!("this node was removed from its cluster: stopping"),
             Err(error) => error!("stopping: {error}"),
         }
         self.role.drain();
         match reason {
-            Ok(End::Stopped) => self.hand_over(stop).await,
+            Ok(ExitReason::Stopped) => self.hand_over(stop).await,
             // Other nodes run its work by now.
-            Ok(End::Lost) if self.role.keeps_instances() => self.executor.let_go(),
+            Ok(ExitReason::Lost) if self.role.keeps_instances() => self.executor.let_go(),
             // After a drain, its last instances may be within `stop.after`. Jobs would have to end at once.
-            Ok(End::Removed) if !self.runs_jobs().await => {
+            Ok(ExitReason::Removed) if !self.runs_jobs().await => {
                 stop_instances(self.cell.as_ref(), &*self.link).await;
             }
-            Ok(End::Lost | End::Removed) => drop(self.executor.shut_down().await),
+            Ok(ExitReason::Lost | ExitReason::Removed) => drop(self.executor.shut_down().await),
             Err(_) => {}
         }
         let keeps = starts_again(reason, stop) && self.role.keeps_instances();
@@ -144,7 +144,7 @@ impl<R: Role> Running<R> {
 
     async fn runs_jobs(&self) -> bool {
         let tries = self.executor.register().await.unwrap_or_default();
-        tries.iter().any(|registered| matches!(registered.standing, Standing::Running))
+        tries.iter().any(|registered| matches!(registered.standing, ProcessStatus::Running))
     }
 
     /// Hands the work over and stops the instances, until that is done or another request to stop arrives.
@@ -194,11 +194,11 @@ impl<R: Role> Running<R> {
 }
 
 /// Whether a supervisor, or the node itself, starts another incarnation soon.
-fn starts_again(reason: &Result<End, ServerError>, stop: &Stop) -> bool {
+fn starts_again(reason: &Result<ExitReason, ServerError>, stop: &Stop) -> bool {
     match reason {
-        Ok(End::Stopped) => stop.is_restart(),
-        Ok(End::Lost) => true,
-        Ok(End::Removed) => false,
+        Ok(ExitReason::Stopped) => stop.is_restart(),
+        Ok(ExitReason::Lost) => true,
+        Ok(ExitReason::Removed) => false,
         // Another start would fail in the same way.
         Err(error) => error.exit_code() != EXIT_CONFIG,
     }

@@ -11,7 +11,7 @@ use std::{
 use capstan_cli::ports::{SpecFile, SpecFiles};
 use capstan_formats::{
     spec,
-    text_file::{self, Malformed},
+    text_file::{self, ParseError},
 };
 use capstan_model::requests::{
     spec::{Finding, Specs},
@@ -21,7 +21,7 @@ use capstan_model::requests::{
 #[derive(Debug, thiserror::Error)]
 pub enum SpecsDirError {
     #[error(transparent)]
-    Unreadable(#[from] UnreadableFolder),
+    Unreadable(#[from] UnreadableDirectory),
     /// A spec is wrong, or a file cannot be read. Has all findings, warnings too.
     #[error("the request specs have errors:{}", listed(.0))]
     Wrong(Vec<Finding>),
@@ -29,7 +29,7 @@ pub enum SpecsDirError {
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {}: {source}", path.display())]
-pub struct UnreadableFolder {
+pub struct UnreadableDirectory {
     pub path: PathBuf,
     pub source: io::Error,
 }
@@ -83,7 +83,7 @@ fn check(files: &[SpecFile]) -> Result<Specs, Vec<Finding>> {
 ///
 /// # Errors
 /// A directory cannot be read.
-pub fn read(directory: &Path) -> Result<SpecFiles, UnreadableFolder> {
+pub fn read(directory: &Path) -> Result<SpecFiles, UnreadableDirectory> {
     let mut found = SpecFiles::default();
     let top = match (directory.is_file(), directory.parent().zip(directory.file_name())) {
         (true, Some((parent, name))) => {
@@ -99,16 +99,18 @@ pub fn read(directory: &Path) -> Result<SpecFiles, UnreadableFolder> {
 }
 
 /// Adds the files that specs in the steps format name. The linter reports those that are missing.
-fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableFolder> {
+fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
     let texts = found.files.iter().filter_map(|(path, text)| Some((path, text.as_ref().ok()?)));
     let mut left: BTreeSet<String> =
         texts.flat_map(|(path, text)| spec::steps::data_paths(path, text)).collect();
     let mut known: BTreeSet<String> = found.files.iter().map(|(path, _)| path.clone()).collect();
-    let inside =
-        top.join(".").canonicalize().map_err(|source| UnreadableFolder { path: top.to_owned(), source })?;
+    let inside = top
+        .join(".")
+        .canonicalize()
+        .map_err(|source| UnreadableDirectory { path: top.to_owned(), source })?;
     while let Some(named) = left.pop_first() {
         let path = top.join(&named);
-        let failed = |source| UnreadableFolder { path: path.clone(), source };
+        let failed = |source| UnreadableDirectory { path: path.clone(), source };
         let Ok(real) = path.canonicalize() else { continue };
         if known.len() > FILES_MAX {
             return Err(failed(io::Error::other(format!("the specs name more than {FILES_MAX} files"))));
@@ -116,7 +118,7 @@ fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableFolder> {
         } else if !real.starts_with(&inside) {
             found.files.push((
                 named,
-                Err(Malformed {
+                Err(ParseError {
                     at: None,
                     reason: "it is a link that leaves the directory; copy the file instead".to_owned(),
                 }),
@@ -138,8 +140,8 @@ fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableFolder> {
 }
 
 /// Adds the files of a directory; `within` is its path within the directory.
-fn collect(folder: &Path, within: &Path, found: &mut SpecFiles) -> Result<(), UnreadableFolder> {
-    let failed = |path: &Path, source| UnreadableFolder { path: path.to_owned(), source };
+fn collect(folder: &Path, within: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
+    let failed = |path: &Path, source| UnreadableDirectory { path: path.to_owned(), source };
     // Kubernetes mounts a volume with its files in a directory, a link `..data` to that directory, and links to
     // each file.
     let volume = folder.join("..data").canonicalize().ok().filter(|data| {
@@ -174,9 +176,9 @@ fn collect(folder: &Path, within: &Path, found: &mut SpecFiles) -> Result<(), Un
 }
 
 /// Reads a file to its end. Pipes and devices may have no end, so they are not opened.
-fn read_text(path: &Path) -> Result<String, Malformed> {
+fn read_text(path: &Path) -> Result<String, ParseError> {
     let bytes = read_bytes(path);
-    let bytes = bytes.map_err(|error| Malformed { at: None, reason: format!("cannot be read: {error}") })?;
+    let bytes = bytes.map_err(|error| ParseError { at: None, reason: format!("cannot be read: {error}") })?;
     text_file::decode(&bytes)
 }
 

@@ -32,7 +32,7 @@ use crate::{
 const INVITED: u32 = 6;
 const INVITED_SECS: u64 = 24 * 3_600;
 
-pub(crate) struct Founding {
+pub(crate) struct Bootstrap {
     pub(crate) data: PathBuf,
     /// `host:port` of this node for its peers.
     pub(crate) peer_address: String,
@@ -43,7 +43,7 @@ pub(crate) struct Founding {
 }
 
 /// The text for the operator.
-struct Founded<'a> {
+struct BootstrapNotice<'a> {
     cluster: ClusterId,
     authority: KeyHash,
     data: &'a Path,
@@ -53,7 +53,7 @@ struct Founded<'a> {
     invitation: Option<JoinToken>,
 }
 
-impl Founding {
+impl Bootstrap {
     /// Returns once callers must authenticate. Until then the node must serve none.
     pub(crate) async fn complete(self) -> Result<(), ServerError> {
         let (cluster, authority) = self.members().await;
@@ -63,7 +63,7 @@ impl Founding {
         commit(&self.cluster, |_| Command::Auth(AuthCommand::ChangePolicy(require.clone()))).await?;
         let invitation = if io::stdout().is_terminal() { Some(self.invite().await?) } else { None };
         directory::remove(&self.data, FOUNDING).map_err(in_data)?;
-        let founded = Founded {
+        let founded = BootstrapNotice {
             cluster,
             authority,
             data: &self.data,
@@ -119,7 +119,7 @@ impl Founding {
     }
 }
 
-impl Founded<'_> {
+impl BootstrapNotice<'_> {
     fn text(&self) -> String {
         let Self { cluster, authority, data, peer_address, http_address, invitation } = self;
         let host = host_of(peer_address).unwrap_or_else(|| (*peer_address).to_owned());
@@ -160,7 +160,7 @@ mod tests {
             addresses: vec!["10.0.0.11:8741".to_owned()],
             is_worker: false,
         };
-        let founded = |invitation: Option<JoinToken>| Founded {
+        let founded = |invitation: Option<JoinToken>| BootstrapNotice {
             cluster: ClusterId(0x4c53_2f13 << 96),
             authority: KeyHash([0x9f; 32]),
             data: Path::new("/var/lib/capstan"),

@@ -14,7 +14,7 @@ use capstan_model::{
 use capstan_raft_store::{
     engine::Disk,
     identity::adopt,
-    peer::{Joined, PeerService},
+    peer::{JoinResult, PeerService},
     ports::Entropy,
 };
 use tokio::time::{sleep, timeout};
@@ -153,14 +153,14 @@ pub(crate) async fn until_admitted<T>(ask: impl AsyncFn() -> Result<T, JoinError
     }
 }
 
-fn write(config: &Config, joined: &Joined, host: &str, disk: &dyn Disk) -> io::Result<()> {
+fn write(config: &Config, joined: &JoinResult, host: &str, disk: &dyn Disk) -> io::Result<()> {
     // This comes before the identity, because a node that has an identity does not join again.
     directory::keep_host(&config.data, host)?;
     adopt(disk, joined, DiskId(SystemEntropy.u128()))?;
     directory::remove(&config.data, JOIN_WANTED)
 }
 
-fn greeting(joined: &Joined) -> String {
+fn greeting(joined: &JoinResult) -> String {
     let others = joined.peers.iter().filter(|peer| peer.node != joined.node).count();
     let vote = match others {
         _ if joined.learner => "it does not vote",
@@ -215,12 +215,12 @@ mod tests {
             nodes.iter().map(peer).collect()
         };
         let cluster = ClusterId(0x4c53_2f13 << 96);
-        let second = Joined { cluster, node: NodeId(2), peers: peers(&[1, 2]), learner: false };
+        let second = JoinResult { cluster, node: NodeId(2), peers: peers(&[1, 2]), learner: false };
         let expected = "joined cluster 4c532f13 as node 2; it becomes a voter when a third node joins";
         assert_eq!(greeting(&second), expected);
-        let third = Joined { node: NodeId(3), ..second.clone() };
+        let third = JoinResult { node: NodeId(3), ..second.clone() };
         assert!(greeting(&third).ends_with("if the cluster needs its vote"), "{}", greeting(&third));
-        let learner = Joined { learner: true, ..second };
+        let learner = JoinResult { learner: true, ..second };
         assert_eq!(greeting(&learner), "joined cluster 4c532f13 as node 2; it does not vote");
     }
 }

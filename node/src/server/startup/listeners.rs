@@ -10,7 +10,7 @@ use tracing::warn;
 use crate::{
     config::Config,
     net::dns::DnsServer,
-    server::{error::ServerError, http::Doors},
+    server::{error::ServerError, http::ApiListeners},
 };
 
 /// The bound addresses of a node whose runtime has not started yet.
@@ -36,11 +36,11 @@ impl Listeners {
     }
 
     /// Moves the listeners to the runtime that calls this. Returns those for callers, and the one for peers.
-    pub(super) fn on_runtime(self) -> io::Result<(Doors, tokio::net::TcpListener)> {
+    pub(super) fn on_runtime(self) -> io::Result<(ApiListeners, tokio::net::TcpListener)> {
         let Self { http, loopback, peer, dns } = self;
         let main = tokio::net::TcpListener::from_std(http)?;
         let loopback = loopback.map(tokio::net::TcpListener::from_std).transpose()?;
-        Ok((Doors { main, loopback, dns }, tokio::net::TcpListener::from_std(peer)?))
+        Ok((ApiListeners { main, loopback, dns }, tokio::net::TcpListener::from_std(peer)?))
     }
 }
 

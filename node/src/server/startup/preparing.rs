@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use capstan_guardian::Guardian;
 use capstan_model::machine::versions;
-use capstan_raft_store::{cluster::Started, peer::PeerService};
+use capstan_raft_store::{cluster::StartedCluster, peer::PeerService};
 use tokio::{
     net::TcpListener,
     signal::unix::{Signal, SignalKind, signal},
@@ -29,7 +29,7 @@ use crate::{
     },
     server::{
         error::ServerError,
-        http::Doors,
+        http::ApiListeners,
         open_node::OpenNode,
         shutdown::{signals::Stop, stopping::GuardianEnd},
         specs::OwnSpecs,
@@ -47,29 +47,29 @@ pub(crate) struct Preparation {
     listeners: Listeners,
     key: Arc<NodeKey>,
     guardian: Guardian,
-    shown: Shown,
+    shown: ProcessViews,
 }
 
 /// The parts of this process that the API shows.
-pub(super) struct Shown {
+pub(super) struct ProcessViews {
     pub(crate) specs: OwnSpecs,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) log_lines: RecentLines,
 }
 
 /// A node that can begin to serve.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedNode {
     pub(crate) node: OpenNode,
     /// `None` if the node is no cell.
     pub(crate) cell: Option<CellTools>,
     pub(crate) guardian_end: GuardianEnd,
     /// Passes addresses and credentials to `lrp/…` jobs.
-    pub(crate) surface: watch::Sender<lrp::Surface>,
+    pub(crate) surface: watch::Sender<lrp::ApiClientConfig>,
     pub(super) peer_listener: TcpListener,
     /// Responds to the messages of other nodes to the store.
     pub(crate) store_service: Arc<dyn PeerService>,
-    pub(super) doors: Doors,
-    pub(super) shown: Shown,
+    pub(super) doors: ApiListeners,
+    pub(super) shown: ProcessViews,
     pub(crate) hangup: Signal,
 }
 
@@ -82,17 +82,21 @@ impl Preparation {
         let (key, guardian) = work_parts::begin(&config)?;
         let metrics = Metrics::start().map_err(io::Error::other);
         let metrics = Arc::new(metrics.map_err(ServerError::system("collect metrics"))?);
-        Ok(Self { config, listeners, key, guardian, shown: Shown { specs, metrics, log_lines } })
+        Ok(Self { config, listeners, key, guardian, shown: ProcessViews { specs, metrics, log_lines } })
     }
 
     /// Opens the store. Before that, a node without a cluster joins or restores one, if it should. `None` if
     /// the node is stopped meanwhile.
-    pub(crate) async fn open(self, shares: Shares, stop: &mut Stop) -> Result<Option<Prepared>, ServerError> {
+    pub(crate) async fn open(
+        self,
+        shares: Shares,
+        stop: &mut Stop,
+    ) -> Result<Option<PreparedNode>, ServerError> {
         let Self { config, listeners, key, guardian, shown } = self;
         let hangup = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
         let (doors, peer_listener) = listeners.on_runtime().map_err(ServerError::system("listen"))?;
         let on_loopback = doors.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
-        let surface = watch::Sender::new(lrp::Surface::of(&config, on_loopback));
+        let surface = watch::Sender::new(lrp::ApiClientConfig::of(&config, on_loopback));
         let mut job_types = JobTypes::built_in();
         job_types.reach_lrps(surface.subscribe());
         let opened = Host::open(&config, guardian, job_types, doors.dns.as_ref(), stop).await?;
@@ -110,7 +114,7 @@ impl Preparation {
             newest: versions::NEWEST,
             invitation: config.invitation.clone(),
         });
-        let store = storage::Opening {
+        let store = storage::StoreInputs {
             config: &config,
             member: &member,
             key: &key,
@@ -122,7 +126,7 @@ impl Preparation {
         } else {
             open_unless_stopped(store, data_directory(&config, shares)?, stop).await?
         };
-        let Some(Started { handle: cluster, peers: store_service }) = opened else {
+        let Some(StartedCluster { handle: cluster, peers: store_service }) = opened else {
             work_parts::end_kept(&host.executor, stop).await;
             return Ok(None);
         };
@@ -144,7 +148,7 @@ impl Preparation {
             node.cluster.shutdown().await;
         }
         let cell = cell?;
-        Ok(Some(Prepared {
+        Ok(Some(PreparedNode {
             node,
             cell,
             guardian_end,

@@ -12,9 +12,9 @@ use futures::future::FutureExt;
 use tokio::{signal::unix::Signal, sync::watch, time::interval};
 
 use super::{
-    bootstrap::Founding,
+    bootstrap::Bootstrap,
     descriptors::Shares,
-    preparing::{Prepared, Shown},
+    preparing::{PreparedNode, ProcessViews},
     storage, work,
 };
 use crate::{
@@ -47,14 +47,14 @@ use crate::{
         backups::Backups,
         error::ServerError,
         health::Health,
-        http::Opening,
-        jobs_surface::JobsSurface,
+        http::ServeCondition,
+        jobs_surface::JobApiAccess,
         machine::Machine,
         metrics::Page,
         open_node::OpenNode,
-        shutdown::{server_role::Server, stopping::Running},
+        shutdown::{server_role::Server, stopping::RunningNode},
         specs,
-        systemd::{Systemd, Vital},
+        systemd::{Systemd, WatchdogTargets},
     },
     work::{cell::CellTools, executor::lease},
 };
@@ -63,14 +63,14 @@ use crate::{
 const HTTP_DRAIN: Duration = Duration::from_secs(3);
 const METRICS_UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
-impl Prepared {
+impl PreparedNode {
     /// Starts the node's work, and everything that runs beside it. Call it on the node's runtime.
     pub(crate) fn serve(
         self,
         shares: Shares,
         systemd: Systemd,
-        vital: &watch::Sender<Option<Vital>>,
-    ) -> Result<Running<Server>, ServerError> {
+        vital: &watch::Sender<Option<WatchdogTargets>>,
+    ) -> Result<RunningNode<Server>, ServerError> {
         let Self { node, cell, guardian_end, surface, peer_listener, store_service, doors, shown, hangup } =
             self;
         let (config, cluster) = (&node.config, &node.cluster);
@@ -104,14 +104,14 @@ impl Prepared {
         let service = ServerService { store: store_service, dispatcher: dispatcher.clone() };
         node.net.serve_with(peer_listener, Arc::new(service), Some(workers));
         // This must begin before the first job starts.
-        let surface = JobsSurface::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
+        let surface = JobApiAccess::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
         tokio::spawn(surface.follow());
         let backups = Backups::new(&config.settings.backup);
         let tools = tools(&node, cell.clone(), backups.clone(), &handlers);
         let actors = ActorThread::start(async || actors::run(tools).await);
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
         let (data, pulse) = (config.data.clone(), actors.pulse());
-        vital.send_replace(Some(Vital { cluster: Some(cluster.clone()), actors: pulse, data }));
+        vital.send_replace(Some(WatchdogTargets { cluster: Some(cluster.clone()), actors: pulse, data }));
 
         let certificate = own_certificate(config);
         let work_is_admin = work::is_admin(config, &node.host.executor);
@@ -143,7 +143,7 @@ impl Prepared {
         ));
         start_helpers(&node, shown, machine, backups, keyring, hangup);
         let executor = Arc::clone(&node.host.executor);
-        Ok(Running {
+        Ok(RunningNode {
             role: Server { node, health, stop_http, http },
             link,
             executor,
@@ -218,7 +218,13 @@ fn tools(
     }
 }
 
-fn api(node: &OpenNode, own: Dispatcher, server: ServerHandlers, shown: &Shown, health: &Arc<Health>) -> Api {
+fn api(
+    node: &OpenNode,
+    own: Dispatcher,
+    server: ServerHandlers,
+    shown: &ProcessViews,
+    health: &Arc<Health>,
+) -> Api {
     let config = &node.config;
     let metrics = Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health));
     let Dispatcher { tries, folders, guardian, sampler, drivers, sessions, .. } = own;
@@ -229,7 +235,7 @@ fn api(node: &OpenNode, own: Dispatcher, server: ServerHandlers, shown: &Shown, 
     tokio::spawn(Arc::clone(&tries).prune_logs(node.cluster.clone(), PRUNE_EVERY));
     let cluster = node.cluster.clone();
     let has_tags = Arc::new(move |node| cluster.view().state().allows_on(node, versions::V5));
-    let parts = capstan_api::Parts {
+    let parts = capstan_api::ApiParts {
         cluster: node.cluster.clone(),
         workflows: Arc::new(shown.specs.clone()),
         job_types: Arc::new(node.host.job_types.clone()),
@@ -268,18 +274,18 @@ fn api(node: &OpenNode, own: Dispatcher, server: ServerHandlers, shown: &Shown, 
 }
 
 /// The condition under which the node serves callers.
-fn opening(node: &OpenNode) -> Opening {
+fn opening(node: &OpenNode) -> ServeCondition {
     let OpenNode { config, member, cluster, .. } = node;
     match &config.start {
-        Start::Found => Opening::Founded(Box::new(Founding {
+        Start::Found => ServeCondition::Founded(Box::new(Bootstrap {
             data: config.data.clone(),
             peer_address: config.peer_address(&member.host),
             http_address: config.http_address(&member.host),
             cluster: cluster.clone(),
             entropy: Arc::new(SystemEntropy),
         })),
-        Start::Node(_) if config.me().is_some() => Opening::AtOnce,
-        Start::Node(_) | Start::Worker(_) | Start::Join(_) | Start::Restore(_) => Opening::Informed {
+        Start::Node(_) if config.me().is_some() => ServeCondition::AtOnce,
+        Start::Node(_) | Start::Worker(_) | Start::Join(_) | Start::Restore(_) => ServeCondition::Informed {
             cluster: cluster.clone(),
             exposed: config.http_needs_auth.then_some(config.http_listen),
         },
@@ -307,7 +313,7 @@ fn certificates(node: &OpenNode, own: Option<OwnCertificate>) -> TlsConfigs {
 /// Starts the tasks that run as long as the node does. Nothing waits for them.
 fn start_helpers(
     node: &OpenNode,
-    shown: Shown,
+    shown: ProcessViews,
     machine: Arc<Machine>,
     backups: Option<Backups>,
     keyring: Keyring,

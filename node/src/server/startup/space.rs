@@ -15,7 +15,7 @@ const FEW_FILES_BYTES: u64 = 1 << 20;
 
 /// The free space that the node waits for. Opening the store writes to it, sometimes more than the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Room {
+pub(super) struct RequiredSpace {
     /// A multiple of the reserve.
     reserves: u64,
 }
@@ -24,11 +24,11 @@ pub(super) struct Room {
 /// no more, and can then be told to delete a volume.
 pub(crate) async fn wait_while_full(keeper: &DiskKeeper) {
     for directory in [&keeper.data, &keeper.work] {
-        Room::FEW_FILES.wait_for(|| Space::at(directory), keeper).await;
+        RequiredSpace::FEW_FILES.wait_for(|| Space::at(directory), keeper).await;
     }
 }
 
-impl Room {
+impl RequiredSpace {
     const FEW_FILES: Self = Self { reserves: 0 };
     pub(super) const RESERVE: Self = Self { reserves: 1 };
 
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn the_wanted_space_doubles_up_to_half_of_the_disk() {
         let disk = Space { free: 0, total: 1_000 };
-        let wanted = std::iter::successors(Some(Room::RESERVE), |room| Some(room.doubled()));
+        let wanted = std::iter::successors(Some(RequiredSpace::RESERVE), |room| Some(room.doubled()));
         let bytes: Vec<_> = wanted.take(6).map(|room| room.bytes(disk)).collect();
         assert_eq!(bytes, [50, 100, 200, 400, 500, 500]);
     }

@@ -4,14 +4,14 @@ use std::{process, sync::Arc};
 
 use capstan_model::machine::versions;
 use capstan_raft_store::{
-    cluster::{self, Options, Parts, StartError, Started},
+    cluster::{self, NodeEnvironment, Options, StartError, StartedCluster},
     engine::{Disk, RocksDisk},
     peer::{KnownPeer, NodeFacts},
     ports::FatalSink,
 };
 use tracing::{error, warn};
 
-use super::{descriptors::Shares, joining::Member, space::Room};
+use super::{descriptors::Shares, joining::Member, space::RequiredSpace};
 use crate::{
     config::Config,
     net::{peer::PeerNet, tls::NodeKey},
@@ -25,7 +25,7 @@ use crate::{
 
 /// The parts of a node that its store needs.
 #[derive(Clone, Copy)]
-pub(crate) struct Opening<'a> {
+pub(crate) struct StoreInputs<'a> {
     pub(crate) config: &'a Config,
     pub(crate) member: &'a Member,
     pub(crate) key: &'a NodeKey,
@@ -35,12 +35,12 @@ pub(crate) struct Opening<'a> {
 
 /// As [`open`], but waits for disk space first. `None` if the node is stopped meanwhile.
 pub(super) async fn open_once_there_is_room(
-    opening: Opening<'_>,
+    opening: StoreInputs<'_>,
     shares: Shares,
     keeper: &DiskKeeper,
     stop: &mut Stop,
-) -> Result<Option<Started>, ServerError> {
-    let mut wanted = Room::RESERVE;
+) -> Result<Option<StartedCluster>, ServerError> {
+    let mut wanted = RequiredSpace::RESERVE;
     loop {
         let disk = data_directory(opening.config, shares)?;
         if stop.unless_requested(wanted.wait_for(|| disk.space(), keeper)).await.is_none() {
@@ -58,10 +58,10 @@ pub(super) async fn open_once_there_is_room(
 
 /// As [`open`]. `None` if the node is stopped meanwhile: it may wait for a member that replaces damaged data.
 pub(super) async fn open_unless_stopped(
-    opening: Opening<'_>,
+    opening: StoreInputs<'_>,
     disk: RocksDisk,
     stop: &mut Stop,
-) -> Result<Option<Started>, ServerError> {
+) -> Result<Option<StartedCluster>, ServerError> {
     stop.unless_requested(open(opening, disk)).await.transpose()
 }
 
@@ -73,8 +73,8 @@ pub(super) fn data_directory(config: &Config, shares: Shares) -> Result<RocksDis
 }
 
 /// Opens the store and starts Raft. The node does not listen to its peers yet.
-async fn open(opening: Opening<'_>, disk: RocksDisk) -> Result<Started, ServerError> {
-    let Opening { config, member, key, job_types, net } = opening;
+async fn open(opening: StoreInputs<'_>, disk: RocksDisk) -> Result<StartedCluster, ServerError> {
+    let StoreInputs { config, member, key, job_types, net } = opening;
     let configured = |(node, address): (_, String)| KnownPeer { node, key: None, address: address.into() };
     let options = Options {
         node: member.node,
@@ -91,7 +91,7 @@ async fn open(opening: Opening<'_>, disk: RocksDisk) -> Result<Started, ServerEr
         peers: config.peers().into_iter().map(configured).collect(),
         seeds: config.seeds.clone(),
     };
-    let parts = Parts {
+    let parts = NodeEnvironment {
         clock: Arc::new(SystemClock),
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(disk),

@@ -20,15 +20,15 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use super::{
-    End,
+    ExitReason,
     actor_thread::ActorThread,
     error::ServerError,
     shutdown::{
         signals::Stop,
-        stopping::{Role, Running},
+        stopping::{Role, RunningNode},
     },
     startup::listeners::bind_dns,
-    systemd::{Systemd, Vital},
+    systemd::{Systemd, WatchdogTargets},
     work_parts::{self, Host},
 };
 use crate::{
@@ -39,7 +39,7 @@ use crate::{
         link::Link,
         peer::workers::TlsDialer,
         tls::NodeKey,
-        worker::connection::{Connection, Ended, WorkerLink, WorkerParts},
+        worker::connection::{Connection, DisconnectReason, WorkerLink, WorkerParts},
     },
     os::{clock::SystemClock, entropy::SystemEntropy},
     rpc::{machine::OwnMachine, tries::TryList},
@@ -83,18 +83,18 @@ impl WorkerStart {
     pub(super) async fn run(
         self,
         systemd: &Systemd,
-        vital: &watch::Sender<Option<Vital>>,
+        vital: &watch::Sender<Option<WatchdogTargets>>,
         stop: &mut Stop,
-    ) -> Result<End, ServerError> {
+    ) -> Result<ExitReason, ServerError> {
         let Self { config, dns, key, guardian, lock: _lock } = self;
         // SIGHUP ends no server, so it must not end a worker.
         let _hangups = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
         let opened = Host::open(&config, guardian, JobTypes::built_in(), dns.as_ref(), stop).await?;
-        let Some((host, guardian_end)) = opened else { return Ok(End::Stopped) };
+        let Some((host, guardian_end)) = opened else { return Ok(ExitReason::Stopped) };
         let dialer = TlsDialer::new(&key);
         let Some(identified) = stop.unless_requested(join::identify(&config, &dialer)).await else {
             work_parts::end_kept(&host.executor, stop).await;
-            return Ok(End::Stopped);
+            return Ok(ExitReason::Stopped);
         };
         let (identity, address) = identified?;
         let (link, connection) = link_of(&config, &host, &identity, &address, dialer);
@@ -128,14 +128,20 @@ impl WorkerStart {
         };
         let actors = ActorThread::start(async || actors::host::run(tools).await);
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
-        vital.send_replace(Some(Vital { cluster: None, actors: actors.pulse(), data: config.data }));
+        vital.send_replace(Some(WatchdogTargets {
+            cluster: None,
+            actors: actors.pulse(),
+            data: config.data,
+        }));
         let connection = tokio::spawn(connection.run(Arc::new(move |message| calls.dispatch(None, message))));
         info!(incarnation = %link.incarnation(), "running as a worker");
         systemd.ready();
 
         let connection = AbortOnDropHandle::new(connection).fuse();
         let role = Worker { link: link.clone(), connection, executor: Arc::clone(&executor) };
-        Running { role, link: Arc::new(link), executor, guardian_end, actors, cell }.until_stopped(stop).await
+        RunningNode { role, link: Arc::new(link), executor, guardian_end, actors, cell }
+            .until_stopped(stop)
+            .await
     }
 }
 
@@ -204,16 +210,16 @@ async fn watch_machine(machine: OwnMachine, link: WorkerLink) {
 
 struct Worker {
     link: WorkerLink,
-    connection: Fuse<AbortOnDropHandle<Ended>>,
+    connection: Fuse<AbortOnDropHandle<DisconnectReason>>,
     executor: Arc<HostExecutor>,
 }
 
 impl Role for Worker {
-    async fn ended(&mut self) -> Result<End, ServerError> {
+    async fn ended(&mut self) -> Result<ExitReason, ServerError> {
         match (&mut self.connection).await {
-            Ok(Ended::Lost) => Ok(End::Lost),
-            Ok(Ended::Revoked) => Ok(End::Removed),
-            Ok(Ended::Refused { reason }) => Err(ServerError::WorkerRefused { reason }),
+            Ok(DisconnectReason::Lost) => Ok(ExitReason::Lost),
+            Ok(DisconnectReason::Revoked) => Ok(ExitReason::Removed),
+            Ok(DisconnectReason::Refused { reason }) => Err(ServerError::WorkerRefused { reason }),
             Err(_panic) => Err(ServerError::Actors),
         }
     }

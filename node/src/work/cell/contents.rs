@@ -18,7 +18,7 @@ use crate::work::instance::{
 };
 
 /// The parts that the definitions of LRPs and tasks share.
-pub(super) struct Work<'a> {
+pub(super) struct UnitDefinition<'a> {
     pub(super) guid: &'a str,
     pub(super) rootfs: &'a str,
     pub(super) action: &'a Action,
@@ -26,7 +26,7 @@ pub(super) struct Work<'a> {
     pub(super) publish: &'a [Publish],
 }
 
-impl Work<'_> {
+impl UnitDefinition<'_> {
     /// Has no door yet. `address` is that of the cell.
     pub(super) fn contents(&self, address: IpAddr) -> Result<Contents, DriverError> {
         let Self { guid, rootfs, action, sandbox, publish } = *self;

@@ -16,7 +16,7 @@ pub(crate) const METRICS: &[Metric] = &[INSTANCES, TASKS];
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Counted {
+pub(crate) struct CellMetrics {
     /// Attempts to start an instance.
     pub(crate) starts: Counter,
     pub(crate) healthy: Counter,
@@ -30,7 +30,7 @@ pub(crate) struct Counted {
     pub(crate) tasks_failed: Counter,
 }
 
-impl Counted {
+impl CellMetrics {
     pub(crate) fn new() -> Self {
         let of_instances = |what| INSTANCES.as_counter(&[what]);
         let of_tasks = |what| TASKS.as_counter(&[what]);

@@ -23,7 +23,7 @@ use super::{
 use crate::work::instance::{
     driver::{Crash, Driver, StepId},
     observation::Observation,
-    run::{Clearance, InstanceRun},
+    run::{InstanceRun, StartPermission},
 };
 
 /// The shortest wait for the cluster. It outlasts an election.
@@ -42,7 +42,7 @@ pub(crate) struct Healer {
 
 impl Healer {
     /// Runs an instance until the cluster has to know its end. Returns its last driver.
-    pub(crate) async fn supervise(self, mut run: InstanceRun, clearance: Clearance) -> Arc<dyn Driver> {
+    pub(crate) async fn supervise(self, mut run: InstanceRun, clearance: StartPermission) -> Arc<dyn Driver> {
         // The secrets stay in memory, because a worker could not fetch them again.
         let clearance = clearance.shared();
         let is_unreported = |crash: &Crash| self.committed_count().is_some_and(|known| known != crash.count);
@@ -97,7 +97,7 @@ impl Healer {
     async fn run_once(
         &self,
         run: &InstanceRun,
-        clearance: Clearance,
+        clearance: StartPermission,
         after: Option<&Crash>,
     ) -> (Observation, Duration) {
         let ((observations, mut seen), stop) = (mpsc::unbounded_channel(), run.stop.child_token());

@@ -20,7 +20,7 @@ use capstan_guardian::{
 use capstan_model::processes::{
     lrp::{
         action::EnvVar,
-        actual::{self, ActualKey, Door, InstanceKey, NetInfo},
+        actual::{self, ActualKey, InstanceKey, NetInfo, TunnelPort},
         cell::RootfsProviders,
         definition::Definition,
         isolation::{Isolation, Limit, Unlimited},
@@ -35,7 +35,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{CellTools, Driven, Drivers, ImageUse, capacity, contents::Work};
+use super::{CellTools, DrivenUnit, Drivers, ImageUse, capacity, contents::UnitDefinition};
 use crate::{
     config::CellSettings,
     net::link::Link,
@@ -43,14 +43,14 @@ use crate::{
     work::{
         images::{ImageQuery, Images},
         instance::{
-            driver::{Crash, Driver, DriverError, ExecProcess, Running},
+            driver::{Crash, Driver, DriverError, ExecProcess, RunningProcess},
             environment::{Environment, Identity},
             monitor::check_permits,
             network::{self, Networks},
             ports::{HostPorts, PortLease, PortMapping},
             processes::{
-                DoorLease, Folders, HostCell, HostDriver, Instance, Kept, Volumes, output_name,
-                task_output_name,
+                CellDirectories, HostCell, HostDriver, Instance, ResumableInstance, TunnelPortLease, Volumes,
+                output_name, task_output_name,
             },
             stop::StopRules,
         },
@@ -83,7 +83,7 @@ struct HostDrivers {
 /// The parts of this machine that an instance or a task has for itself.
 struct Allocation {
     ports: PortLease,
-    door: Option<DoorLease>,
+    door: Option<TunnelPortLease>,
     /// Whether its host processes have their own network.
     own_network: bool,
     /// The number of its last process, if the guardian has kept it.
@@ -118,7 +118,7 @@ pub struct CellMachine {
 /// The files cannot be removed, the machine does not show its size, or the guardian is gone.
 pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance>) -> io::Result<CellTools> {
     let CellMachine { address, data, work, guardian: host, unlimited, volumes, images } = machine;
-    let in_data = Folders::of(&data);
+    let in_data = CellDirectories::of(&data);
     let folders = work.as_ref().map_or_else(|| in_data.clone(), |work| in_data.with_work_in(work));
     let address = resolve(&address)?;
     let networks = if config.netns { Networks::own(address) } else { Networks::Machine };
@@ -142,9 +142,11 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
     if let Err(error) = ports.resume(&data.join("next-port")) {
         tracing::warn!(%error, "cannot open the file next-port: instances may get recently used ports");
     }
-    let place = |kept: Kept| {
-        let Kept { id, ports: mappings, own_network, door, last_number, stop_rules, crash, .. } = kept;
-        let door = door.map(|(host, ticket)| DoorLease {
+    let place = |kept: ResumableInstance| {
+        let ResumableInstance {
+            id, ports: mappings, own_network, door, last_number, stop_rules, crash, ..
+        } = kept;
+        let door = door.map(|(host, ticket)| TunnelPortLease {
             port: ports.retake(vec![PortMapping { container: 0, host }]),
             ticket,
         });
@@ -190,11 +192,15 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
 
 /// The kept instances and tasks that drivers can continue. Ends the others, such as those that began in
 /// another directory before the work was isolated.
-fn continuable(host: &InstanceClient, folders: &Folders, kept: Vec<KeptInstance>) -> io::Result<Vec<Kept>> {
+fn continuable(
+    host: &InstanceClient,
+    folders: &CellDirectories,
+    kept: Vec<KeptInstance>,
+) -> io::Result<Vec<ResumableInstance>> {
     let mut continuable = Vec::new();
-    let is_here = |kept: &Kept| kept.last_number == 0 || folders.instance(kept.id).exists();
+    let is_here = |kept: &ResumableInstance| kept.last_number == 0 || folders.instance(kept.id).exists();
     for kept in kept {
-        if let Some(kept) = Kept::read(&kept).filter(is_here) {
+        if let Some(kept) = ResumableInstance::read(&kept).filter(is_here) {
             continuable.push(kept);
         } else {
             tracing::warn!(instance = %kept.id, "ending an instance that this node cannot continue");
@@ -234,13 +240,13 @@ impl Drivers for HostDrivers {
         key: &ActualKey,
         instance: InstanceKey,
         definition: &Definition,
-    ) -> Result<Driven, DriverError> {
+    ) -> Result<DrivenUnit, DriverError> {
         let id = InstanceId(instance.instance_guid);
         let Definition { rootfs, action, sandbox, publish, .. } = definition;
         let place = self.place(id, &definition.ports, sandbox.network.is_some())?;
-        let door = place.door.as_ref().map(|door| Door { port: door.host_port(), ticket: door.ticket });
+        let door = place.door.as_ref().map(|door| TunnelPort { port: door.host_port(), ticket: door.ticket });
         let parts = Parts {
-            work: Work { guid: key.guid.as_str(), rootfs, action, sandbox, publish },
+            work: UnitDefinition { guid: key.guid.as_str(), rootfs, action, sandbox, publish },
             output: output_name(key.guid.as_str(), key.index),
             identity: Some(Identity { guid: id.to_string(), index: key.index }),
             env: definition.env.clone(),
@@ -253,14 +259,14 @@ impl Drivers for HostDrivers {
             |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
         let ports = instance.environment.ports.iter().map(shown).collect();
         let net = NetInfo { address: self.address.to_string().into(), ports, door, is_idle: false };
-        Ok(Driven { driver: self.driver(instance), net: Arc::new(net) })
+        Ok(DrivenUnit { driver: self.driver(instance), net: Arc::new(net) })
     }
 
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, DriverError> {
         let (id, definition) = (InstanceId(task.instance_guid()), &task.definition);
         let (rootfs, action, sandbox) = (&definition.rootfs, &definition.action, &definition.sandbox);
         let parts = Parts {
-            work: Work { guid: task.guid.as_str(), rootfs, action, sandbox, publish: &[] },
+            work: UnitDefinition { guid: task.guid.as_str(), rootfs, action, sandbox, publish: &[] },
             output: task_output_name(task.guid.as_str()),
             identity: None,
             env: definition.env.clone(),
@@ -283,7 +289,7 @@ impl Drivers for HostDrivers {
     ) -> BoxFuture<'static, Result<(), DriverError>> {
         let (id, Definition { rootfs, action, sandbox, .. }) = (InstanceId(SystemEntropy.u128()), definition);
         let instance = self.place(id, &[], false).and_then(|place| {
-            let work = Work { guid: key.guid.as_str(), rootfs, action, sandbox, publish: &[] };
+            let work = UnitDefinition { guid: key.guid.as_str(), rootfs, action, sandbox, publish: &[] };
             let output = output_name(key.guid.as_str(), key.index);
             self.describe(
                 id,
@@ -373,7 +379,11 @@ impl Drivers for HostDrivers {
         .boxed()
     }
 
-    fn exec(&self, guid: u128, process: ExecProcess) -> BoxFuture<'static, Result<Running, DriverError>> {
+    fn exec(
+        &self,
+        guid: u128,
+        process: ExecProcess,
+    ) -> BoxFuture<'static, Result<RunningProcess, DriverError>> {
         let driver = self.find(guid);
         async move { driver.ok_or(DriverError::NotOnCell)?.exec(process).await }.boxed()
     }
@@ -395,7 +405,7 @@ fn resolve(host: &str) -> io::Result<IpAddr> {
 
 /// The parts that differ between instances and tasks.
 struct Parts<'a> {
-    work: Work<'a>,
+    work: UnitDefinition<'a>,
     output: PathBuf,
     identity: Option<Identity>,
     env: Vec<EnvVar>,
@@ -429,7 +439,7 @@ impl HostDrivers {
         }
         let lease = |ports| self.ports.lease(ports);
         let door = has_door.then(|| lease(&[0])).transpose()?;
-        let door = door.map(|port| DoorLease { port, ticket: SystemEntropy.u128().to_le_bytes() });
+        let door = door.map(|port| TunnelPortLease { port, ticket: SystemEntropy.u128().to_le_bytes() });
         Ok(Allocation {
             ports: lease(ports)?,
             door,

@@ -44,7 +44,7 @@ use crate::{
     net::link::Link,
     work::{
         images::ImageQuery,
-        instance::driver::{Crash, Driver, DriverError, ExecProcess, Running},
+        instance::driver::{Crash, Driver, DriverError, ExecProcess, RunningProcess},
     },
 };
 
@@ -98,7 +98,7 @@ pub trait Drivers: Send + Sync {
         key: &ActualKey,
         instance: InstanceKey,
         definition: &Definition,
-    ) -> Result<Driven, DriverError>;
+    ) -> Result<DrivenUnit, DriverError>;
 
     /// The same for a task. Its guid is [`Task::instance_guid`].
     ///
@@ -147,7 +147,11 @@ pub trait Drivers: Send + Sync {
 
     /// Starts one more process in an instance or a task, with its user, environment, secrets and limits. The
     /// process ends with the node.
-    fn exec(&self, _guid: u128, _process: ExecProcess) -> BoxFuture<'static, Result<Running, DriverError>> {
+    fn exec(
+        &self,
+        _guid: u128,
+        _process: ExecProcess,
+    ) -> BoxFuture<'static, Result<RunningProcess, DriverError>> {
         ready(Err(DriverError::NoExec)).boxed()
     }
 
@@ -191,7 +195,7 @@ pub trait Drivers: Send + Sync {
     }
 }
 
-pub struct Driven {
+pub struct DrivenUnit {
     pub driver: Arc<dyn Driver>,
     /// The address and the ports for callers of the instance.
     pub net: Arc<NetInfo>,

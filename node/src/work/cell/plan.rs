@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_model::{
     ids::Incarnation,
     mutant,
-    placement::assignment::{Assignment, DesiredState, Standing},
+    placement::assignment::{Assignment, DesiredState, IncarnationStatus},
     processes::lrp::{
         actual::{ActualKey, InstanceKey},
         guid::Guid,
@@ -59,7 +59,7 @@ pub(crate) enum CellAction {
 
 /// The stage of a unit on this cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Held {
+pub(crate) enum UnitStage {
     /// It starts or runs, or its end is being reported.
     Active,
     /// The cell has asked it to stop.
@@ -67,7 +67,7 @@ pub(crate) enum Held {
 }
 
 /// A unit that the cluster gives to this cell.
-struct Given {
+struct AssignedUnit {
     wish: DesiredState,
     /// The name of its processes for the guardian.
     guid: u128,
@@ -77,29 +77,29 @@ struct Given {
 pub(crate) fn plan(
     assignment: &Assignment,
     me: Incarnation,
-    held: &BTreeMap<Unit, Held>,
+    held: &BTreeMap<Unit, UnitStage>,
     kept: &BTreeSet<u128>,
 ) -> Vec<CellAction> {
     let given = given(assignment, me);
     let announce = is_unknown(assignment.standing).then_some(CellAction::Announce);
     let mut wished: Vec<CellAction> = given
         .iter()
-        .filter_map(|(unit, Given { wish, guid })| match (wish, held.get(unit)) {
+        .filter_map(|(unit, AssignedUnit { wish, guid })| match (wish, held.get(unit)) {
             (DesiredState::Run | DesiredState::Keep, None) if kept.contains(guid) => {
                 Some(CellAction::Continue(unit.clone()))
             }
             (DesiredState::Run, None) => Some(CellAction::Start(unit.clone())),
             (DesiredState::Keep | DesiredState::End, None) => Some(CellAction::Disown(unit.clone())),
-            (DesiredState::End, Some(Held::Active)) => Some(CellAction::Stop(unit.clone())),
-            (DesiredState::Run | DesiredState::Keep, Some(_)) | (DesiredState::End, Some(Held::Stopping)) => {
-                None
-            }
+            (DesiredState::End, Some(UnitStage::Active)) => Some(CellAction::Stop(unit.clone())),
+            (DesiredState::Run | DesiredState::Keep, Some(_))
+            | (DesiredState::End, Some(UnitStage::Stopping)) => None,
         })
         .collect();
     if mutant!("cell-stop-not-passed-on") {
         wished.retain(|step| !matches!(step, CellAction::Stop(_)));
     }
-    let unwished = held.iter().filter(|(unit, held)| **held == Held::Active && !given.contains_key(unit));
+    let unwished =
+        held.iter().filter(|(unit, held)| **held == UnitStage::Active && !given.contains_key(unit));
     let mut unwished: Vec<CellAction> = unwished.map(|(unit, _)| CellAction::Stop(unit.clone())).collect();
     if mutant!("unwanted-work-kept") {
         unwished.clear();
@@ -110,9 +110,9 @@ pub(crate) fn plan(
 
 /// The kept units that the cluster does not give to this cell. There are none before it knows the cell.
 fn replaced(
-    standing: Standing,
+    standing: IncarnationStatus,
     kept: &BTreeSet<u128>,
-    given: &BTreeMap<Unit, Given>,
+    given: &BTreeMap<Unit, AssignedUnit>,
 ) -> impl Iterator<Item = u128> {
     let given: BTreeSet<u128> = given.values().map(|given| given.guid).collect();
     kept.iter().copied().filter(move |guid| standing.is_cell && !given.contains(guid))
@@ -120,18 +120,18 @@ fn replaced(
 
 /// Whether this incarnation of the node was admitted, but has announced no cell. A cell that is away has left
 /// its work to the next incarnation, and never returns.
-fn is_unknown(standing: Standing) -> bool {
+fn is_unknown(standing: IncarnationStatus) -> bool {
     standing.is_admitted && !standing.is_cell && !standing.is_away
 }
 
-fn given(assignment: &Assignment, me: Incarnation) -> BTreeMap<Unit, Given> {
+fn given(assignment: &Assignment, me: Incarnation) -> BTreeMap<Unit, AssignedUnit> {
     let instances = assignment.instances.iter().map(|(&guid, given)| {
         let instance = InstanceKey { instance_guid: guid, cell: me };
-        (Unit::Instance { key: given.key.clone(), instance }, Given { wish: given.wish, guid })
+        (Unit::Instance { key: given.key.clone(), instance }, AssignedUnit { wish: given.wish, guid })
     });
     let tasks = assignment.tasks.values().map(|task| {
         let unit = Unit::Task { guid: task.guid.clone(), created_at: task.created_at };
-        (unit, Given { wish: DesiredState::Run, guid: task.instance_guid() })
+        (unit, AssignedUnit { wish: DesiredState::Run, guid: task.instance_guid() })
     });
     instances.chain(tasks).collect()
 }
@@ -145,7 +145,7 @@ mod tests {
         ids::{ClusterId, CommandId, DiskId, NodeId},
         machine::{
             apply::apply,
-            command::{Act, Command, Entry, NodeJoined, Sealed},
+            command::{Act, Command, EncodedCommand, Entry, NodeJoined},
             state::State,
             versions,
         },
@@ -154,7 +154,7 @@ mod tests {
                 actual::NetInfo,
                 cell::{Announcement, Capacity},
                 command::{AuctionResults, Desire, LrpCommand, Placement},
-                definition::Changeable,
+                definition::MutableFields,
             },
             task::command::{DesireTask, PlaceTasks, TaskCommand, TaskPlacement},
         },
@@ -202,7 +202,7 @@ mod tests {
             world.lrp(LrpCommand::Desire(Arc::new(Desire {
                 guid: guid("lrp"),
                 definition: Default::default(),
-                changeable: Changeable { instances: 1, ..Changeable::default() },
+                changeable: MutableFields { instances: 1, ..MutableFields::default() },
                 draw: 1,
             })));
             let group = world.0.lrps.group(&key()).unwrap();
@@ -225,13 +225,13 @@ mod tests {
         fn commit(&mut self, command: Command) {
             let index = self.0.index() + 1;
             let id = CommandId { incarnation: ME, seq: index };
-            let commands = vec![Sealed::new(id, None, command).unwrap()];
+            let commands = vec![EncodedCommand::new(id, None, command).unwrap()];
             let entry = Entry::V1 { time: Timestamp(index), settled: vec![], commands };
             let applied = apply(&mut self.0, index, &entry);
             assert!(applied.replies.iter().all(|(_, reply)| reply.is_ok()), "{:?}", applied.replies);
         }
 
-        fn plan(&self, held: impl IntoIterator<Item = (Unit, Held)>) -> Vec<CellAction> {
+        fn plan(&self, held: impl IntoIterator<Item = (Unit, UnitStage)>) -> Vec<CellAction> {
             self.plan_with([], held)
         }
 
@@ -239,7 +239,7 @@ mod tests {
         fn plan_with<const N: usize>(
             &self,
             kept: [u128; N],
-            held: impl IntoIterator<Item = (Unit, Held)>,
+            held: impl IntoIterator<Item = (Unit, UnitStage)>,
         ) -> Vec<CellAction> {
             plan(&Assignment::of(&self.0, ME), ME, &held.into_iter().collect(), &kept.into())
         }
@@ -289,48 +289,51 @@ mod tests {
         let world = World::with_work();
         let task = world.task();
         assert_eq!(world.plan([]), [CellAction::Start(instance()), CellAction::Start(task.clone())]);
-        assert_eq!(world.plan([(instance(), Held::Active), (task, Held::Active)]), []);
+        assert_eq!(world.plan([(instance(), UnitStage::Active), (task, UnitStage::Active)]), []);
     }
 
     #[test]
     fn a_cell_stops_other_work_once() {
         let world = World::new();
         assert_eq!(
-            world.plan([(instance(), Held::Active)]),
+            world.plan([(instance(), UnitStage::Active)]),
             [CellAction::Announce, CellAction::Stop(instance())]
         );
-        assert_eq!(world.plan([(instance(), Held::Stopping)]), [CellAction::Announce]);
+        assert_eq!(world.plan([(instance(), UnitStage::Stopping)]), [CellAction::Announce]);
         let mut world = World::with_work();
         let task = world.task();
         world.commit(Command::Task(TaskCommand::Cancel { guid: guid("task") }));
-        let held = [(instance(), Held::Active), (task.clone(), Held::Active)];
+        let held = [(instance(), UnitStage::Active), (task.clone(), UnitStage::Active)];
         assert_eq!(world.plan(held), [CellAction::Stop(task)]);
     }
 
     #[test]
     fn an_instance_that_is_to_end_is_stopped_or_was_never_here() {
         let mut world = World::with_work();
-        let task = (world.task(), Held::Active);
+        let task = (world.task(), UnitStage::Active);
         world.lrp(LrpCommand::Kill { key: key(), draw: 2 });
-        assert_eq!(world.plan([task.clone(), (instance(), Held::Active)]), [CellAction::Stop(instance())]);
-        assert_eq!(world.plan([task.clone(), (instance(), Held::Stopping)]), []);
+        assert_eq!(
+            world.plan([task.clone(), (instance(), UnitStage::Active)]),
+            [CellAction::Stop(instance())]
+        );
+        assert_eq!(world.plan([task.clone(), (instance(), UnitStage::Stopping)]), []);
         assert_eq!(world.plan([task]), [CellAction::Disown(instance())], "it was stopped before its start");
     }
 
     #[test]
     fn an_instance_that_runs_is_never_started_again() {
         let mut world = World::with_work();
-        let task = (world.task(), Held::Active);
+        let task = (world.task(), UnitStage::Active);
         let net = Arc::new(NetInfo { address: "a".into(), ..NetInfo::default() });
         world.lrp(LrpCommand::Running { key: key(), instance: INSTANCE, net });
-        assert_eq!(world.plan([task.clone(), (instance(), Held::Active)]), []);
+        assert_eq!(world.plan([task.clone(), (instance(), UnitStage::Active)]), []);
         assert_eq!(world.plan([task]), [CellAction::Disown(instance())]);
     }
 
     #[test]
     fn an_idle_instance_keeps_its_record_until_it_has_to_stop() {
         let mut world = World::with_work();
-        let task = (world.task(), Held::Active);
+        let task = (world.task(), UnitStage::Active);
         world.raise_to(versions::V4);
         let net = Arc::new(NetInfo { is_idle: true, ..NetInfo::default() });
         world.lrp(LrpCommand::Running { key: key(), instance: INSTANCE, net });
@@ -354,23 +357,23 @@ mod tests {
             world.plan_with([task_guid], []),
             [CellAction::Start(instance()), CellAction::Continue(task.clone())]
         );
-        let held = [(instance(), Held::Active), (task.clone(), Held::Active)];
+        let held = [(instance(), UnitStage::Active), (task.clone(), UnitStage::Active)];
         assert_eq!(world.plan(held), [], "both run here now");
 
-        let task = (task, Held::Active);
+        let task = (task, UnitStage::Active);
         let net = Arc::new(NetInfo { address: "a".into(), ..NetInfo::default() });
         world.lrp(LrpCommand::Running { key: key(), instance: INSTANCE, net });
         assert_eq!(world.plan_with(KEPT, [task.clone()]), [CellAction::Continue(instance())]);
 
         world.lrp(LrpCommand::Kill { key: key(), draw: 2 });
         assert_eq!(world.plan_with(KEPT, [task.clone()]), [CellAction::Disown(instance())]);
-        assert_eq!(world.plan([task, (instance(), Held::Active)]), [CellAction::Stop(instance())]);
+        assert_eq!(world.plan([task, (instance(), UnitStage::Active)]), [CellAction::Stop(instance())]);
     }
 
     #[test]
     fn a_node_leaves_its_units_to_its_next_incarnation() {
         let mut world = World::with_work();
-        let held = [(instance(), Held::Active), (world.task(), Held::Active)];
+        let held = [(instance(), UnitStage::Active), (world.task(), UnitStage::Active)];
         world.raise_to(versions::UPDATES);
         world.lrp(LrpCommand::CellAway { incarnation: ME });
         assert_eq!(world.plan(held), [], "it neither ends them nor announces itself again");
@@ -396,7 +399,7 @@ mod tests {
             "the cluster may still give it back"
         );
         let world = World::with_work();
-        let held = [(instance(), Held::Active), (world.task(), Held::Active)];
+        let held = [(instance(), UnitStage::Active), (world.task(), UnitStage::Active)];
         assert_eq!(world.plan_with([7, 8], held), [CellAction::EndKept(7), CellAction::EndKept(8)]);
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
-    placement::assignment::{Assignment, Report},
+    placement::assignment::{Assignment, HostReport},
     processes::lrp::{actual::ActualKey, definition::Definition},
 };
 use tokio::time::sleep;
@@ -66,7 +66,7 @@ impl Preparation {
         }
         let error = result.err().map(|error| error.to_string().into());
         reporter
-            .commit(Report::Prepared { key, instance_guid, version, error }, || !stop.is_cancelled())
+            .commit(HostReport::Prepared { key, instance_guid, version, error }, || !stop.is_cancelled())
             .await;
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 use capstan_client::{cluster::CrashCause, words};
 use capstan_model::{
     failpoint, mutant,
-    placement::assignment::{Address, Report},
+    placement::assignment::{Address, HostReport},
     processes::{
         lrp::{
             actual::{ActualKey, InstanceKey, NetInfo},
@@ -13,7 +13,7 @@ use capstan_model::{
             crash,
             guid::Guid,
         },
-        task::Outcome,
+        task::TaskResult,
     },
     sometimes,
     time::Timestamp,
@@ -23,7 +23,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::counted::Counted;
+use super::counted::CellMetrics;
 use crate::{
     net::link::Link,
     work::instance::{driver::DriverError, observation::Observation},
@@ -36,7 +36,7 @@ const TRY_AGAIN: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(crate) struct Reporter {
     pub(crate) link: Arc<dyn Link>,
-    pub(crate) counted: Counted,
+    pub(crate) counted: CellMetrics,
     /// The indexes with a copy that has lost its record, but still uses a volume.
     pub(crate) lingering: watch::Sender<BTreeSet<ActualKey>>,
 }
@@ -87,14 +87,14 @@ impl Reporter {
                 .is_some_and(|it| it.address == Address::Missing)
         };
         let attach = Box::new(Attach { cell: Arc::clone(&subject.net.address), door, pool });
-        self.commit(Report::Attach { key, instance_guid, attach }, is_missing).await;
+        self.commit(HostReport::Attach { key, instance_guid, attach }, is_missing).await;
         if is_missing() { Err(DriverError::NoAddress) } else { Ok(()) }
     }
 
     /// Reports that an instance could not be started at all.
     pub(crate) async fn failed(&self, key: ActualKey, instance: InstanceKey, reason: &str) {
         self.counted.crashes.increment(1);
-        let crashed = Report::Crashed {
+        let crashed = HostReport::Crashed {
             key,
             instance_guid: instance.instance_guid,
             reason: reason.into(),
@@ -109,21 +109,23 @@ impl Reporter {
     }
 
     pub(crate) async fn disown(&self, key: ActualKey, instance: InstanceKey) {
-        self.commit(Report::Stopped { key, instance_guid: instance.instance_guid }, || true).await;
+        self.commit(HostReport::Stopped { key, instance_guid: instance.instance_guid }, || true).await;
     }
 
     /// Reports the end of a task while it is assigned. In a cluster of an older version, apply would take a later
     /// report for that of the next task with the same guid.
-    pub(crate) async fn task_ended(&self, guid: &Guid, created_at: Timestamp, outcome: Outcome) {
+    pub(crate) async fn task_ended(&self, guid: &Guid, created_at: Timestamp, outcome: TaskResult) {
         if outcome.failed { &self.counted.tasks_failed } else { &self.counted.tasks_done }.increment(1);
         let runs =
             || self.link.assignment().tasks.get(guid).is_some_and(|task| task.created_at == created_at);
-        self.commit(Report::TaskEnded { guid: guid.clone(), created_at, outcome }, runs).await;
+        self.commit(HostReport::TaskEnded { guid: guid.clone(), created_at, outcome }, runs).await;
     }
 
-    pub(super) async fn commit(&self, report: Report, is_current: impl Fn() -> bool) {
+    pub(super) async fn commit(&self, report: HostReport, is_current: impl Fn() -> bool) {
         // The last record of an index keeps its volumes from moving, also for an overlapping copy that is still stopping.
-        if let Report::Stopped { key, instance_guid } | Report::Crashed { key, instance_guid, .. } = &report {
+        if let HostReport::Stopped { key, instance_guid } | HostReport::Crashed { key, instance_guid, .. } =
+            &report
+        {
             let may_end = |lingering: &BTreeSet<_>| {
                 !lingering.contains(key) || !self.link.assignment().instances.contains_key(instance_guid)
             };
@@ -152,21 +154,24 @@ impl Reporter {
 }
 
 impl Subject {
-    fn report(&self, seen: Observation, link: &dyn Link) -> Report {
+    fn report(&self, seen: Observation, link: &dyn Link) -> HostReport {
         let (key, instance_guid) = (self.key.clone(), self.instance.instance_guid);
         match seen {
-            Observation::Running => Report::Running { key, instance_guid, net: Arc::clone(&self.net) },
+            Observation::Running => HostReport::Running { key, instance_guid, net: Arc::clone(&self.net) },
             Observation::Idle => {
                 let net =
                     NetInfo { address: Arc::clone(&self.net.address), is_idle: true, ..NetInfo::default() };
-                Report::Running { key, instance_guid, net: Arc::new(net) }
+                HostReport::Running { key, instance_guid, net: Arc::new(net) }
             }
-            Observation::Crashed { reason } => {
-                Report::Crashed { key, instance_guid, reason: reason.unwrap_or_default().into(), cause: None }
-            }
+            Observation::Crashed { reason } => HostReport::Crashed {
+                key,
+                instance_guid,
+                reason: reason.unwrap_or_default().into(),
+                cause: None,
+            },
             // After `Stopped`, the auction would place the index again at once, perhaps here, without end.
             Observation::Refused { reason } => {
-                Report::Crashed { key, instance_guid, reason: reason.into(), cause: None }
+                HostReport::Crashed { key, instance_guid, reason: reason.into(), cause: None }
             }
             Observation::NoKey { reason } => {
                 let assignment = link.assignment();
@@ -175,15 +180,15 @@ impl Subject {
                 let cause = knows_v5.then_some(CrashCause::NoKey);
                 let node = words::machine(link.incarnation().node, knows_v5.then_some(&*assignment.name));
                 let reason = crash::reason_without_key(node, &reason);
-                Report::Crashed { key, instance_guid, reason: reason.into(), cause }
+                HostReport::Crashed { key, instance_guid, reason: reason.into(), cause }
             }
-            Observation::Restarted { count, reason } => Report::Healed {
+            Observation::Restarted { count, reason } => HostReport::Healed {
                 key,
                 instance_guid,
                 crash_count: count,
                 reason: reason.unwrap_or_default().into(),
             },
-            Observation::Stopped => Report::Stopped { key, instance_guid },
+            Observation::Stopped => HostReport::Stopped { key, instance_guid },
         }
     }
 }

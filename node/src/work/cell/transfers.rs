@@ -2,7 +2,7 @@
 
 use capstan_model::{
     mutant,
-    placement::assignment::Report,
+    placement::assignment::HostReport,
     processes::volumes::{
         Volume, VolumeName,
         transfer::{Transfer, TransferPhase, TransferProgress},
@@ -65,7 +65,7 @@ pub(crate) async fn advance(
     match done {
         Ok(progress) => {
             reporter
-                .commit(Report::VolumeTransfer { name, revision: transfer.revision, progress }, || true)
+                .commit(HostReport::VolumeTransfer { name, revision: transfer.revision, progress }, || true)
                 .await;
         }
         Err(reason) => {

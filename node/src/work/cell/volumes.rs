@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use capstan_model::{
     ids::NodeId,
     mutant,
-    placement::assignment::{Assignment, Report},
+    placement::assignment::{Assignment, HostReport},
     processes::{
         lrp::{bindings::Bindings, cell::cell_id},
         volumes::{Volume, VolumeName},
@@ -59,7 +59,7 @@ pub(crate) async fn provide(
     let Volume { was_used, revision, .. } = record()?;
     if !was_used || mutant!("empty-volume-made") {
         drivers.create_volume(name.as_str()).await.map_err(failed)?;
-        reporter.commit(Report::VolumeUsed { name: name.clone(), revision }, || true).await;
+        reporter.commit(HostReport::VolumeUsed { name: name.clone(), revision }, || true).await;
         return record()?.was_used.then_some(()).ok_or_else(|| failed(DriverError::UseNotRecorded));
     }
     if drivers.has_volume(name.as_str()).await.map_err(failed)? {
@@ -109,7 +109,7 @@ pub(crate) async fn delete(name: VolumeName, revision: u64, drivers: &dyn Driver
         return sleep(TRY_AGAIN).await;
     }
     tracing::info!(volume = %name, "deleted the directory of a removed volume");
-    reporter.commit(Report::VolumeRemoved { name, revision }, || true).await;
+    reporter.commit(HostReport::VolumeRemoved { name, revision }, || true).await;
 }
 
 #[cfg(test)]

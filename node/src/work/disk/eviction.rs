@@ -9,7 +9,7 @@ use nix::sys::statvfs::statvfs;
 use tokio::time::{Instant, sleep};
 
 use super::{DiskKeeper, entries, sizes::TreeSize};
-use crate::work::{cell::Drivers, executor::local::space_at, instance::processes::Kept};
+use crate::work::{cell::Drivers, executor::local::space_at, instance::processes::ResumableInstance};
 
 /// The next poll comes before a writer of this speed could reach the reserve.
 const WRITE_BYTES_PER_MS: u64 = 2 << 20;
@@ -142,7 +142,9 @@ impl DiskKeeper {
             return Ok(());
         }
         let kept = guardian.kept().await.map_err(io::Error::other)?;
-        let kept = Vec::from_iter(kept.iter().filter_map(Kept::read).filter(|it| !it.is_irreplaceable()));
+        let kept = Vec::from_iter(
+            kept.iter().filter_map(ResumableInstance::read).filter(|it| !it.is_irreplaceable()),
+        );
         let directories = Vec::from_iter(kept.iter().map(|it| self.folders.instance(it.id)));
         let (sizes, inode_bytes) =
             (self.measure(&directories, COUNT_MAX).await?, bytes_per_scarce_inode(&self.work));

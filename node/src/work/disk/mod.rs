@@ -24,7 +24,8 @@ use tokio::sync::{Mutex, watch};
 use crate::{
     os::work_user::WorkUser,
     work::{
-        cache_store::CacheStore, cell::Drivers, executor::local::HostExecutor, instance::processes::Folders,
+        cache_store::CacheStore, cell::Drivers, executor::local::HostExecutor,
+        instance::processes::CellDirectories,
     },
 };
 
@@ -35,7 +36,7 @@ pub struct DiskKeeper {
     /// The work directory, or the data directory if work is not isolated.
     pub(crate) work: PathBuf,
     pub(crate) volumes: PathBuf,
-    pub(crate) folders: Folders,
+    pub(crate) folders: CellDirectories,
     pub(crate) caches: CacheStore,
     /// `None` without `cell.images`.
     pub(crate) images: Option<Store>,

@@ -40,14 +40,14 @@ const GARBAGE_EVERY: Duration = Duration::from_secs(60 * 60);
 
 /// The need of one file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Shortage {
+struct SpaceShortage {
     /// The free space at which the sweep ends.
     free_bytes: u64,
     /// The same for files that are worth more; `None` if they can stay.
     urgent_bytes: Option<u64>,
 }
 
-impl Shortage {
+impl SpaceShortage {
     /// `lacking`: the bytes for whose lack a store has refused a write.
     fn of(space: Space, lacking: u64) -> Option<Self> {
         let level = |tenths| space.reserve() / 10 * tenths;
@@ -91,7 +91,7 @@ impl DiskKeeper {
             let knows_its_work =
                 drivers.is_none() || cell_since.is_some_and(|at| at.elapsed() > PLACEMENT_WAIT);
             if swept_at.elapsed() >= pause && (knows_its_work || lacking > 0) {
-                self.sweep(drivers, lacking, Shortage::of).await;
+                self.sweep(drivers, lacking, SpaceShortage::of).await;
                 (swept_at, pause) = (Instant::now(), (pause * 2).clamp(POLL_EVERY, PAUSE_MAX));
             }
         }
@@ -125,7 +125,7 @@ impl DiskKeeper {
         }
         let shortage = |space: Space, _| {
             let bytes = wanted(space);
-            (space.free < bytes).then_some(Shortage { free_bytes: bytes, urgent_bytes: Some(bytes) })
+            (space.free < bytes).then_some(SpaceShortage { free_bytes: bytes, urgent_bytes: Some(bytes) })
         };
         self.sweep(None, 0, shortage).await;
     }
@@ -144,7 +144,7 @@ impl DiskKeeper {
         &self,
         drivers: Option<&Arc<dyn Drivers>>,
         lacking: u64,
-        shortage: impl Fn(Space, u64) -> Option<Shortage>,
+        shortage: impl Fn(Space, u64) -> Option<SpaceShortage>,
     ) {
         let of_data = space_at(self.data.clone()).await.and_then(|space| shortage(space, lacking));
         let of_work = if device(&self.data) == device(&self.work) {
@@ -152,7 +152,7 @@ impl DiskKeeper {
         } else {
             space_at(self.work.clone()).await.and_then(|space| shortage(space, 0))
         };
-        if let Some(Shortage { free_bytes, urgent_bytes }) = of_work {
+        if let Some(SpaceShortage { free_bytes, urgent_bytes }) = of_work {
             let unused_for = if urgent_bytes.is_some() { URGENT_UNUSED_MIN } else { UNUSED_MIN };
             report(delete_oldest(self.folders.cached_downloads(), UNUSED_MIN, free_bytes).await);
             let (images, caches) = (self.images.clone(), self.caches.clone());
@@ -253,7 +253,8 @@ mod tests {
     #[test]
     fn a_sweep_begins_before_any_store_refuses_and_makes_room_for_a_refused_blob() {
         let of = |free, lacking| {
-            Shortage::of(Space { free, total: 2_000 }, lacking).map(|it| (it.free_bytes, it.urgent_bytes))
+            SpaceShortage::of(Space { free, total: 2_000 }, lacking)
+                .map(|it| (it.free_bytes, it.urgent_bytes))
         };
         assert_eq!(of(300, 0), None);
         assert_eq!(of(299, 0), Some((400, None)));

@@ -38,7 +38,7 @@ use crate::work::{
 const GRACE: Duration = Duration::from_secs(2);
 
 /// The ends of the streams for the node, and the standard streams of the command.
-type Ends = (Vec<OwnedFd>, [OwnedFd; 3]);
+type StreamEnds = (Vec<OwnedFd>, [OwnedFd; 3]);
 
 pub fn main() -> ExitCode {
     let failed = |error| helper::fail(EXIT_FAILED, format!("cannot start the command: {error}"));
@@ -89,7 +89,7 @@ fn runs_as(user: &str) -> bool {
     user.parse().ok().or_else(named) == Some(geteuid().as_raw())
 }
 
-fn pipes() -> io::Result<Ends> {
+fn pipes() -> io::Result<StreamEnds> {
     let pipe = || -> io::Result<(OwnedFd, OwnedFd)> {
         let (reader, writer) = io::pipe()?;
         // One call can then move all that it may. The user may be over the kernel's limit for pipes.
@@ -101,7 +101,7 @@ fn pipes() -> io::Result<Ends> {
 }
 
 /// A container has a terminal of its own. This one must then be `raw` before the first input arrives.
-fn terminal(size: TerminalSize, raw: bool) -> io::Result<Ends> {
+fn terminal(size: TerminalSize, raw: bool) -> io::Result<StreamEnds> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let master = pty::openpt(flags)?;
     pty::unlockpt(&master)?;

@@ -29,7 +29,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::streams::Streams;
+use super::streams::ExecStreams;
 use crate::work::instance::driver::{DriverError, ExecProcess, ProcessEnd};
 
 /// The longest wait for the token of a process that has connected.
@@ -49,7 +49,7 @@ pub(super) struct Invitation {
 }
 
 /// Dropping it removes the socket.
-struct Listening {
+struct ExecSocket {
     listener: UnixListener,
     path: PathBuf,
 }
@@ -69,7 +69,7 @@ pub(super) async fn start<F: Future<Output = Result<BoxFuture<'static, ProcessEn
     directory: PathBuf,
     instance: u128,
     start: ExecStart,
-) -> Result<Streams, SessionError> {
+) -> Result<ExecStreams, SessionError> {
     let ExecStart { command, user, terminal, term, index: _ } = start;
     // The cell removes leftover files with the id of an instance.
     let socket = format!("{}-{:016x}.sock", InstanceId(instance), rand::random::<u64>());
@@ -96,7 +96,7 @@ pub(super) async fn start<F: Future<Output = Result<BoxFuture<'static, ProcessEn
             Err(_) => ExecEnd::Failure(reason(helper_end.await)),
         }
     };
-    Ok(Streams::new(descriptors, end.boxed())?)
+    Ok(ExecStreams::new(descriptors, end.boxed())?)
 }
 
 /// Why a helper ended without an exit code of its command.
@@ -122,9 +122,9 @@ impl Invitation {
         Ok(node)
     }
 
-    fn listen(&self) -> io::Result<Listening> {
+    fn listen(&self) -> io::Result<ExecSocket> {
         let listener = self.at_socket(|path| UnixListener::bind(path))?;
-        let listening = Listening { listener, path: self.directory.join(&self.socket) };
+        let listening = ExecSocket { listener, path: self.directory.join(&self.socket) };
         // The helper may run as any user.
         fs::set_permissions(&listening.path, Permissions::from_mode(0o666))?;
         Ok(listening)
@@ -137,7 +137,7 @@ impl Invitation {
     }
 }
 
-impl Listening {
+impl ExecSocket {
     /// Ignores processes without the token.
     async fn accept(self, token: Token) -> io::Result<(UnixStream, Vec<OwnedFd>)> {
         loop {
@@ -155,7 +155,7 @@ impl Listening {
     }
 }
 
-impl Drop for Listening {
+impl Drop for ExecSocket {
     fn drop(&mut self) {
         // The end of the instance may have removed it.
         let _ = fs::remove_file(&self.path);

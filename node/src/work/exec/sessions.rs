@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{link, streams::Streams};
+use super::{link, streams::ExecStreams};
 use crate::work::cell::Drivers;
 
 /// The most sessions on a cell. Each has four descriptors, and buffers at most five times
@@ -46,7 +46,7 @@ pub(super) struct Session {
     /// `None` if its number is the secret of its client.
     owner: Option<Author>,
     /// Starts the command when it is first awaited. The error is for the caller.
-    pub(super) streams: Shared<BoxFuture<'static, Result<Arc<Streams>, ExecEnd>>>,
+    pub(super) streams: Shared<BoxFuture<'static, Result<Arc<ExecStreams>, ExecEnd>>>,
     called: Notify,
     pub(super) closed: CancellationToken,
 }
@@ -124,7 +124,7 @@ impl SessionTable {
         &self,
         number: u128,
         owner: Option<Author>,
-        streams: BoxFuture<'static, Result<Streams, link::SessionError>>,
+        streams: BoxFuture<'static, Result<ExecStreams, link::SessionError>>,
     ) -> Arc<Session> {
         let failed = |error: link::SessionError| ExecEnd::Failure(error.to_string());
         let streams = streams.map(move |started| started.map(Arc::new).map_err(failed)).boxed().shared();
@@ -173,7 +173,7 @@ mod tests {
 
     use super::*;
     use crate::work::{
-        cell::Driven,
+        cell::DrivenUnit,
         instance::driver::{Driver, DriverError},
     };
 
@@ -189,7 +189,7 @@ mod tests {
             unreachable!("it has kept nothing")
         }
 
-        fn instance(&self, _: &ActualKey, _: InstanceKey, _: &Definition) -> Result<Driven, DriverError> {
+        fn instance(&self, _: &ActualKey, _: InstanceKey, _: &Definition) -> Result<DrivenUnit, DriverError> {
             unreachable!("sessions start no instance")
         }
 

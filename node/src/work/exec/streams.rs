@@ -27,7 +27,7 @@ use tokio::{
 
 /// Each stream is a pipe or the terminal, and `None` after its end. Tokio only waits for them: its reads would
 /// miss bytes that it has not noticed yet.
-pub(super) struct Streams {
+pub(super) struct ExecStreams {
     terminal: Option<OwnedFd>,
     input: sync::Mutex<Input>,
     output: Mutex<Output>,
@@ -47,7 +47,7 @@ struct Output {
     last: ExecOutput,
 }
 
-impl Streams {
+impl ExecStreams {
     /// `descriptors` are a terminal, or the pipes for input, output and errors.
     pub(super) fn new(descriptors: Vec<OwnedFd>, end: BoxFuture<'static, ExecEnd>) -> io::Result<Self> {
         descriptors.iter().try_for_each(|descriptor| rustix::io::ioctl_fionbio(descriptor, true))?;
@@ -184,10 +184,10 @@ mod tests {
     use super::*;
 
     /// The streams of a command that has exited with 3, and its ends of them.
-    fn streams() -> (Streams, PipeReader, PipeWriter, PipeWriter) {
+    fn streams() -> (ExecStreams, PipeReader, PipeWriter, PipeWriter) {
         let [stdin, stdout, stderr] = [(); 3].map(|()| pipe().unwrap());
         let descriptors = vec![stdin.1.into(), stdout.0.into(), stderr.0.into()];
-        let streams = Streams::new(descriptors, ready(ExecEnd::ExitCode(3)).boxed()).unwrap();
+        let streams = ExecStreams::new(descriptors, ready(ExecEnd::ExitCode(3)).boxed()).unwrap();
         (streams, stdin.0, stdout.1, stderr.1)
     }
 

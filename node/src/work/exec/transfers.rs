@@ -19,14 +19,14 @@ use crate::work::{
     images::Images,
     instance::{
         driver::{DriverError, ExecProcess, ProcessEnd},
-        processes::{Folders, Volumes},
+        processes::{CellDirectories, Volumes},
     },
 };
 
 pub(crate) struct HostTransfers {
     pub(crate) sessions: SessionTable,
     /// For the sockets of helpers.
-    pub(crate) folders: Folders,
+    pub(crate) folders: CellDirectories,
     /// Has a file for each staged directory, because the node may be unable to list the volumes.
     pub(crate) notes: PathBuf,
     pub(crate) volumes: Volumes,

@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use capstan_guardian::scratch;
 use capstan_model::blobs::{BlobError, BlobId};
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 use futures::{TryStreamExt, stream::BoxStream};
 use tokio::{io::AsyncWriteExt, task::spawn_blocking};
 
@@ -54,7 +54,7 @@ pub(super) async fn stage(
     let draft = blocking(move || {
         fs::create_dir_all(&made)?;
         fs::set_permissions(made, Permissions::from_mode(0o711))?;
-        Draft::create(part, 0o644, &[])?.ignore_umask()
+        DraftFile::create(part, 0o644, &[])?.ignore_umask()
     })
     .await?;
     let (mut file, mut left) = (tokio::fs::File::from_std(draft.file.try_clone()?), blob.bytes);

@@ -15,7 +15,7 @@ use std::{io, path::PathBuf, sync::Arc, time::Duration};
 pub use capstan_guardian::{
     BootTime, ProcessKey, TryKey,
     client::{GuardianGone, StartRefused},
-    protocol::{Inheritance, Limits, OutputPiece, OutputPlace, StartSpec},
+    protocol::{InheritedJobs, Limits, OutputPiece, OutputPlace, StartSpec},
 };
 use capstan_model::{
     blobs::BlobId,
@@ -38,8 +38,8 @@ pub trait Executor: Send + Sync {
     fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>>;
 
     /// What the guardian had kept when this incarnation began.
-    fn inheritance(&self) -> Inheritance {
-        Inheritance::default()
+    fn inheritance(&self) -> InheritedJobs {
+        InheritedJobs::default()
     }
 
     /// Lets the lease count for these inherited tries, and kills the others. Only then do the ends of both come as
@@ -58,7 +58,7 @@ pub trait Executor: Send + Sync {
 
     /// Starts a process, unless its key was registered before in this incarnation. If the program is missing
     /// or not executable, the outcome has the reason.
-    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>>;
+    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<StartOutcome, StartRefused>>;
 
     /// Asks a process to stop: SIGTERM now, SIGKILL after `grace`. Its end comes as an event. An unknown or
     /// ended key changes nothing.
@@ -69,7 +69,7 @@ pub trait Executor: Send + Sync {
     fn forget(&self, key: ProcessKey);
 
     /// Every registered try, in order of the keys.
-    fn register(&self) -> BoxFuture<'static, Result<Vec<Registered>, GuardianGone>>;
+    fn register(&self) -> BoxFuture<'static, Result<Vec<RegisterEntry>, GuardianGone>>;
 
     /// The last line in the status file of a running process, cut to [`result_file::STATUS_CHARS_MAX`]
     /// characters; `None` if there is none.
@@ -134,22 +134,22 @@ pub enum ExecEvent {
 
 /// The response to a start.
 #[derive(Debug, Clone)]
-pub enum Started {
+pub enum StartOutcome {
     Now,
     /// The key was registered before.
-    Before(Standing),
+    Before(ProcessStatus),
 }
 
 /// An entry of the register.
 #[derive(Debug, Clone)]
-pub struct Registered {
+pub struct RegisterEntry {
     pub key: ProcessKey,
-    pub standing: Standing,
+    pub standing: ProcessStatus,
 }
 
 /// The state of a registered process.
 #[derive(Debug, Clone)]
-pub enum Standing {
+pub enum ProcessStatus {
     Running,
     /// The outcome is not acknowledged yet.
     Ended(Arc<Outcome>),

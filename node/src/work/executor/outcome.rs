@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use capstan_guardian::{
-    captured::Captured,
+    captured::CapturedOutput,
     client::start_failure,
     output::Stream,
-    protocol::{Cut, End, EndReport, OutputPiece, OutputPlace},
+    protocol::{End, EndReport, KillReason, OutputPiece, OutputPlace},
 };
 use capstan_model::{
     blobs::BlobId,
@@ -33,8 +33,8 @@ pub struct Outcome {
     pub exit: i64,
     /// At most [`ERROR_BYTES_MAX`]; empty after a success.
     pub error: Arc<str>,
-    pub stdout: Captured,
-    pub stderr: Captured,
+    pub stdout: CapturedOutput,
+    pub stderr: CapturedOutput,
     /// By the owner's wall clock; zero if the job could not be made.
     pub started_at: Timestamp,
     /// By the owner's wall clock; zero if the job could not be made.
@@ -65,8 +65,8 @@ impl Outcome {
             end,
             exit: 0,
             error: "".into(),
-            stdout: Captured::default(),
-            stderr: Captured::default(),
+            stdout: CapturedOutput::default(),
+            stderr: CapturedOutput::default(),
             started_at,
             finished_at,
             job_data: JsonMap::new(),
@@ -118,7 +118,7 @@ impl Outcome {
             }
         }
         match report.cut {
-            Some(Cut::Stopped) if says_complete => {}
+            Some(KillReason::Stopped) if says_complete => {}
             cut => outcome.apply_cut(context, cut),
         }
         outcome
@@ -126,7 +126,7 @@ impl Outcome {
 
     /// The report for the cluster, with at most `stream_bytes_max` bytes of each stream.
     pub fn to_report(&self, stream_bytes_max: usize) -> TryReport {
-        let output = |captured: &Captured| {
+        let output = |captured: &CapturedOutput| {
             Output::new(Tail { bytes: &captured.bytes, dropped: captured.dropped }, stream_bytes_max)
         };
         TryReport {
@@ -145,7 +145,7 @@ impl Outcome {
 
     /// The output after a place. All of it has the time of the end.
     pub fn output(&self, after: OutputPlace) -> Vec<OutputPiece> {
-        let rest = |stream, captured: &Captured, after: u64| {
+        let rest = |stream, captured: &CapturedOutput, after: u64| {
             let start = after.max(captured.dropped);
             let skipped = usize::try_from(start - captured.dropped).ok()?;
             let bytes = captured.bytes.get(skipped..).filter(|bytes| !bytes.is_empty())?.to_vec();
@@ -186,26 +186,28 @@ impl Outcome {
         self.created = CreateOutput { args: result.args, bytes: result.bytes, ..CreateOutput::default() };
     }
 
-    fn apply_cut(&mut self, context: &Context<'_>, cut: Option<Cut>) {
+    fn apply_cut(&mut self, context: &Context<'_>, cut: Option<KillReason>) {
         let (end, error) = match cut {
             None => return,
-            Some(Cut::Stopped)
+            Some(KillReason::Stopped)
                 if self.end == TryEnd::Complete && capstan_model::mutant!("stopped-taken-for-complete") =>
             {
                 return;
             }
-            Some(Cut::Stopped) => (TryEnd::Stopped, None),
-            Some(Cut::Killed) => {
+            Some(KillReason::Stopped) => (TryEnd::Stopped, None),
+            Some(KillReason::Killed) => {
                 (TryEnd::KilledStopping, Some("did not stop in time and was killed".to_owned()))
             }
-            Some(Cut::DeadlineOver) => (TryEnd::Failed, Some("ran out of time and was killed".to_owned())),
-            Some(Cut::OutOfMemory) => {
+            Some(KillReason::DeadlineOver) => {
+                (TryEnd::Failed, Some("ran out of time and was killed".to_owned()))
+            }
+            Some(KillReason::OutOfMemory) => {
                 (TryEnd::Failed, Some("ran out of memory; raise its memory_mb".to_owned()))
             }
-            Some(Cut::LeaseOver) if capstan_model::mutant!("lease-end-taken-for-stop") => {
+            Some(KillReason::LeaseOver) if capstan_model::mutant!("lease-end-taken-for-stop") => {
                 (TryEnd::Stopped, None)
             }
-            Some(Cut::LeaseOver) => (TryEnd::CutOff, Some(TryReport::cut_off_error(context.node))),
+            Some(KillReason::LeaseOver) => (TryEnd::CutOff, Some(TryReport::cut_off_error(context.node))),
         };
         self.end = end;
         if let Some(error) = error {
@@ -263,14 +265,14 @@ mod tests {
 
     const CONTEXT: Context<'_> = Context { node: NodeId(3), program: "/no/such", directory: "/gone" };
 
-    fn report(end: End, cut: Option<Cut>) -> EndReport {
+    fn report(end: End, cut: Option<KillReason>) -> EndReport {
         EndReport {
             end,
             cut,
             started_at: Timestamp(1),
             finished_at: Timestamp(2),
-            stdout: Captured { bytes: b"out".to_vec(), dropped: 0 },
-            stderr: Captured::default(),
+            stdout: CapturedOutput { bytes: b"out".to_vec(), dropped: 0 },
+            stderr: CapturedOutput::default(),
             is_scratch_removed: false,
         }
     }
@@ -305,19 +307,31 @@ mod tests {
                 1,
                 "chdir /gone: no such file or directory",
             ),
-            (End::Exited(0), Some(Cut::Stopped), Stopped, 0, ""),
-            (End::Exited(3), Some(Cut::Stopped), Stopped, 3, "exit status 3"),
-            (End::Signalled(15), Some(Cut::Stopped), Stopped, 143, "signal: terminated"),
+            (End::Exited(0), Some(KillReason::Stopped), Stopped, 0, ""),
+            (End::Exited(3), Some(KillReason::Stopped), Stopped, 3, "exit status 3"),
+            (End::Signalled(15), Some(KillReason::Stopped), Stopped, 143, "signal: terminated"),
             (
                 End::Signalled(9),
-                Some(Cut::Killed),
+                Some(KillReason::Killed),
                 KilledStopping,
                 137,
                 "did not stop in time and was killed",
             ),
-            (End::Exited(0), Some(Cut::OutOfMemory), Failed, 0, "ran out of memory; raise its memory_mb"),
-            (End::Signalled(9), Some(Cut::DeadlineOver), Failed, 137, "ran out of time and was killed"),
-            (End::Exited(0), Some(Cut::LeaseOver), CutOff, 0, "node 3 was cut off while the job ran"),
+            (
+                End::Exited(0),
+                Some(KillReason::OutOfMemory),
+                Failed,
+                0,
+                "ran out of memory; raise its memory_mb",
+            ),
+            (
+                End::Signalled(9),
+                Some(KillReason::DeadlineOver),
+                Failed,
+                137,
+                "ran out of time and was killed",
+            ),
+            (End::Exited(0), Some(KillReason::LeaseOver), CutOff, 0, "node 3 was cut off while the job ran"),
         ];
         for (end, cut, try_end, exit, error) in cases {
             let outcome = Outcome::decide(&CONTEXT, report(end, cut), Ok(None));
@@ -350,13 +364,14 @@ mod tests {
         let by_status = decide(End::Exited(5), None, result(None, None));
         assert_eq!((by_status.end, &*by_status.error), (TryEnd::Failed, "exit status 5"));
 
-        let stopped = |state| decide(End::Exited(0), Some(Cut::Stopped), result(state, None)).end;
+        let stopped = |state| decide(End::Exited(0), Some(KillReason::Stopped), result(state, None)).end;
         assert_eq!(stopped(Some(TryEnd::Complete)), TryEnd::Complete, "the result file wins over SIGTERM");
         for state in [None, Some(TryEnd::Failed), Some(TryEnd::StoppedItself)] {
             assert_eq!(stopped(state), TryEnd::Stopped, "{state:?}");
         }
 
-        let killed = decide(End::Signalled(9), Some(Cut::Killed), result(Some(TryEnd::Complete), None));
+        let killed =
+            decide(End::Signalled(9), Some(KillReason::Killed), result(Some(TryEnd::Complete), None));
         assert_eq!(killed.end, TryEnd::KilledStopping, "a job that had to be killed did not complete");
 
         let wordy = decide(End::Exited(1), None, result(None, Some(&"\u{e4}".repeat(ERROR_BYTES_MAX))));

@@ -14,7 +14,7 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 use bytes::Bytes;
-use capstan_formats::text_file::{self, Malformed, json_error};
+use capstan_formats::text_file::{self, ParseError, json_error};
 use capstan_model::requests::{
     command::TryEnd,
     json::{JsonMap, JsonText},
@@ -60,7 +60,7 @@ pub enum ResultError {
     #[error("the result file has more than {RESULT_BYTES_MAX} bytes")]
     TooLarge,
     #[error("the result file cannot be read: {0}")]
-    NoText(#[source] Malformed),
+    NoText(#[source] ParseError),
     #[error("the result file is not valid: {0}")]
     Malformed(String),
 }

@@ -13,13 +13,13 @@ use std::{
     time::Duration,
 };
 
-use capstan_container::request::{Door, Instance, NetworkFile};
+use capstan_container::request::{Instance, NetworkFile, TunnelPort};
 use capstan_model::{
     placement::assignment::{Address, DesiredState, Networks},
     processes::lrp::network::{self, Host, Members, Peer},
     requests::placement::adoption::Adoption,
 };
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{net::link::Link, os::files::secret_directory};
@@ -101,7 +101,7 @@ fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Resu
         if written.get(network) != Some(members) {
             // No network's name begins with a dot.
             let draft =
-                Draft::create(directory.join(".new"), 0o644, &serde_json::to_vec(&file_of(members))?)?;
+                DraftFile::create(directory.join(".new"), 0o644, &serde_json::to_vec(&file_of(members))?)?;
             draft.ignore_umask()?.rename(&directory.join(&**network))?;
             written.insert(Arc::clone(network), Arc::clone(members));
         }
@@ -125,7 +125,7 @@ fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Resu
 
 fn file_of(members: &Members) -> NetworkFile {
     let door = |Peer { address, door, .. }: &Peer| {
-        Some(Door { address: address.parse().ok()?, port: door.port, ticket: door.ticket })
+        Some(TunnelPort { address: address.parse().ok()?, port: door.port, ticket: door.ticket })
     };
     let mut instances = BTreeMap::new();
     for (name, peers) in members {
@@ -156,7 +156,7 @@ mod tests {
     use capstan_model::blobs::BlobError;
     use capstan_model::{
         ids::Incarnation,
-        placement::assignment::{AssignedInstance, Assignment, Report, Standing},
+        placement::assignment::{AssignedInstance, Assignment, HostReport, IncarnationStatus},
         processes::lrp::actual::ActualKey,
         secrets::SecretName,
     };
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
     use crate::net::{
         blobs::{BlobCall, BlobReply},
-        link::{LinkError, Reported},
+        link::{LinkError, ReportOutcome},
     };
 
     struct Fixed(Assignment);
@@ -184,7 +184,7 @@ mod tests {
             unreachable!()
         }
 
-        fn report(&self, _: Report) -> BoxFuture<'static, Result<Reported, LinkError>> {
+        fn report(&self, _: HostReport) -> BoxFuture<'static, Result<ReportOutcome, LinkError>> {
             unreachable!()
         }
 
@@ -208,7 +208,7 @@ mod tests {
         let mut assignment = Assignment::default();
         assignment.networks.insert("shop".into(), Arc::default());
         assert!(!has_file(&assignment), "it is not admitted");
-        assignment.standing = Standing { is_admitted: true, ..Standing::default() };
+        assignment.standing = IncarnationStatus { is_admitted: true, ..IncarnationStatus::default() };
         assert!(has_file(&assignment));
         assignment.networks.clear();
         assert!(has_file(&assignment), "the cell is not announced");

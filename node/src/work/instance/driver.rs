@@ -33,12 +33,12 @@ pub trait Driver: Send + Sync {
     /// Ends everything of the instance, and returns when nothing is left.
     fn close(&self) -> BoxFuture<'_, ()>;
 
-    /// Starts a process, or continues the one of this step. If that has ended, [`Running::end`] is ready at
+    /// Starts a process, or continues the one of this step. If that has ended, [`RunningProcess::end`] is ready at
     /// once.
-    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, DriverError>>;
+    fn start(&self, process: Process) -> BoxFuture<'_, Result<RunningProcess, DriverError>>;
 
     /// The same for a process that only prints the beginning of a file of the instance.
-    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, DriverError>> {
+    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<RunningProcess, DriverError>> {
         self.start(reader.process())
     }
 
@@ -50,12 +50,12 @@ pub trait Driver: Send + Sync {
         &'a self,
         download: &'a Download,
         scope: &'a Scope,
-    ) -> BoxFuture<'a, Result<Fetched, DriverError>>;
+    ) -> BoxFuture<'a, Result<FetchedArchive, DriverError>>;
 
     /// Unpacks a fetched archive into the instance, as the step of `scope`.
     fn unpack<'a>(
         &'a self,
-        fetched: Fetched,
+        fetched: FetchedArchive,
         download: &'a Download,
         scope: &'a Scope,
     ) -> BoxFuture<'a, Result<(), DriverError>>;
@@ -163,7 +163,7 @@ pub enum Keep {
 pub struct ProcessNo(pub u32);
 
 /// A started process.
-pub struct Running {
+pub struct RunningProcess {
     pub process: ProcessNo,
     /// Whether its program was executed. Ready with `end` at the latest.
     pub executed: BoxFuture<'static, bool>,
@@ -171,7 +171,7 @@ pub struct Running {
     pub end: BoxFuture<'static, ProcessEnd>,
 }
 
-impl fmt::Debug for Running {
+impl fmt::Debug for RunningProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Running").field("process", &self.process).finish_non_exhaustive()
     }
@@ -202,7 +202,7 @@ pub enum Signal {
 
 /// A fetched archive on the cell.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fetched {
+pub struct FetchedArchive {
     pub archive: std::path::PathBuf,
     pub bytes: u64,
 }

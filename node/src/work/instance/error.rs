@@ -7,7 +7,7 @@ use capstan_model::processes::{lrp::action::UnknownVariable, volumes::VolumeName
 use capstan_types::InvalidImage;
 
 use super::{
-    actions::Failure,
+    actions::ActionFailure,
     driver::{OpenError, UploadError},
     ports::NoPorts,
 };
@@ -92,7 +92,7 @@ pub enum DriverError {
     VolumeMissing(VolumeName, String),
 }
 
-impl From<DriverError> for Failure {
+impl From<DriverError> for ActionFailure {
     fn from(error: DriverError) -> Self {
         Self::plain(error.to_string())
     }

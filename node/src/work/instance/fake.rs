@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_model::processes::lrp::{
-    action::{self, Action, Download, Kind, Upload},
+    action::{self, Action, ActionKind, Download, Upload},
     version::Health,
 };
 use futures::future::{BoxFuture, FutureExt, Shared, ready};
@@ -21,10 +21,10 @@ use tokio::{
 use super::{
     actions::Scope,
     driver::{
-        Driver, DriverError, Fetched, Keep, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo, Running,
-        Secrets, Signal, StepId, Stream, UploadError,
+        Driver, DriverError, FetchedArchive, Keep, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo,
+        RunningProcess, Secrets, Signal, StepId, Stream, UploadError,
     },
-    run::Clearance,
+    run::StartPermission,
 };
 
 /// The time to find the process of a step that begins again.
@@ -55,11 +55,11 @@ pub(crate) struct Fake {
     /// The time of a pull, and the image's health check or the error.
     pub(crate) pull: Option<(Duration, Result<Option<Health>, String>)>,
     refusal: Mutex<Option<OpenError>>,
-    happened: Mutex<Happened>,
+    happened: Mutex<FakeHistory>,
 }
 
 #[derive(Debug, Default)]
-struct Happened {
+struct FakeHistory {
     output: Vec<String>,
     started: Vec<(Process, Instant)>,
     signals: Vec<(ProcessNo, Signal, Instant)>,
@@ -67,13 +67,13 @@ struct Happened {
     fetched: usize,
     checked: Vec<Instant>,
     closed: usize,
-    kept: Kept,
+    kept: GuardianNotes,
 }
 
 /// The notes of the guardian about an instance, by step. They end with the instance.
 #[derive(Debug, Default)]
-struct Kept {
-    processes: BTreeMap<u64, Started>,
+struct GuardianNotes {
+    processes: BTreeMap<u64, FakeProcess>,
     /// The times at which fetches began.
     fetches: BTreeMap<u64, Instant>,
     said: BTreeSet<u64>,
@@ -81,15 +81,15 @@ struct Kept {
 }
 
 #[derive(Debug, Clone)]
-struct Started {
+struct FakeProcess {
     process: ProcessNo,
     is_executed: bool,
     end: Shared<BoxFuture<'static, ProcessEnd>>,
 }
 
-impl From<Started> for Running {
-    fn from(started: Started) -> Self {
-        let Started { process, is_executed, end } = started;
+impl From<FakeProcess> for RunningProcess {
+    fn from(started: FakeProcess) -> Self {
+        let FakeProcess { process, is_executed, end } = started;
         Self { process, executed: ready(is_executed).boxed(), end: end.boxed() }
     }
 }
@@ -185,11 +185,11 @@ impl Driver for Fake {
     fn close(&self) -> BoxFuture<'_, ()> {
         let mut happened = self.happened.lock().unwrap();
         happened.closed += 1;
-        happened.kept = Kept::default();
+        happened.kept = GuardianNotes::default();
         async {}.boxed()
     }
 
-    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, DriverError>> {
+    fn start(&self, process: Process) -> BoxFuture<'_, Result<RunningProcess, DriverError>> {
         let step = process.step.map(|step| step.0);
         let known = step.and_then(|step| self.happened.lock().unwrap().kept.processes.get(&step).cloned());
         if let Some(known) = known {
@@ -206,7 +206,7 @@ impl Driver for Fake {
         happened.running.insert(number, sender);
         let is_executed = !matches!(program.end, ProcessEnd::Failed(_));
         let end = run(program, signals, held, Instant::now()).boxed().shared();
-        let started = Started { process: number, is_executed, end };
+        let started = FakeProcess { process: number, is_executed, end };
         if let Some(step) = step {
             happened.kept.processes.insert(step, started.clone());
         }
@@ -219,7 +219,11 @@ impl Driver for Fake {
         happened.running[&process].send_replace(Some(signal));
     }
 
-    fn fetch<'a>(&'a self, _: &'a Download, scope: &'a Scope) -> BoxFuture<'a, Result<Fetched, DriverError>> {
+    fn fetch<'a>(
+        &'a self,
+        _: &'a Download,
+        scope: &'a Scope,
+    ) -> BoxFuture<'a, Result<FetchedArchive, DriverError>> {
         let (takes, fetched) = self.fetch.clone().expect("the script has a download");
         let ends_at = self.begin_fetch(scope.step()) + takes;
         async move {
@@ -230,7 +234,7 @@ impl Driver for Fake {
                 }
             }
             fetched
-                .map(|bytes| Fetched { archive: PathBuf::from("/archive"), bytes })
+                .map(|bytes| FetchedArchive { archive: PathBuf::from("/archive"), bytes })
                 .map_err(DriverError::Process)
         }
         .boxed()
@@ -238,7 +242,7 @@ impl Driver for Fake {
 
     fn unpack<'a>(
         &'a self,
-        _: Fetched,
+        _: FetchedArchive,
         _: &'a Download,
         _: &'a Scope,
     ) -> BoxFuture<'a, Result<(), DriverError>> {
@@ -325,17 +329,17 @@ async fn run(
     }
 }
 
-pub(crate) fn cleared() -> Clearance {
+pub(crate) fn cleared() -> StartPermission {
     ready(Ok(Secrets::default())).boxed()
 }
 
-pub(crate) fn action(kind: Kind) -> Action {
+pub(crate) fn action(kind: ActionKind) -> Action {
     Action { kinds: vec![kind] }
 }
 
 /// Runs a program by its path.
 pub(crate) fn runs(path: &str) -> Action {
-    action(Kind::Run(action::Run { path: path.into(), user: "vcap".into(), ..action::Run::default() }))
+    action(ActionKind::Run(action::Run { path: path.into(), user: "vcap".into(), ..action::Run::default() }))
 }
 
 pub(crate) fn list(actions: impl IntoIterator<Item = Action>) -> action::List {

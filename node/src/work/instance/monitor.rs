@@ -10,8 +10,8 @@ use tokio::{
 };
 
 use super::{
-    actions::{Ended, Failure, Scope, perform, run::DEATH_WAIT, scope::Held},
-    driver::{Driver, Process, ProcessEnd, Running, Signal, Stream},
+    actions::{ActionFailure, ActionResult, Scope, perform, run::DEATH_WAIT, scope::HeldOutput},
+    driver::{Driver, Process, ProcessEnd, RunningProcess, Signal, Stream},
     go_duration,
     run::bounded,
 };
@@ -57,7 +57,7 @@ impl Monitor<'_> {
     /// Checks until the instance is unhealthy, has not become healthy in time, or `scope` is cancelled. So
     /// this never succeeds. Calls `healthy` after the first successful check. The output of a check goes to
     /// the output of the instance if that check ends the instance, or has a new reason to hold up its start.
-    pub async fn watch(&self, driver: &dyn Driver, scope: Scope, healthy: impl FnOnce()) -> Ended {
+    pub async fn watch(&self, driver: &dyn Driver, scope: Scope, healthy: impl FnOnce()) -> ActionResult {
         let start_by = self.start_by(driver, &scope).await;
         let mut healthy = (!self.was_healthy).then_some(healthy);
         let mut wait = if self.was_healthy { Duration::ZERO } else { UNHEALTHY_INTERVAL };
@@ -66,13 +66,13 @@ impl Monitor<'_> {
         loop {
             tokio::select! {
                 biased;
-                () = scope.cancelled() => return Err(Failure::cancelled()),
+                () = scope.cancelled() => return Err(ActionFailure::cancelled()),
                 () = sleep(wait) => {}
             }
             let begun = Instant::now();
-            let held = Held::default();
+            let held = HeldOutput::default();
             match (self.check(driver, scope.clone().holding(held.clone())).await, healthy.take()) {
-                _ if scope.is_cancelled() => return Err(Failure::cancelled()),
+                _ if scope.is_cancelled() => return Err(ActionFailure::cancelled()),
                 (Ok(()), None) => failures = 0,
                 (Ok(()), Some(announce)) => {
                     failures = 0;
@@ -122,10 +122,10 @@ impl Monitor<'_> {
         Some(Instant::now() + wait.saturating_sub(passed))
     }
 
-    async fn check(&self, driver: &dyn Driver, scope: Scope) -> Ended {
+    async fn check(&self, driver: &dyn Driver, scope: Scope) -> ActionResult {
         let _permit = tokio::select! {
             biased;
-            () = scope.cancelled() => return Err(Failure::cancelled()),
+            () = scope.cancelled() => return Err(ActionFailure::cancelled()),
             permit = self.checks.acquire() => permit.expect("the semaphore is never closed"),
         };
         match self.check {
@@ -159,10 +159,10 @@ impl Check<'_> {
     }
 }
 
-async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> Ended {
+async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> ActionResult {
     let answered = tokio::select! {
         biased;
-        () = scope.cancelled() => return Err(Failure::cancelled()),
+        () = scope.cancelled() => return Err(ActionFailure::cancelled()),
         answered = timeout(CALL_MAX, driver.check(health)) => answered,
     };
     match answered {
@@ -172,9 +172,9 @@ async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> Ended {
 }
 
 /// Runs a health command. After its time limit, it is killed with its process group.
-async fn run(driver: &dyn Driver, process: Process, limit: Duration, scope: &Scope) -> Ended {
+async fn run(driver: &dyn Driver, process: Process, limit: Duration, scope: &Scope) -> ActionResult {
     let path = Arc::clone(&process.path);
-    let Running { process, mut end, .. } = driver.start(process).await?;
+    let RunningProcess { process, mut end, .. } = driver.start(process).await?;
     let ended = tokio::select! {
         biased;
         ended = timeout(limit, &mut end) => ended.ok(),
@@ -197,13 +197,13 @@ async fn run(driver: &dyn Driver, process: Process, limit: Duration, scope: &Sco
     unhealthy(scope, &failure)
 }
 
-fn unhealthy(scope: &Scope, reason: &str) -> Ended {
+fn unhealthy(scope: &Scope, reason: &str) -> ActionResult {
     let text = format!("unhealthy: {reason}");
     scope.hold(text.as_bytes());
-    Err(Failure::quotable(text))
+    Err(ActionFailure::quotable(text))
 }
 
-fn show(driver: &dyn Driver, scope: &Scope, held: &Held) {
+fn show(driver: &dyn Driver, scope: &Scope, held: &HeldOutput) {
     scope.say(driver, Stream::Stderr, &format!("{}\n", held.text()), "check");
 }
 

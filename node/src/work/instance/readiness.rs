@@ -10,13 +10,13 @@ use super::observation::Observation;
 /// check has succeeded. A successful check is not enough, because another program may have responded to it.
 #[derive(Debug)]
 pub struct Readiness {
-    awaited: Mutex<Awaited>,
+    awaited: Mutex<PendingSignals>,
     observations: mpsc::UnboundedSender<Observation>,
 }
 
 /// The events that are still missing.
 #[derive(Debug)]
-struct Awaited {
+struct PendingSignals {
     program: bool,
     check: bool,
 }
@@ -24,7 +24,10 @@ struct Awaited {
 impl Readiness {
     /// It sends nothing for an instance that `was_healthy` when its node restarted.
     pub(super) fn new(was_healthy: bool, observations: mpsc::UnboundedSender<Observation>) -> Self {
-        Self { awaited: Mutex::new(Awaited { program: !was_healthy, check: !was_healthy }), observations }
+        Self {
+            awaited: Mutex::new(PendingSignals { program: !was_healthy, check: !was_healthy }),
+            observations,
+        }
     }
 
     /// Whether the instance counts as running.
@@ -43,7 +46,7 @@ impl Readiness {
         self.happened(|awaited| &mut awaited.check);
     }
 
-    fn happened(&self, what: impl FnOnce(&mut Awaited) -> &mut bool) {
+    fn happened(&self, what: impl FnOnce(&mut PendingSignals) -> &mut bool) {
         let mut awaited = self.awaited.lock().expect("no holder panics");
         let was_awaited = std::mem::take(what(&mut awaited));
         if was_awaited && !awaited.program && !awaited.check {

@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::processes::task::{Outcome, RESULT_BYTES_MAX, definition::TaskDefinition};
+use capstan_model::processes::task::{RESULT_BYTES_MAX, TaskResult, definition::TaskDefinition};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    actions::{Failure, Scope, perform, user_of},
+    actions::{ActionFailure, Scope, perform, user_of},
     driver::{Driver, FileReader, OutputEvent, ProcessEnd, StepId, Stream},
-    run::{Clearance, bounded, open, prepare, say_creating, scope_of},
+    run::{StartPermission, bounded, open, prepare, say_creating, scope_of},
     stop::pass_on,
 };
 
@@ -29,7 +29,7 @@ impl TaskRun {
     ///
     /// Dropping this early ends nothing, so that the next incarnation of the node can continue the task.
     /// Other callers have to call [`Driver::close`] then.
-    pub async fn finish(self, clearance: Clearance) -> Option<Outcome> {
+    pub async fn finish(self, clearance: StartPermission) -> Option<TaskResult> {
         let scope = scope_of(&self.definition.log_source, self.continues);
         if !self.continues {
             say_creating(&*self.driver, &self.definition.log_source);
@@ -37,7 +37,7 @@ impl TaskRun {
         let ended = match open(&*self.driver, clearance).await {
             Err(reason) => {
                 scope.say(&*self.driver, Stream::Stderr, "Failed to create container\n", "failed");
-                Err(Failure::plain(format!("failed to initialize container: {reason}")))
+                Err(ActionFailure::plain(format!("failed to initialize container: {reason}")))
             }
             Ok(()) => self.run(&scope).await,
         };
@@ -46,15 +46,15 @@ impl TaskRun {
             return None;
         }
         Some(match ended {
-            Ok(result) => Outcome { failed: false, failure_reason: "".into(), result: result.into() },
+            Ok(result) => TaskResult { failed: false, failure_reason: "".into(), result: result.into() },
             Err(failure) => {
-                Outcome { failed: true, failure_reason: bounded(failure.text()).into(), result: "".into() }
+                TaskResult { failed: true, failure_reason: bounded(failure.text()).into(), result: "".into() }
             }
         })
     }
 
     /// Runs all steps, and passes on the request to stop.
-    async fn run(&self, scope: &Scope) -> Result<String, Failure> {
+    async fn run(&self, scope: &Scope) -> Result<String, ActionFailure> {
         scope.report(&*self.driver, OutputEvent::Created, "Successfully created container\n");
         tokio::select! {
             biased;
@@ -63,13 +63,13 @@ impl TaskRun {
         }
     }
 
-    async fn run_steps(&self, scope: &Scope) -> Result<String, Failure> {
+    async fn run_steps(&self, scope: &Scope) -> Result<String, ActionFailure> {
         prepare(&*self.driver, scope).await?;
         let acting = scope.at(StepId::ROOT.named("action"));
         perform(&*self.driver, &self.definition.action, acting).await?;
         match &*self.definition.result_file {
             "" => Ok(String::new()),
-            file => self.read(file).await.ok_or_else(|| Failure::plain(NO_RESULT)),
+            file => self.read(file).await.ok_or_else(|| ActionFailure::plain(NO_RESULT)),
         }
     }
 
@@ -94,7 +94,7 @@ impl TaskRun {
 mod tests {
     use std::time::Duration;
 
-    use capstan_model::processes::lrp::action::{Action, Kind, Try};
+    use capstan_model::processes::lrp::action::{Action, ActionKind, Try};
 
     use super::*;
     use crate::work::instance::driver::OpenError;
@@ -115,8 +115,8 @@ mod tests {
         Program { end, ..exits(status) }
     }
 
-    fn failed(reason: &str) -> Option<Outcome> {
-        Some(Outcome { failed: true, failure_reason: reason.into(), result: "".into() })
+    fn failed(reason: &str) -> Option<TaskResult> {
+        Some(TaskResult { failed: true, failure_reason: reason.into(), result: "".into() })
     }
 
     #[tokio::test(start_paused = true)]
@@ -125,7 +125,7 @@ mod tests {
         let too_much = vec![b'x'; RESULT_BYTES_MAX + 1];
         let done = |text: &[u8]| {
             let result = String::from_utf8(text.to_vec()).unwrap().into();
-            Some(Outcome { failed: false, failure_reason: "".into(), result })
+            Some(TaskResult { failed: false, failure_reason: "".into(), result })
         };
         let cases = [
             (writes(b"42".to_vec(), 0), done(b"42")),
@@ -148,9 +148,12 @@ mod tests {
     async fn a_task_without_a_file_has_no_result() {
         let fake = machine([("work", exits(0))]);
         let inner = list([runs("work"), runs("work")]);
-        let action = action(Kind::Try(Try { action: boxed(action(Kind::Serial(inner))), ..Try::default() }));
+        let action = action(ActionKind::Try(Try {
+            action: boxed(action(ActionKind::Serial(inner))),
+            ..Try::default()
+        }));
         let outcome = task(&fake, action, "").finish(cleared()).await;
-        assert_eq!(outcome, Some(Outcome::default()));
+        assert_eq!(outcome, Some(TaskResult::default()));
         assert_eq!(fake.started().len(), 2);
     }
 

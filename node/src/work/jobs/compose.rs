@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::{Description, JobType, Run, RunInput, lrp::Surface, step::StepType};
+use super::{Description, JobType, Run, RunInput, lrp::ApiClientConfig, step::StepType};
 use crate::work::{
     executor::{StartSpec, artifacts::PACKED},
     helper::{self, Subcommand},
@@ -29,7 +29,7 @@ use crate::work::{
 
 pub(super) enum ComposeJob {
     Files,
-    Up(watch::Receiver<Surface>),
+    Up(watch::Receiver<ApiClientConfig>),
 }
 
 /// The standard input of the process.
@@ -38,7 +38,7 @@ struct Input {
     /// The JSON of a [`ComposeStep`].
     step: String,
     /// Only for the job that deploys.
-    surface: Option<Surface>,
+    surface: Option<ApiClientConfig>,
 }
 
 impl JobType for ComposeJob {
@@ -64,7 +64,7 @@ impl JobType for ComposeJob {
 
     fn run(&self, input: RunInput) -> Run {
         let surface = match self {
-            Self::Up(surface) => Some(Surface { project: input.project, ..surface.borrow().clone() }),
+            Self::Up(surface) => Some(ApiClientConfig { project: input.project, ..surface.borrow().clone() }),
             Self::Files => None,
         };
         Run::Process(StartSpec {

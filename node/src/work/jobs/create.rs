@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use capstan_api::ports;
-use capstan_model::requests::build::graph::{CreateCall, CreateError, CreateOutput, Created};
+use capstan_model::requests::build::graph::{CreateCall, CreateError, CreateOutput, CreateResponse};
 use futures::{
     future::{BoxFuture, FutureExt},
     stream::{self, StreamExt},
@@ -16,7 +16,7 @@ use super::JobTypes;
 const CALLS_AT_ONCE: usize = 32;
 
 impl ports::JobTypes for JobTypes {
-    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>> {
+    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>> {
         let types = self.clone();
         let create = move |call: CreateCall| {
             let found = types.get(&call.job_type).map(Arc::clone).ok_or_else(|| {
@@ -34,7 +34,7 @@ impl ports::JobTypes for JobTypes {
                         })
                     }
                 };
-                Created { job: call.job, result }
+                CreateResponse { job: call.job, result }
             }
         };
         stream::iter(calls).map(create).buffer_unordered(CALLS_AT_ONCE).collect().boxed()

@@ -129,14 +129,14 @@ impl JobTypes {
         for name in [steps::RUN, steps::CONTAINER, steps::BUILD, steps::GROUP, steps::EACH, steps::REQUEST] {
             types.add(Arc::new(step::StepType(name)));
         }
-        types.reach_lrps(watch::channel(lrp::Surface::default()).1);
+        types.reach_lrps(watch::channel(lrp::ApiClientConfig::default()).1);
         types
     }
 
     /// Sets the addresses and credentials of `lrp/…` jobs, which read them at the start of each try. Before,
     /// such jobs can be created, but not run.
-    pub fn reach_lrps(&mut self, surface: watch::Receiver<lrp::Surface>) {
-        for job_type in lrp::Kind::ALL.map(|kind| lrp::LrpJob::new(kind, surface.clone())) {
+    pub fn reach_lrps(&mut self, surface: watch::Receiver<lrp::ApiClientConfig>) {
+        for job_type in lrp::LrpJobKind::ALL.map(|kind| lrp::LrpJob::new(kind, surface.clone())) {
             self.add(Arc::new(job_type));
         }
         self.add(Arc::new(compose::ComposeJob::Up(surface)));

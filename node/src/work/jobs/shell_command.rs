@@ -19,7 +19,7 @@ pub struct ShellCommand;
 
 /// The bytes of the job, in the format of Spin Cycle's sample job.
 #[derive(Debug, Serialize, Deserialize)]
-struct Stored {
+struct ShellJob {
     cmd: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     args: Vec<String>,
@@ -43,14 +43,14 @@ impl JobType for ShellCommand {
     }
 
     fn run(&self, input: RunInput) -> Run {
-        match serde_json::from_slice::<Stored>(&input.bytes) {
-            Ok(Stored { cmd, args }) => Run::Process(StartSpec { args, ..StartSpec::new(input.key, cmd) }),
+        match serde_json::from_slice::<ShellJob>(&input.bytes) {
+            Ok(ShellJob { cmd, args }) => Run::Process(StartSpec { args, ..StartSpec::new(input.key, cmd) }),
             Err(error) => Run::Done(Box::new(Outcome::unmade(&error.to_string()))),
         }
     }
 }
 
-fn parse(args: &JsonMap) -> Result<Stored, ArgError> {
+fn parse(args: &JsonMap) -> Result<ShellJob, ArgError> {
     let mut cmd = text_arg(args, "cmd")?;
     // Text blocks in YAML and lines of Windows files end with these characters.
     cmd.truncate(cmd.trim_end_matches(['\r', '\n']).len());
@@ -61,7 +61,7 @@ fn parse(args: &JsonMap) -> Result<Stored, ArgError> {
     if cmd.contains('\0') || words.contains('\0') {
         return Err(ArgError::Nul);
     }
-    Ok(Stored { cmd, args: words.split_whitespace().map(str::to_owned).collect() })
+    Ok(ShellJob { cmd, args: words.split_whitespace().map(str::to_owned).collect() })
 }
 
 #[cfg(test)]

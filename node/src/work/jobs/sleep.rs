@@ -18,7 +18,7 @@ pub struct Sleep;
 
 /// The bytes of the job, in the format of Spin Cycle's sample job.
 #[derive(Debug, Serialize, Deserialize)]
-struct Stored {
+struct SleepJob {
     /// In nanoseconds, as Go writes a `time.Duration`.
     duration: u64,
 }
@@ -34,15 +34,15 @@ impl JobType for Sleep {
 
     fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
         let created = text_arg(&args, "duration").and_then(|text| parse_millis(&text)).map(|duration| {
-            let bytes = serde_json::to_vec(&Stored { duration }).expect("a number is serialisable");
+            let bytes = serde_json::to_vec(&SleepJob { duration }).expect("a number is serialisable");
             CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
         });
         ready(created.map_err(CreateError::from)).boxed()
     }
 
     fn run(&self, input: RunInput) -> Run {
-        match serde_json::from_slice::<Stored>(&input.bytes) {
-            Ok(Stored { duration }) => {
+        match serde_json::from_slice::<SleepJob>(&input.bytes) {
+            Ok(SleepJob { duration }) => {
                 Run::Timer { duration: Duration::from_nanos(duration), status: "sleeping" }
             }
             Err(error) => Run::Done(Box::new(Outcome::unmade(&error.to_string()))),

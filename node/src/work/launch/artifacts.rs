@@ -11,7 +11,7 @@ use std::{
 use capstan_container::{enter_launcher_namespace, request::WORK};
 use capstan_model::requests::steps::{PathPattern, Selection};
 use capstan_os::{
-    Draft,
+    DraftFile,
     archive::{ArchiveError, Packer, Unpacker},
 };
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,7 @@ fn write_archive(
     to: &Path,
 ) -> Result<(), ArchiveError> {
     // The node has another user. No third one can enter the scratch directory.
-    let mut draft = Draft::create(to.with_extension("part"), 0o644, &[])?.ignore_umask()?;
+    let mut draft = DraftFile::create(to.with_extension("part"), 0o644, &[])?.ignore_umask()?;
     let (entries, skipped) = Packer::pack(top, &[top, Path::new(WORK)], select, &mut draft.file)?;
     if entries > 0 {
         draft.rename(to)?;

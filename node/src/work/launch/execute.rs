@@ -23,7 +23,7 @@ const HANGS_AFTER: Duration = Duration::from_secs(2);
 const PACKING: &str =
     "capstan: packing the artifacts of the stopped step; they are lost if SIGKILL comes first";
 
-pub(super) struct Executed {
+pub(super) struct ExecutionResult {
     pub(super) end: End,
     /// If another step reads it, its beginning: a little more than an output may have.
     pub(super) stdout: Vec<u8>,
@@ -36,7 +36,7 @@ pub(super) fn execute(
     masks: &Masks,
     status_file: &Path,
     (scratch, top): (&Path, &Path),
-) -> io::Result<Executed> {
+) -> io::Result<ExecutionResult> {
     let keeps_stdout = launch.outputs().is_some_and(StepOutputs::reads_stdout);
     let umask = launch.umask.filter(|_| launch.container.is_none()).map(Umask::set);
     let started = Program::start_job(command, launch, masks.clone(), keeps_stdout);
@@ -44,7 +44,7 @@ pub(super) fn execute(
     let mut program = match started {
         Ok(program) => program,
         Err(failure) => {
-            return Ok(Executed {
+            return Ok(ExecutionResult {
                 end: End::NotStarted(failure),
                 stdout: Vec::new(),
                 cache_use: CacheUse::Unused,
@@ -78,7 +78,7 @@ pub(super) fn execute(
     if lacks_archive && program.stopped_at.is_some() {
         eprintln!("{PACKING}");
     }
-    Ok(Executed { end, stdout: program.stdout, cache_use })
+    Ok(ExecutionResult { end, stdout: program.stdout, cache_use })
 }
 
 /// Masks a new real-time status for the node.

@@ -29,7 +29,7 @@ use super::{
     Caches, LaunchRequest, Masks, SecretValues, ServiceLaunch, StagedInput, StepOutputs, artifacts, caches,
     delivery,
     directory::{Umask, prepare_top, working_directory},
-    execute::{Executed, STATUS, execute},
+    execute::{ExecutionResult, STATUS, execute},
     in_image, outputs,
     program::exit_code,
 };
@@ -198,7 +198,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     };
     let files = launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some());
     let _files = files.map_err(|error| error.to_string())?;
-    let Executed { end, stdout, cache_use } =
+    let ExecutionResult { end, stdout, cache_use } =
         execute(&command, launch, masks, &status_file, (&scratch, &top))
             .map_err(|error| format!("cannot run {program}: {error}"))?;
     let packed = artifacts::pack(launch, &scratch, &top).map_err(|error| error.to_string());

@@ -8,7 +8,7 @@ use capstan_model::mutant;
 use futures::future::{BoxFuture, join_all};
 
 use crate::{
-    cluster::Shared,
+    cluster::NodeCore,
     peer::{Channel, KnownPeer, PeerReply, PeerRequest, Transport},
     runtime,
 };
@@ -20,7 +20,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const ROUNDS_PER_LOG_LINE: u32 = 30;
 
 /// `seeds` are addresses of any members.
-pub(crate) async fn run(shared: Arc<Shared>, transport: Arc<dyn Transport>, seeds: Vec<String>) {
+pub(crate) async fn run(shared: Arc<NodeCore>, transport: Arc<dyn Transport>, seeds: Vec<String>) {
     for round in 0_u32.. {
         shared.peers.follow(shared.publisher.view().state());
         let lacks_member = || {
@@ -45,7 +45,7 @@ pub(crate) async fn run(shared: Arc<Shared>, transport: Arc<dyn Transport>, seed
 }
 
 /// Asks all known peers, and the members at the seeds.
-async fn ask(shared: &Shared, transport: &Arc<dyn Transport>, seeds: &[String], is_logged: bool) {
+async fn ask(shared: &NodeCore, transport: &Arc<dyn Transport>, seeds: &[String], is_logged: bool) {
     let mut answers: Vec<BoxFuture<'static, Vec<KnownPeer>>> = vec![];
     for node in shared.peers.nodes() {
         if shared.peers.understands_members(shared.publisher.view().state(), node) {

@@ -6,7 +6,7 @@ use capstan_model::{
     ids::{CommandId, DiskId, Incarnation},
     machine::{
         apply::apply,
-        command::{Act, Command, Entry, NodeJoined, Sealed},
+        command::{Act, Command, EncodedCommand, Entry, NodeJoined},
         versions::FIRST,
     },
     time::Timestamp,
@@ -14,7 +14,7 @@ use capstan_model::{
 
 use super::*;
 use crate::{
-    peer::{Joined, PeerIdentity},
+    peer::{JoinResult, PeerIdentity},
     storage::{
         engine::volatile::VolatileDisk,
         identity::{Identity, adopt, identity_of},
@@ -40,7 +40,8 @@ fn joined(node: u64, boot: u64, address: &str) -> Command {
 
 fn commands(commands: impl IntoIterator<Item = Command>) -> Entry {
     let id = |seq| CommandId { incarnation: incarnation(1, 1), seq };
-    let commands = (1..).zip(commands).map(|(seq, command)| Sealed::new(id(seq), None, command).unwrap());
+    let commands =
+        (1..).zip(commands).map(|(seq, command)| EncodedCommand::new(id(seq), None, command).unwrap());
     Entry::V1 { time: Timestamp(1), settled: vec![], commands: commands.collect() }
 }
 
@@ -174,7 +175,7 @@ fn the_list_follows_the_members_and_survives_a_restart() {
 #[test]
 fn a_directory_is_adopted_once_and_renewed_later() {
     let disk = VolatileDisk::default();
-    let joined = |node, address| Joined {
+    let joined = |node, address| JoinResult {
         cluster: CLUSTER,
         node: NodeId(node),
         peers: vec![known(1, Some(7), address), known(2, None, "n2:1")],

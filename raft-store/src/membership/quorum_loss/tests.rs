@@ -14,7 +14,7 @@ use crate::{
     peer::{
         Channel, KnownPeer, PeerError, PeerReply, PeerRequest, SeedError, Transport,
         network::Network,
-        raft_wire::{Appended, decode, encode},
+        raft_wire::{AppendReply, decode, encode},
     },
     raft_config,
     storage::tests::harness::Directory,
@@ -45,8 +45,8 @@ impl Transport for Peers {
                 encode(VoteResponse::<TypeConfig>::new(request.vote, None, true))
             }
             PeerRequest::Append(bytes) if is_heartbeat(&bytes) => match self.newer_vote.get() {
-                Some(vote) => encode(Appended::HigherVote((*vote).into())),
-                None => encode(Appended::Success),
+                Some(vote) => encode(AppendReply::HigherVote((*vote).into())),
+                None => encode(AppendReply::Success),
             },
             _ => return Box::pin(future::pending()),
         };

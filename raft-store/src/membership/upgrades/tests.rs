@@ -8,8 +8,8 @@ fn open(disk: &VolatileDisk, boot: u64, newest: u32, now: u64) -> Upgrades {
 }
 
 /// A report that leaves no node out.
-fn ready(node: NodeId, newest: u32, since: u64, wish: UpgradeChoice) -> Ready {
-    Ready { node, newest, since: Timestamp(since), wish, without: vec![] }
+fn ready(node: NodeId, newest: u32, since: u64, wish: UpgradeChoice) -> UpgradeReadiness {
+    UpgradeReadiness { node, newest, since: Timestamp(since), wish, without: vec![] }
 }
 
 fn peers(disk: &VolatileDisk) -> KnownPeers {

@@ -57,10 +57,10 @@ fn appends() {
         "ac020102010102ac020302ad020002ae0201035a5a5a02af02020203010203030203040501020304050102ac02",
     );
     check("heartbeat", heartbeat, "ac02010201000000");
-    check("success", Appended::Success, "00");
-    check("partial success", Appended::PartialSuccess(Some(log_id(300).into())), "010102ac02");
-    check("conflict", Appended::Conflict, "02");
-    check("higher vote", Appended::HigherVote(leader().into()), "03ac02010201");
+    check("success", AppendReply::Success, "00");
+    check("partial success", AppendReply::PartialSuccess(Some(log_id(300).into())), "010102ac02");
+    check("conflict", AppendReply::Conflict, "02");
+    check("higher vote", AppendReply::HigherVote(leader().into()), "03ac02010201");
 }
 
 #[test]
@@ -68,9 +68,9 @@ fn the_response_to_an_append_gets_its_log_ids_from_the_request() {
     let (previous, last) = (log_id(3), Some(log_id(5)));
     let conflict = AppendError::<TypeConfig>::Conflict { log_id: previous, hint: None };
     for result in [Ok(last), Err(conflict), Err(AppendError::HigherVote(leader()))] {
-        assert_eq!(Appended::from(result.clone()).into_result(Some(previous), last), Some(result));
+        assert_eq!(AppendReply::from(result.clone()).into_result(Some(previous), last), Some(result));
     }
-    assert_eq!(Appended::Conflict.into_result(None, last), None);
+    assert_eq!(AppendReply::Conflict.into_result(None, last), None);
 }
 
 #[test]

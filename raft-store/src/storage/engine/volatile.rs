@@ -1,6 +1,6 @@
 //! A disk in memory that distinguishes written and synced data, for tests that cut the power.
 //!
-//! Everything that can be synced by itself (an engine, a file, the names in a directory) is a [`Buffered`]: its
+//! Everything that can be synced by itself (an engine, a file, the names in a directory) is a [`BufferedContent`]: its
 //! visible content, its durable content, and the changes between the two.
 //! [`VolatileDisk::after_power_cut`] returns a copy of the disk in which only some of those changes survive.
 //! The original stays usable, so a test can cut the power after each step of one run.
@@ -25,14 +25,14 @@ const ROOT: Inode = 0;
 const ROWS_FILE: &str = "rows";
 
 /// Content that changes step by step.
-trait Changing: Clone + Default {
+trait StepwiseContent: Clone + Default {
     /// Survives a crash whole or not at all.
     type Step: Clone;
 
     fn take(&mut self, step: &Self::Step);
 }
 
-impl Changing for Rows {
+impl StepwiseContent for Rows {
     type Step = Batch;
 
     fn take(&mut self, batch: &Batch) {
@@ -47,12 +47,12 @@ impl Changing for Rows {
 }
 
 /// Names that appear and vanish together.
-type Naming = Vec<(String, Option<Inode>)>;
+type NameChanges = Vec<(String, Option<Inode>)>;
 
-impl Changing for Names {
-    type Step = Naming;
+impl StepwiseContent for Names {
+    type Step = NameChanges;
 
-    fn take(&mut self, naming: &Naming) {
+    fn take(&mut self, naming: &NameChanges) {
         for (name, inode) in naming {
             match inode {
                 Some(inode) => drop(self.insert(name.clone(), *inode)),
@@ -64,37 +64,37 @@ impl Changing for Names {
 
 /// A step of a file's content.
 #[derive(Clone)]
-enum Writing {
+enum FileStep {
     Empty,
     Append(Bytes),
 }
 
-impl Changing for Vec<u8> {
-    type Step = Writing;
+impl StepwiseContent for Vec<u8> {
+    type Step = FileStep;
 
-    fn take(&mut self, writing: &Writing) {
+    fn take(&mut self, writing: &FileStep) {
         match writing {
-            Writing::Empty => self.clear(),
-            Writing::Append(bytes) => self.extend_from_slice(bytes),
+            FileStep::Empty => self.clear(),
+            FileStep::Append(bytes) => self.extend_from_slice(bytes),
         }
     }
 }
 
 /// The visible content, the content that survives any power cut, and the steps between them.
 #[derive(Clone)]
-struct Buffered<T: Changing> {
+struct BufferedContent<T: StepwiseContent> {
     visible: T,
     durable: T,
     pending: Vec<T::Step>,
 }
 
-impl<T: Changing> Default for Buffered<T> {
+impl<T: StepwiseContent> Default for BufferedContent<T> {
     fn default() -> Self {
         Self { visible: T::default(), durable: T::default(), pending: Vec::new() }
     }
 }
 
-impl<T: Changing> Buffered<T> {
+impl<T: StepwiseContent> BufferedContent<T> {
     fn change(&mut self, step: T::Step) {
         self.visible.take(&step);
         self.pending.push(step);
@@ -122,20 +122,20 @@ impl<T: Changing> Buffered<T> {
 
 #[derive(Clone)]
 enum Node {
-    Folder(Folder),
-    File(Buffered<Vec<u8>>),
+    Folder(VolatileDirectory),
+    File(BufferedContent<Vec<u8>>),
 }
 
 #[derive(Clone, Default)]
-struct Folder {
-    names: Buffered<Names>,
+struct VolatileDirectory {
+    names: BufferedContent<Names>,
     engine: Option<Store>,
 }
 
 /// The engine of a directory, open or not.
 #[derive(Clone, Default)]
 struct Store {
-    rows: Buffered<Rows>,
+    rows: BufferedContent<Rows>,
     is_open: bool,
     /// Set if a power cut can still remove the files that it was opened from.
     may_vanish: bool,
@@ -148,7 +148,7 @@ struct Tree(Vec<Node>);
 
 impl Default for Tree {
     fn default() -> Self {
-        Self(vec![Node::Folder(Folder::default())])
+        Self(vec![Node::Folder(VolatileDirectory::default())])
     }
 }
 
@@ -358,7 +358,7 @@ impl Disk for VolatileDisk {
     }
 
     fn append(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
-        self.tree().file_or_new(path)?.change(Writing::Append(Bytes::copy_from_slice(bytes)));
+        self.tree().file_or_new(path)?.change(FileStep::Append(Bytes::copy_from_slice(bytes)));
         Ok(())
     }
 
@@ -418,7 +418,7 @@ impl Tree {
         }
     }
 
-    fn folder(&mut self, path: &str) -> io::Result<&mut Folder> {
+    fn folder(&mut self, path: &str) -> io::Result<&mut VolatileDirectory> {
         let inode = self.find(path).ok_or(io::ErrorKind::NotFound)?;
         match &mut self.0[inode] {
             Node::Folder(folder) => Ok(folder),
@@ -426,7 +426,7 @@ impl Tree {
         }
     }
 
-    fn file(&mut self, path: &str) -> io::Result<&mut Buffered<Vec<u8>>> {
+    fn file(&mut self, path: &str) -> io::Result<&mut BufferedContent<Vec<u8>>> {
         let inode = self.find(path).ok_or(io::ErrorKind::NotFound)?;
         match &mut self.0[inode] {
             Node::File(content) => Ok(content),
@@ -441,21 +441,21 @@ impl Tree {
     fn create_dir(&mut self, path: &str) -> io::Result<()> {
         match self.find(path) {
             Some(_) => self.folder(path).map(drop),
-            None => self.link(path, Node::Folder(Folder::default())),
+            None => self.link(path, Node::Folder(VolatileDirectory::default())),
         }
     }
 
-    fn file_or_new(&mut self, path: &str) -> io::Result<&mut Buffered<Vec<u8>>> {
+    fn file_or_new(&mut self, path: &str) -> io::Result<&mut BufferedContent<Vec<u8>>> {
         if self.find(path).is_none() {
-            self.link(path, Node::File(Buffered::default()))?;
+            self.link(path, Node::File(BufferedContent::default()))?;
         }
         self.file(path)
     }
 
     fn write(&mut self, path: &str, bytes: &[u8]) -> io::Result<()> {
         let content = self.file_or_new(path)?;
-        content.change(Writing::Empty);
-        content.change(Writing::Append(Bytes::copy_from_slice(bytes)));
+        content.change(FileStep::Empty);
+        content.change(FileStep::Append(Bytes::copy_from_slice(bytes)));
         Ok(())
     }
 
@@ -502,7 +502,7 @@ impl Tree {
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let rows: Rows = rows.into_iter().collect();
         let may_vanish = !is_named || !file.pending.is_empty();
-        let rows = Buffered { visible: rows.clone(), durable: rows, pending: Vec::new() };
+        let rows = BufferedContent { visible: rows.clone(), durable: rows, pending: Vec::new() };
         Ok(Some(Store { rows, may_vanish, ..Store::default() }))
     }
 }

@@ -13,7 +13,7 @@ const FSYNCS_AVERAGED: u64 = 32;
 
 /// The highest log index whose flush was reported and that is still in the log.
 #[derive(Debug, Default)]
-pub(crate) struct Flushed(Mutex<FlushedUpto>);
+pub(crate) struct FlushMark(Mutex<FlushedUpto>);
 
 #[derive(Debug, Default)]
 struct FlushedUpto {
@@ -22,7 +22,7 @@ struct FlushedUpto {
     truncations: u64,
 }
 
-impl Flushed {
+impl FlushMark {
     /// `None` if nothing was flushed yet.
     pub(crate) fn index(&self) -> Option<u64> {
         self.lock().index

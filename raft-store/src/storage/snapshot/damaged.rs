@@ -25,9 +25,9 @@ pub(crate) fn is_damaged(error: &io::Error) -> bool {
 
 /// The paths and numbers of damaged snapshots.
 #[derive(Debug, Default)]
-pub(super) struct Damaged(Mutex<Vec<(String, u64)>>);
+pub(super) struct DamagedSnapshots(Mutex<Vec<(String, u64)>>);
 
-impl Damaged {
+impl DamagedSnapshots {
     /// Adds a snapshot, unless the error has another cause than damage.
     pub(super) fn add(&self, path: String, number: u64, error: io::Error) -> io::Result<()> {
         if !is_damaged(&error) {

@@ -12,7 +12,7 @@ use super::harness::{NODE, history, open_on, put};
 use crate::{
     recovery::backup::BackupFile,
     storage::{
-        Opened,
+        OpenStorage,
         engine::{Batch, Disk, testing::TestDisk, volatile::VolatileDisk},
         snapshot::SnapshotHandle,
     },
@@ -29,7 +29,7 @@ fn file_of(disk: &dyn Disk, snapshot: &SnapshotHandle) -> io::Result<Vec<u8>> {
 }
 
 /// Writes a row of the archive, as the entry at `index` would.
-fn archive(opened: &Opened, table: Table, index: u64) {
+fn archive(opened: &OpenStorage, table: Table, index: u64) {
     let mut sink = RowSink::new(index);
     sink.archive(&Key::new(table).u64(1), &"kept");
     let mut batch = Batch::default();

@@ -20,7 +20,7 @@ use super::{
     harness::{Directory, history, log_id, put, vote},
     writer::apply_to,
 };
-use crate::{storage::Opened, type_config::LogId};
+use crate::{storage::OpenStorage, type_config::LogId};
 
 const DAMAGES: &str = "CAPSTAN_DAMAGES";
 /// Directories that are damaged in each way, by default.
@@ -82,7 +82,7 @@ impl Template {
 
     /// Checks that the found content is a prefix of the written data, and has at least the entries that were
     /// recorded as durable.
-    pub(super) async fn judge(&self, opened: &mut Opened) -> Result<Outcome, String> {
+    pub(super) async fn judge(&self, opened: &mut OpenStorage) -> Result<Outcome, String> {
         let found = found(opened).await;
         let must = |holds: bool, what: &str| if holds { Ok(()) } else { Err(format!("{what}: {found:?}")) };
         let applied = found.applied.map_or(0, |id| id.index());

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     runtime,
     storage::{
-        Opened,
+        OpenStorage,
         engine::{
             testing::{Controls, Reach, TestDisk},
             volatile::VolatileDisk,
@@ -79,7 +79,7 @@ async fn foreign() -> SnapshotHandle {
     opened.snapshot().await
 }
 
-async fn perform(operation: Operation, opened: &mut Opened, foreign: &SnapshotHandle) -> io::Result<()> {
+async fn perform(operation: Operation, opened: &mut OpenStorage, foreign: &SnapshotHandle) -> io::Result<()> {
     match operation {
         Operation::SaveVote => opened.log.save_vote(&vote(2)).await,
         Operation::Append => {
@@ -115,7 +115,7 @@ struct Fixture {
     disk: VolatileDisk,
     controls: Controls,
     reasons: Arc<Reasons>,
-    opened: Opened,
+    opened: OpenStorage,
 }
 
 impl Fixture {

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     runtime,
     storage::{
-        Opened,
+        OpenStorage,
         engine::{testing::TestDisk, volatile::VolatileDisk},
         snapshot::SnapshotHandle,
     },
@@ -208,7 +208,7 @@ impl Foreign {
 /// A directory in use, with its model.
 struct Run {
     disk: VolatileDisk,
-    opened: Opened,
+    opened: OpenStorage,
     model: Model,
     /// Entries that were appended and not yet reported as durable.
     unreported: Vec<(Report, [LogId; 2])>,
@@ -394,7 +394,7 @@ impl Run {
 }
 
 /// Checks that the directory accepts a new entry.
-async fn check_usable(opened: &mut Opened, found: &Found) -> Result<(), String> {
+async fn check_usable(opened: &mut OpenStorage, found: &Found) -> Result<(), String> {
     let next = found.log.last().map_or(1, |last| last.index() + 1);
     opened.append(vec![entry(log_id(LATER_TERM, next))]).await;
     if opened.log_ids().await.last() == Some(&log_id(LATER_TERM, next)) {

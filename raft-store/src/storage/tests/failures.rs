@@ -7,12 +7,12 @@ use openraft::type_config::TypeConfigExt;
 
 use super::harness::{Directory, Reasons, blank, history, open_with, vote};
 use crate::{
-    storage::{OpenError, Opened},
+    storage::{OpenError, OpenStorage},
     type_config::TypeConfig,
 };
 
 /// Every kind of write must fail now, even if the disk itself would work again.
-pub(super) async fn assert_latched(opened: &mut Opened, reasons: &Reasons) {
+pub(super) async fn assert_latched(opened: &mut OpenStorage, reasons: &Reasons) {
     let (reported, report) = TypeConfig::oneshot();
     let next = opened.log.last().map_or(0, |last| last.index() + 1);
     if opened.log.append(vec![blank(1, next)], IOFlushed::signal(reported)).await.is_ok() {

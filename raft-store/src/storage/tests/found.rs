@@ -5,7 +5,7 @@ use openraft::{
     storage::{RaftLogStorage, RaftStateMachine},
 };
 
-use crate::{storage::Opened, type_config::LogId};
+use crate::{storage::OpenStorage, type_config::LogId};
 
 /// The content of the log engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(super) struct Found {
 }
 
 /// Reads everything that openraft reads when it starts.
-pub(super) async fn found(opened: &mut Opened) -> Found {
+pub(super) async fn found(opened: &mut OpenStorage) -> Found {
     let state = opened.log.get_log_state().await.unwrap();
     let term = opened.log.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);
     let entries = opened.log_ids().await;

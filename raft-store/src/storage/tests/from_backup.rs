@@ -26,10 +26,10 @@ use crate::{
     recovery::{
         entry_log::LoggedEntry,
         offline_state::logged,
-        restore::{Later, Restore, RestoreError, Restored, restore},
+        restore::{LaterEntries, Restore, RestoreError, RestoredCluster, restore},
     },
     storage::{
-        OpenError, Opened, Opening,
+        OpenError, OpenParameters, OpenStorage,
         engine::{Direction, Disk, testing::TestDisk, volatile::VolatileDisk},
         open,
     },
@@ -86,17 +86,17 @@ async fn backup() -> Vec<u8> {
 fn restore_to(
     disk: &Arc<dyn Disk>,
     backup: &[u8],
-    later: Option<Later<'_>>,
-) -> Result<Restored, RestoreError> {
+    later: Option<LaterEntries<'_>>,
+) -> Result<RestoredCluster, RestoreError> {
     let wanted =
         Restore { key: KeyHash([9; 32]), address: "10.0.0.9:1".into(), is_held: true, now: secs(1_000) };
     restore(disk, Cursor::new(backup), wanted, later, &Drawn::default())
 }
 
 /// Opens a directory as the first node of the restored cluster.
-async fn start(disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
+async fn start(disk: Arc<dyn Disk>) -> Result<OpenStorage, OpenError> {
     let fatal = Arc::<Reasons>::default();
-    open(disk, Opening { node: NEXT, new_disk: DiskId(1), newest: NEWEST, fatal }).await
+    open(disk, OpenParameters { node: NEXT, new_disk: DiskId(1), newest: NEWEST, fatal }).await
 }
 
 #[tokio::test]
@@ -201,7 +201,8 @@ async fn entries_after_the_backup_reach_a_later_moment() {
         let disk: Arc<dyn Disk> = Arc::new(VolatileDisk::default());
         let kept = entries.iter().filter(|entry| entry.index != left_out).cloned();
         let mut entries = kept.map(io::Result::Ok);
-        let restored = restore_to(&disk, &backup, Some(Later { until: secs(until), entries: &mut entries }));
+        let restored =
+            restore_to(&disk, &backup, Some(LaterEntries { until: secs(until), entries: &mut entries }));
         (disk, restored)
     };
     let (disk, restored) = try_until(7, 0);

@@ -8,7 +8,7 @@ use super::harness::{NODE, blank, bulk, log_id, membership, rocks};
 use crate::{
     storage::{
         identity::{Identity, IdentityFile, identity_of},
-        rows::{self, Applied, Raised},
+        rows::{self, AppliedPosition, RequiredVersion},
         snapshot::{Manifest, SnapshotFile},
     },
     type_config::{StoredMembership, Vote},
@@ -63,15 +63,18 @@ fn vote_and_log_ids() {
 
 #[test]
 fn state_rows() {
-    let applied =
-        Applied { log_id: log_id(2, 300), log_flushed_upto: Some(299), checksum: 0x0123_4567_89ab_cdef };
+    let applied = AppliedPosition {
+        log_id: log_id(2, 300),
+        log_flushed_upto: Some(299),
+        checksum: 0x0123_4567_89ab_cdef,
+    };
     let bytes = rows::encode_applied(&applied);
     assert_eq!(hex(&bytes), "b9371e010002ac0201ab02ef9bafcdf8acd19101");
     assert_eq!(rows::decode_applied(&bytes).unwrap(), applied);
     let bytes = rows::encode_membership(&members());
     assert_eq!(hex(&bytes), "f2e46482000103ac02020301020303020304050102030405");
     assert_eq!(rows::decode_membership(&bytes).unwrap(), members());
-    let raised = Raised { version: 2, entry: 300 };
+    let raised = RequiredVersion { version: 2, entry: 300 };
     let bytes = rows::encode_raised(&raised);
     assert_eq!(hex(&bytes), "a2d2e5b10002ac02");
     assert_eq!(rows::decode_raised(&bytes).unwrap(), raised);

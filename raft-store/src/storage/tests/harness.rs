@@ -13,7 +13,7 @@ use capstan_model::{
     },
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId},
     machine::{
-        command::{Act, Command, Condition, Entry, NodeJoined, Sealed},
+        command::{Act, Command, EncodedCommand, Entry, NodeJoined, WriteCondition},
         versions,
     },
     time::Timestamp,
@@ -28,7 +28,7 @@ use tempfile::TempDir;
 use crate::{
     ports::FatalSink,
     storage::{
-        OpenError, Opened, Opening,
+        OpenError, OpenParameters, OpenStorage,
         engine::{
             Disk, RocksDisk,
             testing::{Controls, TestDisk},
@@ -66,11 +66,11 @@ impl Directory {
         (disk, controls)
     }
 
-    pub(crate) async fn open(&self) -> Opened {
+    pub(crate) async fn open(&self) -> OpenStorage {
         self.try_open().await.unwrap()
     }
 
-    pub(super) async fn try_open(&self) -> Result<Opened, OpenError> {
+    pub(super) async fn try_open(&self) -> Result<OpenStorage, OpenError> {
         open_on(self.disk()).await
     }
 
@@ -99,11 +99,11 @@ pub(super) fn rocks(path: &Path) -> Arc<dyn Disk> {
     Arc::new(RocksDisk::open(path).unwrap())
 }
 
-pub(super) async fn open_on(disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
+pub(super) async fn open_on(disk: Arc<dyn Disk>) -> Result<OpenStorage, OpenError> {
     open_with(disk, Arc::default()).await
 }
 
-pub(super) async fn open_with(disk: Arc<dyn Disk>, fatal: Arc<Reasons>) -> Result<Opened, OpenError> {
+pub(super) async fn open_with(disk: Arc<dyn Disk>, fatal: Arc<Reasons>) -> Result<OpenStorage, OpenError> {
     open_knowing(versions::NEWEST, disk, fatal).await
 }
 
@@ -112,8 +112,8 @@ pub(super) async fn open_knowing(
     newest: u32,
     disk: Arc<dyn Disk>,
     fatal: Arc<Reasons>,
-) -> Result<Opened, OpenError> {
-    open(disk, Opening { node: NODE, new_disk: DiskId(0xd15c), newest, fatal }).await
+) -> Result<OpenStorage, OpenError> {
+    open(disk, OpenParameters { node: NODE, new_disk: DiskId(0xd15c), newest, fatal }).await
 }
 
 /// The reasons for which the node was stopped.
@@ -177,7 +177,7 @@ pub(super) fn founding(term: u64, index: u64) -> RaftEntry {
 pub(super) fn put(term: u64, index: u64) -> RaftEntry {
     let name = format!("v{index}").parse().unwrap();
     let value = Bytes::from(format!("value {index} of term {term}"));
-    commands(term, index, vec![Command::PutVariable { name, value, condition: Condition::Any }])
+    commands(term, index, vec![Command::PutVariable { name, value, condition: WriteCondition::Any }])
 }
 
 /// The entry of a log id in the histories of most tests: the founding at 1, then variables.
@@ -189,7 +189,7 @@ pub(super) fn entry(log_id: LogId) -> RaftEntry {
 fn commands(term: u64, index: u64, commands: Vec<Command>) -> RaftEntry {
     let seal = |(command, seq)| {
         let id = CommandId { incarnation: INCARNATION, seq: index * 10 + seq };
-        Sealed::new(id, None, command).unwrap()
+        EncodedCommand::new(id, None, command).unwrap()
     };
     let entry = Entry::V1 {
         time: time(index),
@@ -220,7 +220,7 @@ pub(super) fn history(last: u64) -> Vec<RaftEntry> {
     (1..=last).map(|index| entry(log_id(1, index))).collect()
 }
 
-impl Opened {
+impl OpenStorage {
     /// Appends and waits until it is durable.
     pub(super) async fn append(&mut self, entries: Vec<RaftEntry>) {
         self.log.blocking_append(entries).await.unwrap();

@@ -9,7 +9,7 @@ use capstan_model::{
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 
 use super::harness::{Directory, NODE, Reasons, history, log_id, open_on, open_with, put};
-use crate::storage::{Cure, OpenError, Opened, Opening, open_damaged};
+use crate::storage::{OpenError, OpenParameters, OpenStorage, RepairSnapshot, open_damaged};
 
 /// More changes than any of these tests makes.
 const CHANGES_MAX: usize = 400;
@@ -46,7 +46,7 @@ fn damage_snapshots(directory: &Directory) {
 }
 
 /// Checks that the state is that of the snapshot, that the log is whole, and that nothing damaged is left.
-async fn assert_replaced(directory: &Directory, opened: &mut Opened) {
+async fn assert_replaced(directory: &Directory, opened: &mut OpenStorage) {
     assert_eq!(opened.machine.applied(), Some(log_id(1, 5)));
     assert_eq!(opened.variables(), ["v2", "v3", "v4", "v5"]);
     assert_eq!(opened.log_ids().await, [log_id(1, 6)]);
@@ -126,8 +126,12 @@ async fn damage_that_a_backup_finds_stops_the_node_once() {
     damage_snapshots(&directory);
     let (disk, controls) = directory.controlled();
     let reasons = Arc::new(Reasons::default());
-    let opening =
-        Opening { node: NODE, new_disk: DiskId(0xd15c), newest: versions::NEWEST, fatal: reasons.clone() };
+    let opening = OpenParameters {
+        node: NODE,
+        new_disk: DiskId(0xd15c),
+        newest: versions::NEWEST,
+        fatal: reasons.clone(),
+    };
     let opened = open_damaged(disk, opening).await.unwrap();
     controls.damage("scan state");
     opened.store.read_again(&[1], &[0xff], 9);
@@ -157,7 +161,7 @@ async fn without_an_intact_snapshot_the_damaged_files_stay() {
     for _ in 0..2 {
         let refused = directory.try_open().await.err().unwrap();
         assert!(matches!(refused, OpenError::StateDamaged { .. }), "{refused:?}");
-        assert_eq!(refused.cure(), Some(Cure { index: 5, is_optional: false }));
+        assert_eq!(refused.cure(), Some(RepairSnapshot { index: 5, is_optional: false }));
         assert_eq!((names(&directory, "snapshots").len(), directory.path().join(STATE).exists()), (1, true));
     }
 }
@@ -169,8 +173,8 @@ async fn a_state_with_unreadable_rows_can_be_used_if_nothing_replaces_it() {
     fs::write(directory.path().join(STATE).join("DAMAGED"), "a block").unwrap();
     let refused = directory.try_open().await.err().unwrap();
     assert_eq!(refused.to_string(), "the state is damaged: a block");
-    assert_eq!(refused.cure(), Some(Cure { index: 5, is_optional: true }));
-    let opening = Opening {
+    assert_eq!(refused.cure(), Some(RepairSnapshot { index: 5, is_optional: true }));
+    let opening = OpenParameters {
         node: NODE,
         new_disk: DiskId(0xd15c),
         newest: versions::NEWEST,

@@ -5,14 +5,14 @@ use openraft::type_config::TypeConfigExt;
 
 use super::harness::{Directory, history, log_id, open_on, put};
 use crate::{
-    storage::{Opened, snapshot::SnapshotHandle},
+    storage::{OpenStorage, snapshot::SnapshotHandle},
     type_config::{SnapshotMeta, TypeConfig},
 };
 
 /// More changes than any of these tests makes.
 const CHANGES_MAX: usize = 400;
 
-async fn receive_and_install(to: &mut Opened, snapshot: &SnapshotHandle) -> std::io::Result<()> {
+async fn receive_and_install(to: &mut OpenStorage, snapshot: &SnapshotHandle) -> std::io::Result<()> {
     let received = to.receive(snapshot).await?;
     let meta: SnapshotMeta = snapshot.manifest().meta();
     to.machine.install_snapshot(&meta, received).await
@@ -28,7 +28,7 @@ fn folders(directory: &Directory, path: &str) -> Vec<String> {
 }
 
 /// Checks the conditions for every directory that was just opened.
-fn assert_tidy(directory: &Directory, opened: &Opened) {
+fn assert_tidy(directory: &Directory, opened: &OpenStorage) {
     assert_eq!(folders(directory, "state").len(), 1, "one database");
     let snapshots = folders(directory, "snapshots");
     assert!(snapshots.len() <= 2, "{snapshots:?}");

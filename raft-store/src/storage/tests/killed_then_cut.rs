@@ -12,7 +12,7 @@ use super::{
 use crate::{
     runtime,
     storage::{
-        Opened,
+        OpenStorage,
         engine::{testing::TestDisk, volatile::VolatileDisk},
     },
 };
@@ -43,7 +43,7 @@ async fn assert_found_again(disk: &VolatileDisk) -> Found {
 }
 
 /// Kills a process at each change of its disk during `work`, and checks the content that the next ones find.
-async fn assert_found_again_after_each(work: impl AsyncFn(&mut Opened)) -> Vec<Found> {
+async fn assert_found_again_after_each(work: impl AsyncFn(&mut OpenStorage)) -> Vec<Found> {
     let mut all = Vec::new();
     loop {
         let disk = VolatileDisk::default();

@@ -7,7 +7,7 @@ use openraft::{
 use proptest::prelude::*;
 
 use super::harness::{Directory, entry, log_id, vote};
-use crate::{storage::Opened, type_config::LogId};
+use crate::{storage::OpenStorage, type_config::LogId};
 
 /// One operation of openraft. [`perform`] brings its number into range.
 #[derive(Debug, Clone)]
@@ -58,7 +58,7 @@ impl Model {
     }
 }
 
-async fn perform(opened: &mut Opened, model: &mut Model, operation: Operation) {
+async fn perform(opened: &mut OpenStorage, model: &mut Model, operation: Operation) {
     match operation {
         Operation::Append(count) => {
             let ids: Vec<LogId> = (0..count).map(|i| log_id(model.term, model.next() + i)).collect();
@@ -108,7 +108,7 @@ async fn perform(opened: &mut Opened, model: &mut Model, operation: Operation) {
     }
 }
 
-async fn assert_equal(opened: &mut Opened, model: &Model) {
+async fn assert_equal(opened: &mut OpenStorage, model: &Model) {
     assert_eq!(opened.log_ids().await, model.log);
     let state = opened.log.get_log_state().await.unwrap();
     assert_eq!((state.last_purged_log_id, state.last_log_id), (model.purged, model.last()));

@@ -253,7 +253,7 @@ async fn o14_a_directory_is_not_opened_for_another_node() {
     let directory = Directory::new();
     let first = directory.open().await.store.identity().get();
     assert_eq!((first.node, first.boot), (NODE, 1));
-    let opening = crate::storage::Opening {
+    let opening = crate::storage::OpenParameters {
         node: NodeId(2),
         new_disk: DiskId(2),
         newest: capstan_model::machine::versions::NEWEST,

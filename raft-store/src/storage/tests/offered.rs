@@ -11,7 +11,7 @@ use super::{
     harness::{NODE, Reasons},
 };
 use crate::{
-    cluster::{self, Options, Parts, Started},
+    cluster::{self, NodeEnvironment, Options, StartedCluster},
     peer::{
         Channel, FetchStep, KnownPeer, NodeFacts, PeerError, PeerReply, PeerRequest, SeedError, Transport,
     },
@@ -68,14 +68,14 @@ async fn a_node_flushes_its_state_before_a_snapshot_for_another_node() {
         peers: vec![],
         seeds: vec![],
     };
-    let parts = Parts {
+    let parts = NodeEnvironment {
         clock: Arc::new(TestClock(Instant::now())),
         entropy: Arc::new(Drawn::default()),
         disk,
         transport: Arc::new(NoPeers),
         fatal: Arc::new(Reasons::default()),
     };
-    let Started { handle, .. } = cluster::start(options, parts).await.unwrap();
+    let StartedCluster { handle, .. } = cluster::start(options, parts).await.unwrap();
     handle.watch().wait_for(|applied| *applied > 0).await.unwrap();
     let begin = FetchStep::Begin { index: handle.view().index() };
     let waits = handle.shared.send_snapshot(NodeId(2), begin).await;

@@ -23,7 +23,7 @@ use super::{
     restart::{applied_ahead_of_the_log, behind_its_snapshot, rewrite_log},
 };
 use crate::{
-    recovery::recover::{LastEntry, Plan, RecoverError, Recovered, plan, recover},
+    recovery::recover::{LastEntry, RecoverError, RecoveredCluster, RecoveryPlan, plan, recover},
     storage::{
         OpenError, closed,
         engine::{Disk, testing::TestDisk, volatile::VolatileDisk},
@@ -55,7 +55,7 @@ fn secs(secs: u64) -> Timestamp {
     Timestamp(secs * 1_000_000_000)
 }
 
-async fn recovered(disk: &Arc<dyn Disk>) -> Result<Recovered, RecoverError> {
+async fn recovered(disk: &Arc<dyn Disk>) -> Result<RecoveredCluster, RecoverError> {
     let plan = plan(disk).await?;
     recover(disk, &plan, KEY, NOW, &Drawn::default()).await
 }
@@ -64,7 +64,7 @@ async fn recovered(disk: &Arc<dyn Disk>) -> Result<Recovered, RecoverError> {
 async fn the_plan_names_what_is_lost() {
     let disk: Arc<dyn Disk> = Arc::new(VolatileDisk::default());
     left_alone(Arc::clone(&disk), &[1, 2, 3]).await;
-    let expected = Plan {
+    let expected = RecoveryPlan {
         cluster: ClusterId(0xc1),
         node: NODE,
         voters: [1, 2, 3].map(NodeId).to_vec(),
@@ -85,7 +85,7 @@ async fn the_plan_names_what_is_lost() {
     for (committed, complete_until) in [(5, secs(60)), (6, secs(5))] {
         let leader = LastLeader { node: NodeId(2), at: secs(60), committed: Some(committed) };
         last_leader::write(&*disk, leader).unwrap();
-        let expected = Plan { last_leader: Some(leader), complete_until, ..expected.clone() };
+        let expected = RecoveryPlan { last_leader: Some(leader), complete_until, ..expected.clone() };
         assert_eq!(plan(&disk).await.unwrap(), expected);
     }
 }
@@ -141,7 +141,7 @@ async fn a_node_that_is_left_alone_becomes_a_cluster_with_its_whole_log() {
     let directory = Directory::new();
     left_alone(directory.disk(), &[1, 2, 3]).await;
     let before = found(&mut directory.copy().open().await).await;
-    let Recovered { cluster, kept } = recovered(&directory.disk()).await.unwrap();
+    let RecoveredCluster { cluster, kept } = recovered(&directory.disk()).await.unwrap();
     assert_ne!(cluster, ClusterId(0xc1));
 
     let mut opened = directory.open().await;

@@ -14,7 +14,7 @@ use super::{
     corruption::{Outcome, Template},
     harness::{Directory, NODE, Reasons},
 };
-use crate::storage::{OpenError, Opening, open};
+use crate::storage::{OpenError, OpenParameters, open};
 
 /// Replaces a part of `to` by the same part of `from`.
 fn replace(part: &str, from: &Path, to: &Path) {
@@ -74,7 +74,7 @@ async fn an_older_directory_shows_by_its_boot_count() {
 async fn directories_that_were_swapped_are_refused_by_both_nodes() {
     let (mine, theirs) = (Directory::new(), Directory::new());
     let other = NodeId(2);
-    let opening = |node, disk| Opening {
+    let opening = |node, disk| OpenParameters {
         node,
         new_disk: DiskId(disk),
         newest: versions::NEWEST,

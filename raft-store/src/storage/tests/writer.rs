@@ -19,13 +19,13 @@ use super::{
     harness::{entry, log_id, vote},
 };
 use crate::{
-    storage::Opened,
+    storage::OpenStorage,
     type_config::{LogId, RaftEntry, TypeConfig},
 };
 
 /// Appends, votes, truncates, applies, takes snapshots, installs and purges until it is killed.
 pub(super) async fn write_until_killed(
-    mut opened: Opened,
+    mut opened: OpenStorage,
     mut random: SmallRng,
     print: &mut impl FnMut(String),
 ) -> ! {
@@ -70,7 +70,12 @@ pub(super) async fn write_until_killed(
 }
 
 /// Takes a snapshot. Sometimes also installs it, or purges the log up to it.
-async fn snapshot(opened: &mut Opened, random: &mut SmallRng, applied: u64, print: &mut impl FnMut(String)) {
+async fn snapshot(
+    opened: &mut OpenStorage,
+    random: &mut SmallRng,
+    applied: u64,
+    print: &mut impl FnMut(String),
+) {
     print(format!("snapshotting {applied}"));
     let snapshot = opened.snapshot().await;
     print(format!("snapshot {applied}"));
@@ -85,7 +90,7 @@ async fn snapshot(opened: &mut Opened, random: &mut SmallRng, applied: u64, prin
 }
 
 /// Appends entries one by one without waiting, and reports each when it is durable.
-async fn append(opened: &mut Opened, term: u64, last: u64, count: u64, print: &mut impl FnMut(String)) {
+async fn append(opened: &mut OpenStorage, term: u64, last: u64, count: u64, print: &mut impl FnMut(String)) {
     let mut reports = Vec::new();
     for index in last + 1..=last + count {
         print(format!("appending {term} {index}"));
@@ -215,7 +220,7 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    pub(super) async fn of(opened: &mut Opened) -> Self {
+    pub(super) async fn of(opened: &mut OpenStorage) -> Self {
         Self { found: found(opened).await, checksum: opened.machine.view().state().checksum() }
     }
 

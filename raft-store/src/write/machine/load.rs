@@ -10,7 +10,7 @@ use capstan_model::machine::{
 use crate::{
     storage::{
         engine::{Direction, Engine, Row},
-        rows::{self, Applied},
+        rows::{self, AppliedPosition},
     },
     type_config::StoredMembership,
 };
@@ -20,19 +20,19 @@ const READ_ROWS: usize = 1_024;
 
 /// The default is the state before the first entry.
 #[derive(Default)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadedState {
     pub(crate) state: State,
-    pub(crate) applied: Option<Applied>,
+    pub(crate) applied: Option<AppliedPosition>,
     pub(crate) membership: StoredMembership,
 }
 
 /// The position of the rows in the log; `None` if nothing was applied yet.
-pub(crate) fn position(engine: &dyn Engine) -> io::Result<Option<Applied>> {
+pub(crate) fn position(engine: &dyn Engine) -> io::Result<Option<AppliedPosition>> {
     engine.get(rows::APPLIED_KEY)?.map(|value| rows::decode_applied(&value)).transpose()
 }
 
 /// Reads the live rows and checks them against the index and the checksum that were written with them.
-pub(crate) fn load(engine: &dyn Engine) -> io::Result<Loaded> {
+pub(crate) fn load(engine: &dyn Engine) -> io::Result<LoadedState> {
     let applied = position(engine)?;
     let membership =
         engine.get(rows::MEMBERSHIP_KEY)?.map(|value| rows::decode_membership(&value)).transpose()?;
@@ -51,7 +51,7 @@ pub(crate) fn load(engine: &dyn Engine) -> io::Result<Loaded> {
         );
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
-    Ok(Loaded { state, applied, membership: membership.unwrap_or_default() })
+    Ok(LoadedState { state, applied, membership: membership.unwrap_or_default() })
 }
 
 /// The live rows in key order. After a failure they end early, so the caller must check `failure`.

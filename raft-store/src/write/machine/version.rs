@@ -11,17 +11,17 @@ use capstan_model::machine::versions;
 use crate::storage::{
     OpenError,
     engine::{Batch, Engine},
-    rows::{self, Raised},
+    rows::{self, RequiredVersion},
 };
 
 /// The cluster version of the rows, if it is newer than `known`.
-pub(crate) fn newer(engine: &dyn Engine, known: u32) -> io::Result<Option<Raised>> {
+pub(crate) fn newer(engine: &dyn Engine, known: u32) -> io::Result<Option<RequiredVersion>> {
     let raised = engine.get(rows::RAISED_KEY)?.map(|value| rows::decode_raised(&value)).transpose()?;
     Ok(raised.filter(|raised| raised.version > known))
 }
 
 /// Marks the rows with a version that this binary does not know, and returns the error.
-pub(super) fn refuse(engine: &dyn Engine, raised: Raised, known: u32) -> io::Error {
+pub(super) fn refuse(engine: &dyn Engine, raised: RequiredVersion, known: u32) -> io::Error {
     // A program of the first release marks nothing.
     if known > versions::FIRST {
         let mut batch = Batch::default();

@@ -4,7 +4,7 @@ use capstan_model::{
     ids::{ClusterId, DiskId, NodeId},
     machine::{
         apply::{apply, apply_blank},
-        command::{Condition, Entry, NodeJoined},
+        command::{Entry, NodeJoined, WriteCondition},
         reply::CommandOutput,
     },
     time::Timestamp,
@@ -23,7 +23,7 @@ fn outbox() -> Arc<Outbox> {
 /// A command of about this size that needs a session.
 fn put(bytes: usize) -> Command {
     let name = "a".parse().expect("a valid name");
-    Command::PutVariable { name, value: vec![b'v'; bytes].into(), condition: Condition::Any }
+    Command::PutVariable { name, value: vec![b'v'; bytes].into(), condition: WriteCondition::Any }
 }
 
 fn keyed() -> Command {
@@ -35,7 +35,7 @@ async fn propose(
     outbox: &Arc<Outbox>,
     command: Command,
     lane: Lane,
-) -> JoinHandle<Result<Committed, ProposeError>> {
+) -> JoinHandle<Result<CommittedReply, ProposeError>> {
     let outbox = Arc::clone(outbox);
     let options = match lane {
         Lane::Client => ProposeOptions::client(),
@@ -75,8 +75,8 @@ async fn a_reply_goes_to_the_command_of_its_number() {
     let deleted: Reply = Ok(CommandOutput::VariableDeleted);
     outbox.applied(3, vec![(stranger, DONE), (ids[1], deleted.clone())]);
     outbox.applied(4, vec![(ids[0], DONE)]);
-    assert_eq!(first.await.unwrap(), Ok(Committed { reply: DONE, index: 4 }));
-    assert_eq!(second.await.unwrap(), Ok(Committed { reply: deleted, index: 3 }));
+    assert_eq!(first.await.unwrap(), Ok(CommittedReply { reply: DONE, index: 4 }));
+    assert_eq!(second.await.unwrap(), Ok(CommittedReply { reply: deleted, index: 3 }));
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn commands_without_a_waiting_caller_are_settled_and_not_sent() {
     assert!(dropped.await.unwrap_err().is_cancelled());
     let batch = taken(&outbox);
     assert_eq!(batch.client.iter().map(|sealed| sealed.id.seq).collect::<Vec<_>>(), [2]);
-    assert_eq!(batch.settled, Settled { incarnation: ME, below: 2 });
+    assert_eq!(batch.settled, SettledMark { incarnation: ME, below: 2 });
 }
 
 #[tokio::test]
@@ -263,7 +263,7 @@ async fn commands_in_an_installed_snapshot_are_answered_and_keyed_ones_sent_agai
         job_types: vec![],
     };
     let id = CommandId { incarnation: ME, seq: 0 };
-    let joined = Sealed::new(id, None, Command::NodeJoined(joined)).unwrap();
+    let joined = EncodedCommand::new(id, None, Command::NodeJoined(joined)).unwrap();
     let commands = vec![joined, batch.progress[0].clone(), batch.client[0].clone()];
     apply(&mut state, 4, &Entry::V1 { time: Timestamp(1), settled: vec![], commands });
     apply_blank(&mut state, 5, 1);

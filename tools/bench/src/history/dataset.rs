@@ -19,7 +19,7 @@ use capstan_model::{
         archive,
         build::{
             chain::ValidChain,
-            graph::{BuildProgress, Builder, CreateOutput, Created},
+            graph::{BuildProgress, Builder, CreateOutput, CreateResponse},
         },
         command::{CreateRequest, FinishTry, RequestArg, StopRequest, TryEnd, TryId, TryReport},
         json::{JsonMap, JsonText},
@@ -237,7 +237,7 @@ fn chain() -> anyhow::Result<ValidChain> {
             BuildProgress::Need(calls) => {
                 let made = calls
                     .into_iter()
-                    .map(|call| Created { job: call.job, result: Ok(CreateOutput::default()) });
+                    .map(|call| CreateResponse { job: call.job, result: Ok(CreateOutput::default()) });
                 created.extend(made);
             }
         }

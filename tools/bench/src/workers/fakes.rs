@@ -28,17 +28,17 @@ use capstan_node::{
     net::blobs::BlobSource,
     os::clock::SystemClock,
     work::{
-        cell::{Driven, Drivers},
+        cell::{DrivenUnit, Drivers},
         executor::{
             BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey,
-            Registered, StartRefused, StartSpec, Started, TryKey,
+            RegisterEntry, StartOutcome, StartRefused, StartSpec, TryKey,
             artifacts::{ArtifactError, Chunks},
         },
         instance::{
             actions::Scope,
             driver::{
-                Driver, DriverError, Fetched, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo,
-                Running, Secrets, Signal, StepId, Stream, UploadError,
+                Driver, DriverError, FetchedArchive, OpenError, OutputEvent, Process, ProcessEnd, ProcessNo,
+                RunningProcess, Secrets, Signal, StepId, Stream, UploadError,
             },
         },
     },
@@ -101,10 +101,10 @@ impl Drivers for FakeProcesses {
         _key: &ActualKey,
         _instance: InstanceKey,
         of: &Definition,
-    ) -> Result<Driven, DriverError> {
+    ) -> Result<DrivenUnit, DriverError> {
         let ports = of.ports.iter().map(|&port| PortMapping { container_port: port, host_port: port });
         let net = NetInfo { address: "127.0.0.1".into(), ports: ports.collect(), ..NetInfo::default() };
-        Ok(Driven { driver: self.driver(), net: Arc::new(net) })
+        Ok(DrivenUnit { driver: self.driver(), net: Arc::new(net) })
     }
 
     fn task(&self, _task: &Task) -> Result<Arc<dyn Driver>, DriverError> {
@@ -133,27 +133,32 @@ impl Driver for FakeInstance {
         ready(()).boxed()
     }
 
-    fn start(&self, _process: Process) -> BoxFuture<'_, Result<Running, DriverError>> {
+    fn start(&self, _process: Process) -> BoxFuture<'_, Result<RunningProcess, DriverError>> {
         self.starts.instances.fetch_add(1, Ordering::Relaxed);
         let signal = Arc::clone(&self.signal);
         let end = async move {
             signal.notified().await;
             ProcessEnd::Exited { status: 0, out_of_memory: false, held: Vec::new() }
         };
-        ready(Ok(Running { process: ProcessNo(1), executed: ready(true).boxed(), end: end.boxed() })).boxed()
+        ready(Ok(RunningProcess { process: ProcessNo(1), executed: ready(true).boxed(), end: end.boxed() }))
+            .boxed()
     }
 
     fn signal(&self, _process: ProcessNo, _signal: Signal) {
         self.signal.notify_one();
     }
 
-    fn fetch<'a>(&'a self, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<Fetched, DriverError>> {
+    fn fetch<'a>(
+        &'a self,
+        _: &'a Download,
+        _: &'a Scope,
+    ) -> BoxFuture<'a, Result<FetchedArchive, DriverError>> {
         unsupported()
     }
 
     fn unpack<'a>(
         &'a self,
-        _: Fetched,
+        _: FetchedArchive,
         _: &'a Download,
         _: &'a Scope,
     ) -> BoxFuture<'a, Result<(), DriverError>> {
@@ -180,18 +185,18 @@ impl Executor for FakeProcesses {
         ready(Ok(())).boxed()
     }
 
-    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>> {
+    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<StartOutcome, StartRefused>> {
         self.starts.jobs.fetch_add(1, Ordering::Relaxed);
         // A killed worker reads no ends.
         let _ = self.ends.send(ExecEvent::Ended { key: spec.key, outcome: success() });
-        ready(Ok(Started::Now)).boxed()
+        ready(Ok(StartOutcome::Now)).boxed()
     }
 
     fn stop(&self, _key: ProcessKey, _grace: Duration) {}
 
     fn forget(&self, _key: ProcessKey) {}
 
-    fn register(&self) -> BoxFuture<'static, Result<Vec<Registered>, GuardianGone>> {
+    fn register(&self) -> BoxFuture<'static, Result<Vec<RegisterEntry>, GuardianGone>> {
         ready(Ok(Vec::new())).boxed()
     }
 

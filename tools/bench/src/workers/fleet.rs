@@ -24,7 +24,7 @@ use capstan_node::{
         link::Link,
         peer::workers::TlsDialer,
         tls::NodeKey,
-        worker::connection::{Ended, WorkerLink, WorkerParts},
+        worker::connection::{DisconnectReason, WorkerLink, WorkerParts},
     },
     os::{clock::SystemClock, entropy::SystemEntropy},
     work::{
@@ -34,7 +34,7 @@ use capstan_node::{
     },
 };
 use capstan_raft_store::{
-    peer::{Joined, NodeFacts, PeerReply},
+    peer::{JoinResult, NodeFacts, PeerReply},
     timing::Timing,
 };
 use futures::{FutureExt, StreamExt, TryStreamExt, future::ready, stream};
@@ -65,7 +65,7 @@ pub(super) struct Fleet {
 
 struct Worker {
     link: WorkerLink,
-    connection: JoinHandle<Ended>,
+    connection: JoinHandle<DisconnectReason>,
     actors: JoinHandle<()>,
 }
 
@@ -107,7 +107,7 @@ impl Fleet {
         }
     }
 
-    fn start(&self, dialer: TlsDialer, joined: Joined) -> Worker {
+    fn start(&self, dialer: TlsDialer, joined: JoinResult) -> Worker {
         let jobs = JobTypes::built_in();
         let job_types = jobs.names().map(Arc::from).collect();
         let (link, connection) = WorkerLink::new(WorkerParts {

@@ -1,7 +1,7 @@
 //! Reads backups.
 
 use bytes::Bytes;
-use capstan_backup::{Header, Reader, Row, Writer, fuzzing, verify};
+use capstan_backup::{BackupReader, Header, Row, Writer, fuzzing, verify};
 use serde::{Deserialize, Serialize};
 
 use super::world::World;
@@ -30,11 +30,11 @@ fn run(input: &[u8]) -> Verdict {
 
 /// Reads a file, and returns whether it has any rows. Those of an intact file are written and read again.
 fn read(file: &[u8]) -> bool {
-    let Ok(mut reader) = Reader::new(file) else { return false };
+    let Ok(mut reader) = BackupReader::new(file) else { return false };
     let header = reader.header().clone();
     let rows: Vec<Row> = reader.by_ref().map_while(Result::ok).collect();
     if let Ok(summary) = reader.finish() {
-        let again = Reader::new(&write(&header, &rows)[..]).and_then(Reader::finish);
+        let again = BackupReader::new(&write(&header, &rows)[..]).and_then(BackupReader::finish);
         assert_eq!(again.expect("a new file is intact"), summary, "rows change when they are written again");
         drop(verify(file));
     }
@@ -64,7 +64,7 @@ fn seeds() -> Vec<Seed> {
     let rows: Vec<Row> = rows.into_iter().collect();
     let file = write(&header, &rows);
     let line = file.split(|byte| *byte == b'\n').nth(1).expect("a file has two lines");
-    let summary = Reader::new(&file[..]).and_then(Reader::finish).expect("a new file is intact");
+    let summary = BackupReader::new(&file[..]).and_then(BackupReader::finish).expect("a new file is intact");
     let last = Bytes::from(postcard::to_extend(&summary, vec![2_u8]).expect("summaries are serialisable"));
     let stream: Vec<u8> = rows.iter().flat_map(encoded).collect();
     let plain = |name, parts: &[&[u8]]| {

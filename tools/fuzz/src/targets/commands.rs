@@ -2,7 +2,7 @@
 
 use capstan_model::{
     ids::NodeId,
-    machine::command::{Command, Entry, Idempotency, Sealed, Settled},
+    machine::command::{Command, EncodedCommand, Entry, Idempotency, SettledMark},
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
@@ -51,10 +51,10 @@ fn take(world: &mut World, step: Step) {
             let time = Timestamp(world.state.log_time().0.saturating_add(u64::from(after_ms) * 1_000_000));
             let incarnation = world.state.nodes.get(&NodeId(1)).map(|node| node.incarnation);
             let settled = settled_below.zip(incarnation);
-            let settled = settled.map(|(below, incarnation)| Settled { incarnation, below });
+            let settled = settled.map(|(below, incarnation)| SettledMark { incarnation, below });
             let commands = commands.into_iter().filter_map(|(node, idempotency, command)| {
                 let id = world.next_id(u64::from(node));
-                Sealed::new(id, idempotency, command).ok()
+                EncodedCommand::new(id, idempotency, command).ok()
             });
             let commands = commands.collect();
             world.apply(&Entry::V1 { time, settled: settled.into_iter().collect(), commands });

@@ -1,6 +1,6 @@
 //! Answers DNS queries.
 
-use capstan_model::processes::lrp::endpoints::Table;
+use capstan_model::processes::lrp::endpoints::EndpointTable;
 use capstan_node::net::dns::{Transport, answer};
 
 use crate::{Seed, Target, Verdict};
@@ -11,7 +11,7 @@ pub(crate) const TARGET: Target = Target { name: "dns_query", run, seeds };
 const FORMAT_ERROR: u8 = 1;
 
 fn run(input: &[u8]) -> Verdict {
-    let table = Table::default();
+    let table = EndpointTable::default();
     let Some(reply) = answer(Some(&table), input, Transport::Udp) else { return Verdict::Refused };
     assert_eq!(reply[..2], input[..2], "the answer has another id");
     let again = answer(Some(&table), &reply, Transport::Udp);

@@ -14,7 +14,7 @@ use capstan_model::{
         command::{Command, NodeJoined},
         versions,
     },
-    placement::assignment::{Assignment, Report},
+    placement::assignment::{Assignment, HostReport},
     processes::lrp::{
         actual::ActualKey,
         cell::{Capacity, RootfsProviders},
@@ -120,20 +120,20 @@ fn seeds() -> Vec<Seed> {
     let guid = "web".parse().expect("a guid");
     let key = ActualKey::new(&guid, 0);
     let reports = [
-        Report::Announce {
+        HostReport::Announce {
             zone: "z".into(),
             capacity: Capacity { memory_mb: 1_024, disk_mb: 1_024, containers: 9 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Default::default(),
             kept: vec![5],
         },
-        Report::Running { key: key.clone(), instance_guid: 5, net: Arc::default() },
-        Report::Crashed { key, instance_guid: 5, reason: "exit 1".into(), cause: None },
-        Report::TaskEnded { guid, created_at: Timestamp(1), outcome: Default::default() },
-        Report::Away,
-        Report::Guardian(None),
-        Report::Restarting,
-        Report::Leaving,
+        HostReport::Running { key: key.clone(), instance_guid: 5, net: Arc::default() },
+        HostReport::Crashed { key, instance_guid: 5, reason: "exit 1".into(), cause: None },
+        HostReport::TaskEnded { guid, created_at: Timestamp(1), outcome: Default::default() },
+        HostReport::Away,
+        HostReport::Guardian(None),
+        HostReport::Restarting,
+        HostReport::Leaving,
     ];
     let reads = vec![
         Request::Secret("db".parse().expect("a name")),

@@ -4,12 +4,12 @@ use std::{fmt::Debug, time::Duration};
 
 use capstan_guardian::{
     BootTime, ProcessKey, TryKey,
-    captured::Captured,
+    captured::CapturedOutput,
     keeper::exec::read_failure,
     output::Stream,
     protocol::{
-        Cut, End, EndReport, Limits, OutputPiece, OutputPlace, PROTOCOL_VERSION, Stage, StartAnswer,
-        StartFailure, StartSpec, StartStep, ToGuardian, ToNode,
+        End, EndReport, KillReason, Limits, OutputPiece, OutputPlace, PROTOCOL_VERSION, ProcessStage,
+        StartFailure, StartResponse, StartSpec, StartStep, ToGuardian, ToNode,
         frame::{self, FrameError, Inbox},
         instance::{
             Destination, InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec,
@@ -93,7 +93,7 @@ fn seeds() -> Vec<Seed> {
         ..StartSpec::new(key, "sh")
     };
     let failure = StartFailure { step: StartStep::Exec, errno: 2 };
-    let captured = || Captured { bytes: b"said".to_vec(), dropped: 300 };
+    let captured = || CapturedOutput { bytes: b"said".to_vec(), dropped: 300 };
     let report = |end, cut| EndReport {
         end,
         cut,
@@ -132,10 +132,10 @@ fn seeds() -> Vec<Seed> {
     ];
     let to_node = [
         ToNode::Begun { id: 1, inheritance: Default::default() },
-        ToNode::Start { id: 2, answer: StartAnswer::Registered(Stage::Ended) },
-        ToNode::Register { id: 3, entries: vec![(key, Stage::Running)] },
+        ToNode::Start { id: 2, answer: StartResponse::Registered(ProcessStage::Ended) },
+        ToNode::Register { id: 3, entries: vec![(key, ProcessStage::Running)] },
         ToNode::Ended { key, report: report(End::Exited(3), None) },
-        ToNode::Ended { key, report: report(End::Signalled(9), Some(Cut::LeaseOver)) },
+        ToNode::Ended { key, report: report(End::Signalled(9), Some(KillReason::LeaseOver)) },
         ToNode::Ended { key, report: report(End::NotStarted(failure), None) },
         ToNode::EndedInInstance {
             process,

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use capstan_model::{
     machine::{
-        command::{Act, Entry, Opened, Sealed, Settled},
+        command::{Act, DecodedCommand, EncodedCommand, Entry, SettledMark},
         versions,
     },
     time::Timestamp,
@@ -41,7 +41,7 @@ fn entry(bytes: &[u8]) -> bool {
     };
     for sealed in commands {
         if let Ok(opened) = sealed.open()
-            && let Ok(again) = Sealed::seal(sealed.id, opened.clone())
+            && let Ok(again) = EncodedCommand::seal(sealed.id, opened.clone())
         {
             assert_eq!(again.open(), Ok(opened), "a command changes when it is sealed and opened again");
         }
@@ -54,20 +54,21 @@ fn entry(bytes: &[u8]) -> bool {
 
 fn seeds() -> Vec<Seed> {
     let mut world = World::small();
-    let mut sealed =
-        |idempotency, command| Sealed::new(world.next_id(1), idempotency, command).expect("a small command");
+    let mut sealed = |idempotency, command| {
+        EncodedCommand::new(world.next_id(1), idempotency, command).expect("a small command")
+    };
     let singly: Vec<_> = commands().into_iter().map(|(_, command)| sealed(None, command)).collect();
     let (_, put) = commands().swap_remove(3);
     let called = sealed(Some(call()), put.clone());
-    let opened = Opened { author: Some(author()), idempotency: Some(call()), command: put };
-    let authored = Sealed::seal(called.id, opened).expect("a small command");
-    let undecodable = Sealed { bytes: "no command".into(), ..called.clone() };
+    let opened = DecodedCommand { author: Some(author()), idempotency: Some(call()), command: put };
+    let authored = EncodedCommand::seal(called.id, opened).expect("a small command");
+    let undecodable = EncodedCommand { bytes: "no command".into(), ..called.clone() };
     let incarnation = called.id.incarnation;
     let time = Timestamp(1_700_000_000_000_000_001);
     let encoded =
         |entry: &Entry| [&[2][..], &postcard::to_stdvec(entry).expect("entries are serialisable")].concat();
     let entry = |commands| {
-        let settled = vec![Settled { incarnation, below: 4 }];
+        let settled = vec![SettledMark { incarnation, below: 4 }];
         encoded(&Entry::V1 { time, settled, commands })
     };
     let act = Act::Raise(Box::new(raise(versions::MEMBERS + 1)));

@@ -9,18 +9,18 @@ use capstan_model::{
     cluster::members::{InvitationId, JoinToken, KeyHash},
     ids::{ClusterId, CommandId, DiskId, Incarnation, JobId, NodeId, RequestId, TryNo},
     machine::{
-        command::{Command, Sealed, Settled},
-        versions::{self, Ready, Upgrade, UpgradeChoice},
+        command::{Command, EncodedCommand, SettledMark},
+        versions::{self, Upgrade, UpgradeChoice, UpgradeReadiness},
     },
     processes::lrp::actual::ActualKey,
     time::Timestamp,
 };
 use capstan_node::net::{
     calls::{LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT},
-    peer::message::{Applicant, Hello, Hello2, Message, PROTOCOL, PeerMessage, WorkerApplicant},
+    peer::message::{Hello, Hello2, JoinApplicant, Message, PROTOCOL, PeerMessage, WorkerApplicant},
 };
 use capstan_raft_store::peer::{
-    Batch, Channel, FetchStep, ForwardError, GivenVote, Heartbeat, HeartbeatReply, Joined, KnownPeer,
+    Batch, Channel, FetchStep, ForwardError, GivenVote, Heartbeat, HeartbeatReply, JoinResult, KnownPeer,
     NodeFacts, PeerIdentity, PeerReply, PeerRequest, SnapshotStep,
 };
 
@@ -29,7 +29,7 @@ pub(crate) const INCARNATION: Incarnation = Incarnation { node: NodeId(2), boot:
 
 /// One message of each kind, with its name.
 pub(crate) fn all() -> Vec<(&'static str, PeerMessage)> {
-    let joined = Joined { cluster: ClusterId(3), node: NodeId(4), peers: members(), learner: true };
+    let joined = JoinResult { cluster: ClusterId(3), node: NodeId(4), peers: members(), learner: true };
     let (secret, newest) = (join_token().secret, versions::NEWEST);
     let worker = WorkerApplicant { secret, name: "db-7".into(), newest, known_as: Some(NodeId(41)) };
     let messages = [
@@ -110,7 +110,7 @@ pub(crate) fn join() -> Message {
 /// Its second message.
 pub(crate) fn join_request() -> Message {
     let address = "10.0.0.4:8741".into();
-    Message::JoinRequest(Applicant { secret: join_token().secret, address, newest: versions::NEWEST })
+    Message::JoinRequest(JoinApplicant { secret: join_token().secret, address, newest: versions::NEWEST })
 }
 
 pub(crate) fn members() -> Vec<KnownPeer> {
@@ -134,10 +134,11 @@ fn requests() -> Vec<(&'static str, PeerRequest)> {
         disk_nearly_full: false,
         unused: Some(8),
     };
-    let command = Sealed::new(CommandId { incarnation: INCARNATION, seq: 9 }, None, Command::TakeOver);
+    let command =
+        EncodedCommand::new(CommandId { incarnation: INCARNATION, seq: 9 }, None, Command::TakeOver);
     let command = command.expect("a small command");
     let batch = Batch {
-        settled: Settled { incarnation: INCARNATION, below: 9 },
+        settled: SettledMark { incarnation: INCARNATION, below: 9 },
         progress: vec![command.clone()],
         client: vec![command],
     };
@@ -156,7 +157,7 @@ fn requests() -> Vec<(&'static str, PeerRequest)> {
         after: JobOutputPlace { stdout: 300, stderr: 0 },
         index: 12,
     };
-    let ready = Ready {
+    let ready = UpgradeReadiness {
         node: NodeId(2),
         newest: versions::NEWEST,
         since: Timestamp(1),

@@ -14,11 +14,11 @@ use capstan_node::net::{
     peer::{
         hello::{Caller, ThisNode},
         message::{Message, PeerMessage},
-        proof::Secured,
+        proof::TlsFacts,
     },
 };
 use capstan_raft_store::peer::{
-    Channel, Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerRefusal, PeerReply,
+    Channel, Introduction, JoinRefusal, JoinRequest, JoinResult, PeerIdentity, PeerRefusal, PeerReply,
     PeerRequest, PeerService,
 };
 use futures::future::{self, BoxFuture};
@@ -68,9 +68,10 @@ impl PeerService for First {
         (id == token.id).then(|| token.hash()).ok_or_else(unknown)
     }
 
-    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>> {
+    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
         assert_eq!((request.hash == messages::join_token().hash(), request.key), (true, KEY));
-        let joined = Joined { cluster: ClusterId(3), node: NEW, peers: messages::members(), learner: false };
+        let joined =
+            JoinResult { cluster: ClusterId(3), node: NEW, peers: messages::members(), learner: false };
         Box::pin(future::ready(Ok(joined)))
     }
 
@@ -84,11 +85,11 @@ impl PeerService for First {
 fn run(input: &[u8]) -> Verdict {
     let Some((mode, rest)) = input.split_first() else { return Verdict::Refused };
     let stream = if mode & 2 == 0 { rest.to_vec() } else { messages::framed(rest) };
-    let secured = (mode & 4 != 0).then_some(Secured { peer: KEY, exported: [9; 32] });
+    let secured = (mode & 4 != 0).then_some(TlsFacts { peer: KEY, exported: [9; 32] });
     Verdict::of(runtime::block_on(shake_hands(mode & 1 == 0, secured.as_ref(), &stream)))
 }
 
-async fn shake_hands(dialled: bool, secured: Option<&Secured>, stream: &[u8]) -> bool {
+async fn shake_hands(dialled: bool, secured: Option<&TlsFacts>, stream: &[u8]) -> bool {
     let this = ThisNode {
         service: Arc::new(First),
         newest: versions::NEWEST,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use capstan_model::{
     ids::JobId,
     requests::{
-        build::graph::{BuildError, BuildProgress, Builder, CreateCall, CreateOutput, Created},
+        build::graph::{BuildError, BuildProgress, Builder, CreateCall, CreateOutput, CreateResponse},
         json::{JsonMap, JsonText},
         outline::Outline,
         spec::{ArgKind, Sequence, Specs},
@@ -72,7 +72,7 @@ pub(super) fn builder(
     sequence: &Sequence,
     args: &JsonMap,
     order: impl Fn(Vec<CreateCall>) -> Vec<CreateCall>,
-) -> Result<capstan_model::requests::build::graph::Built, BuildError> {
+) -> Result<capstan_model::requests::build::graph::BuiltRequest, BuildError> {
     let mut next = 0_u32;
     let draw = move || {
         next += 1;
@@ -99,9 +99,9 @@ fn job_id(number: u32) -> JobId {
 }
 
 /// Responds to a `create` call. The job returns its args.
-fn created(call: CreateCall) -> Created {
+fn created(call: CreateCall) -> CreateResponse {
     let output = CreateOutput { args: call.args, ..CreateOutput::default() };
-    Created { job: call.job, result: Ok(output) }
+    CreateResponse { job: call.job, result: Ok(output) }
 }
 
 /// Gives each arg a list, so that `each` can expand it.

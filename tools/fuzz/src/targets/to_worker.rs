@@ -10,8 +10,8 @@ use capstan_model::{
     cluster::members::KeyHash,
     ids::{DiskId, Incarnation, NodeId},
     machine::versions,
-    placement::assignment::{Assignment, Report, Standing},
-    processes::task::{Phase, Task},
+    placement::assignment::{Assignment, HostReport, IncarnationStatus},
+    processes::task::{Task, TaskPhase},
     time::Timestamp,
 };
 use capstan_node::net::{
@@ -19,7 +19,7 @@ use capstan_node::net::{
         Stream,
         protocol::{Acknowledgement, Closure, Response, ToWorker},
     },
-    link::{Link, Reported},
+    link::{Link, ReportOutcome},
     worker::connection::{Dialer, WorkerLink, WorkerParts},
 };
 use capstan_raft_store::{
@@ -64,7 +64,7 @@ fn run(input: &[u8]) -> Verdict {
             timing: Timing::default(),
         });
         spawn(connection.run(Arc::new(|call| ready(PeerReply::Application(call)).boxed())));
-        spawn(link.report(Report::Away));
+        spawn(link.report(HostReport::Away));
         let watch = async {
             let (mut changes, mut index) = (link.changes(), 0);
             while changes.changed().await.is_ok() {
@@ -88,18 +88,18 @@ fn servers() -> Vec<KnownPeer> {
 
 fn seeds() -> Vec<Seed> {
     let (timing, wall) = (Timing::default().workers(), Timestamp(1));
-    let standing = Standing { is_admitted: true, ..Standing::default() };
+    let standing = IncarnationStatus { is_admitted: true, ..IncarnationStatus::default() };
     let first = Assignment { index: 5, standing, ..Assignment::default() };
     let mut second = Assignment { index: 6, ..first.clone() };
     let (guid, definition) = ("t".parse().expect("a guid"), Arc::default());
-    let task = Task { guid, definition, created_at: wall, updated_at: wall, phase: Phase::Pending };
+    let task = Task { guid, definition, created_at: wall, updated_at: wall, phase: TaskPhase::Pending };
     second.tasks.insert(task.guid.clone(), Arc::new(task));
     let messages = [
         ToWorker::Acknowledged(Acknowledgement { sent: Duration::ZERO, timing, wall, workers: 1 }),
         ToWorker::Servers(servers()),
         ToWorker::Assignment(first.clone().into()),
         ToWorker::Difference(first.difference(&second).into()),
-        ToWorker::Response(1, Response::Reported(Reported::Accepted, 6).into()),
+        ToWorker::Response(1, Response::Reported(ReportOutcome::Accepted, 6).into()),
         ToWorker::Call(1, (9, vec![0].into()), Duration::from_secs(1)),
         ToWorker::Closed(Closure::Retry("it has too many workers".to_owned())),
     ];

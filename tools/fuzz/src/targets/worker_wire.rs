@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use capstan_model::machine::encoding;
 use capstan_node::net::{
     frame,
-    gateway::wire::{Frame, Piece},
+    gateway::wire::{GatewayFrame, Piece},
 };
 use capstan_raft_store::peer::NodeFacts;
 use serde::Serialize;
@@ -34,7 +34,8 @@ pub(super) async fn send(mut input: &[u8], stream: &mut DuplexStream) {
             _ => Piece::Urgent,
         };
         let mut out = BytesMut::new();
-        frame::encode(&Frame::V1(piece, Bytes::copy_from_slice(content)), &mut out).expect("a small frame");
+        frame::encode(&GatewayFrame::V1(piece, Bytes::copy_from_slice(content)), &mut out)
+            .expect("a small frame");
         if stream.write_all(&out).await.is_err() {
             return;
         }

@@ -19,8 +19,10 @@ use capstan_model::{
     },
     ids::{ClusterId, CommandId, DiskId, Epoch, Incarnation, JobId, NodeId, RequestId, TryNo},
     machine::{
-        apply::{self, Applied},
-        command::{Act, Command, Condition, Entry, Idempotency, IdempotencyScope, NodeJoined, Sealed},
+        apply::{self, ApplyOutput},
+        command::{
+            Act, Command, EncodedCommand, Entry, Idempotency, IdempotencyScope, NodeJoined, WriteCondition,
+        },
         invariant,
         rejection::Rejection,
         rows::{RowChange, RowReader},
@@ -29,7 +31,7 @@ use capstan_model::{
     },
     requests::{
         archive::{self, Filter, Page},
-        build::graph::{BuildProgress, Builder, CreateOutput, Created},
+        build::graph::{BuildProgress, Builder, CreateOutput, CreateResponse},
         command::{CreateRequest, FinishTry, StartRetry, StopRequest, TryEnd, TryId, TryReport},
         json::{JsonMap, JsonText},
         output::{Output, Tail},
@@ -85,7 +87,7 @@ impl World {
 
     /// Applies a command of the scenario.
     fn succeed(&mut self, command: Command) {
-        let sealed = Sealed::new(self.next_id(1), None, command).expect("a small command");
+        let sealed = EncodedCommand::new(self.next_id(1), None, command).expect("a small command");
         let time = Timestamp((10 + self.seq) * 1_000_000_000);
         let applied = self.apply(&Entry::V1 { time, settled: vec![], commands: vec![sealed] });
         let (_, reply) = &applied.replies[0];
@@ -100,7 +102,7 @@ impl World {
     }
 
     /// Applies an entry to two replicas, compares them, and checks the invariants.
-    pub(crate) fn apply(&mut self, entry: &Entry) -> Applied {
+    pub(crate) fn apply(&mut self, entry: &Entry) -> ApplyOutput {
         let index = self.state.index() + 1;
         let before = self.state.clone();
         let applied = apply::apply(&mut self.state, index, entry);
@@ -184,9 +186,9 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         ("found", Command::FoundCluster { cluster: ClusterId(0xc1) }),
         ("join", Command::NodeJoined(joined(1, 2))),
         ("join-third", Command::NodeJoined(joined(3, 1))),
-        ("put", put("b", Condition::Absent)),
-        ("put-revision", put("a", Condition::Revision(1))),
-        ("delete", Command::DeleteVariable { name: name("a"), condition: Condition::Any }),
+        ("put", put("b", WriteCondition::Absent)),
+        ("put-revision", put("a", WriteCondition::Revision(1))),
+        ("delete", Command::DeleteVariable { name: name("a"), condition: WriteCondition::Any }),
         ("setting", Command::SetSetting(Setting::SuspendedHours(300))),
         ("create", Command::CreateRequest(create(9, "plain"))),
         ("create-expanded", Command::CreateRequest(create(9, "expanded"))),
@@ -314,7 +316,7 @@ fn scenario() -> Vec<Command> {
     vec![
         Command::FoundCluster { cluster: ClusterId(0xc1) },
         Command::NodeJoined(joined(1, 1)),
-        put("a", Condition::Any),
+        put("a", WriteCondition::Any),
         Command::SetSetting(Setting::VariablesMax(300)),
         Command::CreateRequest(create(1, "plain")),
         finish(try_id(1, "0004"), TryEnd::Failed),
@@ -328,7 +330,7 @@ fn scenario() -> Vec<Command> {
     ]
 }
 
-fn put(name: &str, condition: Condition) -> Command {
+fn put(name: &str, condition: WriteCondition) -> Command {
     Command::PutVariable { name: self::name(name), value: "value".into(), condition }
 }
 
@@ -400,7 +402,9 @@ fn create(number: u8, request_type: &str) -> Arc<CreateRequest> {
             BuildProgress::Done(built) => return Arc::new(built.into_request(request(number), "Ann".into())),
             BuildProgress::Refused(error) => panic!("cannot build a request of the scenario: {error}"),
             BuildProgress::Need(calls) => answers.extend(
-                calls.into_iter().map(|call| Created { job: call.job, result: Ok(CreateOutput::default()) }),
+                calls
+                    .into_iter()
+                    .map(|call| CreateResponse { job: call.job, result: Ok(CreateOutput::default()) }),
             ),
         }
     }

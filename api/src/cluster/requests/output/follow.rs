@@ -9,15 +9,15 @@ use tokio::time::{Instant, sleep_until};
 
 use super::wanted::JobOutputQuery;
 use crate::{
-    context::streams::{HEARTBEAT, LOOK_EVERY, Open},
+    context::streams::{HEARTBEAT, LOOK_EVERY, OpenStream},
     http::response::{Pieces, StreamError},
-    ops::job_output::reader::{Looked, Reader},
+    ops::job_output::reader::{PollOutcome, TryReader},
 };
 
 /// Reads a log as fast as the client takes it, and then polls a running try at fixed times.
 pub(super) struct Follower {
-    open: Open,
-    reader: Reader,
+    open: OpenStream,
+    reader: TryReader,
     wanted: JobOutputQuery,
     /// The time of the next look.
     look_at: Instant,
@@ -27,7 +27,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(open: Open, reader: Reader, wanted: JobOutputQuery, unsent: Bytes) -> Self {
+    pub(super) fn new(open: OpenStream, reader: TryReader, wanted: JobOutputQuery, unsent: Bytes) -> Self {
         Self { open, reader, wanted, look_at: Instant::now(), unsent, is_over: false }
     }
 
@@ -64,20 +64,22 @@ impl Follower {
         let (mut lines, begun) = (Vec::new(), Instant::now());
         let looked = self.reader.look::<StreamError>(&view, &mut lines).await?;
         match looked {
-            Looked::Behind => {}
+            PollOutcome::Behind => {}
             _ if !self.wanted.follow => {
                 self.reader.finish(&mut lines);
                 self.is_over = true;
             }
-            Looked::Open | Looked::Silent | Looked::Outdated { .. } => self.look_at = begun + LOOK_EVERY,
-            Looked::Ended if self.wanted.try_no.is_none() => self.reader.go_to_next_try(),
-            Looked::Ended | Looked::Never => self.is_over = true,
+            PollOutcome::Open | PollOutcome::Silent | PollOutcome::Outdated { .. } => {
+                self.look_at = begun + LOOK_EVERY;
+            }
+            PollOutcome::Ended if self.wanted.try_no.is_none() => self.reader.go_to_next_try(),
+            PollOutcome::Ended | PollOutcome::Never => self.is_over = true,
         }
-        let has_caught_up = matches!(looked, Looked::Open | Looked::Ended | Looked::Never);
+        let has_caught_up = matches!(looked, PollOutcome::Open | PollOutcome::Ended | PollOutcome::Never);
         let selected = self.wanted.select(lines, has_caught_up).await?;
         self.wanted.reserve()?;
         self.is_over |= self.wanted.filter.is_exhausted();
-        if looked == Looked::Ended {
+        if looked == PollOutcome::Ended {
             self.wanted.filter.end_try();
         }
         Ok(selected)

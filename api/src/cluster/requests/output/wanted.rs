@@ -12,7 +12,7 @@ use crate::{
         error::{ArchiveError, InputError},
         query,
     },
-    ops::job_output::{filter::LineFilter, reader::Reach},
+    ops::job_output::{filter::LineFilter, reader::ReadRange},
 };
 
 #[derive(Debug)]
@@ -46,10 +46,10 @@ impl JobOutputQuery {
         Ok(wanted)
     }
 
-    pub(super) fn reach(&self) -> Reach {
+    pub(super) fn reach(&self) -> ReadRange {
         match &self.tail {
-            Some((tail, _)) if !self.filter.is_search() => Reach::LastLines(tail.count),
-            _ => Reach::Whole,
+            Some((tail, _)) if !self.filter.is_search() => ReadRange::LastLines(tail.count),
+            _ => ReadRange::Whole,
         }
     }
 

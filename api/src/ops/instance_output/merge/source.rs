@@ -9,13 +9,13 @@ use super::SourceId;
 use crate::{
     context::ports::{InstanceOutput, OutputFrom, OutputLine, OutputPage, ReadOutput},
     http::error::OutputError,
-    ops::instance_output::{End, end_of},
+    ops::instance_output::{OutputEnd, end_of},
 };
 
 /// The time between two reads of a source that fails. Each may wait for a timeout.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-pub(super) struct Source {
+pub(super) struct MergeSource {
     /// No instance writes here after this time.
     pub(super) until: Timestamp,
     /// The start of the next page.
@@ -25,7 +25,7 @@ pub(super) struct Source {
     /// The position of the first of `lines`.
     first: OutputFrom,
     /// `None` before the first page.
-    end: Option<End>,
+    end: Option<OutputEnd>,
     status: SourceStatus,
     /// The time of the last read, if it failed.
     failed_at: Option<Timestamp>,
@@ -42,7 +42,7 @@ enum SourceStatus {
     Failed,
 }
 
-impl Source {
+impl MergeSource {
     pub(super) fn held_bytes(&self) -> usize {
         self.lines.iter().map(|line| size_of::<OutputLine>() + line.text.len()).sum()
     }
@@ -75,8 +75,8 @@ impl Source {
         (self.lines.is_empty() && self.status == SourceStatus::Behind).then_some(self.next)
     }
 
-    pub(super) fn end(&self, follow: bool) -> Option<End> {
-        if follow { Some(End::Open) } else { self.end }
+    pub(super) fn end(&self, follow: bool) -> Option<OutputEnd> {
+        if follow { Some(OutputEnd::Open) } else { self.end }
     }
 
     /// Expects new lines. Returns false if none can come, and all are released.
@@ -94,7 +94,7 @@ impl Source {
     pub(super) fn take(
         &mut self,
         (index, node): SourceId,
-        read: Result<(OutputPage, End), OutputError>,
+        read: Result<(OutputPage, OutputEnd), OutputError>,
         now: Timestamp,
         names: &MachineNames,
     ) -> Option<LrpOutputRecord> {
@@ -157,8 +157,8 @@ pub(super) async fn page(
     output: Arc<dyn InstanceOutput>,
     node: NodeId,
     query: ReadOutput,
-    end: Option<End>,
-) -> Result<(OutputPage, End), OutputError> {
+    end: Option<OutputEnd>,
+) -> Result<(OutputPage, OutputEnd), OutputError> {
     let page = output.read(node, query.clone()).await?;
     let end = match end {
         Some(end) => end,

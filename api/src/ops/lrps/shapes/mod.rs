@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use capstan_model::{
     ids::NodeId,
     processes::lrp::{
-        actual::{Actual, ActualKey, NetInfo, Phase, Presence},
+        actual::{ActualKey, ActualRecord, InstancePhase, NetInfo, Presence},
         cell::{Capacity, Cell, RootfsProviders},
-        desired::Desired,
+        desired::DesiredRecord,
     },
 };
 use capstan_types::receptor as wire;
@@ -20,7 +20,7 @@ pub(crate) use capstan_model::processes::lrp::cell::cell_id;
 
 pub(crate) use self::task::task;
 
-pub(crate) fn desired(desired: &Desired) -> wire::DesiredLrp {
+pub(crate) fn desired(desired: &DesiredRecord) -> wire::DesiredLrp {
     wire::DesiredLrp {
         manifest: desired.manifest(),
         extras: desired.definition.sandbox.to_extras(),
@@ -29,10 +29,10 @@ pub(crate) fn desired(desired: &Desired) -> wire::DesiredLrp {
 }
 
 /// One record of an index, which has two while it is evacuated.
-pub(crate) fn actual(key: &ActualKey, presence: Presence, actual: &Actual) -> wire::ActualLrp {
+pub(crate) fn actual(key: &ActualKey, presence: Presence, actual: &ActualRecord) -> wire::ActualLrp {
     let net = match &actual.phase {
-        Phase::Running { net, .. } => Some(&**net),
-        Phase::Unclaimed { .. } | Phase::Claimed { .. } | Phase::Crashed => None,
+        InstancePhase::Running { net, .. } => Some(&**net),
+        InstancePhase::Unclaimed { .. } | InstancePhase::Claimed { .. } | InstancePhase::Crashed => None,
     };
     let instance = actual.instance();
     wire::ActualLrp {
@@ -62,20 +62,22 @@ pub(crate) fn cell(node: NodeId, cell: &Cell) -> wire::Cell {
     }
 }
 
-pub(crate) fn state(phase: &Phase) -> wire::ActualLrpState {
+pub(crate) fn state(phase: &InstancePhase) -> wire::ActualLrpState {
     match phase {
-        Phase::Unclaimed { .. } => wire::ActualLrpState::Unclaimed,
-        Phase::Claimed { .. } => wire::ActualLrpState::Claimed,
-        Phase::Running { .. } => wire::ActualLrpState::Running,
-        Phase::Crashed => wire::ActualLrpState::Crashed,
+        InstancePhase::Unclaimed { .. } => wire::ActualLrpState::Unclaimed,
+        InstancePhase::Claimed { .. } => wire::ActualLrpState::Claimed,
+        InstancePhase::Running { .. } => wire::ActualLrpState::Running,
+        InstancePhase::Crashed => wire::ActualLrpState::Crashed,
     }
 }
 
 /// Why the last auction found no cell; empty unless the record waits for one.
-pub(crate) fn placement_error(phase: &Phase) -> String {
+pub(crate) fn placement_error(phase: &InstancePhase) -> String {
     match phase {
-        Phase::Unclaimed { placement_error } => placement_error.to_string(),
-        Phase::Claimed { .. } | Phase::Running { .. } | Phase::Crashed => String::new(),
+        InstancePhase::Unclaimed { placement_error } => placement_error.to_string(),
+        InstancePhase::Claimed { .. } | InstancePhase::Running { .. } | InstancePhase::Crashed => {
+            String::new()
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-use capstan_model::processes::task::{Phase, Task};
+use capstan_model::processes::task::{Task, TaskPhase};
 use capstan_types::receptor as wire;
 
 use super::cell_id;
@@ -19,10 +19,10 @@ pub(crate) fn task(task: &Task) -> wire::Task {
         failure_reason: outcome.failure_reason.to_string(),
         result: outcome.result.to_string(),
         state: match task.phase {
-            Phase::Pending => wire::TaskState::Pending,
-            Phase::Running { .. } => wire::TaskState::Running,
-            Phase::Completed(_) => wire::TaskState::Completed,
-            Phase::Resolving(_) => wire::TaskState::Resolving,
+            TaskPhase::Pending => wire::TaskState::Pending,
+            TaskPhase::Running { .. } => wire::TaskState::Running,
+            TaskPhase::Completed(_) => wire::TaskState::Completed,
+            TaskPhase::Resolving(_) => wire::TaskState::Resolving,
         },
         egress_rules,
     }

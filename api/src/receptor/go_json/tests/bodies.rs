@@ -2,7 +2,7 @@
 
 use capstan_model::processes::{
     lrp::{
-        action::{Action, Kind},
+        action::{Action, ActionKind},
         validate,
     },
     task,
@@ -41,30 +41,32 @@ fn the_recorded_body_is_read_whole() {
     );
     assert_eq!((&*definition.env[0].name, &*definition.env[0].value), ("A", "1"));
     assert_eq!(definition.egress_rules[0].ports, [80, 443]);
-    let Some(Kind::Timeout(timeout)) = definition.monitor.as_ref().and_then(Action::kind) else { panic!() };
+    let Some(ActionKind::Timeout(timeout)) = definition.monitor.as_ref().and_then(Action::kind) else {
+        panic!()
+    };
     assert_eq!(timeout.timeout_ns, 30_000_000_000);
-    let Some(Kind::Serial(list)) = definition.setup.as_ref().and_then(Action::kind) else { panic!() };
-    assert!(matches!(list.actions[0].as_ref().and_then(Action::kind), Some(Kind::Download(_))));
+    let Some(ActionKind::Serial(list)) = definition.setup.as_ref().and_then(Action::kind) else { panic!() };
+    assert!(matches!(list.actions[0].as_ref().and_then(Action::kind), Some(ActionKind::Download(_))));
 }
 
 #[test]
 fn every_member_of_an_action_is_read() {
     let run = r#"{"run":{"path":"p","args":["a"],"dir":"d","env":[{"name":"A","value":"v"}],"resource_limits":{"nofile":1024},"user":"u","log_source":"l"}}"#;
-    let Some(Kind::Run(run)) = action(run).unwrap().kinds.pop() else { panic!() };
+    let Some(ActionKind::Run(run)) = action(run).unwrap().kinds.pop() else { panic!() };
     assert_eq!(
         (run.resource_limits.nofile, &*run.dir, &*run.log_source, &*run.env[0].value),
         (Some(1024), "d", "l", "v")
     );
     let upload = r#"{"upload":{"artifact":"a","from":"f","to":"t","user":"u","log_source":"l"}}"#;
-    let Some(Kind::Upload(upload)) = action(upload).unwrap().kinds.pop() else { panic!() };
+    let Some(ActionKind::Upload(upload)) = action(upload).unwrap().kinds.pop() else { panic!() };
     assert_eq!((&*upload.artifact, &*upload.from, &*upload.to), ("a", "f", "t"));
     let progress = r#"{"emit_progress":{"action":{"try":{"action":{"run":{"path":"p","user":"u"}}}},"start_message":"a","success_message":"b","failure_message_prefix":"c"}}"#;
-    let Some(Kind::EmitProgress(progress)) = action(progress).unwrap().kinds.pop() else { panic!() };
+    let Some(ActionKind::EmitProgress(progress)) = action(progress).unwrap().kinds.pop() else { panic!() };
     assert_eq!(
         (&*progress.start_message, &*progress.success_message, &*progress.failure_message_prefix),
         ("a", "b", "c")
     );
-    assert!(matches!(progress.action.as_deref().and_then(Action::kind), Some(Kind::Try(_))));
+    assert!(matches!(progress.action.as_deref().and_then(Action::kind), Some(ActionKind::Try(_))));
 }
 
 #[test]
@@ -72,7 +74,7 @@ fn several_kinds_are_kept_in_the_order_they_count_in() {
     let kinds = action(r#"{"codependent":{"actions":[null]},"run":{"path":"p","user":"u"},"parallel":null}"#)
         .unwrap()
         .kinds;
-    assert!(matches!(&kinds[..], [Kind::Run(_), Kind::Codependent(_)]), "{kinds:?}");
+    assert!(matches!(&kinds[..], [ActionKind::Run(_), ActionKind::Codependent(_)]), "{kinds:?}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::{
         Client, ReadOptions,
         call::HttpRequest,
         error::{CallError, Tried},
-        opened::{Opened, SILENCE_MAX},
+        opened::{OpenResponse, SILENCE_MAX},
     },
     frames::Frames,
 };
@@ -24,7 +24,7 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 #[derive(Debug)]
 pub struct EventStream {
     client: Client,
-    connection: Option<Opened>,
+    connection: Option<OpenResponse>,
     /// The index of the last node.
     last_place: Option<usize>,
     frames: Frames,

@@ -13,7 +13,7 @@ use capstan_model::processes::lrp::validate::{FILES_MAX, MANIFEST_BYTES_MAX, PAT
 use super::{Converter, MountItem, Project, Service, Volume, VolumeKind, add_tmpfs, add_volume, file, slug};
 use crate::{
     convert::Pin,
-    finding::{Checked, Finding},
+    finding::{Finding, KeyResult},
     load::{Entry, Loader, joined},
 };
 
@@ -142,7 +142,7 @@ pub(super) struct LocalMount<'a> {
 }
 
 impl LocalMount<'_> {
-    pub(super) fn add(&mut self, path: &Path, may_be_missing: bool) -> Checked {
+    pub(super) fn add(&mut self, path: &Path, may_be_missing: bool) -> KeyResult {
         let (loader, writable, MountItem { target, read_only, .. }) =
             (self.converter.loader, self.writable, self.item);
         let shown = loader.shown(path);
@@ -208,7 +208,7 @@ impl LocalMount<'_> {
     }
 
     /// Mounts `path`, which is at or below the writable directory `dir`. Returns the name of the volume.
-    fn volume(&mut self, dir: &Path, path: &Path, target: &str) -> Checked<String> {
+    fn volume(&mut self, dir: &Path, path: &Path, target: &str) -> KeyResult<String> {
         let (loader, node) = (self.converter.loader, self.item.node);
         // The name of its volume would have the absolute path, which each try has anew.
         if loader.is_step && !dir.starts_with(&loader.dir) {
@@ -239,7 +239,7 @@ impl LocalMount<'_> {
     }
 
     /// Adds a local file, or all files below a local directory.
-    fn copy(&mut self, path: &Path, target: &str) -> Checked {
+    fn copy(&mut self, path: &Path, target: &str) -> KeyResult {
         let (loader, before, mut entries) =
             (self.converter.loader, self.service.manifest.clone(), Vec::new());
         self.walk(path, String::new(), &mut entries)?;
@@ -274,7 +274,7 @@ impl LocalMount<'_> {
     }
 
     /// Puts the entries into the manifest, and returns whether they fit.
-    fn inline(&mut self, entries: &[LocalEntry]) -> Checked<bool> {
+    fn inline(&mut self, entries: &[LocalEntry]) -> KeyResult<bool> {
         let (is_classic, mut total) = (self.converter.is_classic, 0);
         for LocalEntry { path, below, file_mode, options } in entries {
             let target = format!("{}{below}", self.item.target);
@@ -301,7 +301,7 @@ impl LocalMount<'_> {
     }
 
     /// Lists a path, and then all that is below it in the order of the names.
-    fn walk(&self, path: &Path, below: String, entries: &mut Vec<LocalEntry>) -> Checked {
+    fn walk(&self, path: &Path, below: String, entries: &mut Vec<LocalEntry>) -> KeyResult {
         let (loader, disk) = (self.converter.loader, self.converter.loader.disk);
         if entries.len() == ENTRIES_MAX {
             let text = format!("has more than {ENTRIES_MAX} files and directories");

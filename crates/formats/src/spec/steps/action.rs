@@ -10,10 +10,10 @@ use capstan_model::requests::{
 use super::{
     StepsReader,
     compose::COMPOSE_RECIPE,
-    visible::{EndedSteps, Visible},
+    visible::{EndedSteps, NamesInScope},
 };
 use crate::{
-    spec::{Level, Rule, Wait, decode::Reader, options::Call, strict::Fields, words::quote},
+    spec::{Level, Rule, Wait, decode::SpecReader, options::Call, strict::Fields, words::quote},
     yaml::{Text, Tree, Value},
 };
 
@@ -32,7 +32,7 @@ impl StepsReader<'_> {
         name: &Text,
         step: &Tree,
         fields: &Fields<'_>,
-        visible: &Visible,
+        visible: &NamesInScope,
     ) -> (Action, EndedSteps) {
         let mut keys = fields.keys().filter(|key| ACTIONS.contains(&&*key.value));
         let (key, tree) = match (&step.value, keys.next()) {
@@ -61,7 +61,7 @@ impl StepsReader<'_> {
         }
         let action = match key {
             "run" => self.run(tree, visible),
-            "http" => self.http(tree, &Visible { is_http: true, ..visible.clone() }),
+            "http" => self.http(tree, &NamesInScope { is_http: true, ..visible.clone() }),
             "approve" if matches!(tree.value, Value::Null) => Action::Approve(Template::default()),
             "approve" => Action::Approve(self.template(tree, key, visible)),
             "sleep" => self.sleep(tree, visible),
@@ -71,7 +71,7 @@ impl StepsReader<'_> {
             "uses" | "request" => self.call(key, tree, fields.get("with"), visible),
             _ => {
                 let has_workspace = self.reader.flag(fields.get("workspace"), "workspace");
-                let mut inside = Visible { depth: visible.depth + 1, ..visible.clone() };
+                let mut inside = NamesInScope { depth: visible.depth + 1, ..visible.clone() };
                 inside.has_workspace |= has_workspace;
                 let (steps, ended) = self.group(tree, key, &inside);
                 return (Action::Group { steps, has_workspace }, ended);
@@ -80,7 +80,7 @@ impl StepsReader<'_> {
         (action, EndedSteps::new())
     }
 
-    fn run(&mut self, tree: &Tree, visible: &Visible) -> Action {
+    fn run(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         if let Value::List(words) = &tree.value {
             let first = words.first().and_then(|first| first.literal());
             if first
@@ -103,7 +103,7 @@ impl StepsReader<'_> {
         Action::Script(script)
     }
 
-    fn http(&mut self, tree: &Tree, visible: &Visible) -> Action {
+    fn http(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         let habits: [(&[&str], &str); 2] =
             [(&["expectedStatus", "status"], "write 'expected_status'"), (&["json", "data"], "write 'body'")];
         let (url, fields) = match tree.value {
@@ -132,7 +132,7 @@ impl StepsReader<'_> {
         Action::Job { job_type: "http-request".into(), args: Data::Mapping(args) }
     }
 
-    fn sleep(&mut self, tree: &Tree, visible: &Visible) -> Action {
+    fn sleep(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         let before = self.reader.failures;
         let duration = self.template(tree, "sleep", visible);
         if self.reader.failures == before
@@ -145,7 +145,7 @@ impl StepsReader<'_> {
         Action::Sleep(duration)
     }
 
-    fn call(&mut self, key: &str, tree: &Tree, with: Option<&Tree>, visible: &Visible) -> Action {
+    fn call(&mut self, key: &str, tree: &Tree, with: Option<&Tree>, visible: &NamesInScope) -> Action {
         let called = self.reader.literal(tree, key).unwrap_or_default();
         let entries = with.map(|with| self.reader.entries(with, "with", "{NAME: value}")).unwrap_or_default();
         let args: Vec<(Arc<str>, Data)> = entries
@@ -185,7 +185,7 @@ impl StepsReader<'_> {
     }
 }
 
-fn check_script(reader: &mut Reader, script: &str, tree: &Tree) {
+fn check_script(reader: &mut SpecReader, script: &str, tree: &Tree) {
     if script.len() > SCRIPT_BYTES_MAX {
         reader.fail(
             Rule::P1,

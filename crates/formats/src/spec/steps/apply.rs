@@ -7,11 +7,11 @@ use capstan_model::requests::{
     steps::{Action, Data, Template},
 };
 
-use super::{StepsReader, compose::COMPOSE_RECIPE, files, visible::Visible};
+use super::{StepsReader, compose::COMPOSE_RECIPE, files, visible::NamesInScope};
 use crate::{
     manifest::{self, json, value::Path},
-    spec::{Level, Rule, decode::Reader, did_you_mean, words::quote},
-    text_file::{Malformed, Position},
+    spec::{Level, Rule, decode::SpecReader, did_you_mean, words::quote},
+    text_file::{ParseError, Position},
     yaml::{self, OUTSIDE, Tree, Value},
 };
 
@@ -19,13 +19,13 @@ use crate::{
 const PARTS_MAX: usize = 16;
 
 impl StepsReader<'_> {
-    pub(super) fn apply(&mut self, tree: &Tree, visible: &Visible) -> Action {
+    pub(super) fn apply(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         let manifest = match (&tree.value, tree.get("file")) {
             (Value::Mapping(_), None) => {
                 self.data(tree, "apply", visible);
                 if let Some(reason) = wrong_field(tree) {
                     self.reader.fail(Rule::P1, tree.at, format!("'apply': {reason}"));
-                } else if let Some(Malformed { at: Some(at), reason }) = wrong_value(tree.clone()) {
+                } else if let Some(ParseError { at: Some(at), reason }) = wrong_value(tree.clone()) {
                     self.reject_if_new(Rule::P1, at, format!("'apply': {reason}"));
                 }
                 Some(tree.clone())
@@ -40,7 +40,7 @@ impl StepsReader<'_> {
         Action::Job { job_type: "lrp/apply".into(), args: Data::Mapping(arg.into_iter().collect()) }
     }
 
-    fn changed_manifest(&mut self, file: &Tree, set: Option<&Tree>, visible: &Visible) -> Option<Tree> {
+    fn changed_manifest(&mut self, file: &Tree, set: Option<&Tree>, visible: &NamesInScope) -> Option<Tree> {
         // `in_file` has only the positions in the manifest's file, and `tree` only those in the spec.
         let mut trees = self.manifest(file).map(|in_file| (outside(&in_file), in_file));
         let changes = set.map(|set| self.reader.entries(set, "set", "{instances: 3}"));
@@ -84,7 +84,7 @@ impl StepsReader<'_> {
             None => "there is no such file beside the spec".to_owned(),
             Some(Err(malformed)) => malformed.to_string(),
             Some(Ok(yaml::Document { tree, tags, .. })) => {
-                let mut reader = Reader::new(Level::Error);
+                let mut reader = SpecReader::new(Level::Error);
                 reader.data(&tree, "the manifest", None);
                 let problem =
                     reader.problems.pop().map(|last| format!("line {}: {}", last.at.line, last.message));
@@ -110,7 +110,7 @@ fn outside(tree: &Tree) -> Tree {
 
 /// Reads a manifest as its job will, but without the fields that expressions set. The error for a missing field has
 /// no position, and does not count.
-fn wrong_value(mut tree: Tree) -> Option<Malformed> {
+fn wrong_value(mut tree: Tree) -> Option<ParseError> {
     keep_constants(&mut tree);
     manifest::forms::versioned_lrp(&tree).err().filter(|error| error.at.is_some())
 }

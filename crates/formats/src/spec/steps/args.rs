@@ -8,7 +8,7 @@ use capstan_model::requests::{
 };
 
 use crate::{
-    spec::{Arg, ArgKind, Rule, decode::Reader, strict::Fields},
+    spec::{Arg, ArgKind, Rule, decode::SpecReader, strict::Fields},
     yaml::{Text, Tree, Value},
 };
 
@@ -49,14 +49,14 @@ const FORBIDDEN_PREFIXES: [&str; 8] =
     ["BASH_", "LD_", "CAPSTAN_", "PYTHON", "PERL5", "NODE_OPTIONS", "JAVA_", "GIT_SSH"];
 
 /// Required args, then optional ones.
-pub(super) fn read(reader: &mut Reader, tree: &Tree) -> Vec<Arg> {
+pub(super) fn read(reader: &mut SpecReader, tree: &Tree) -> Vec<Arg> {
     let entries = reader.entries(tree, "args", "{version: {}, stage: {default: staging}}");
     let mut args: Vec<Arg> = entries.into_iter().map(|(name, tree)| arg(reader, name, tree)).collect();
     args.sort_by_key(|arg| arg.kind);
     args
 }
 
-fn arg(reader: &mut Reader, name: &Text, tree: &Tree) -> Arg {
+fn arg(reader: &mut SpecReader, name: &Text, tree: &Tree) -> Arg {
     if FORBIDDEN.contains(&&*name.value)
         || FORBIDDEN_PREFIXES.iter().any(|prefix| name.value.starts_with(prefix))
     {
@@ -88,7 +88,7 @@ fn arg(reader: &mut Reader, name: &Text, tree: &Tree) -> Arg {
     }
 }
 
-fn rules(reader: &mut Reader, fields: &Fields<'_>, default: Option<&Tree>) -> ArgRules {
+fn rules(reader: &mut SpecReader, fields: &Fields<'_>, default: Option<&Tree>) -> ArgRules {
     let implied = match default.map(|tree| (&tree.value, tree.literal())) {
         Some((Value::List(_), _)) => ArgType::List,
         Some((Value::Bool(_), Some("true" | "false"))) => ArgType::Boolean,
@@ -114,7 +114,7 @@ fn rules(reader: &mut Reader, fields: &Fields<'_>, default: Option<&Tree>) -> Ar
 }
 
 /// A string as it is written, and other types as JSON.
-fn read_default(reader: &mut Reader, tree: &Tree, rules: &ArgRules) -> Arc<str> {
+fn read_default(reader: &mut SpecReader, tree: &Tree, rules: &ArgRules) -> Arc<str> {
     let text = match tree.value {
         Value::List(_) => reader.data(tree, "default", None).render(&Scope::default()).ok().map(Arc::from),
         _ => reader.literal(tree, "default"),

@@ -4,14 +4,18 @@ use std::sync::Arc;
 
 use capstan_model::requests::steps::{ARTIFACT, ArtifactPath, PATTERNS_MAX, Template, Transfers};
 
-use super::{StepsReader, visible::Visible};
+use super::{StepsReader, visible::NamesInScope};
 use crate::{
     spec::{Rule, strict::Fields},
     yaml::{Tree, Value},
 };
 
 impl StepsReader<'_> {
-    pub(super) fn transfers(&mut self, fields: &Fields<'_>, visible: &Visible) -> Option<Box<Transfers>> {
+    pub(super) fn transfers(
+        &mut self,
+        fields: &Fields<'_>,
+        visible: &NamesInScope,
+    ) -> Option<Box<Transfers>> {
         let transfers = Transfers {
             inputs: fields.get("inputs").map(|tree| self.inputs(tree, visible)).unwrap_or_default(),
             artifacts: fields.get("artifacts").map(|tree| self.artifacts(tree, visible)).unwrap_or_default(),
@@ -19,7 +23,7 @@ impl StepsReader<'_> {
         (transfers != Transfers::default()).then(|| Box::new(transfers))
     }
 
-    fn inputs(&mut self, tree: &Tree, visible: &Visible) -> Vec<Arc<str>> {
+    fn inputs(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<Arc<str>> {
         let mut inputs = Vec::<Arc<str>>::new();
         if matches!(tree.value, Value::Mapping(_)) {
             self.reader.unexpected(tree, "inputs", "a list of steps with 'artifacts'");
@@ -44,7 +48,7 @@ impl StepsReader<'_> {
     }
 
     /// A list, or a string with a pattern on each line.
-    fn artifacts(&mut self, tree: &Tree, visible: &Visible) -> Vec<ArtifactPath> {
+    fn artifacts(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<ArtifactPath> {
         let (before, mut paths) = (self.reader.failures, Vec::new());
         match &tree.value {
             Value::Mapping(_) => self.reader.unexpected(tree, "artifacts", "a list such as [dist, '*.xml']"),
@@ -66,7 +70,7 @@ impl StepsReader<'_> {
         paths
     }
 
-    fn artifact_lines(&mut self, tree: &Tree, visible: &Visible) -> Vec<ArtifactPath> {
+    fn artifact_lines(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<ArtifactPath> {
         let (before, mut paths) = (self.reader.failures, Vec::new());
         // Checks the expressions of all lines.
         self.template(tree, "artifacts", visible);

@@ -8,7 +8,7 @@ use std::{
 
 use capstan_model::requests::steps::{Action, Template};
 
-use super::{StepsReader, visible::Visible};
+use super::{StepsReader, visible::NamesInScope};
 use crate::{
     spec::{Level, Rule},
     yaml::{Text, Tree},
@@ -25,7 +25,7 @@ impl StepsReader<'_> {
         &mut self,
         tree: &Tree,
         action: &Action,
-        visible: &Visible,
+        visible: &NamesInScope,
     ) -> (ByText<Arc<str>>, ByText<Template>) {
         let (mut caches, mut templates, has_image) =
             (ByText::<Arc<str>>::new(), ByText::new(), visible.has_image);
@@ -63,7 +63,7 @@ impl StepsReader<'_> {
         (caches, templates)
     }
 
-    fn cache_name(&mut self, name: &Text, visible: &Visible) -> Template {
+    fn cache_name(&mut self, name: &Text, visible: &NamesInScope) -> Template {
         let parsed =
             Template::parse(&name.value).inspect_err(|error| self.reader.fail(Rule::P3, name.at, error));
         let template = parsed.unwrap_or_default();

@@ -5,7 +5,7 @@ use capstan_model::requests::{
     steps::{Action, COMPOSE_FILES, Data, JobImage, is_project_name},
 };
 
-use super::{StepsReader, visible::Visible};
+use super::{StepsReader, visible::NamesInScope};
 use crate::{
     spec::Rule,
     yaml::{Tree, Value},
@@ -36,7 +36,7 @@ const HABITS: [(&[&str], &str); 3] = [
 ];
 
 impl StepsReader<'_> {
-    pub(super) fn compose(&mut self, tree: &Tree, visible: &Visible) -> Action {
+    pub(super) fn compose(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         let fields = self.reader.fields(tree, "compose", &COMPOSE_KEYS, &HABITS);
         match fields.get("project") {
             // The name of a directory in a workspace would start a second project, with empty volumes.
@@ -79,7 +79,7 @@ impl StepsReader<'_> {
         Action::Job { job_type: COMPOSE_FILES.into(), args: Data::Mapping(args) }
     }
 
-    fn service_images(&mut self, tree: &Tree, visible: &Visible) -> Data {
+    fn service_images(&mut self, tree: &Tree, visible: &NamesInScope) -> Data {
         let mut images = Vec::new();
         for (service, image) in self.reader.entries(tree, "images", "{web: \"${{ steps.STEP.image }}\"}") {
             if let Some(Err(problem)) = constant(image).map(|image| JobImage::new(image, None)) {

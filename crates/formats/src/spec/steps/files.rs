@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Texts, is_steps};
 use crate::{
-    spec::{Rule, decode::Reader, words::quote},
+    spec::{Rule, decode::SpecReader, words::quote},
     yaml::{self, Tree, Value},
 };
 
@@ -48,7 +48,7 @@ fn directory_of(path: &str) -> &str {
 
 /// The listed files, by their paths from the spec.
 pub(super) fn read(
-    reader: &mut Reader,
+    reader: &mut SpecReader,
     tree: &Tree,
     spec: &str,
     texts: &Texts<'_>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::requests::steps::{Action, BUILD, Data, ImageBuild, Template};
 
-use super::{StepsReader, visible::Visible};
+use super::{StepsReader, visible::NamesInScope};
 use crate::{
     spec::strict::Fields,
     yaml::{Tree, Value},
@@ -22,7 +22,7 @@ const HABITS: [(&[&str], &str); 6] = [
 ];
 
 impl StepsReader<'_> {
-    pub(super) fn image_build(&mut self, step: &str, tree: &Tree, visible: &Visible) -> Action {
+    pub(super) fn image_build(&mut self, step: &str, tree: &Tree, visible: &NamesInScope) -> Action {
         let (context, fields) = match tree.value {
             Value::Mapping(_) => {
                 let fields = self.reader.fields(tree, "build", &BUILD_KEYS, &HABITS);

@@ -25,7 +25,7 @@ use std::{
     sync::Arc,
 };
 
-use self::visible::Visible;
+use self::visible::NamesInScope;
 pub use self::{
     action::{ACTIONS, HTTP_KEYS},
     args::ARG_KEYS,
@@ -35,10 +35,10 @@ pub use self::{
     services::SERVICE_KEYS,
     step::OPTION_KEYS,
 };
-use super::{AclRule, Rule, Sequence, decode::Reader};
+use super::{AclRule, Rule, Sequence, decode::SpecReader};
 use crate::yaml::{CustomTag, Tree, Value};
 use capstan_model::requests::steps::{
-    Action, Data, Expression, FINALLY, Frame, GUARDED, STATE, Shape, Step, Template, Workspace,
+    Action, Data, Expression, FINALLY, Frame, FrameShape, GUARDED, STATE, Step, Template, Workspace,
 };
 
 /// The keys of a file.
@@ -92,7 +92,7 @@ pub(super) type Texts<'a> = BTreeMap<&'a str, &'a str>;
 
 /// Reads the steps of one file.
 struct StepsReader<'r> {
-    reader: &'r mut Reader,
+    reader: &'r mut SpecReader,
     request_type: Arc<str>,
     /// The path of the file.
     path: &'r str,
@@ -111,7 +111,7 @@ pub(super) fn is_steps(file: &Tree) -> bool {
 
 /// The request type of a file. It is incomplete if the reader has failures.
 pub(super) fn read(
-    reader: &mut Reader,
+    reader: &mut SpecReader,
     file: &Tree,
     tags: &[CustomTag],
     path: &str,
@@ -149,7 +149,8 @@ pub(super) fn read(
         fields.get("files").map(|listed| files::read(reader, listed, path, texts)).unwrap_or_default();
     let (names, read) = Default::default();
     let mut steps = StepsReader { reader, request_type: name, path, texts, names, read };
-    let mut visible = Visible { has_workspace: workspace == Workspace::Own, ..Visible::new(&sequence.args) };
+    let mut visible =
+        NamesInScope { has_workspace: workspace == Workspace::Own, ..NamesInScope::new(&sequence.args) };
     let mut environment = steps.environment(&fields, &mut visible);
     environment.umask = fields.get("umask").and_then(|tree| read_umask(steps.reader, tree));
     let mut read = environment.selector.iter().flat_map(Data::expressions).flat_map(Expression::references);
@@ -177,7 +178,7 @@ pub(super) fn read(
 }
 
 impl StepsReader<'_> {
-    fn title(&mut self, tree: &Tree, visible: &Visible) -> Template {
+    fn title(&mut self, tree: &Tree, visible: &NamesInScope) -> Template {
         let mut check = |expression: &Expression| {
             if expression.references().iter().any(|path| matches!(path[0], "request" | "steps")) {
                 return vec!["'title' can read only args".to_owned()];
@@ -201,7 +202,7 @@ fn guard(frame: &mut Frame, mut last: Vec<Step>) {
     let outputs = [STATE.into(), "error".into()].into();
     let main = Step { outputs, ..group(GUARDED, std::mem::take(&mut frame.steps)) };
     (frame.shape, frame.steps) =
-        (Shape::Guarded, vec![main, Step { needs: vec![0], ..group(FINALLY, last) }]);
+        (FrameShape::Guarded, vec![main, Step { needs: vec![0], ..group(FINALLY, last) }]);
 }
 
 /// The file's name without its directory and its extension.
@@ -211,7 +212,7 @@ fn name_of(path: &str) -> Arc<str> {
 }
 
 /// The owner must keep all rights, because Capstan reads and removes the files.
-fn read_umask(reader: &mut Reader, tree: &Tree) -> Option<u32> {
+fn read_umask(reader: &mut SpecReader, tree: &Tree) -> Option<u32> {
     let digits = tree.literal().filter(|text| (3..=4).contains(&text.len()) && text.starts_with('0'));
     let umask = digits.and_then(|digits| u32::from_str_radix(digits, 8).ok()).filter(|umask| *umask <= 0o77);
     if umask.is_none() {
@@ -220,7 +221,7 @@ fn read_umask(reader: &mut Reader, tree: &Tree) -> Option<u32> {
     umask
 }
 
-fn read_acl(reader: &mut Reader, tree: &Tree) -> Vec<AclRule> {
+fn read_acl(reader: &mut SpecReader, tree: &Tree) -> Vec<AclRule> {
     let Value::List(entries) = &tree.value else {
         reader.unexpected(tree, "acl", "a list such as [{role: release, ops: [start, stop]}]");
         return Vec::new();

@@ -4,14 +4,14 @@ use std::{ops::RangeInclusive, path::Path, sync::Arc};
 
 use capstan_model::{
     processes::lrp::{
-        sandbox::{Mount, Source},
+        sandbox::{Mount, MountOrigin},
         validate::{self, CPU_MILLIS},
     },
     requests::steps::{MEMORY_MB, StepResources},
 };
 
 use crate::{
-    spec::{Rule, decode::Reader, strict::Fields, words::quote},
+    spec::{Rule, decode::SpecReader, strict::Fields, words::quote},
     yaml::{Tree, Value},
 };
 
@@ -19,13 +19,17 @@ use crate::{
 const RESERVED: [&str; 2] = ["/capstan", "/run/secrets"];
 
 /// `None` if the step has none of the keys.
-pub(super) fn read(reader: &mut Reader, fields: &Fields<'_>, has_image: bool) -> Option<Arc<StepResources>> {
+pub(super) fn read(
+    reader: &mut SpecReader,
+    fields: &Fields<'_>,
+    has_image: bool,
+) -> Option<Arc<StepResources>> {
     let mut limit = |key: &str, range: RangeInclusive<u32>| {
         fields.get(key).and_then(|tree| reader.count(tree, key, *range.start(), *range.end())).unwrap_or(0)
     };
     let (memory_mb, cpu_millis) = (limit("memory_mb", MEMORY_MB), limit("cpu_millis", CPU_MILLIS));
     let volumes = fields.get("volumes").and_then(|tree| volumes(reader, tree, has_image)).unwrap_or_default();
-    let is_pinned = volumes.iter().any(|mount| matches!(mount.source, Source::Volume(_)));
+    let is_pinned = volumes.iter().any(|mount| matches!(mount.source, MountOrigin::Volume(_)));
     if let Some(tree) = fields.get("everywhere").filter(|_| is_pinned) {
         reader.fail(
             Rule::P1,
@@ -37,7 +41,7 @@ pub(super) fn read(reader: &mut Reader, fields: &Fields<'_>, has_image: bool) ->
     (resources != StepResources::default()).then(|| Arc::new(resources))
 }
 
-fn volumes(reader: &mut Reader, tree: &Tree, has_image: bool) -> Option<Vec<Mount>> {
+fn volumes(reader: &mut SpecReader, tree: &Tree, has_image: bool) -> Option<Vec<Mount>> {
     let Value::List(entries) = &tree.value else {
         reader.unexpected(tree, "volumes", "a list such as [{name: uploads, path: /data}]");
         return None;
@@ -66,7 +70,7 @@ fn volumes(reader: &mut Reader, tree: &Tree, has_image: bool) -> Option<Vec<Moun
     Some(mounts)
 }
 
-fn mount(reader: &mut Reader, tree: &Tree) -> capstan_types::Mount {
+fn mount(reader: &mut SpecReader, tree: &Tree) -> capstan_types::Mount {
     let fields = reader.fields(tree, "the volume", &["name", "host", "path", "read_only"], &[]);
     let [name, host, path] = ["name", "host", "path"].map(|key| {
         fields.get(key).and_then(|tree| reader.literal(tree, key)).unwrap_or_default().to_string()

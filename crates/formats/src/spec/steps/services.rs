@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use capstan_model::requests::steps::{JobImage, Service, ServiceCheck};
 
-use super::{StepsReader, visible::Visible};
+use super::{StepsReader, visible::NamesInScope};
 use crate::{
-    spec::{Rule, decode::Reader, words::quote},
+    spec::{Rule, decode::SpecReader, words::quote},
     yaml::{Text, Tree, Value},
 };
 
@@ -26,7 +26,7 @@ const HABITS: [(&[&str], &str); 5] = [
 ];
 
 impl StepsReader<'_> {
-    pub(super) fn services(&mut self, tree: &Tree, visible: &Visible) -> Box<[Service]> {
+    pub(super) fn services(&mut self, tree: &Tree, visible: &NamesInScope) -> Box<[Service]> {
         let entries = self.reader.entries(tree, "services", "{db: {image: \"postgres:16\", ports: [5432]}}");
         if let Some((beyond, _)) = entries.get(SERVICES_MAX) {
             self.reader.fail(Rule::P1, beyond.at, format!("a step has at most {SERVICES_MAX} services"));
@@ -36,7 +36,13 @@ impl StepsReader<'_> {
     }
 
     /// `taken` has the ports on the step's `localhost` so far.
-    fn service(&mut self, name: &Text, tree: &Tree, visible: &Visible, taken: &mut BTreeSet<u16>) -> Service {
+    fn service(
+        &mut self,
+        name: &Text,
+        tree: &Tree,
+        visible: &NamesInScope,
+        taken: &mut BTreeSet<u16>,
+    ) -> Service {
         let called = format!("the service '{}'", quote(&name.value));
         if !is_host_name(&name.value) {
             let rule =
@@ -89,7 +95,7 @@ impl StepsReader<'_> {
     }
 }
 
-impl Reader {
+impl SpecReader {
     fn service_health(&mut self, tree: &Tree, ports: &[u16]) -> Option<ServiceCheck> {
         let habits: [(&[&str], &str); 2] = [
             (

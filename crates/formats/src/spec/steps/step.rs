@@ -15,7 +15,7 @@ use capstan_model::requests::{
 use super::{
     StepsReader,
     action::ACTIONS,
-    visible::{EndedStep, EndedSteps, Visible},
+    visible::{EndedStep, EndedSteps, NamesInScope},
 };
 use crate::{
     spec::{Backoff, Factor, Level, Rule, did_you_mean, strict::Fields},
@@ -94,7 +94,12 @@ const HABITS: [(&[&str], &str); 18] = [
 
 impl StepsReader<'_> {
     /// The steps of a mapping, and what later steps can read of them.
-    pub(super) fn group(&mut self, tree: &Tree, field: &str, outer: &Visible) -> (Vec<Step>, EndedSteps) {
+    pub(super) fn group(
+        &mut self,
+        tree: &Tree,
+        field: &str,
+        outer: &NamesInScope,
+    ) -> (Vec<Step>, EndedSteps) {
         let entries = self.reader.entries(
             tree,
             field,
@@ -152,7 +157,7 @@ impl StepsReader<'_> {
         names.into_iter().filter_map(position).collect()
     }
 
-    fn step(&mut self, name: &Text, tree: &Tree, mut visible: Visible) -> (Step, EndedSteps) {
+    fn step(&mut self, name: &Text, tree: &Tree, mut visible: NamesInScope) -> (Step, EndedSteps) {
         let own = self.reader.identifier(name, "a step");
         if [GUARDED, FINALLY].contains(&&*own) {
             self.reader.fail(
@@ -286,7 +291,7 @@ impl StepsReader<'_> {
     }
 
     /// Refuses keys that contradict each other about the machine of a step.
-    fn check_machines(&mut self, step: &Step, fields: &Fields<'_>, visible: &Visible) {
+    fn check_machines(&mut self, step: &Step, fields: &Fields<'_>, visible: &NamesInScope) {
         let has_own = matches!(step.action, Action::Group { has_workspace: true, .. });
         for key in fields.keys() {
             let message = match &*key.value {
@@ -306,13 +311,13 @@ impl StepsReader<'_> {
         }
     }
 
-    fn selector(&mut self, tree: &Tree, field: &str, visible: &Visible) -> Data {
+    fn selector(&mut self, tree: &Tree, field: &str, visible: &NamesInScope) -> Data {
         let mut check = |expression: &Expression| visible.check(expression, &self.names, &mut self.read);
         self.reader.selector(tree, field, &mut check)
     }
 
     /// Reads the keys that the file, groups and steps share, and adds the secrets to `visible`.
-    pub(super) fn environment(&mut self, fields: &Fields<'_>, visible: &mut Visible) -> Environment {
+    pub(super) fn environment(&mut self, fields: &Fields<'_>, visible: &mut NamesInScope) -> Environment {
         let secrets = self.reader.secret_refs(fields.get("secrets"), fields.get("secret_files"));
         let mut env = std::collections::BTreeMap::new();
         for (name, value) in
@@ -373,7 +378,7 @@ impl StepsReader<'_> {
         &mut self,
         fields: &Fields<'_>,
         field: &str,
-        visible: &Visible,
+        visible: &NamesInScope,
         check: fn(&str) -> Result<(), StepError>,
     ) -> Option<Template> {
         Some(self.checked(fields.get(field)?, field, visible, check))
@@ -383,7 +388,7 @@ impl StepsReader<'_> {
         &mut self,
         tree: &Tree,
         field: &str,
-        visible: &Visible,
+        visible: &NamesInScope,
         check: fn(&str) -> Result<(), StepError>,
     ) -> Template {
         let (before, name) = (self.reader.failures, self.template(tree, field, visible));
@@ -396,17 +401,17 @@ impl StepsReader<'_> {
         name
     }
 
-    pub(super) fn template(&mut self, tree: &Tree, field: &str, visible: &Visible) -> Template {
+    pub(super) fn template(&mut self, tree: &Tree, field: &str, visible: &NamesInScope) -> Template {
         let mut check = |expression: &Expression| visible.check(expression, &self.names, &mut self.read);
         self.reader.template(tree, field, &mut check).unwrap_or_default()
     }
 
-    pub(super) fn data(&mut self, tree: &Tree, field: &str, visible: &Visible) -> Data {
+    pub(super) fn data(&mut self, tree: &Tree, field: &str, visible: &NamesInScope) -> Data {
         let mut check = |expression: &Expression| visible.check(expression, &self.names, &mut self.read);
         self.reader.data(tree, field, Some(&mut check))
     }
 
-    fn items(&mut self, tree: &Tree, visible: &Visible) -> Data {
+    fn items(&mut self, tree: &Tree, visible: &NamesInScope) -> Data {
         let before = self.reader.failures;
         let items = self.data(tree, "each", visible);
         let is_list = matches!(&items, Data::List(_))
@@ -417,7 +422,7 @@ impl StepsReader<'_> {
         items
     }
 
-    fn condition(&mut self, tree: &Tree, visible: &Visible) -> Option<Expression> {
+    fn condition(&mut self, tree: &Tree, visible: &NamesInScope) -> Option<Expression> {
         let text = self.reader.text(tree, "if")?;
         let parsed = Expression::parse_condition(&text);
         let condition = parsed.inspect_err(|reason| self.reader.fail(Rule::P3, tree.at, reason)).ok()?;

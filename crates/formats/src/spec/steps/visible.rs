@@ -29,7 +29,7 @@ pub(super) struct EndedStep {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Visible {
+pub(super) struct NamesInScope {
     pub(super) args: Arc<BTreeSet<Arc<str>>>,
     /// The args of the type `string`.
     pub(super) strings: Arc<BTreeSet<Arc<str>>>,
@@ -49,7 +49,7 @@ pub(super) struct Visible {
     pub is_finally: bool,
 }
 
-impl Visible {
+impl NamesInScope {
     pub(super) fn new(args: &[Arg]) -> Self {
         let is_string =
             |arg: &&Arg| arg.rules.as_ref().is_some_and(|rules| rules.value_type == ArgType::String);

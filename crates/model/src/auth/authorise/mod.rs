@@ -10,7 +10,7 @@ use super::{Acl, AuthPolicy, Caller, Operation, projects::OutOfScope, roles_that
 /// A caller lacks a permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{} may not do this ({operation}): {because}", quote(caller))]
-pub struct Denied {
+pub struct Denial {
     /// Empty for a caller without a name.
     pub caller: Arc<str>,
     pub operation: Operation,
@@ -73,8 +73,8 @@ pub fn authorise(
     caller: &Caller,
     operation: Operation,
     acl: Option<&Acl>,
-) -> Result<(), Denied> {
-    decide(policy, caller, operation, acl).map_err(|because| Denied {
+) -> Result<(), Denial> {
+    decide(policy, caller, operation, acl).map_err(|because| Denial {
         caller: Arc::clone(&caller.name),
         operation,
         because,

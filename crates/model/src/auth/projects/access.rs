@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{Object, ObjectKind};
-use crate::auth::{Acl, AuthPolicy, Caller, Denied, DeniedBecause, Operation, authorise, sufficient_roles};
+use crate::auth::{Acl, AuthPolicy, Caller, Denial, DeniedBecause, Operation, authorise, sufficient_roles};
 
 /// The reason why scoped roles do not suffice. Stored in replies: new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub fn authorise_on(
     operation: Operation,
     acl: Option<&Acl>,
     object: &Object<'_>,
-) -> Result<(), Denied> {
+) -> Result<(), Denial> {
     authorise_in(policy, caller, operation, acl, object, policy.projects.owner(object))
 }
 
@@ -37,7 +37,7 @@ pub fn authorise_in(
     acl: Option<&Acl>,
     object: &Object<'_>,
     project: Option<&str>,
-) -> Result<(), Denied> {
+) -> Result<(), Denial> {
     let Err(denied) = authorise(policy, caller, operation, acl) else { return Ok(()) };
     if !policy.has_scoped_role(caller) || !operation.can_be_scoped() {
         return Err(denied);
@@ -56,7 +56,7 @@ pub fn authorise_in(
 }
 
 /// Refuses an operation that the caller may do in no project. It admits a call whose objects are checked later.
-pub fn authorise_somewhere(policy: &AuthPolicy, caller: &Caller, operation: Operation) -> Result<(), Denied> {
+pub fn authorise_somewhere(policy: &AuthPolicy, caller: &Caller, operation: Operation) -> Result<(), Denial> {
     authorise(policy, caller, operation, None).or_else(|denied| {
         let own = || caller.roles.iter().filter_map(|role| Some(policy.projects.split(role)?.1));
         if own().any(|project| is_granted(policy, caller, operation, None, project)) {
@@ -95,8 +95,8 @@ pub fn is_granted(
 }
 
 impl OutOfScope {
-    pub fn deny(self, caller: &Caller, operation: Operation) -> Denied {
-        Denied {
+    pub fn deny(self, caller: &Caller, operation: Operation) -> Denial {
+        Denial {
             caller: Arc::clone(&caller.name),
             operation,
             because: DeniedBecause::OutOfScope(self.into()),

@@ -2,7 +2,7 @@
 
 use super::{Object, ObjectKind, authorise_in, work};
 use crate::{
-    auth::{Acl, AuthCommand, Caller, Denied, Operation, authorise},
+    auth::{Acl, AuthCommand, Caller, Denial, Operation, authorise},
     blobs::BlobCommand,
     certificates::CertificateCommand,
     machine::{command::Command, state::State},
@@ -28,7 +28,7 @@ pub fn authorise_command(
     operation: Operation,
     acl: Option<&Acl>,
     command: &Command,
-) -> Result<(), Denied> {
+) -> Result<(), Denial> {
     let policy = state.auth.policy();
     let Err(denied) = authorise(policy, caller, operation, acl) else { return Ok(()) };
     if policy.has_scoped_role(caller) && requests::project::is_too_late(state, command) {

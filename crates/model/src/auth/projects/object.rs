@@ -5,7 +5,7 @@ use std::{borrow::Cow, fmt, path::Path};
 use capstan_types::{Image, TIME_ZONE_PATHS};
 use serde::{Deserialize, Serialize};
 
-use crate::{blobs::parse_digest, machine::state::State, processes::lrp::sandbox::Source};
+use crate::{blobs::parse_digest, machine::state::State, processes::lrp::sandbox::MountOrigin};
 
 /// A name with its kind, such as `volume shop-data`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,13 +69,15 @@ impl ObjectKind {
 
 impl Object<'_> {
     /// `None` for the time zone, which everybody may mount.
-    pub(crate) fn of_mount(source: &Source) -> Option<Self> {
+    pub(crate) fn of_mount(source: &MountOrigin) -> Option<Self> {
         match source {
-            Source::Volume(name) => Some(ObjectKind::Volume.named(name.to_string())),
-            Source::Host(path) if TIME_ZONE_PATHS.iter().any(|zone| Path::new(&**path).starts_with(zone)) => {
+            MountOrigin::Volume(name) => Some(ObjectKind::Volume.named(name.to_string())),
+            MountOrigin::Host(path)
+                if TIME_ZONE_PATHS.iter().any(|zone| Path::new(&**path).starts_with(zone)) =>
+            {
                 None
             }
-            Source::Host(path) => Some(ObjectKind::HostAccess.named(format!("the host path {path}"))),
+            MountOrigin::Host(path) => Some(ObjectKind::HostAccess.named(format!("the host path {path}"))),
         }
     }
 

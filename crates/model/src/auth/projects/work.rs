@@ -10,7 +10,7 @@ use crate::{
     machine::{state::State, versions},
     processes::{
         lrp::{
-            action::{Action, EmitProgress, Kind, Timeout, Try},
+            action::{Action, ActionKind, EmitProgress, Timeout, Try},
             actual::ActualKey,
             command::LrpCommand,
             definition::Definition,
@@ -222,12 +222,12 @@ impl<'a> References<'a> {
 /// Whether an action uses the network of the cell, and the download cache that all its work shares.
 fn transfers(action: &Action) -> bool {
     action.kinds.iter().any(|kind| match kind {
-        Kind::Download(_) | Kind::Upload(_) => true,
-        Kind::Run(_) => false,
-        Kind::Timeout(Timeout { action, .. })
-        | Kind::EmitProgress(EmitProgress { action, .. })
-        | Kind::Try(Try { action, .. }) => action.as_deref().is_some_and(transfers),
-        Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list) => {
+        ActionKind::Download(_) | ActionKind::Upload(_) => true,
+        ActionKind::Run(_) => false,
+        ActionKind::Timeout(Timeout { action, .. })
+        | ActionKind::EmitProgress(EmitProgress { action, .. })
+        | ActionKind::Try(Try { action, .. }) => action.as_deref().is_some_and(transfers),
+        ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list) => {
             list.actions.iter().flatten().any(transfers)
         }
     })

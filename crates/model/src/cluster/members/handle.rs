@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc, time::Duration}
 
 use super::{
     Admit, Authority, Invitation, InvitationId, Invite, KeyHash, Member, Members, MembersCommand,
-    MembersEvent, Present, Raise, Removed, Role,
+    MembersEvent, PresentMember, Raise, RemovedMember, Role,
 };
 use crate::{
     auth::token::TokenId,
@@ -67,7 +67,7 @@ pub(crate) fn begin(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
     };
     let members = raise.keys.iter().filter(is_new).map(|(node, key)| {
         let address = state.nodes.get(node).map(|record| record.peer_address.clone());
-        let member = Present {
+        let member = PresentMember {
             key: *key,
             address: address.unwrap_or_default(),
             role: Role::Any,
@@ -96,10 +96,10 @@ pub(crate) fn may_belong_to(state: &State, node: NodeId, key: KeyHash) -> bool {
 pub(crate) fn replace_all(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
     let others = state.members.present().filter(|(node, _)| *node != new.node);
     let removed = others.flat_map(|(node, present)| {
-        let removed = Removed { key: present.key, at, by: "".into(), changed: state.index() };
+        let removed = RemovedMember { key: present.key, at, by: "".into(), changed: state.index() };
         [changed(node, Member::Removed(removed))].into_iter().chain(labels::remove(state, node))
     });
-    let member = Present {
+    let member = PresentMember {
         key: new.key,
         address: Arc::clone(&new.address),
         role: Role::Any,
@@ -187,7 +187,7 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
     }
     check_size("the address of a node", &admit.address, ADDRESS_BYTES_MAX)?;
     let node = free_id(state)?;
-    let member = Present {
+    let member = PresentMember {
         key: admit.key,
         address: admit.address.clone(),
         role: if invitation.learner { Role::Learner } else { Role::Any },
@@ -216,7 +216,7 @@ fn set_role(state: &State, node: NodeId, role: Role) -> Decision {
     let present = find(&state.members, node)?;
     let mut events = vec![];
     if present.role != role {
-        let member = Present { role, changed: state.index(), ..present.clone() };
+        let member = PresentMember { role, changed: state.index(), ..present.clone() };
         events.push(changed(node, Member::Present(member)));
     }
     if role == Role::Leaving {
@@ -239,7 +239,7 @@ fn remove(state: &State, at: Timestamp, node: NodeId, by: &Arc<str>) -> Decision
     if record.is_some_and(|record| !record.lost && (!is_leaving || state.has_work(record.incarnation))) {
         return Err(Rejection::NodeActive { node });
     }
-    let removed = Removed { key: present.key, at, by: Arc::clone(by), changed: state.index() };
+    let removed = RemovedMember { key: present.key, at, by: Arc::clone(by), changed: state.index() };
     let mut events = vec![changed(node, Member::Removed(removed))];
     events.extend(record.into_iter().flat_map(|record| nodes::end(state, record)));
     events.extend(labels::remove(state, node));
@@ -278,7 +278,7 @@ fn check_volumes(state: &State, node: NodeId, lose_volumes: bool) -> Result<(), 
     if is_decided { Ok(()) } else { volumes::check_none_on(state, node) }
 }
 
-fn find(members: &Members, node: NodeId) -> Result<&Present, Rejection> {
+fn find(members: &Members, node: NodeId) -> Result<&PresentMember, Rejection> {
     match members.get(node) {
         Some(Member::Present(present)) => Ok(present),
         Some(Member::Removed(_)) => Err(Rejection::RemovedMember { node }),

@@ -29,12 +29,12 @@ pub enum Role {
 /// A row. Rows of removed nodes stay, so that no id and no key is used again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Member {
-    Present(Present),
-    Removed(Removed),
+    Present(PresentMember),
+    Removed(RemovedMember),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Present {
+pub struct PresentMember {
     pub key: KeyHash,
     /// `host:port` for its peers when it joined. [`crate::cluster::nodes::NodeRecord`] has the newest one.
     pub address: Arc<str>,
@@ -47,7 +47,7 @@ pub struct Present {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Removed {
+pub struct RemovedMember {
     pub key: KeyHash,
     pub at: Timestamp,
     /// The caller who removed it; empty for one without a name.
@@ -111,7 +111,7 @@ impl Members {
     }
 
     /// The members that were not removed, by id.
-    pub fn present(&self) -> impl Iterator<Item = (NodeId, &Present)> {
+    pub fn present(&self) -> impl Iterator<Item = (NodeId, &PresentMember)> {
         self.members.iter().filter_map(|(node, member)| match &**member {
             Member::Present(present) => Some((*node, present)),
             Member::Removed(_) => None,
@@ -119,7 +119,7 @@ impl Members {
     }
 
     /// Those that were removed, by id.
-    pub fn removed(&self) -> impl Iterator<Item = (NodeId, &Removed)> {
+    pub fn removed(&self) -> impl Iterator<Item = (NodeId, &RemovedMember)> {
         self.members.iter().filter_map(|(node, member)| match &**member {
             Member::Removed(removed) => Some((*node, removed)),
             Member::Present(_) => None,

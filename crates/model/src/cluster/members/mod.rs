@@ -19,7 +19,7 @@ pub use self::{
     handle::{SERVERS_MAX, check_room, free_id},
     invitation::{Invitation, InvitationId},
     join_token::JoinToken,
-    live::{Member, Members, MembersEvent, Present, Removed, Role},
+    live::{Member, Members, MembersEvent, PresentMember, RemovedMember, Role},
 };
 pub(crate) use self::{
     check::check,

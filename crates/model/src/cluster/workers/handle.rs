@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{AdmitWorker, InviteWorkers, Worker, WorkersCommand, live::Unsettled};
+use super::{AdmitWorker, InviteWorkers, Worker, WorkersCommand, live::ForgetReason};
 use crate::{
     cluster::{
         labels::{self, Labels},
@@ -130,10 +130,10 @@ pub fn to_forget(state: &State, at: Timestamp) -> impl Iterator<Item = NodeId> {
         state.workers.unsettled(reason).take_while(move |(since, _)| is_due(*since))
     };
     // Only an operator gives up volumes.
-    let lost = overdue(Unsettled::Lost, state.settings.forget_after())
+    let lost = overdue(ForgetReason::Lost, state.settings.forget_after())
         .filter(|(_, node)| state.volumes.kept_on(*node).next().is_none());
-    let leaving = state.workers.unsettled(Unsettled::Leaving);
-    let all = leaving.chain(overdue(Unsettled::NotStarted, Some(STARTS_WITHIN))).chain(lost);
+    let leaving = state.workers.unsettled(ForgetReason::Leaving);
+    let all = leaving.chain(overdue(ForgetReason::NotStarted, Some(STARTS_WITHIN))).chain(lost);
     all.map(|(_, node)| node)
         .filter(|node| state.record(*node).is_none_or(|record| !state.has_work(record.incarnation)))
 }

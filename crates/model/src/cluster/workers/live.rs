@@ -36,14 +36,14 @@ pub struct Workers {
     by_id: OrdMap<NodeId, Arc<Worker>>,
     by_key: OrdMap<KeyHash, NodeId>,
     /// The workers that may be forgotten some day.
-    unsettled: OrdSet<(Unsettled, Timestamp, NodeId)>,
+    unsettled: OrdSet<(ForgetReason, Timestamp, NodeId)>,
     /// The highest id that a worker ever had.
     highest: Option<NodeId>,
 }
 
 /// Why a worker may be forgotten.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Unsettled {
+pub(super) enum ForgetReason {
     Leaving,
     NotStarted,
     Lost,
@@ -94,7 +94,7 @@ impl Workers {
     }
 
     /// The workers with one reason and the time at which it began, the oldest first.
-    pub(super) fn unsettled(&self, reason: Unsettled) -> impl Iterator<Item = (Timestamp, NodeId)> {
+    pub(super) fn unsettled(&self, reason: ForgetReason) -> impl Iterator<Item = (Timestamp, NodeId)> {
         let from = self.unsettled.range((reason, Timestamp::ZERO, NodeId(0))..);
         from.take_while(move |(found, ..)| *found == reason).map(|(_, since, node)| (*since, *node))
     }
@@ -149,11 +149,11 @@ impl Workers {
     }
 }
 
-fn unsettled(node: NodeId, worker: &Worker) -> Option<(Unsettled, Timestamp, NodeId)> {
+fn unsettled(node: NodeId, worker: &Worker) -> Option<(ForgetReason, Timestamp, NodeId)> {
     if worker.is_leaving {
-        return Some((Unsettled::Leaving, Timestamp::ZERO, node));
+        return Some((ForgetReason::Leaving, Timestamp::ZERO, node));
     }
-    let reason = if worker.record.is_some() { Unsettled::Lost } else { Unsettled::NotStarted };
+    let reason = if worker.record.is_some() { ForgetReason::Lost } else { ForgetReason::NotStarted };
     Some((reason, worker.absent_since?, node))
 }
 

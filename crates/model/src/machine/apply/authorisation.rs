@@ -5,7 +5,7 @@ use super::{Decision, entry::Run};
 use crate::{
     auth,
     machine::{
-        command::{Command, Opened},
+        command::{Command, DecodedCommand},
         rejection::Rejection,
         reply::Reply,
         state::State,
@@ -18,13 +18,13 @@ where
     D: Fn(&State, Timestamp, &Command) -> Decision,
 {
     /// Executes a command if its author has the permission for it.
-    pub(super) fn authorised(&mut self, opened: &Opened) -> Reply {
+    pub(super) fn authorised(&mut self, opened: &DecodedCommand) -> Reply {
         self.authorise(opened)?;
         self.contained(opened)
     }
 
     /// Commands of the cluster itself have no author and are always allowed.
-    pub(super) fn authorise(&self, opened: &Opened) -> Result<(), Rejection> {
+    pub(super) fn authorise(&self, opened: &DecodedCommand) -> Result<(), Rejection> {
         let Some(author) = &opened.author else { return Ok(()) };
         if mutant!("author-not-checked-in-apply") {
             return Ok(());

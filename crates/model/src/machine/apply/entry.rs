@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Applied, Decision, consequences, of_lrps, panics::Containment};
+use super::{ApplyOutput, Decision, consequences, of_lrps, panics::Containment};
 use crate::{
     auth::{AuthCommand, Author, Credential},
     cluster::{self, new_cluster},
@@ -10,7 +10,7 @@ use crate::{
     ids::RequestId,
     machine::{
         budget,
-        command::{Act, Command, Entry, NewCluster, Settled},
+        command::{Act, Command, Entry, NewCluster, SettledMark},
         event::Event,
         reply::{CommandOutput, Reply},
         rows::RowSink,
@@ -44,7 +44,7 @@ where
         Self { state, events, sink, containment, changed_requests, index, decide }
     }
 
-    pub(super) fn entry(mut self, entry: &Entry) -> Applied {
+    pub(super) fn entry(mut self, entry: &Entry) -> ApplyOutput {
         let (Entry::V1 { time, .. } | Entry::V2 { time, .. }) = entry;
         let (tick, history, archive) = (self.state.tick(), self.state.history, self.state.archive);
         let requests = self.state.requests.clone();
@@ -74,11 +74,11 @@ where
         archive.replace_with(&self.state.archive, &mut self.sink);
         tick.replace_with(&self.state.tick(), &mut self.sink);
         let rows = self.state.account(self.sink);
-        Applied { replies, events: self.events, rows }
+        ApplyOutput { replies, events: self.events, rows }
     }
 
     /// Removes settled replies, old idempotency keys and expired domains.
-    fn expire(&mut self, settled: &[Settled]) {
+    fn expire(&mut self, settled: &[SettledMark]) {
         for settled in settled {
             self.state.sessions.settle(*settled, &mut self.sink);
         }

@@ -36,7 +36,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Applied {
+pub struct ApplyOutput {
     /// In the entry's order.
     pub replies: Vec<(CommandId, Reply)>,
     /// In the order in which they happened.
@@ -46,7 +46,7 @@ pub struct Applied {
 }
 
 /// Applies the entry at `index`. An entry at or below [`State::index`] was applied before and does nothing.
-pub fn apply(state: &mut State, index: u64, entry: &Entry) -> Applied {
+pub fn apply(state: &mut State, index: u64, entry: &Entry) -> ApplyOutput {
     panics::apply_with(state, index, entry, decide)
 }
 

@@ -7,7 +7,7 @@
 use super::{Decision, entry::Run};
 use crate::{
     machine::{
-        command::{Command, Opened, Sealed},
+        command::{Command, DecodedCommand, EncodedCommand},
         rejection::Rejection,
         reply::Reply,
         state::State,
@@ -21,7 +21,7 @@ where
     D: Fn(&State, Timestamp, &Command) -> Decision,
 {
     /// Executes a command, or returns the reply of an earlier copy of it.
-    pub(super) fn once(&mut self, sealed: &Sealed) -> Reply {
+    pub(super) fn once(&mut self, sealed: &EncodedCommand) -> Reply {
         let opened = sealed.open();
         if let Ok(opened) = &opened
             && opened.command.has_natural_key()
@@ -40,7 +40,7 @@ where
     }
 
     /// Executes a command once for each `Idempotency-Key`, if the client's call has one.
-    fn once_per_key(&mut self, opened: &Opened) -> Reply {
+    fn once_per_key(&mut self, opened: &DecodedCommand) -> Reply {
         let Some(call) = &opened.idempotency else { return self.authorised(opened) };
         let earlier = self.state.idempotency.earlier_reply(call);
         if mutant!("answered-before-denied")

@@ -10,10 +10,10 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use super::{Applied, Decision, entry::Run};
+use super::{ApplyOutput, Decision, entry::Run};
 use crate::{
     machine::{
-        command::{Command, Entry, Opened},
+        command::{Command, DecodedCommand, Entry},
         rejection::Rejection,
         reply::Reply,
         state::State,
@@ -31,12 +31,12 @@ pub(super) enum Containment {
 }
 
 /// Applies an entry with `decide` as the dispatch table.
-pub(super) fn apply_with<D>(state: &mut State, index: u64, entry: &Entry, decide: D) -> Applied
+pub(super) fn apply_with<D>(state: &mut State, index: u64, entry: &Entry, decide: D) -> ApplyOutput
 where
     D: Fn(&State, Timestamp, &Command) -> Decision,
 {
     if index <= state.index {
-        return Applied::default();
+        return ApplyOutput::default();
     }
     let before = state.clone();
     let in_place = AssertUnwindSafe(|| Run::new(state, index, &decide, Containment::Entry).entry(entry));
@@ -51,8 +51,8 @@ where
     D: Fn(&State, Timestamp, &Command) -> Decision,
 {
     /// Executes a command, and undoes its changes if it panics.
-    pub(super) fn contained(&mut self, opened: &Opened) -> Reply {
-        let Opened { author, command, .. } = opened;
+    pub(super) fn contained(&mut self, opened: &DecodedCommand) -> Reply {
+        let DecodedCommand { author, command, .. } = opened;
         match self.containment {
             Containment::Entry => self.execute(author.as_ref(), command),
             Containment::Command => {

@@ -4,20 +4,20 @@ use super::{panics::apply_with, *};
 use crate::{
     ids::{DiskId, Incarnation, NodeId, VariableName},
     machine::{
-        command::{Condition, NodeJoined, Sealed},
+        command::{EncodedCommand, NodeJoined, WriteCondition},
         invariant,
     },
 };
 
 const INCARNATION: Incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 0 };
 
-fn put(seq: u64, name: &str) -> Sealed {
+fn put(seq: u64, name: &str) -> EncodedCommand {
     let name = name.parse().unwrap();
-    let put = Command::PutVariable { name, value: "x".into(), condition: Condition::Any };
-    Sealed::new(CommandId { incarnation: INCARNATION, seq }, None, put).unwrap()
+    let put = Command::PutVariable { name, value: "x".into(), condition: WriteCondition::Any };
+    EncodedCommand::new(CommandId { incarnation: INCARNATION, seq }, None, put).unwrap()
 }
 
-fn entry(commands: Vec<Sealed>) -> Entry {
+fn entry(commands: Vec<EncodedCommand>) -> Entry {
     Entry::V1 { time: Timestamp(1), settled: vec![], commands }
 }
 
@@ -52,7 +52,7 @@ fn with_session() -> State {
     };
     let id = CommandId { incarnation: INCARNATION, seq: 0 };
     let mut state = State::default();
-    apply(&mut state, 1, &entry(vec![Sealed::new(id, None, Command::NodeJoined(joined)).unwrap()]));
+    apply(&mut state, 1, &entry(vec![EncodedCommand::new(id, None, Command::NodeJoined(joined)).unwrap()]));
     state
 }
 

@@ -24,7 +24,7 @@ impl DecodeError {
     }
 }
 
-/// Encodes a value of an enum of forms, such as [`crate::machine::command::Stored`].
+/// Encodes a value of an enum of forms, such as [`crate::machine::command::StoredCommand`].
 pub fn encode<V: Serialize>(value: &V) -> Vec<u8> {
     // Few values are smaller, and growing costs more than encoding.
     let mut bytes = Vec::with_capacity(128);
@@ -35,15 +35,15 @@ pub fn encode<V: Serialize>(value: &V) -> Vec<u8> {
 /// As [`encode`], but replaces the content of a buffer.
 pub(crate) fn encode_into<V: Serialize>(buffer: &mut Vec<u8>, value: &V) {
     buffer.clear();
-    if postcard::serialize_with_flavor(value, Appending(&mut *buffer)).is_err() {
+    if postcard::serialize_with_flavor(value, VecAppender(&mut *buffer)).is_err() {
         *buffer = tagged(value);
     }
 }
 
 /// `to_extend` would call a function for each byte of a string, and `to_io` would call `memcpy` for a single byte.
-struct Appending<'a>(&'a mut Vec<u8>);
+struct VecAppender<'a>(&'a mut Vec<u8>);
 
-impl Flavor for Appending<'_> {
+impl Flavor for VecAppender<'_> {
     type Output = ();
 
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {

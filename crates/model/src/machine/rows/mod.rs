@@ -344,24 +344,24 @@ impl LoadError {
 
 /// The versions of a live row. A released version must never change: the next form of one table is its V2.
 #[derive(Serialize, Deserialize)]
-enum Live<V> {
+enum LiveRow<V> {
     V1(V),
 }
 
 /// The versions of an archive row.
 #[derive(Serialize, Deserialize)]
-enum Archived<V> {
+enum ArchiveRow<V> {
     V1 { index: u64, row: V },
 }
 
 /// Decodes the value of a live row.
 pub fn decode<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<V, LoadError> {
-    encoding::decode(value).map(|Live::V1(row)| row).map_err(|e| undecodable(key, e))
+    encoding::decode(value).map(|LiveRow::V1(row)| row).map_err(|e| undecodable(key, e))
 }
 
 /// Decodes the value of an archive row: the index that wrote it, and the row.
 pub fn decode_archive<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<(u64, V), LoadError> {
-    encoding::decode(value).map(|Archived::V1 { index, row }| (index, row)).map_err(|e| undecodable(key, e))
+    encoding::decode(value).map(|ArchiveRow::V1 { index, row }| (index, row)).map_err(|e| undecodable(key, e))
 }
 
 /// As [`decode_archive`], but ignores the last fields of the value.
@@ -372,7 +372,7 @@ pub fn decode_archive_head<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Res
 /// As [`decode_archive`], for a table with old rows that have no content; `None` for such a row. Its
 /// rows are always positional.
 pub fn decode_archive_if_any<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Option<V>, LoadError> {
-    let (Archived::V1 { index: _, row: () }, row) =
+    let (ArchiveRow::V1 { index: _, row: () }, row) =
         postcard::take_from_bytes(value).map_err(|e| undecodable(key, e))?;
     let row = (!row.is_empty()).then(|| postcard::from_bytes(row)).transpose();
     row.map_err(|e| undecodable(key, e))

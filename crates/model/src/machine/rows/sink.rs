@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::{ARCHIVE_FROM, Archived, Key, Live, RowChange, Table, row_hash};
+use super::{ARCHIVE_FROM, ArchiveRow, Key, LiveRow, RowChange, Table, row_hash};
 use crate::machine::{budget::Usage, encoding::encode_into};
 
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl RowSink {
 
     /// Replaces one live row; `None` is no row. The sink adds the version.
     pub fn replace<V: Serialize>(&mut self, key: &Key, old: Option<&V>, new: Option<&V>) {
-        self.replace_form(key, old.map(Live::V1).as_ref(), new.map(Live::V1).as_ref());
+        self.replace_form(key, old.map(LiveRow::V1).as_ref(), new.map(LiveRow::V1).as_ref());
     }
 
     /// The same for a table with several forms: `V` has a variant for each.
@@ -109,7 +109,7 @@ impl RowSink {
             Table::of(key).is_some_and(|t| t as u8 >= ARCHIVE_FROM),
             "an archive row has an archive key"
         );
-        encode_into(&mut self.new, &Archived::V1 { index: self.index, row });
+        encode_into(&mut self.new, &ArchiveRow::V1 { index: self.index, row });
         self.put(key);
     }
 

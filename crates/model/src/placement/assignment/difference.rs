@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 
-use super::{AssignedInstance, AssignedTry, Assignment, DesiredState, Standing};
+use super::{AssignedInstance, AssignedTry, Assignment, DesiredState, IncarnationStatus};
 use crate::{
     ids::{JobId, RequestId},
     processes::{
@@ -27,7 +27,7 @@ type Changes<K, V> = Vec<(K, Option<V>)>;
 pub struct Difference {
     /// That of the later assignment.
     pub index: u64,
-    standing: Option<Standing>,
+    standing: Option<IncarnationStatus>,
     name: Option<Arc<str>>,
     instances: Changes<u128, Arc<AssignedInstance>>,
     programs: Changes<(ProcessGuid, u32), Program>,

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     machine::{encoding::added, state::State, versions},
     processes::lrp::{
-        Record,
-        actual::{ActualKey, NetInfo, Phase, Presence},
+        KeyedRecord,
+        actual::{ActualKey, InstancePhase, NetInfo, Presence},
         bindings::Bindings,
         guid::ProcessGuid,
         rollout,
@@ -63,18 +63,21 @@ pub enum Address {
 
 impl AssignedInstance {
     /// With the guid of the instance. `None` if the cell has nothing to do for the record.
-    pub(super) fn of(state: &State, Record { key, actual, .. }: Record<'_>) -> Option<(u128, Self)> {
+    pub(super) fn of(
+        state: &State,
+        KeyedRecord { key, actual, .. }: KeyedRecord<'_>,
+    ) -> Option<(u128, Self)> {
         let (instance, wish, net) = match &actual.phase {
             // Only its record is left.
-            Phase::Running { stopping: None, .. } if actual.is_idle() => return None,
-            Phase::Claimed { instance, stopping: None } => (instance, DesiredState::Run, None),
-            Phase::Running { instance, stopping: None, net } => {
+            InstancePhase::Running { stopping: None, .. } if actual.is_idle() => return None,
+            InstancePhase::Claimed { instance, stopping: None } => (instance, DesiredState::Run, None),
+            InstancePhase::Running { instance, stopping: None, net } => {
                 (instance, DesiredState::Keep, Some(net.clone()))
             }
-            Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => {
+            InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. } => {
                 (instance, DesiredState::End, None)
             }
-            Phase::Unclaimed { .. } | Phase::Crashed => return None,
+            InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => return None,
         };
         let (lrps, knows_v5) = (&state.lrps, state.allows_on(instance.cell.node, versions::V5));
         let is_ordinary =

@@ -1,7 +1,7 @@
 //! The work of one machine, cut out of State.
 //!
 //! The actors that run instances, tasks and placed tries read only an [`Assignment`], and write only
-//! [`Report`]s. So they work the same on a server, which has State, and on a worker, which must not see the work
+//! [`HostReport`]s. So they work the same on a server, which has State, and on a worker, which must not see the work
 //! of others.
 //!
 //! * `instances`, `tries`: the parts of an assignment. `difference`: its changes, as a worker receives them.
@@ -25,7 +25,7 @@ pub use self::{
     changed::{changed, changed_networks},
     difference::Difference,
     instances::{Address, AssignedInstance, DesiredState},
-    report::{ForeignReport, REPORT_BYTES_MAX, Report},
+    report::{ForeignReport, HostReport, REPORT_BYTES_MAX},
     tries::{AssignedJob, AssignedTry, JobInput},
 };
 use crate::{
@@ -56,7 +56,7 @@ pub type Networks = OrdMap<Arc<str>, Arc<Members>>;
 pub struct Assignment {
     /// The log index of the state that it comes from.
     pub index: u64,
-    pub standing: Standing,
+    pub standing: IncarnationStatus,
     /// The name of the machine, for its jobs.
     pub name: Arc<str>,
     /// By the guid of the instance; without idle ones.
@@ -76,7 +76,7 @@ pub struct Assignment {
 
 /// What the cluster knows about an incarnation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct IncarnationStatus {
     /// It is the newest incarnation of its node, and not lost.
     pub is_admitted: bool,
     /// It was declared lost. The node needs a new incarnation.
@@ -89,7 +89,7 @@ pub struct Standing {
     pub adoption: Option<Adoption>,
 }
 
-impl Standing {
+impl IncarnationStatus {
     pub fn of(state: &State, me: Incarnation) -> Self {
         let record = state.record(me.node).filter(|record| record.incarnation == me);
         Self {
@@ -141,7 +141,7 @@ impl Assignment {
 
     fn refresh_rest(&mut self, state: &State, me: Incarnation) {
         (self.index, self.standing, self.name) =
-            (state.index(), Standing::of(state, me), state.name(me.node));
+            (state.index(), IncarnationStatus::of(state, me), state.name(me.node));
         let known = self.tries.clone();
         let tries = state.placed_under(me).map(|running| {
             let key = (running.id.request, running.id.job);

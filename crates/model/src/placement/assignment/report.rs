@@ -21,7 +21,7 @@ use crate::{
             guid::Guid,
             isolation::Isolation,
         },
-        task::{Outcome, command::TaskCommand},
+        task::{TaskResult, command::TaskCommand},
         volumes::{VolumeCommand, VolumeName, transfer::TransferProgress},
     },
     requests::{
@@ -43,7 +43,7 @@ const HOST_BYTES_MAX: usize = 255;
 
 /// Workers of older releases send these, so new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Report {
+pub enum HostReport {
     /// The machine is a cell.
     Announce {
         zone: Arc<str>,
@@ -76,7 +76,7 @@ pub enum Report {
     TaskEnded {
         guid: Guid,
         created_at: Timestamp,
-        outcome: Outcome,
+        outcome: TaskResult,
     },
     TryEnded {
         request: RequestId,
@@ -138,7 +138,7 @@ pub enum Report {
 }
 
 /// A report that must not enter the log. An honest machine may send one too: the repeat of a
-/// [`Report::VolumeRemoved`].
+/// [`HostReport::VolumeRemoved`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ForeignReport {
     #[error("the report is about the work of another machine")]
@@ -147,7 +147,7 @@ pub enum ForeignReport {
     TooLarge { bytes: u64, bytes_max: u64 },
 }
 
-impl Report {
+impl HostReport {
     /// Refuses the end of a try whose request has no room left for its output. Hosts do not know that room. After
     /// this refusal they keep the output in a log, and report only its end.
     pub fn refuse_output(&self, state: &State) -> Option<Rejection> {

@@ -6,8 +6,8 @@ use crate::{
     ids::Incarnation,
     machine::state::State,
     processes::lrp::{
-        actual::Needs,
-        cell::{Capacity, Cell, RootfsProviders, Used},
+        actual::ResourceNeeds,
+        cell::{Capacity, Cell, RootfsProviders, UsedResources},
         publish::Publish,
     },
 };
@@ -19,19 +19,19 @@ pub struct Bidder {
     /// In total.
     pub capacity: Capacity,
     /// The part that is taken.
-    pub used: Used,
+    pub used: UsedResources,
     /// The root file systems it provides.
     pub rootfs: RootfsProviders,
     pub tasks: u32,
     /// Whether it takes new work.
-    pub standing: Standing,
+    pub standing: CellAvailability,
     /// The fixed ports that are taken.
     pub ports: Vec<Publish>,
 }
 
 /// Whether a cell takes new work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum CellAvailability {
     Open,
     /// The leader has received no heartbeat from it for too long.
     Silent,
@@ -52,10 +52,10 @@ impl Bidder {
     /// While the brake holds, no worker counts as reachable.
     pub(super) fn of(state: &State, cell: &Cell, is_braked: bool) -> Self {
         let standing = match cell {
-            Cell { silent: true, .. } => Standing::Silent,
-            _ if is_braked && state.is_worker(cell.incarnation.node) => Standing::Silent,
-            Cell { evacuating: true, .. } => Standing::Evacuating,
-            _ => Standing::Open,
+            Cell { silent: true, .. } => CellAvailability::Silent,
+            _ if is_braked && state.is_worker(cell.incarnation.node) => CellAvailability::Silent,
+            Cell { evacuating: true, .. } => CellAvailability::Evacuating,
+            _ => CellAvailability::Open,
         };
         Self {
             incarnation: cell.incarnation,
@@ -70,7 +70,7 @@ impl Bidder {
     }
 
     /// The resources it lacks for one more container with these needs, in order; none if it has room.
-    pub(super) fn lacks(&self, mut needs: Needs) -> impl Iterator<Item = Resource> {
+    pub(super) fn lacks(&self, mut needs: ResourceNeeds) -> impl Iterator<Item = Resource> {
         if mutant!("auction-ignores-memory") {
             needs.memory_mb = 0;
         }

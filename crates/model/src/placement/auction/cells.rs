@@ -8,17 +8,17 @@ use std::{
 use capstan_types::legacy;
 
 use super::{
-    bid::{Bidder, Standing},
+    bid::{Bidder, CellAvailability},
     plan::NoCell,
     pool::Pools,
     score::load,
-    work::{Item, Work},
+    work::{AuctionWork, Item},
 };
 use crate::{
     ids::{Incarnation, NodeId},
     machine::{state::State, versions},
     processes::lrp::{
-        actual::{Actual, ActualKey},
+        actual::{ActualKey, ActualRecord},
         guid::ProcessGuid,
     },
 };
@@ -38,7 +38,7 @@ pub struct Auction {
     /// The indices whose last node lacked a key of their secrets, with that node.
     pub(super) avoided: BTreeMap<ActualKey, NodeId>,
     /// Work that found no cell since the last change, with the reason. Equal work needs no second search.
-    pub(super) refused: Vec<(Work, NoCell)>,
+    pub(super) refused: Vec<(AuctionWork, NoCell)>,
 }
 
 /// How the instances of an LRP are spread. An absent entry is zero.
@@ -52,7 +52,7 @@ pub(super) struct Spread {
 
 /// The changes of cells that may give waiting work a place.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Openings {
+pub struct CapacityChanges {
     /// A cell has opened, or has other labels.
     pub has_new_cell: bool,
     pub has_freed_room: bool,
@@ -76,7 +76,7 @@ impl Auction {
 
     /// Forgets all plans, and shows another state. Reads only the cells that differ. While `is_braked`, workers get
     /// no work.
-    pub fn follow(&mut self, state: &State, is_braked: bool) -> Openings {
+    pub fn follow(&mut self, state: &State, is_braked: bool) -> CapacityChanges {
         let before = std::mem::replace(&mut self.state, state.clone());
         let relabelled: BTreeSet<NodeId> = state.labels.changed_since(&before.labels).collect();
         let mut changed = std::mem::take(&mut self.planned);
@@ -88,15 +88,15 @@ impl Auction {
         }
         // A volume that has moved, or is no longer held, lets its work start.
         let has_freed_room = !state.volumes.is_unchanged(&before.volumes);
-        let mut openings = Openings { has_freed_room, ..Openings::default() };
+        let mut openings = CapacityChanges { has_freed_room, ..CapacityChanges::default() };
         for node in changed {
-            let old = self.cells.remove(&node).filter(|old| old.standing == Standing::Open);
+            let old = self.cells.remove(&node).filter(|old| old.standing == CellAvailability::Open);
             if let Some(old) = &old {
                 self.pools.remove(old);
             }
             let cell = state.lrps.cell_on(node).and_then(|cell| state.lrps.cell_of(cell.incarnation));
             let Some(new) = cell.map(|cell| Bidder::of(state, cell, is_braked)) else { continue };
-            if new.standing == Standing::Open {
+            if new.standing == CellAvailability::Open {
                 self.pools.add(state, &new);
                 match old.filter(|old| old.incarnation == new.incarnation && !relabelled.contains(&node)) {
                     Some(old) => openings.has_freed_room |= new.used.leaves_more_than(old.used),
@@ -118,7 +118,7 @@ impl Auction {
 
     /// Counts the instances of the work's LRP on open cells, including evacuating ones, but not the old copies that
     /// an update replaces. A second call changes nothing.
-    pub(super) fn count(&mut self, work: &Work) {
+    pub(super) fn count(&mut self, work: &AuctionWork) {
         let Item::Instance { key: ActualKey { guid, .. }, .. } = &work.item else { return };
         // A system instance has no choice of cells.
         if self.instances.contains_key(guid) || self.state.lrps.is_system(guid) {
@@ -135,7 +135,7 @@ impl Auction {
             });
             self.avoided.extend(avoided.map(|node| (key.clone(), node)));
             let version = group.instance.as_ref().map(|actual| actual.version);
-            let stays = |actual: &Actual| version.is_none_or(|version| actual.version == version);
+            let stays = |actual: &ActualRecord| version.is_none_or(|version| actual.version == version);
             let mut counted = None;
             for (_, actual) in group.records() {
                 let Some(cell) = actual.instance().and_then(|instance| open(&self.cells, instance.cell))
@@ -160,7 +160,7 @@ impl Auction {
     }
 
     /// `None` for a task.
-    pub(super) fn spread(&self, work: &Work) -> Option<&Spread> {
+    pub(super) fn spread(&self, work: &AuctionWork) -> Option<&Spread> {
         match &work.item {
             Item::Instance { key, .. } => self.instances.get(&key.guid),
             Item::Task { .. } => None,
@@ -168,7 +168,7 @@ impl Auction {
     }
 
     /// The instances of the work's LRP on a cell; for a task, all its tasks.
-    pub(super) fn mates(cell: &Bidder, work: &Work, spread: Option<&Spread>) -> u32 {
+    pub(super) fn mates(cell: &Bidder, work: &AuctionWork, spread: Option<&Spread>) -> u32 {
         match work.item {
             Item::Instance { .. } => spread.map_or(0, |spread| spread.on_cell(cell.incarnation.node)),
             Item::Task { .. } => cell.tasks,
@@ -176,7 +176,7 @@ impl Auction {
     }
 
     /// Whether a cell has as many indexes of the work's LRP as `per_cell` allows.
-    pub(super) fn is_at_limit(&self, node: NodeId, work: &Work) -> bool {
+    pub(super) fn is_at_limit(&self, node: NodeId, work: &AuctionWork) -> bool {
         let Some(limit) = &work.constraints.per_cell else {
             return false;
         };
@@ -184,7 +184,7 @@ impl Auction {
         indexes.is_some_and(|indexes| *indexes >= limit.indexes_max + u32::from(limit.own == Some(node)))
     }
 
-    pub(super) fn give(&mut self, node: NodeId, work: &Work) {
+    pub(super) fn give(&mut self, node: NodeId, work: &AuctionWork) {
         self.change(node, |cell| {
             cell.used.take(work.needs);
             cell.ports.extend_from_slice(&work.constraints.ports);
@@ -200,7 +200,7 @@ impl Auction {
     }
 
     /// Takes a running instance off its open cell, to compare that cell with others. Its ports stay taken.
-    pub(super) fn lift(&mut self, node: NodeId, guid: &ProcessGuid, work: &Work) {
+    pub(super) fn lift(&mut self, node: NodeId, guid: &ProcessGuid, work: &AuctionWork) {
         self.change(node, |cell| cell.used.give_back(work.needs));
         if let Some(spread) = self.instances.get_mut(guid) {
             spread.by_cell.entry(node).and_modify(|count| *count -= 1);
@@ -221,7 +221,7 @@ impl Auction {
 fn open(cells: &BTreeMap<NodeId, Bidder>, incarnation: Incarnation) -> Option<&Bidder> {
     cells
         .get(&incarnation.node)
-        .filter(|cell| cell.incarnation == incarnation && cell.standing == Standing::Open)
+        .filter(|cell| cell.incarnation == incarnation && cell.standing == CellAvailability::Open)
 }
 
 impl Spread {

@@ -1,26 +1,27 @@
 //! Plans where the instances of a cell would go if its node were drained.
 
 use super::{
-    bid::Standing,
+    bid::CellAvailability,
     cells::Auction,
     constraints::Pin,
-    plan::{Outcome, plan},
-    work::Work,
+    plan::{AuctionResult, plan},
+    work::AuctionWork,
 };
 use crate::{ids::Incarnation, machine::state::State, processes::lrp::convergence};
 
 /// The place that each instance of a cell would get if its node were drained now. An instance without a place
 /// would stay until another cell has room.
-pub fn after_drain(state: &State, cell: Incarnation) -> Vec<Outcome> {
+pub fn after_drain(state: &State, cell: Incarnation) -> Vec<AuctionResult> {
     let to_move = convergence::to_move(&state.lrps, cell);
-    let mut work: Vec<Work> = to_move.filter_map(|record| Work::of_index(state, record.key)).collect();
+    let mut work: Vec<AuctionWork> =
+        to_move.filter_map(|record| AuctionWork::of_index(state, record.key)).collect();
     // The volume of an instance holds it only while its cell is open.
     for work in &mut work {
         work.constraints.pin = Pin::Anywhere;
     }
     let mut auction = Auction::of(state);
     if let Some(drained) = auction.cells.get_mut(&cell.node).filter(|bidder| bidder.incarnation == cell) {
-        drained.standing = Standing::Evacuating;
+        drained.standing = CellAvailability::Evacuating;
     }
     plan(&mut auction, work)
 }

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use super::{
-    bid::{Bidder, Resource, Standing},
+    bid::{Bidder, CellAvailability, Resource},
     cells::Auction,
     score::score,
-    work::Work,
+    work::AuctionWork,
 };
 use crate::{ids::Incarnation, processes::lrp::publish::Publish};
 
 /// The rating of one cell for a piece of work.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verdict {
+pub struct CellRating {
     pub incarnation: Incarnation,
     pub zone: Arc<str>,
     /// Instances of the LRP in its zone; zero for a task.
@@ -49,9 +49,9 @@ pub enum Reason {
 }
 
 /// The verdicts of all cells, in their order.
-pub fn explain(auction: &Auction, work: &Work) -> Vec<Verdict> {
+pub fn explain(auction: &Auction, work: &AuctionWork) -> Vec<CellRating> {
     let spread = auction.spread(work);
-    let verdicts = auction.cells().map(|cell| Verdict {
+    let verdicts = auction.cells().map(|cell| CellRating {
         incarnation: cell.incarnation,
         zone: cell.zone.clone(),
         in_zone: spread.map_or(0, |spread| spread.in_zone(&cell.zone)),
@@ -62,15 +62,15 @@ pub fn explain(auction: &Auction, work: &Work) -> Vec<Verdict> {
 }
 
 impl Auction {
-    pub(super) fn reason(&self, cell: &Bidder, work: &Work) -> Reason {
+    pub(super) fn reason(&self, cell: &Bidder, work: &AuctionWork) -> Reason {
         let node = cell.incarnation.node;
         match cell.standing {
             _ if !work.constraints.allow(node) => Reason::Pinned,
-            Standing::Silent => Reason::Silent,
-            Standing::Evacuating => Reason::Evacuating,
-            Standing::Open if !work.constraints.has_labels(&self.state, node) => Reason::Labels,
-            Standing::Open if !cell.rootfs.provide(&work.rootfs) => Reason::Rootfs,
-            Standing::Open => self.obstacle(cell, work).unwrap_or_else(|| Reason::Fits {
+            CellAvailability::Silent => Reason::Silent,
+            CellAvailability::Evacuating => Reason::Evacuating,
+            CellAvailability::Open if !work.constraints.has_labels(&self.state, node) => Reason::Labels,
+            CellAvailability::Open if !cell.rootfs.provide(&work.rootfs) => Reason::Rootfs,
+            CellAvailability::Open => self.obstacle(cell, work).unwrap_or_else(|| Reason::Fits {
                 score: score(cell, work.needs, Self::mates(cell, work, self.spread(work))),
             }),
         }

@@ -20,13 +20,13 @@ mod score;
 pub mod work;
 
 pub use self::{
-    bid::{Bidder, Resource, Standing},
-    cells::{Auction, Openings},
+    bid::{Bidder, CellAvailability, Resource},
+    cells::{Auction, CapacityChanges},
     constraints::{Constraints, PerCell, Pin},
     drain::after_drain,
-    explain::{Reason, Verdict, explain},
-    plan::{Outcome, plan},
+    explain::{CellRating, Reason, explain},
+    plan::{AuctionResult, plan},
     propose::commands,
     rebalance::{Move, rebalance},
-    work::{Item, Work},
+    work::{AuctionWork, Item},
 };

@@ -16,9 +16,9 @@ use crate::{
     ids::{Incarnation, RequestId},
     machine::{state::State, versions},
     requests::{
-        Turn, WaitQueue, Waiter,
+        SlotOrder, WaitQueue, Waiter,
         command::{PartPlacement, WaitingTry},
-        placement::{hosts::HostOf, parts::Needs},
+        placement::{hosts::HostOf, parts::HostNeeds},
     },
 };
 
@@ -29,23 +29,23 @@ type Bids = BinaryHeap<Reverse<(u64, bool, Incarnation, u32)>>;
 struct Bidders<'a> {
     state: &'a State,
     is_late: &'a dyn Fn(Incarnation) -> bool,
-    by_needs: BTreeMap<&'a Needs, Bids>,
-    planned: BTreeMap<Incarnation, Taken>,
+    by_needs: BTreeMap<&'a HostNeeds, Bids>,
+    planned: BTreeMap<Incarnation, PlannedUsage>,
     /// The shared parts that this plan has placed.
     parts: BTreeSet<(RequestId, HostOf)>,
     /// The needs that a late machine with a free slot meets.
-    undecided: BTreeSet<&'a Needs>,
+    undecided: BTreeSet<&'a HostNeeds>,
 }
 
 /// What a plan has taken of a machine.
 #[derive(Clone, Copy, Default)]
-struct Taken {
+struct PlannedUsage {
     slots: u32,
     memory_mb: u32,
 }
 
 /// What a plan has for a waiter.
-enum Award {
+enum WaiterPlacement {
     /// Without a host, apply starts the job by itself: behind the first job of its part, or as the next one for its lock.
     Start(Option<Incarnation>),
     NoRoom,
@@ -74,7 +74,7 @@ pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPla
             continue;
         };
         match bidders.award(waiter, *overtakes) {
-            Award::Start(host) => {
+            WaiterPlacement::Start(host) => {
                 placements.extend(host.map(|host| PartPlacement {
                     request,
                     job,
@@ -83,8 +83,8 @@ pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPla
                 }));
                 *holders = holders.map(|holders| holders + 1);
             }
-            Award::NoRoom if holders.is_some() && may_overtake => *overtakes = true,
-            Award::NoRoom | Award::Undecided => continue,
+            WaiterPlacement::NoRoom if holders.is_some() && may_overtake => *overtakes = true,
+            WaiterPlacement::NoRoom | WaiterPlacement::Undecided => continue,
         }
         firsts.extend(waiters.peek().map(|next| Reverse((next.turn, at))));
     }
@@ -92,27 +92,29 @@ pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPla
 }
 
 impl<'a> Bidders<'a> {
-    fn award(&mut self, Waiter { turn, needs, shared, .. }: Waiter<'a>, overtakes: bool) -> Award {
+    fn award(&mut self, Waiter { turn, needs, shared, .. }: Waiter<'a>, overtakes: bool) -> WaiterPlacement {
         let Some(needs) = needs else {
             let runner = self.state.requests.free_runner(self.state, turn);
-            return runner.map_or(Award::NoRoom, |runner| Award::Start(overtakes.then_some(runner)));
+            return runner.map_or(WaiterPlacement::NoRoom, |runner| {
+                WaiterPlacement::Start(overtakes.then_some(runner))
+            });
         };
         if shared.is_some_and(|part| self.parts.contains(&part)) {
-            return Award::Start(None);
+            return WaiterPlacement::Start(None);
         }
         match self.take_slot(turn, needs) {
             Some(host) => {
                 self.parts.extend(shared);
-                Award::Start(Some(host))
+                WaiterPlacement::Start(Some(host))
             }
-            None if self.undecided.contains(&**needs) => Award::Undecided,
-            None => Award::NoRoom,
+            None if self.undecided.contains(&**needs) => WaiterPlacement::Undecided,
+            None => WaiterPlacement::NoRoom,
         }
     }
 
-    fn take_slot(&mut self, turn: Turn, needs: &'a Needs) -> Option<Incarnation> {
+    fn take_slot(&mut self, turn: SlotOrder, needs: &'a HostNeeds) -> Option<Incarnation> {
         let (state, is_late, planned) = (self.state, self.is_late, &mut self.planned);
-        let bid = |planned: &BTreeMap<Incarnation, Taken>, host: Incarnation, slots: u32| {
+        let bid = |planned: &BTreeMap<Incarnation, PlannedUsage>, host: Incarnation, slots: u32| {
             let planned = planned.get(&host).copied().unwrap_or_default();
             let taken = state.requests.slots_taken(host) + planned.slots;
             let has_memory = needs.peak_mb() == 0
@@ -152,7 +154,7 @@ impl<'a> Bidders<'a> {
 }
 
 /// Jobs fail fast on an impaired machine, so it would always have free slots. It counts only if no other matches.
-fn candidates<'a>(state: &'a State, needs: &'a Needs) -> impl Iterator<Item = &'a NodeRecord> {
+fn candidates<'a>(state: &'a State, needs: &'a HostNeeds) -> impl Iterator<Item = &'a NodeRecord> {
     let are_all_impaired = state.hosts_for(needs).all(|record| record.is_impaired);
     state.hosts_for(needs).filter(move |record| are_all_impaired || !record.is_impaired)
 }
@@ -168,7 +170,7 @@ fn unmatched_in<'a>(
     WaitQueue { waiters, holders }: WaitQueue<'a>,
 ) -> impl Iterator<Item = Waiter<'a>> {
     let mut known = BTreeMap::new();
-    let mut lacks_host = move |needs: &'a Needs| {
+    let mut lacks_host = move |needs: &'a HostNeeds| {
         *known.entry(needs).or_insert_with(|| state.hosts_for(needs).next().is_none())
     };
     let judged =

@@ -8,13 +8,13 @@ use capstan_types::cluster::{
 };
 
 use super::{
-    bid::{Bidder, Resource, Standing},
+    bid::{Bidder, CellAvailability, Resource},
     cells::{Auction, Spread},
     constraints::Pin,
     explain::Reason,
     pool::ByLoad,
     score::score,
-    work::{Item, Work},
+    work::{AuctionWork, Item},
 };
 use crate::{
     cluster::labels::Selector,
@@ -37,7 +37,7 @@ const NO_ROOM: &str = "insufficient resources";
 
 /// The result for a piece of work.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outcome {
+pub struct AuctionResult {
     pub item: Item,
     /// The cell that gets it, or the reason why none does.
     pub result: Result<Incarnation, NoCell>,
@@ -55,18 +55,18 @@ pub struct NoCell {
 /// Gives each piece of work to the cell that suits it best, one after the other: index 0 of every LRP, then
 /// tasks, then index 1 and so on; within the same index, the work with the largest memory first. Duplicates
 /// count once.
-pub fn plan(auction: &mut Auction, work: Vec<Work>) -> Vec<Outcome> {
+pub fn plan(auction: &mut Auction, work: Vec<AuctionWork>) -> Vec<AuctionResult> {
     let outcomes = in_order(work).into_iter().map(|work| {
         let result = auction.choose(&work).map(|node| {
             auction.give(node, &work);
             auction.cells[&node].incarnation
         });
-        Outcome { item: work.item, result }
+        AuctionResult { item: work.item, result }
     });
     outcomes.collect()
 }
 
-fn in_order(mut work: Vec<Work>) -> Vec<Work> {
+fn in_order(mut work: Vec<AuctionWork>) -> Vec<AuctionWork> {
     work.sort_by_cached_key(|work| (rank(&work.item), Reverse(work.needs.memory_mb), work.item.clone()));
     let mut seen = BTreeSet::new();
     work.retain(|work| {
@@ -89,7 +89,7 @@ fn rank(item: &Item) -> u64 {
 
 impl Auction {
     /// The cell that suits the work best, or the reason why none takes it.
-    pub(super) fn choose(&mut self, work: &Work) -> Result<NodeId, NoCell> {
+    pub(super) fn choose(&mut self, work: &AuctionWork) -> Result<NodeId, NoCell> {
         self.count(work);
         match &work.constraints.pin {
             Pin::Nowhere(reason) => return Err(self.no_cell(Other, &[], reason)),
@@ -102,7 +102,7 @@ impl Auction {
             }
             Pin::Anywhere => {}
         }
-        let is_alike = |other: &Work| {
+        let is_alike = |other: &AuctionWork| {
             other.needs == work.needs && other.rootfs == work.rootfs && other.constraints == work.constraints
         };
         if let Some((_, reason)) = self.refused.iter().find(|(other, _)| is_alike(other)) {
@@ -118,7 +118,7 @@ impl Auction {
 
     /// An instance goes to the zone with the fewest of its LRP that has room at all; among several such zones,
     /// and for a task, all their cells compete.
-    fn best(&self, work: &Work) -> Option<NodeId> {
+    fn best(&self, work: &AuctionWork) -> Option<NodeId> {
         let spread = self.spread(work).filter(|_| !mutant!("instances-not-spread"));
         let in_zone = |zone: &str| spread.map_or(0, |spread| spread.in_zone(zone));
         let mut zones: Vec<(u32, &ByLoad)> =
@@ -145,7 +145,7 @@ impl Auction {
     fn best_in(
         &self,
         (in_zone, nodes): (u32, &ByLoad),
-        work: &Work,
+        work: &AuctionWork,
         spread: Option<&Spread>,
         avoided: Option<NodeId>,
         enough: usize,
@@ -167,7 +167,7 @@ impl Auction {
     }
 
     /// Why no cell of the current pool takes the work.
-    fn why_not(&self, work: &Work) -> NoCell {
+    fn why_not(&self, work: &AuctionWork) -> NoCell {
         let cells = || self.pools.zones().flat_map(|(_, nodes)| nodes).map(|(_, node)| &self.cells[node]);
         if cells().next().is_none() {
             return self.why_no_pool(&work.constraints.selector);
@@ -208,7 +208,7 @@ impl Auction {
     }
 
     fn why_no_pool(&self, selector: &Selector) -> NoCell {
-        let open = || self.cells().filter(|cell| cell.standing == Standing::Open);
+        let open = || self.cells().filter(|cell| cell.standing == CellAvailability::Open);
         let matches = |cell: &Bidder| self.state.matches(cell.incarnation.node, selector);
         let (kind, message) = match selector.is_empty() {
             _ if open().any(matches) => (Other, NO_ROOTFS.to_owned()),
@@ -223,7 +223,7 @@ impl Auction {
     }
 
     /// Why the cell of a node does not take the work, as the rest of a sentence; `None` if it does.
-    fn obstacle_on(&self, node: NodeId, work: &Work) -> Option<String> {
+    fn obstacle_on(&self, node: NodeId, work: &AuctionWork) -> Option<String> {
         let Some(cell) = self.cells.get(&node) else { return Some("is down".to_owned()) };
         Some(match (self.reason(cell, work), work.constraints.taken_port(&cell.ports)) {
             (Reason::Fits { .. } | Reason::Pinned, _) => return None,
@@ -244,7 +244,7 @@ impl Auction {
     }
 
     /// Why an open cell with the rootfs and the labels has no place for the work.
-    pub(super) fn obstacle(&self, cell: &Bidder, work: &Work) -> Option<Reason> {
+    pub(super) fn obstacle(&self, cell: &Bidder, work: &AuctionWork) -> Option<Reason> {
         if work.constraints.is_too_new_for(&self.state, cell.incarnation.node) {
             return Some(Reason::Rootfs);
         }

@@ -6,9 +6,9 @@ use std::{
 };
 
 use super::{
-    bid::{Bidder, Standing},
+    bid::{Bidder, CellAvailability},
     score::load,
-    work::Work,
+    work::AuctionWork,
 };
 use crate::{cluster::labels::Selector, ids::NodeId, machine::state::State};
 
@@ -33,7 +33,7 @@ struct Pool {
 
 impl Pools {
     /// Makes the pool of this work the current one. Builds it if it is not kept.
-    pub(super) fn select(&mut self, state: &State, cells: &BTreeMap<NodeId, Bidder>, work: &Work) {
+    pub(super) fn select(&mut self, state: &State, cells: &BTreeMap<NodeId, Bidder>, work: &AuctionWork) {
         let (rootfs, selector) = (kind_of(&work.rootfs), &work.constraints.selector);
         if let Some(place) =
             self.0.iter().rposition(|pool| *pool.rootfs == *rootfs && pool.selector == *selector)
@@ -87,7 +87,7 @@ impl Pools {
 impl Pool {
     fn add(&mut self, state: &State, cell: &Bidder) {
         let node = cell.incarnation.node;
-        if cell.standing == Standing::Open
+        if cell.standing == CellAvailability::Open
             && cell.rootfs.provide(&self.rootfs)
             && state.matches(node, &self.selector)
         {

@@ -1,6 +1,6 @@
 //! Turns a plan into as few commands as their bounds allow.
 
-use super::{plan::Outcome, work::Item};
+use super::{plan::AuctionResult, work::Item};
 use crate::{
     machine::command::Command,
     processes::{
@@ -13,9 +13,9 @@ use crate::{
 };
 
 /// The commands for a plan, in its order. `draw` returns a random UUID for each new instance.
-pub fn commands(outcomes: Vec<Outcome>, mut draw: impl FnMut() -> u128) -> Vec<Command> {
+pub fn commands(outcomes: Vec<AuctionResult>, mut draw: impl FnMut() -> u128) -> Vec<Command> {
     let (mut lrps, mut tasks) = (vec![AuctionResults::default()], vec![PlaceTasks::default()]);
-    for Outcome { item, result } in outcomes {
+    for AuctionResult { item, result } in outcomes {
         match item {
             Item::Instance { key, tag } => {
                 let is_full =

@@ -4,7 +4,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use super::{cells::Auction, score::score, work::Work};
+use super::{cells::Auction, score::score, work::AuctionWork};
 use crate::{
     ids::{Incarnation, NodeId},
     machine::state::State,
@@ -37,7 +37,7 @@ pub fn rebalance(state: &State, only: Option<&ProcessGuid>) -> Vec<Move> {
         if *is_moving.entry(&key.guid).or_insert_with(|| has_old_copy(&key.guid)) {
             return None;
         }
-        let work = Work::of_index(state, key)?;
+        let work = AuctionWork::of_index(state, key)?;
         auction.count(&work);
         auction.lift(from, &key.guid, &work);
         let to = auction.choose(&work).ok().filter(|to| auction.is_better(*to, from, &work));
@@ -70,7 +70,7 @@ fn candidates<'a>(
 
 impl Auction {
     /// Compares two cells for an instance that neither has.
-    fn is_better(&self, to: NodeId, from: NodeId, work: &Work) -> bool {
+    fn is_better(&self, to: NodeId, from: NodeId, work: &AuctionWork) -> bool {
         let spread = self.spread(work);
         let rank = |node: NodeId, percent: u64| {
             let cell = &self.cells[&node];

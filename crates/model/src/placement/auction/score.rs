@@ -1,7 +1,7 @@
 //! Rates how well work suits a cell: the lower, the better.
 
 use super::bid::Bidder;
-use crate::processes::lrp::actual::Needs;
+use crate::processes::lrp::actual::ResourceNeeds;
 
 /// The score of one resource that is used up.
 const FULL: u64 = 1 << 20;
@@ -11,7 +11,7 @@ const FULL: u64 = 1 << 20;
 /// outweighs any use.
 ///
 /// Whole numbers, in units of 1 / 2^20 of a resource, so that every node gets the same result.
-pub(super) fn score(cell: &Bidder, needs: Needs, mates: u32) -> u64 {
+pub(super) fn score(cell: &Bidder, needs: ResourceNeeds, mates: u32) -> u64 {
     let part = |used: u64, total: u32| {
         if total == 0 { 0 } else { used * FULL / u64::from(total) }
     };
@@ -23,5 +23,5 @@ pub(super) fn score(cell: &Bidder, needs: Needs, mates: u32) -> u64 {
 
 /// Orders cells independently of the work.
 pub(super) fn load(cell: &Bidder) -> u64 {
-    score(cell, Needs::default(), 0)
+    score(cell, ResourceNeeds::default(), 0)
 }

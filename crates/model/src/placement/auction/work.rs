@@ -6,7 +6,7 @@ use super::{Auction, Constraints};
 use crate::{
     machine::state::State,
     processes::lrp::{
-        actual::{ActualKey, Needs},
+        actual::{ActualKey, ResourceNeeds},
         definition::Definition,
         guid::Guid,
         tag::ModificationTag,
@@ -21,9 +21,9 @@ const COMPARED_MAX: usize = 4_096;
 
 /// Something that needs a cell.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Work {
+pub struct AuctionWork {
     pub item: Item,
-    pub needs: Needs,
+    pub needs: ResourceNeeds,
     pub rootfs: Arc<str>,
     pub constraints: Constraints,
 }
@@ -45,22 +45,27 @@ pub enum Item {
 /// Work that waits to be placed: at most `work_max` indices and as many tasks, those that have waited longest
 /// first. Work that found no cell is included if that was before `failed_before`: usually [`AGAIN_AFTER`]
 /// ago, but now if there is a new cell. A held cluster has no work: tasks would fail without a cell.
-pub fn work(state: &State, failed_before: Timestamp, work_max: usize) -> Vec<Work> {
+pub fn work(state: &State, failed_before: Timestamp, work_max: usize) -> Vec<AuctionWork> {
     if state.is_held() {
         return vec![];
     }
     let unclaimed = state.lrps.unclaimed(failed_before).take(work_max);
-    let instances = unclaimed.filter_map(|record| Work::of_index(state, record.key));
+    let instances = unclaimed.filter_map(|record| AuctionWork::of_index(state, record.key));
     let tasks = state.tasks.pending().take(work_max).map(|task| {
         let item = Item::Task { guid: task.guid.clone(), updated_at: task.updated_at };
         let constraints = Constraints::of_task(state, &task.definition);
-        Work { item, needs: task.definition.needs(), rootfs: task.definition.rootfs.clone(), constraints }
+        AuctionWork {
+            item,
+            needs: task.definition.needs(),
+            rootfs: task.definition.rootfs.clone(),
+            constraints,
+        }
     });
     instances.chain(tasks).collect()
 }
 
 /// As [`Auction::work_that_fits`].
-pub fn work_that_fits(state: &State, work_max: usize) -> Vec<Work> {
+pub fn work_that_fits(state: &State, work_max: usize) -> Vec<AuctionWork> {
     Auction::of(state).work_that_fits(work_max)
 }
 
@@ -73,7 +78,7 @@ pub fn next_again(state: &State) -> Option<Timestamp> {
     state.lrps.first_unplaced().map(|since| since.after(AGAIN_AFTER + Duration::from_nanos(1)))
 }
 
-impl Work {
+impl AuctionWork {
     /// The work of placing this index, whether it waits or not; `None` if it is not desired.
     pub fn of_index(state: &State, key: &ActualKey) -> Option<Self> {
         let desired = state.lrps.desired(key.guid.as_str())?;
@@ -85,7 +90,7 @@ impl Work {
     pub fn of(state: &State, key: &ActualKey, tag: ModificationTag, definition: &Definition) -> Self {
         Self {
             item: Item::Instance { key: key.clone(), tag },
-            needs: Needs { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb },
+            needs: ResourceNeeds { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb },
             rootfs: definition.rootfs.clone(),
             constraints: Constraints::of_instance(state, key, definition),
         }
@@ -94,7 +99,7 @@ impl Work {
 
 impl Auction {
     /// An auction of State that has counted the instances of the LRPs in this work.
-    pub fn about(state: &State, work: &[Work]) -> Self {
+    pub fn about(state: &State, work: &[AuctionWork]) -> Self {
         let mut auction = Self::of(state);
         work.iter().for_each(|work| auction.count(work));
         auction
@@ -102,10 +107,10 @@ impl Auction {
 
     /// Work that found no cell and would find one now: at most `work_max` of the `COMPARED_MAX` indices that have
     /// waited longest.
-    pub fn work_that_fits(&mut self, work_max: usize) -> Vec<Work> {
+    pub fn work_that_fits(&mut self, work_max: usize) -> Vec<AuctionWork> {
         let state = self.state.clone();
         let unplaced = state.lrps.unplaced().take(COMPARED_MAX);
-        let work = unplaced.filter_map(|record| Work::of_index(&state, record.key));
+        let work = unplaced.filter_map(|record| AuctionWork::of_index(&state, record.key));
         work.filter(|work| self.choose(work).is_ok()).take(work_max).collect()
     }
 }

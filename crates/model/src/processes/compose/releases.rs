@@ -24,9 +24,9 @@ use crate::{
             self,
             command::{LrpCommand, OfVersion, UpdateDesired},
             definition::{Definition, Update},
-            desired::{Desired, INSTANCES_MAX},
-            rollout::{self, Stage},
-            sandbox::Source,
+            desired::{DesiredRecord, INSTANCES_MAX},
+            rollout::{self, RolloutStage},
+            sandbox::MountOrigin,
             validate::ROUTES_BYTES_MAX,
             version::{self, LrpVersion},
         },
@@ -47,7 +47,7 @@ struct Marker {
 /// The LRP of a service.
 struct Service<'a> {
     state: &'a State,
-    lrp: &'a Arc<Desired>,
+    lrp: &'a Arc<DesiredRecord>,
     stopped: Option<u32>,
     /// The stored versions by fingerprint. Of equal ones it has the target version, or else the newest.
     versions: OnceCell<BTreeMap<String, (u32, &'a Definition)>>,
@@ -268,8 +268,11 @@ impl<'a> Service<'a> {
     }
 
     fn is_ready(&self) -> bool {
-        let is_complete =
-            self.state.lrps.rollout(self.lrp.guid.as_str()).is_some_and(|it| it.stage == Stage::Complete);
+        let is_complete = self
+            .state
+            .lrps
+            .rollout(self.lrp.guid.as_str())
+            .is_some_and(|it| it.stage == RolloutStage::Complete);
         let status = rollout::status(self.state, self.lrp, self.state.log_time());
         self.lrp.instances() == 0
             || is_complete && status.is_some_and(|status| status.updated >= self.lrp.instances())
@@ -339,7 +342,7 @@ fn fingerprint(version: &LrpVersion) -> String {
 /// The volumes that a definition may write to, with their paths.
 fn written(definition: &Definition) -> impl Iterator<Item = (&VolumeName, &str)> {
     definition.sandbox.volumes.iter().filter_map(|mount| match &mount.source {
-        Source::Volume(name) if !mount.read_only => Some((name, &*mount.path)),
+        MountOrigin::Volume(name) if !mount.read_only => Some((name, &*mount.path)),
         _ => None,
     })
 }

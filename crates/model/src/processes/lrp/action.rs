@@ -15,13 +15,13 @@ use crate::machine::encoding::added;
 /// only stored and shown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Action {
-    /// In the order of [`Kind`]'s variants, at most one of each.
-    pub kinds: Vec<Kind>,
+    /// In the order of [`ActionKind`]'s variants, at most one of each.
+    pub kinds: Vec<ActionKind>,
 }
 
 /// If a caller sends several kinds, the one that comes first here counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
+pub enum ActionKind {
     /// Fetches an archive and unpacks it into the instance.
     Download(Download),
     /// Sends a file out of the instance.
@@ -137,13 +137,13 @@ pub struct EnvVar {
 
 impl Action {
     /// The kind that counts. Only an action that was never validated has none.
-    pub fn kind(&self) -> Option<&Kind> {
+    pub fn kind(&self) -> Option<&ActionKind> {
         self.kinds.first()
     }
 
     /// Whether the manifest has an image and no action, so that the command of the image runs.
     pub fn is_image_command(&self) -> bool {
-        matches!(self.kind(), Some(Kind::Run(run)) if run.is_image_command())
+        matches!(self.kind(), Some(ActionKind::Run(run)) if run.is_image_command())
     }
 }
 
@@ -186,15 +186,15 @@ impl Download {
 impl Convert<Action> for wire::Action {
     fn convert(&self) -> Action {
         let kinds = [
-            self.download.as_ref().map(|action| Kind::Download(action.convert())),
-            self.upload.as_ref().map(|action| Kind::Upload(action.convert())),
-            self.run.as_ref().map(|action| Kind::Run(action.convert())),
-            self.timeout.as_ref().map(|action| Kind::Timeout(action.convert())),
-            self.emit_progress.as_ref().map(|action| Kind::EmitProgress(action.convert())),
-            self.try_.as_ref().map(|action| Kind::Try(action.convert())),
-            self.parallel.as_ref().map(|list| Kind::Parallel(list.convert())),
-            self.serial.as_ref().map(|list| Kind::Serial(list.convert())),
-            self.codependent.as_ref().map(|list| Kind::Codependent(list.convert())),
+            self.download.as_ref().map(|action| ActionKind::Download(action.convert())),
+            self.upload.as_ref().map(|action| ActionKind::Upload(action.convert())),
+            self.run.as_ref().map(|action| ActionKind::Run(action.convert())),
+            self.timeout.as_ref().map(|action| ActionKind::Timeout(action.convert())),
+            self.emit_progress.as_ref().map(|action| ActionKind::EmitProgress(action.convert())),
+            self.try_.as_ref().map(|action| ActionKind::Try(action.convert())),
+            self.parallel.as_ref().map(|list| ActionKind::Parallel(list.convert())),
+            self.serial.as_ref().map(|list| ActionKind::Serial(list.convert())),
+            self.codependent.as_ref().map(|list| ActionKind::Codependent(list.convert())),
         ];
         Action { kinds: kinds.into_iter().flatten().collect() }
     }
@@ -205,15 +205,15 @@ impl Convert<wire::Action> for Action {
         let mut shown = wire::Action::default();
         for kind in &self.kinds {
             match kind {
-                Kind::Download(action) => shown.download = Some(action.convert()),
-                Kind::Upload(action) => shown.upload = Some(action.convert()),
-                Kind::Run(action) => shown.run = Some(action.convert()),
-                Kind::Timeout(action) => shown.timeout = Some(action.convert()),
-                Kind::EmitProgress(action) => shown.emit_progress = Some(action.convert()),
-                Kind::Try(action) => shown.try_ = Some(action.convert()),
-                Kind::Parallel(list) => shown.parallel = Some(list.convert()),
-                Kind::Serial(list) => shown.serial = Some(list.convert()),
-                Kind::Codependent(list) => shown.codependent = Some(list.convert()),
+                ActionKind::Download(action) => shown.download = Some(action.convert()),
+                ActionKind::Upload(action) => shown.upload = Some(action.convert()),
+                ActionKind::Run(action) => shown.run = Some(action.convert()),
+                ActionKind::Timeout(action) => shown.timeout = Some(action.convert()),
+                ActionKind::EmitProgress(action) => shown.emit_progress = Some(action.convert()),
+                ActionKind::Try(action) => shown.try_ = Some(action.convert()),
+                ActionKind::Parallel(list) => shown.parallel = Some(list.convert()),
+                ActionKind::Serial(list) => shown.serial = Some(list.convert()),
+                ActionKind::Codependent(list) => shown.codependent = Some(list.convert()),
             }
         }
         shown
@@ -236,7 +236,8 @@ both_ways! {
 /// No action means the command of the image. Validation refuses that without an image.
 impl Convert<Action> for Option<wire::Action> {
     fn convert(&self) -> Action {
-        self.as_ref().map_or_else(|| Action { kinds: vec![Kind::Run(Run::default())] }, Convert::convert)
+        self.as_ref()
+            .map_or_else(|| Action { kinds: vec![ActionKind::Run(Run::default())] }, Convert::convert)
     }
 }
 

@@ -38,11 +38,11 @@ pub enum Presence {
 
 /// The record of one instance, or of an index that has none yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Actual {
+pub struct ActualRecord {
     /// The domain of the LRP. The record may outlive that LRP.
     pub domain: Arc<str>,
-    pub needs: Needs,
-    pub phase: Phase,
+    pub needs: ResourceNeeds,
+    pub phase: InstancePhase,
     /// Crashes in a row.
     pub crash_count: u32,
     /// Of the last crash; empty if there was none, or no error.
@@ -87,7 +87,7 @@ pub(super) enum ActualRow<A> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
+pub enum InstancePhase {
     /// The index waits for a cell.
     Unclaimed {
         /// Why the last auction found no cell; empty before the first one.
@@ -133,7 +133,7 @@ pub struct InstanceKey {
 /// The resources that an instance or a task takes of a cell, beside one container. Zero means unlimited, and
 /// takes no room.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Needs {
+pub struct ResourceNeeds {
     pub memory_mb: u32,
     pub disk_mb: u32,
 }
@@ -146,7 +146,7 @@ pub struct NetInfo {
     pub ports: Vec<PortMapping>,
     /// Only for the member of a [network](super::network). No reader may see it.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
-    pub door: Option<Door>,
+    pub door: Option<TunnelPort>,
     /// The instance has exited with 0, and its [policy](super::definition::RestartPolicy) wants no restart. It
     /// has no process, ports or door. Its record stays until it is stopped or loses its cell.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
@@ -155,13 +155,13 @@ pub struct NetInfo {
 
 /// A port of the cell that leads into a container, for callers with the ticket.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Door {
+pub struct TunnelPort {
     pub port: u16,
     pub ticket: [u8; 16],
 }
 
 /// Keeps the ticket out of logs.
-impl std::fmt::Debug for Door {
+impl std::fmt::Debug for TunnelPort {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Door").field("port", &self.port).finish_non_exhaustive()
     }
@@ -179,12 +179,12 @@ pub struct PortMapping {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Group {
     /// A desired index always has this one.
-    pub instance: Option<Arc<Actual>>,
-    pub evacuating: Option<Arc<Actual>>,
+    pub instance: Option<Arc<ActualRecord>>,
+    pub evacuating: Option<Arc<ActualRecord>>,
 }
 
-impl<'a> From<&'a Actual> for ActualRow<&'a Actual> {
-    fn from(actual: &'a Actual) -> Self {
+impl<'a> From<&'a ActualRecord> for ActualRow<&'a ActualRecord> {
+    fn from(actual: &'a ActualRecord) -> Self {
         match actual.version {
             version::FIRST => Self::V1(actual),
             version => Self::V2 { actual, version },
@@ -192,7 +192,7 @@ impl<'a> From<&'a Actual> for ActualRow<&'a Actual> {
     }
 }
 
-impl From<ActualRow<Self>> for Actual {
+impl From<ActualRow<Self>> for ActualRecord {
     fn from(row: ActualRow<Self>) -> Self {
         match row {
             ActualRow::V1(actual) => actual,
@@ -207,10 +207,10 @@ impl ActualKey {
     }
 }
 
-impl Actual {
+impl ActualRecord {
     /// Why the last auction found no cell; `None` unless the record still waits for one.
     pub fn placement_error(&self) -> Option<PlacementError> {
-        let Phase::Unclaimed { placement_error: message } = &self.phase else { return None };
+        let InstancePhase::Unclaimed { placement_error: message } = &self.phase else { return None };
         let stored = self.placement_cause.as_deref().cloned();
         stored.or_else(|| (!message.is_empty()).then(|| legacy::placement_error(message)))
     }
@@ -218,20 +218,22 @@ impl Actual {
     /// `None` while the index waits for a cell.
     pub fn instance(&self) -> Option<InstanceKey> {
         match self.phase {
-            Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => Some(instance),
-            Phase::Unclaimed { .. } | Phase::Crashed => None,
+            InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. } => {
+                Some(instance)
+            }
+            InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => None,
         }
     }
 
     pub fn stopping(&self) -> Option<StopCause> {
         match self.phase {
-            Phase::Claimed { stopping, .. } | Phase::Running { stopping, .. } => stopping,
-            Phase::Unclaimed { .. } | Phase::Crashed => None,
+            InstancePhase::Claimed { stopping, .. } | InstancePhase::Running { stopping, .. } => stopping,
+            InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => None,
         }
     }
 
     pub fn is_running(&self) -> bool {
-        matches!(self.phase, Phase::Running { .. })
+        matches!(self.phase, InstancePhase::Running { .. })
     }
 
     /// Whether it is healthy, has a process, and need not stop.
@@ -246,7 +248,7 @@ impl Actual {
 
     /// See [`NetInfo::is_idle`].
     pub fn is_idle(&self) -> bool {
-        matches!(&self.phase, Phase::Running { net, .. } if net.is_idle)
+        matches!(&self.phase, InstancePhase::Running { net, .. } if net.is_idle)
     }
 
     /// Whether only one cell may run the instance.
@@ -271,8 +273,12 @@ impl Actual {
     pub(super) fn asked_to_stop(&self, cause: StopCause) -> Self {
         let mut asked = self.clone();
         match &mut asked.phase {
-            Phase::Claimed { stopping, .. } | Phase::Running { stopping, .. } => *stopping = Some(cause),
-            Phase::Unclaimed { .. } | Phase::Crashed => panic!("only an instance on a cell can be stopped"),
+            InstancePhase::Claimed { stopping, .. } | InstancePhase::Running { stopping, .. } => {
+                *stopping = Some(cause);
+            }
+            InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => {
+                panic!("only an instance on a cell can be stopped")
+            }
         }
         asked
     }
@@ -281,14 +287,18 @@ impl Actual {
     pub(super) fn adopted_by(&self, cell: Incarnation) -> Self {
         let mut adopted = self.clone();
         match &mut adopted.phase {
-            Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => instance.cell = cell,
-            Phase::Unclaimed { .. } | Phase::Crashed => panic!("only an instance on a cell can be adopted"),
+            InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. } => {
+                instance.cell = cell;
+            }
+            InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => {
+                panic!("only an instance on a cell can be adopted")
+            }
         }
         adopted
     }
 }
 
-impl Phase {
+impl InstancePhase {
     /// The phase of an index that was in no auction yet.
     pub(super) fn unclaimed() -> Self {
         Self::Unclaimed { placement_error: "".into() }
@@ -320,14 +330,14 @@ impl Phase {
 }
 
 impl Group {
-    pub fn get(&self, presence: Presence) -> Option<&Arc<Actual>> {
+    pub fn get(&self, presence: Presence) -> Option<&Arc<ActualRecord>> {
         match presence {
             Presence::Ordinary => self.instance.as_ref(),
             Presence::Evacuating => self.evacuating.as_ref(),
         }
     }
 
-    pub fn records(&self) -> impl Iterator<Item = (Presence, &Arc<Actual>)> {
+    pub fn records(&self) -> impl Iterator<Item = (Presence, &Arc<ActualRecord>)> {
         let with = |presence| self.get(presence).map(|actual| (presence, actual));
         [with(Presence::Ordinary), with(Presence::Evacuating)].into_iter().flatten()
     }
@@ -342,7 +352,7 @@ impl Group {
     /// because it ends the evacuating instance then. Here that instance still runs, and routers can reach it.
     /// An instance that stops gives way to a healthy copy too. If `domain` is given, records of other domains
     /// do not count.
-    pub fn resolved(&self, domain: Option<&str>) -> Option<(Presence, &Arc<Actual>)> {
+    pub fn resolved(&self, domain: Option<&str>) -> Option<(Presence, &Arc<ActualRecord>)> {
         let mut found = self.records().filter(|(_, actual)| domain.is_none_or(|d| *actual.domain == *d));
         let first = found.next()?;
         let Some(second) = found.next() else { return Some(first) };
@@ -351,7 +361,7 @@ impl Group {
         Some(if is_chosen { first } else { second })
     }
 
-    pub(super) fn slot(&mut self, presence: Presence) -> &mut Option<Arc<Actual>> {
+    pub(super) fn slot(&mut self, presence: Presence) -> &mut Option<Arc<ActualRecord>> {
         match presence {
             Presence::Ordinary => &mut self.instance,
             Presence::Evacuating => &mut self.evacuating,
@@ -374,10 +384,10 @@ mod tests {
     use super::*;
     use crate::ids::NodeId;
 
-    fn record(phase: Phase) -> Arc<Actual> {
-        Arc::new(Actual {
+    fn record(phase: InstancePhase) -> Arc<ActualRecord> {
+        Arc::new(ActualRecord {
             domain: "d".into(),
-            needs: Needs::default(),
+            needs: ResourceNeeds::default(),
             phase,
             crash_count: 0,
             crash_reason: "".into(),
@@ -397,12 +407,12 @@ mod tests {
         let instance =
             InstanceKey { instance_guid: 1, cell: Incarnation { node: NodeId(1), boot: 1, nonce: 0 } };
         let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ..NetInfo::default() });
-        let running = Phase::Running { instance, net, stopping: None };
+        let running = InstancePhase::Running { instance, net, stopping: None };
         let cases = [
-            (Phase::unclaimed(), Presence::Evacuating),
-            (Phase::Claimed { instance, stopping: None }, Presence::Evacuating),
+            (InstancePhase::unclaimed(), Presence::Evacuating),
+            (InstancePhase::Claimed { instance, stopping: None }, Presence::Evacuating),
             (running.clone(), Presence::Ordinary),
-            (Phase::Crashed, Presence::Evacuating),
+            (InstancePhase::Crashed, Presence::Evacuating),
         ];
         for (phase, expected) in cases {
             let instance = Some(record(phase));

@@ -10,9 +10,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     Lrps,
-    actual::{ActualKey, Door, InstanceKey, Phase, Presence},
+    actual::{ActualKey, InstanceKey, InstancePhase, Presence, TunnelPort},
     event::LrpEvent,
-    handle::Decision,
+    handle::LrpDecision,
     report,
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
 pub struct Attach {
     /// The address of the cell.
     pub cell: Arc<str>,
-    pub door: Door,
+    pub door: TunnelPort,
     /// The IPv4 addresses to choose from. Only private ones count, because each hides a host from other members.
     pub pool: Range<u32>,
 }
@@ -35,7 +35,7 @@ pub struct Attach {
 pub struct Attachment {
     /// The address of its cell.
     pub cell: Arc<str>,
-    pub door: Door,
+    pub door: TunnelPort,
     /// Its own IPv4 address.
     pub address: u32,
 }
@@ -46,9 +46,9 @@ pub(crate) fn are_known_to(state: &State, node: NodeId) -> bool {
 }
 
 /// Nothing changes if the instance has an address, already runs, or has to stop.
-pub(super) fn attach(state: &State, key: &ActualKey, instance: InstanceKey, attach: &Attach) -> Decision {
+pub(super) fn attach(state: &State, key: &ActualKey, instance: InstanceKey, attach: &Attach) -> LrpDecision {
     let (_, actual) = report::find(state, key, instance)?;
-    if actual.attachment.is_some() || !matches!(actual.phase, Phase::Claimed { stopping: None, .. }) {
+    if actual.attachment.is_some() || !matches!(actual.phase, InstancePhase::Claimed { stopping: None, .. }) {
         return Ok(vec![]);
     }
     let Attach { cell, door, pool } = attach.clone();

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     crash::Restarts,
     publish::Publish,
-    sandbox::{Mount, Sandbox, Source},
+    sandbox::{Mount, MountOrigin, Sandbox},
 };
 use crate::{ids::NodeId, machine::encoding::added, processes::volumes::VolumeName};
 
@@ -44,7 +44,7 @@ impl Bindings {
         if let Some(extras) = &sandbox.extras {
             let writes = |mount: &Mount| {
                 !mount.read_only
-                    && matches!(&mount.source, Source::Host(path) if !TIME_ZONE_PATHS.contains(&&**path))
+                    && matches!(&mount.source, MountOrigin::Host(path) if !TIME_ZONE_PATHS.contains(&&**path))
             };
             bindings.overlaps = extras.overlap;
             bindings.has_own_volume = !sandbox.kept_paths().is_empty();

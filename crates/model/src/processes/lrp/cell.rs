@@ -5,7 +5,7 @@ use std::sync::Arc;
 use capstan_types::IMAGE_SCHEME;
 use serde::{Deserialize, Serialize};
 
-use super::{Lrps, actual::Needs, event::LrpEvent, isolation::Isolation};
+use super::{Lrps, actual::ResourceNeeds, event::LrpEvent, isolation::Isolation};
 use crate::{
     cluster::nodes::NodeRecord,
     ids::{Incarnation, NodeId},
@@ -41,7 +41,7 @@ pub struct Capacity {
 
 /// The resources that instances and tasks take of a cell.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Used {
+pub struct UsedResources {
     pub memory_mb: u64,
     pub disk_mb: u64,
     pub containers: u64,
@@ -65,7 +65,7 @@ pub struct Announcement {
     pub isolation: Isolation,
 }
 
-impl std::ops::Add for Used {
+impl std::ops::Add for UsedResources {
     type Output = Self;
 
     fn add(self, more: Self) -> Self {
@@ -77,7 +77,7 @@ impl std::ops::Add for Used {
     }
 }
 
-impl Used {
+impl UsedResources {
     /// Whether any resource is used less than before.
     pub fn leaves_more_than(self, before: Self) -> bool {
         self.memory_mb < before.memory_mb
@@ -86,13 +86,13 @@ impl Used {
     }
 
     /// Adds one instance or task.
-    pub fn take(&mut self, needs: Needs) {
+    pub fn take(&mut self, needs: ResourceNeeds) {
         self.memory_mb += u64::from(needs.memory_mb);
         self.disk_mb += u64::from(needs.disk_mb);
         self.containers += 1;
     }
 
-    pub(crate) fn give_back(&mut self, needs: Needs) {
+    pub(crate) fn give_back(&mut self, needs: ResourceNeeds) {
         self.memory_mb -= u64::from(needs.memory_mb);
         self.disk_mb -= u64::from(needs.disk_mb);
         self.containers -= 1;

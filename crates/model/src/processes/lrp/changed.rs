@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     Lrps,
-    actual::{Actual, Group},
+    actual::{ActualRecord, Group},
     guid::ProcessGuid,
     rollout::Rollout,
 };
@@ -53,6 +53,6 @@ fn nodes_of(group: &Group) -> impl Iterator<Item = NodeId> {
     group.records().filter_map(|(_, actual)| node_of(actual))
 }
 
-fn node_of(actual: &Arc<Actual>) -> Option<NodeId> {
+fn node_of(actual: &Arc<ActualRecord>) -> Option<NodeId> {
     Some(actual.instance()?.cell.node)
 }

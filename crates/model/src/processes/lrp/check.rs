@@ -2,7 +2,7 @@
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, Group, Phase, Presence},
+    actual::{ActualKey, ActualRecord, Group, InstancePhase, Presence},
     addresses, crash,
     restart::Restart,
     rollout,
@@ -111,10 +111,10 @@ fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String
     }
 }
 
-fn check_phase(actual: &Actual) -> Result<(), String> {
+fn check_phase(actual: &ActualRecord) -> Result<(), String> {
     match actual.phase {
-        Phase::Crashed if crash::Restarts::of(actual).are_used_up(actual.crash_count) => Ok(()),
-        Phase::Crashed if actual.crash_count < crash::WAITS_FROM => {
+        InstancePhase::Crashed if crash::Restarts::of(actual).are_used_up(actual.crash_count) => Ok(()),
+        InstancePhase::Crashed if actual.crash_count < crash::WAITS_FROM => {
             Err(format!("it waits after crash {}", actual.crash_count))
         }
         _ => Ok(()),

@@ -12,7 +12,7 @@ use super::{
     actual::{ActualKey, InstanceKey, NetInfo},
     addresses::Attach,
     cell::Announcement,
-    definition::{Changeable, Definition, Update},
+    definition::{Definition, MutableFields, Update},
     guid::ProcessGuid,
     rollout::Rules,
     tag::ModificationTag,
@@ -153,7 +153,7 @@ pub struct Desire {
     /// Refused if another LRP has it.
     pub guid: ProcessGuid,
     pub definition: Arc<Definition>,
-    pub changeable: Changeable,
+    pub changeable: MutableFields,
     pub draw: u128,
 }
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, Presence},
+    actual::{ActualKey, ActualRecord, Presence},
     convergence,
-    draft::Draft,
+    draft::LrpDraft,
     event::LrpEvent,
     guid::ProcessGuid,
     system,
@@ -16,7 +16,7 @@ use crate::{ids::NodeId, machine::state::State, processes::volumes::instance, ti
 
 /// The places that the events of a command may have put out of step.
 #[derive(Default, PartialEq)]
-struct Affected {
+struct AffectedPlaces {
     /// System LRPs that are new, or have another selector.
     selectors: BTreeSet<ProcessGuid>,
     /// System LRPs, each with the nodes whose index needs a check.
@@ -27,27 +27,27 @@ struct Affected {
 
 /// Appends their consequences to the events of a command. `state` does not include the events yet.
 pub(super) fn after(state: &State, at: Timestamp, events: Vec<LrpEvent>) -> Vec<LrpEvent> {
-    let mut affected = Affected::default();
+    let mut affected = AffectedPlaces::default();
     events.iter().for_each(|event| affected.note(&state.lrps, event));
-    if affected == Affected::default() {
+    if affected == AffectedPlaces::default() {
         return events;
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     events.into_iter().for_each(|event| draft.record(event));
     affected.settle(state, draft)
 }
 
 /// The consequences of a node's new labels, which `state` includes.
 pub(super) fn of_labels(state: &State, node: NodeId) -> Vec<LrpEvent> {
-    let mut affected = Affected::default();
+    let mut affected = AffectedPlaces::default();
     affected.note_cell(&state.lrps, node);
     if !mutant!("relabelled-not-evacuated") {
         affected.unmatched.insert(node);
     }
-    affected.settle(state, Draft::new(state, state.log_time()))
+    affected.settle(state, LrpDraft::new(state, state.log_time()))
 }
 
-impl Affected {
+impl AffectedPlaces {
     fn note(&mut self, lrps: &Lrps, event: &LrpEvent) {
         match event {
             LrpEvent::DesiredCreated(desired) if desired.is_system() => {
@@ -85,7 +85,7 @@ impl Affected {
         }
     }
 
-    fn settle(self, state: &State, mut draft: Draft) -> Vec<LrpEvent> {
+    fn settle(self, state: &State, mut draft: LrpDraft) -> Vec<LrpEvent> {
         self.selectors.iter().for_each(|guid| system::follow_all(state, &mut draft, guid));
         for (guid, nodes) in self.indexes {
             system::follow(state, &mut draft, &guid, nodes.into_iter());
@@ -96,11 +96,11 @@ impl Affected {
 }
 
 /// Moves the instances that a node no longer matches, as a drain would. Pinned ones stay, and those with data.
-pub(super) fn evacuate_unmatched(state: &State, draft: &mut Draft, node: NodeId) {
+pub(super) fn evacuate_unmatched(state: &State, draft: &mut LrpDraft, node: NodeId) {
     let lrps = draft.lrps.clone();
     let Some(cell) = lrps.cell_on(node) else { return };
     for record in convergence::to_move(&lrps, cell.incarnation) {
-        let Actual { version, tag, .. } = **record.actual;
+        let ActualRecord { version, tag, .. } = **record.actual;
         let Some(program) = lrps.program(&record.key.guid, version) else { continue };
         if !state.matches(node, program.definition.selector())
             && !instance::is_at_home(state, record.key, record.actual)

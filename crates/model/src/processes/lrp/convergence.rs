@@ -9,15 +9,15 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, InstanceKey, Phase, Presence, StopCause},
+    actual::{ActualKey, ActualRecord, InstanceKey, InstancePhase, Presence, StopCause},
     consequences,
     crash::Restarts,
-    desired::Desired,
-    draft::Draft,
+    desired::DesiredRecord,
+    draft::LrpDraft,
     event::LrpEvent,
-    live::Record,
+    live::KeyedRecord,
     restart,
-    rollout::{self, Rollout, Stage},
+    rollout::{self, Rollout, RolloutStage},
     stranded,
     tag::{ModificationTag, Purpose},
 };
@@ -73,7 +73,7 @@ pub fn next_due(state: &State, at: Timestamp) -> Option<Timestamp> {
 fn lost(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
     let gone = lrps.indexes.closed.iter().filter(move |cell| is_gone(lrps, **cell));
     let records = gone.flat_map(|cell| lrps.on_cell(*cell)).filter(|record| !lrps.is_hosted(record.actual));
-    records.map(|Record { key, presence, .. }| ConvergenceStep::Replace { key: key.clone(), presence })
+    records.map(|KeyedRecord { key, presence, .. }| ConvergenceStep::Replace { key: key.clone(), presence })
 }
 
 fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
@@ -89,7 +89,7 @@ fn to_evacuate(state: &State) -> impl Iterator<Item = ConvergenceStep> {
     let drained = closed.filter(|cell| cell.evacuating && !cell.silent).map(|cell| cell.incarnation);
     drained.flat_map(move |cell| {
         // System instances stop last, because they may collect the logs and metrics of the others.
-        let is_other = |record: Record<'_>| {
+        let is_other = |record: KeyedRecord<'_>| {
             !outlasts_drain(state, record.key, record.actual) && !lrps.is_system(&record.key.guid)
         };
         let is_busy = state.tasks.count_on(cell) > 0 || lrps.on_cell(cell).any(is_other);
@@ -100,9 +100,9 @@ fn to_evacuate(state: &State) -> impl Iterator<Item = ConvergenceStep> {
 
 /// The step for a record on a drained cell. During an update, the old copy of an index ends as soon as the
 /// new one is healthy. If its version is wanted again, it becomes the ordinary one first, and then moves.
-fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
+fn leave(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep> {
     let (lrps, key) = (&state.lrps, record.key);
-    let has_canaries = |rollout: &Arc<Rollout>| rollout.stage == Stage::Canaries;
+    let has_canaries = |rollout: &Arc<Rollout>| rollout.stage == RolloutStage::Canaries;
     if mutant!("canary-blocks-drain") && lrps.rollout(key.guid.as_str()).is_some_and(has_canaries) {
         return None;
     }
@@ -119,7 +119,7 @@ fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
 }
 
 /// Whether an instance stays on a cell that is drained or shuts down, unless its node leaves the cluster.
-pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &Actual) -> bool {
+pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     let is_stopping =
         actual.instance().and_then(|it| state.record(it.cell.node)).is_some_and(|node| node.leaving);
     actual.is_pinned()
@@ -128,15 +128,15 @@ pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &Actual) -> bool {
 }
 
 /// The instances of a cell that get another place when the cell is drained.
-pub(crate) fn to_move(lrps: &Lrps, cell: Incarnation) -> impl Iterator<Item = Record<'_>> {
+pub(crate) fn to_move(lrps: &Lrps, cell: Incarnation) -> impl Iterator<Item = KeyedRecord<'_>> {
     lrps.on_cell(cell).filter(|record| is_movable(lrps, record))
 }
 
-pub(super) fn is_movable(lrps: &Lrps, record: &Record<'_>) -> bool {
+pub(super) fn is_movable(lrps: &Lrps, record: &KeyedRecord<'_>) -> bool {
     is_active(record) && !record.actual.is_pinned() && !lrps.is_system(&record.key.guid)
 }
 
-fn is_active(record: &Record<'_>) -> bool {
+fn is_active(record: &KeyedRecord<'_>) -> bool {
     record.presence == Presence::Ordinary && record.actual.stopping().is_none()
 }
 
@@ -147,7 +147,7 @@ fn to_restart(lrps: &Lrps, at: Timestamp) -> impl Iterator<Item = ConvergenceSte
 }
 
 pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent> {
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     // A command without a session may be executed twice. The records of the second time need other epochs.
     let draw = draw ^ u128::from(state.index());
     for step in steps(state, at).take(STEPS_MAX) {
@@ -173,7 +173,7 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
 
 pub(super) fn replace_lost(
     state: &State,
-    draft: &mut Draft,
+    draft: &mut LrpDraft,
     key: &ActualKey,
     presence: Presence,
     draw: u128,
@@ -187,14 +187,14 @@ pub(super) fn replace_lost(
 }
 
 /// Takes an index from its cell. If it runs only once and has done so, its next record says that.
-fn without_second_run(draft: &mut Draft, key: &ActualKey, take: impl FnOnce(&mut Draft)) {
+fn without_second_run(draft: &mut LrpDraft, key: &ActualKey, take: impl FnOnce(&mut LrpDraft)) {
     let done = draft.actual(key, Presence::Ordinary).filter(|actual| {
         let Restarts { count_max, has_run, .. } = Restarts::of(actual);
         count_max == Some(0) && (has_run || actual.is_idle()) && actual.stopping().is_none()
     });
     take(draft);
     if let Some((done, next)) = done.zip(draft.actual(key, Presence::Ordinary))
-        && matches!(next.phase, Phase::Unclaimed { .. })
+        && matches!(next.phase, InstancePhase::Unclaimed { .. })
         && next.version == done.version
         && !Restarts::of(&next).has_run
     {
@@ -209,7 +209,7 @@ fn without_second_run(draft: &mut Draft, key: &ActualKey, take: impl FnOnce(&mut
 /// ends it when the new one cannot be placed. An instance that does not run yet is not kept. During an
 /// update, an index may have an old copy too. If the cell of that copy stays, or if its version is wanted
 /// again, the old copy continues instead.
-pub(super) fn evacuate(draft: &mut Draft, key: &ActualKey, draw: u128) {
+pub(super) fn evacuate(draft: &mut LrpDraft, key: &ActualKey, draw: u128) {
     let actual = draft.actual(key, Presence::Ordinary).expect("an instance on a cell has a record");
     if actual.is_pinned() || draft.lrps.is_system(&key.guid) {
         return draft.stop(key, Presence::Ordinary, StopCause::Killed, draw);
@@ -232,11 +232,11 @@ pub(super) fn evacuate(draft: &mut Draft, key: &ActualKey, draw: u128) {
 /// epochs, so readers replace their copies, even those that the other cluster has changed since. `draw` is
 /// random.
 pub(crate) fn begin_anew(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent> {
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     for before in state.lrps.all_desired() {
         let drawn = ModificationTag::drawn(draw, &before.guid, Purpose::Desired);
         let tag = ModificationTag { index: before.tag.index + RAISED_BY, ..drawn };
-        let after = Arc::new(Desired { tag, ..(**before).clone() });
+        let after = Arc::new(DesiredRecord { tag, ..(**before).clone() });
         draft.record(LrpEvent::DesiredChanged { before: before.clone(), after });
     }
     state.lrps.stranded.keys().for_each(|key| stranded::forget(&mut draft, key));

@@ -1,6 +1,6 @@
 //! Numbers of records, kept up to date so that metrics need not look at every record.
 
-use super::actual::{Phase, Presence};
+use super::actual::{InstancePhase, Presence};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
@@ -19,13 +19,13 @@ pub struct Counts {
 }
 
 impl Counts {
-    pub(super) fn of(&mut self, presence: Presence, phase: &Phase) -> &mut u64 {
+    pub(super) fn of(&mut self, presence: Presence, phase: &InstancePhase) -> &mut u64 {
         match (presence, phase) {
             (Presence::Evacuating, _) => &mut self.evacuating,
-            (Presence::Ordinary, Phase::Unclaimed { .. }) => &mut self.unclaimed,
-            (Presence::Ordinary, Phase::Claimed { .. }) => &mut self.claimed,
-            (Presence::Ordinary, Phase::Running { .. }) => &mut self.running,
-            (Presence::Ordinary, Phase::Crashed) => &mut self.crashed,
+            (Presence::Ordinary, InstancePhase::Unclaimed { .. }) => &mut self.unclaimed,
+            (Presence::Ordinary, InstancePhase::Claimed { .. }) => &mut self.claimed,
+            (Presence::Ordinary, InstancePhase::Running { .. }) => &mut self.running,
+            (Presence::Ordinary, InstancePhase::Crashed) => &mut self.crashed,
         }
     }
 }

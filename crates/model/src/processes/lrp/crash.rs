@@ -4,7 +4,7 @@ use std::{fmt::Display, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::actual::{Actual, Phase};
+use super::actual::{ActualRecord, InstancePhase};
 use crate::time::Timestamp;
 
 /// From this crash in a row on, the restart waits. Earlier ones lead to a restart at once.
@@ -31,7 +31,7 @@ pub struct Restarts {
 }
 
 impl Restarts {
-    pub fn of(actual: &Actual) -> Self {
+    pub fn of(actual: &ActualRecord) -> Self {
         actual.bindings.as_ref().and_then(|bindings| bindings.restarts).unwrap_or_default()
     }
 
@@ -45,8 +45,8 @@ impl Restarts {
         !self.are_quick || count >= QUICK_FAILS_FROM || self.are_used_up(count)
     }
 
-    pub(super) fn phase_after(self, count: u32) -> Phase {
-        if self.are_used_up(count) { Phase::Crashed } else { phase_after(count) }
+    pub(super) fn phase_after(self, count: u32) -> InstancePhase {
+        if self.are_used_up(count) { InstancePhase::Crashed } else { phase_after(count) }
     }
 
     /// The wait after crash number `count`; `None` if there is no restart.
@@ -61,7 +61,7 @@ impl Restarts {
 }
 
 /// The crashes in a row, including one at `at`.
-pub fn count_after(crashed: &Actual, at: Timestamp) -> u32 {
+pub fn count_after(crashed: &ActualRecord, at: Timestamp) -> u32 {
     if mutant!("crash-forgotten-by-any-run") && crashed.is_running() {
         return 1;
     }
@@ -75,11 +75,11 @@ pub fn reason_without_key(node: impl Display, cause: &str) -> String {
     format!("cannot be placed on node {node}: {cause}")
 }
 
-fn phase_after(count: u32) -> Phase {
+fn phase_after(count: u32) -> InstancePhase {
     if mutant!("backoff-off-by-one") && count == WAITS_FROM {
-        return Phase::unclaimed();
+        return InstancePhase::unclaimed();
     }
-    if count < WAITS_FROM { Phase::unclaimed() } else { Phase::Crashed }
+    if count < WAITS_FROM { InstancePhase::unclaimed() } else { InstancePhase::Crashed }
 }
 
 /// The wait after crash number `count`; `None` if there is no restart.
@@ -98,10 +98,14 @@ pub fn wait(count: u32) -> Option<Duration> {
 }
 
 /// `None` if the record has not crashed, or crashed too often.
-pub fn restart_at(actual: &Actual) -> Option<Timestamp> {
+pub fn restart_at(actual: &ActualRecord) -> Option<Timestamp> {
     match actual.phase {
-        Phase::Crashed => Restarts::of(actual).wait(actual.crash_count).map(|wait| actual.since.after(wait)),
-        Phase::Unclaimed { .. } | Phase::Claimed { .. } | Phase::Running { .. } => None,
+        InstancePhase::Crashed => {
+            Restarts::of(actual).wait(actual.crash_count).map(|wait| actual.since.after(wait))
+        }
+        InstancePhase::Unclaimed { .. } | InstancePhase::Claimed { .. } | InstancePhase::Running { .. } => {
+            None
+        }
     }
 }
 
@@ -127,7 +131,7 @@ mod tests {
         ];
         for (count, secs) in cases {
             assert_eq!(wait(count), secs.map(Duration::from_secs), "crash {count}");
-            assert_eq!(phase_after(count) == Phase::Crashed, count >= 3, "crash {count}");
+            assert_eq!(phase_after(count) == InstancePhase::Crashed, count >= 3, "crash {count}");
         }
     }
 }

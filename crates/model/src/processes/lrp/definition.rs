@@ -86,7 +86,7 @@ pub enum RestartPolicy {
 
 /// The part that the owner may change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changeable {
+pub struct MutableFields {
     /// Indices below this number have to run. In a system LRP, it counts the desired indices.
     pub instances: u32,
     /// By name, each a JSON value as compact text. [`super::endpoints`] and [`crate::ingress`] read some.
@@ -129,7 +129,7 @@ impl Definition {
     }
 }
 
-impl Changeable {
+impl MutableFields {
     /// The part of a new LRP before its first manifest changes it.
     pub(super) fn of_new(definition: &Definition) -> Self {
         Self { instances: definition.everywhere.is_none().into(), ..Self::default() }

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use super::{
     actual::{Group, StopCause},
     convert::Convert,
-    definition::{Changeable, Definition, Update},
+    definition::{Definition, MutableFields, Update},
     guid::ProcessGuid,
     tag::ModificationTag,
 };
@@ -22,11 +22,11 @@ pub const INSTANCES_MAX: u32 = 5_000;
 pub const RECORDS_MAX: usize = 2_500_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Desired {
+pub struct DesiredRecord {
     pub guid: ProcessGuid,
     /// The definition of the wanted version.
     pub definition: Arc<Definition>,
-    pub changeable: Changeable,
+    pub changeable: MutableFields,
     /// Each accepted update raises its index.
     pub tag: ModificationTag,
 }
@@ -34,11 +34,11 @@ pub struct Desired {
 /// The part of a desired LRP that is written again at each change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChangeableRow {
-    pub(crate) changeable: Changeable,
+    pub(crate) changeable: MutableFields,
     pub(crate) tag: ModificationTag,
 }
 
-impl Desired {
+impl DesiredRecord {
     pub fn instances(&self) -> u32 {
         self.changeable.instances
     }
@@ -59,7 +59,7 @@ impl Desired {
 
     /// The manifest that would create this LRP as it is now.
     pub fn manifest(&self) -> DesiredLrpCreate {
-        let Changeable { instances, routes, annotation, .. } = &self.changeable;
+        let MutableFields { instances, routes, annotation, .. } = &self.changeable;
         DesiredLrpCreate {
             process_guid: self.guid.to_string(),
             instances: (*instances).into(),

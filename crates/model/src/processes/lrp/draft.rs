@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, InstanceKey, Needs, NetInfo, Phase, Presence, StopCause},
+    actual::{
+        ActualKey, ActualRecord, InstanceKey, InstancePhase, NetInfo, Presence, ResourceNeeds, StopCause,
+    },
     definition::Definition,
     event::LrpEvent,
     guid::ProcessGuid,
@@ -18,14 +20,14 @@ use crate::{
     time::Timestamp,
 };
 
-pub(super) struct Draft {
+pub(super) struct LrpDraft {
     pub(super) lrps: Lrps,
     pub(super) at: Timestamp,
     cluster_version: u32,
     events: Vec<LrpEvent>,
 }
 
-impl Draft {
+impl LrpDraft {
     pub(super) fn new(state: &State, at: Timestamp) -> Self {
         Self { lrps: state.lrps.clone(), at, cluster_version: state.version(), events: vec![] }
     }
@@ -52,7 +54,7 @@ impl Draft {
         self.events.push(event);
     }
 
-    pub(super) fn actual(&self, key: &ActualKey, presence: Presence) -> Option<Arc<Actual>> {
+    pub(super) fn actual(&self, key: &ActualKey, presence: Presence) -> Option<Arc<ActualRecord>> {
         self.lrps.group(key)?.get(presence).cloned()
     }
 
@@ -67,7 +69,7 @@ impl Draft {
     }
 
     /// `before` is the last ordinary record of the index.
-    fn create_if_desired(&mut self, key: &ActualKey, before: Option<&Actual>, draw: u128) {
+    fn create_if_desired(&mut self, key: &ActualKey, before: Option<&ActualRecord>, draw: u128) {
         let is_desired = if self.lrps.is_system(&key.guid) {
             before.is_some_and(|before| before.stopping() != Some(StopCause::Retired))
         } else {
@@ -79,7 +81,7 @@ impl Draft {
     }
 
     /// Creates the ordinary record of an index, which waits for a cell.
-    pub(super) fn create(&mut self, key: &ActualKey, before: Option<&Actual>, draw: u128) {
+    pub(super) fn create(&mut self, key: &ActualKey, before: Option<&ActualRecord>, draw: u128) {
         let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
         let version = rollout::next_version(&self.lrps, desired, before);
         let definition = self.lrps.definition_of(desired, version);
@@ -88,7 +90,7 @@ impl Draft {
         let mut actual = waiting(&definition, version, self.at, tag);
         // The count begins again. The reason stays, so that no deployment takes the next start for a recovery.
         if let Some(crashed) =
-            before.filter(|before| before.phase == Phase::Crashed && before.version == version)
+            before.filter(|before| before.phase == InstancePhase::Crashed && before.version == version)
             && self.allows(versions::V6)
             && self.lrps.rollout(key.guid.as_str()).is_some()
         {
@@ -105,31 +107,32 @@ impl Draft {
     pub(super) fn keep_evacuating(
         &mut self,
         key: &ActualKey,
-        running: &Actual,
+        running: &ActualRecord,
         since: Timestamp,
         draw: u128,
     ) {
         let purpose = Purpose::Record { index: key.index, presence: Presence::Evacuating };
         let tag = ModificationTag::drawn(draw, &key.guid, purpose).next();
-        let actual = Arc::new(Actual { since, tag, ..running.clone() });
+        let actual = Arc::new(ActualRecord { since, tag, ..running.clone() });
         self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Evacuating, actual });
     }
 
     /// Makes a running instance the ordinary record of its index again. Its tag begins at 1 too.
-    pub(super) fn reinstate(&mut self, key: &ActualKey, running: &Actual, draw: u128) {
+    pub(super) fn reinstate(&mut self, key: &ActualKey, running: &ActualRecord, draw: u128) {
         self.remove(key, Presence::Ordinary);
         let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };
         let tag = ModificationTag::drawn(draw, &key.guid, purpose).next();
-        let actual = Arc::new(Actual { tag, ..running.clone() });
+        let actual = Arc::new(ActualRecord { tag, ..running.clone() });
         self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Ordinary, actual });
         stranded::forget(self, key);
     }
 
-    pub(super) fn change(&mut self, key: &ActualKey, change: impl FnOnce(&mut Actual)) {
+    pub(super) fn change(&mut self, key: &ActualKey, change: impl FnOnce(&mut ActualRecord)) {
         let before = self.actual(key, Presence::Ordinary).expect("only a record that exists changes");
-        let mut after = Actual { tag: before.tag.next(), ..(*before).clone() };
+        let mut after = ActualRecord { tag: before.tag.next(), ..(*before).clone() };
         change(&mut after);
-        if !matches!(&after.phase, Phase::Unclaimed { placement_error } if !placement_error.is_empty()) {
+        if !matches!(&after.phase, InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty())
+        {
             after.placement_cause = None;
         }
         if after.instance().is_none() || after.is_idle() {
@@ -148,7 +151,7 @@ impl Draft {
     pub(super) fn unclaim(&mut self, key: &ActualKey) {
         let at = self.at;
         self.change(key, |actual| {
-            actual.phase = Phase::unclaimed();
+            actual.phase = InstancePhase::unclaimed();
             actual.since = at;
         });
     }
@@ -168,7 +171,7 @@ impl Draft {
         let is_proxy =
             key.guid.as_str() == PROXY && self.lrps.is_system(&key.guid) && self.allows(versions::V5);
         self.change(key, |actual| {
-            actual.phase = Phase::Claimed { instance, stopping: None };
+            actual.phase = InstancePhase::Claimed { instance, stopping: None };
             if is_proxy {
                 Arc::make_mut(actual.bindings.get_or_insert_default()).is_proxy = true;
             }
@@ -180,7 +183,7 @@ impl Draft {
     pub(super) fn start(&mut self, key: &ActualKey, instance: InstanceKey, net: &Arc<NetInfo>) {
         let (at, follows_address) = (self.at, self.allows(versions::V6));
         self.change(key, |actual| {
-            actual.phase = Phase::Running { instance, net: net.clone(), stopping: None };
+            actual.phase = InstancePhase::Running { instance, net: net.clone(), stopping: None };
             // The node may have restarted with another address.
             if let Some(attachment) = actual.attachment.as_mut().filter(|_| follows_address) {
                 Arc::make_mut(attachment).cell = net.address.clone();
@@ -248,7 +251,7 @@ impl Draft {
         if self.allows(versions::V4) && self.lrps.rollout(key.guid.as_str()).is_some() {
             let at = self.at;
             self.change(key, |actual| {
-                actual.phase = Phase::Claimed { instance, stopping: Some(cause) };
+                actual.phase = InstancePhase::Claimed { instance, stopping: Some(cause) };
                 actual.since = at;
             });
         }
@@ -256,11 +259,11 @@ impl Draft {
 }
 
 /// The record of an index that waits for its first cell.
-fn waiting(definition: &Definition, version: u32, at: Timestamp, tag: ModificationTag) -> Actual {
-    Actual {
+fn waiting(definition: &Definition, version: u32, at: Timestamp, tag: ModificationTag) -> ActualRecord {
+    ActualRecord {
         domain: definition.domain.clone(),
-        needs: Needs { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb },
-        phase: Phase::unclaimed(),
+        needs: ResourceNeeds { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb },
+        phase: InstancePhase::unclaimed(),
         crash_count: 0,
         crash_reason: "".into(),
         crash_cause: None,

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::{
-    actual::{Actual, ActualKey, Presence, StopCause},
+    actual::{ActualKey, ActualRecord, Presence, StopCause},
     addresses::Attachment,
     cell::Cell,
-    desired::Desired,
+    desired::DesiredRecord,
     guid::ProcessGuid,
     restart::Restart,
     rollout::{Rollout, UpdateNews},
@@ -22,27 +22,27 @@ use crate::{
 /// [`LrpEvent::Adopted`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum LrpEvent {
-    DesiredCreated(Arc<Desired>),
+    DesiredCreated(Arc<DesiredRecord>),
     DesiredChanged {
-        before: Arc<Desired>,
-        after: Arc<Desired>,
+        before: Arc<DesiredRecord>,
+        after: Arc<DesiredRecord>,
     },
-    DesiredRemoved(Arc<Desired>),
+    DesiredRemoved(Arc<DesiredRecord>),
     ActualCreated {
         key: ActualKey,
         presence: Presence,
-        actual: Arc<Actual>,
+        actual: Arc<ActualRecord>,
     },
     ActualChanged {
         key: ActualKey,
         presence: Presence,
-        before: Arc<Actual>,
-        after: Arc<Actual>,
+        before: Arc<ActualRecord>,
+        after: Arc<ActualRecord>,
     },
     ActualRemoved {
         key: ActualKey,
         presence: Presence,
-        actual: Arc<Actual>,
+        actual: Arc<ActualRecord>,
     },
     /// A cell has to stop an instance.
     StopAsked {
@@ -104,7 +104,7 @@ pub enum LrpEvent {
     /// An instance is stranded with this record, or no longer. Since version 6.
     Stranded {
         key: ActualKey,
-        now: Option<Arc<Actual>>,
+        now: Option<Arc<ActualRecord>>,
     },
     /// The cell of an ordinary record has prepared this version. Since version 6.
     Prepared {

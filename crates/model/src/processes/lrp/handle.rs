@@ -9,9 +9,9 @@ use super::{
     command::{Desire, LrpCommand, UpdateDesired},
     consequences, convergence,
     definition::Definition,
-    desired::{DESIRED_MAX, Desired, INSTANCES_MAX, RECORDS_MAX},
+    desired::{DESIRED_MAX, DesiredRecord, INSTANCES_MAX, RECORDS_MAX},
     domain,
-    draft::Draft,
+    draft::LrpDraft,
     event::LrpEvent,
     guid::ProcessGuid,
     network, placement, report, restart, rollout, stranded,
@@ -24,14 +24,14 @@ use crate::{
     time::Timestamp,
 };
 
-pub(super) type Decision = Result<Vec<LrpEvent>, Rejection>;
+pub(super) type LrpDecision = Result<Vec<LrpEvent>, Rejection>;
 
-pub(crate) fn handle(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
+pub(crate) fn handle(state: &State, at: Timestamp, command: &LrpCommand) -> LrpDecision {
     let events = consequences::after(state, at, decide(state, at, command)?);
     Ok(stranded::after(state, at, command, events))
 }
 
-fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
+fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> LrpDecision {
     match command {
         LrpCommand::Desire(desire) => self::desire(state, at, desire),
         LrpCommand::Update(update) => self::update(state, at, update),
@@ -46,11 +46,15 @@ fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
         LrpCommand::Place(place) => placement::place(state, at, place),
         LrpCommand::Attach { key, instance, attach } => addresses::attach(state, key, *instance, attach),
         LrpCommand::Running { key, instance, net } => report::running(state, at, key, *instance, net),
-        LrpCommand::Crashed { key, instance, reason, draw, cause } => {
-            report::crashed(state, at, report::End { key, instance: *instance, draw: *draw }, reason, *cause)
-        }
+        LrpCommand::Crashed { key, instance, reason, draw, cause } => report::crashed(
+            state,
+            at,
+            report::EndedInstance { key, instance: *instance, draw: *draw },
+            reason,
+            *cause,
+        ),
         LrpCommand::Stopped { key, instance, draw } => {
-            report::stopped(state, at, report::End { key, instance: *instance, draw: *draw })
+            report::stopped(state, at, report::EndedInstance { key, instance: *instance, draw: *draw })
         }
         LrpCommand::Healed { key, instance, crash_count, reason } => {
             report::healed(state, at, (key, *instance), *crash_count, reason)
@@ -101,7 +105,7 @@ pub(crate) fn expire_domains(state: &State, at: Timestamp) -> Vec<LrpEvent> {
     events
 }
 
-fn desire(state: &State, at: Timestamp, desire: &Desire) -> Decision {
+fn desire(state: &State, at: Timestamp, desire: &Desire) -> LrpDecision {
     let Desire { guid, changeable, draw, .. } = desire;
     if state.lrps.desired(guid.as_str()).is_some() {
         return Err(Rejection::LrpExists { guid: guid.clone() });
@@ -112,7 +116,7 @@ fn desire(state: &State, at: Timestamp, desire: &Desire) -> Decision {
 }
 
 /// Adds a desired LRP that does not exist. The caller creates its records.
-pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<Draft, Rejection> {
+pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<LrpDraft, Rejection> {
     let Desire { guid, definition, changeable, draw } = desire;
     if state.lrps.desired.len() >= DESIRED_MAX {
         return Err(too_many("desired LRPs", DESIRED_MAX as u64));
@@ -122,8 +126,8 @@ pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<Draft
     }
     check_instances(state, guid, definition, 0, changeable.instances)?;
     check_definition(state, guid, definition, changeable.instances)?;
-    let mut draft = Draft::new(state, at);
-    draft.record(LrpEvent::DesiredCreated(Arc::new(Desired {
+    let mut draft = LrpDraft::new(state, at);
+    draft.record(LrpEvent::DesiredCreated(Arc::new(DesiredRecord {
         guid: guid.clone(),
         definition: definition.clone(),
         changeable: changeable.clone(),
@@ -132,7 +136,7 @@ pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<Draft
     Ok(draft)
 }
 
-fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> Decision {
+fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> LrpDecision {
     let UpdateDesired { guid, update, draw, if_tag } = update;
     let before = find(state, guid, *if_tag)?;
     let after = Arc::new(before.updated(update));
@@ -141,14 +145,14 @@ fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> Decision {
     if has > had {
         check_single(guid, &after.definition, has)?;
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     draft.record(LrpEvent::DesiredChanged { before: before.clone(), after });
     scale(&mut draft, guid, had, has, *draw);
     Ok(draft.into_events())
 }
 
 /// Creates or retires indices after the number of instances has changed.
-pub(super) fn scale(draft: &mut Draft, guid: &ProcessGuid, had: u32, has: u32, draw: u128) {
+pub(super) fn scale(draft: &mut LrpDraft, guid: &ProcessGuid, had: u32, has: u32, draw: u128) {
     if draft.lrps.is_system(guid) {
         return;
     }
@@ -162,9 +166,9 @@ pub(super) fn scale(draft: &mut Draft, guid: &ProcessGuid, had: u32, has: u32, d
     }
 }
 
-fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<ModificationTag>) -> Decision {
+fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<ModificationTag>) -> LrpDecision {
     let desired = find(state, guid, if_tag)?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     let mut groups = state.lrps.groups_of(guid);
     sometimes!(
         "an LRP is removed while an index evacuates",
@@ -177,7 +181,7 @@ fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<Modif
 }
 
 /// Retires every index from `first` on. None of them is desired, so no new record needs an epoch.
-fn retire_from(draft: &mut Draft, first: ActualKey) {
+fn retire_from(draft: &mut LrpDraft, first: ActualKey) {
     for (key, _) in draft.lrps.clone().stranded_of(&first.guid).filter(|(key, _)| key.index >= first.index) {
         stranded::forget(draft, key);
     }
@@ -190,11 +194,11 @@ fn retire_from(draft: &mut Draft, first: ActualKey) {
 }
 
 /// Stops the ordinary instance of an index. An evacuating one ends when the next one runs.
-fn kill(state: &State, at: Timestamp, key: &ActualKey, draw: u128) -> Decision {
+fn kill(state: &State, at: Timestamp, key: &ActualKey, draw: u128) -> LrpDecision {
     if state.lrps.group(key).is_none() {
         return Err(Rejection::NoSuchIndex { guid: key.guid.clone(), index: key.index });
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     stranded::forget(&mut draft, key);
     draft.stop(key, Presence::Ordinary, StopCause::Killed, draw);
     Ok(draft.into_events())
@@ -204,7 +208,7 @@ fn find<'a>(
     state: &'a State,
     guid: &ProcessGuid,
     if_tag: Option<ModificationTag>,
-) -> Result<&'a Arc<Desired>, Rejection> {
+) -> Result<&'a Arc<DesiredRecord>, Rejection> {
     let found = state.lrps.desired(guid.as_str());
     let desired = found.ok_or_else(|| Rejection::NoSuchLrp { guid: guid.clone() })?;
     if mutant!("lrp-tag-ignored") {

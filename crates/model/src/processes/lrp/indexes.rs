@@ -7,14 +7,14 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::{
-    actual::{Actual, ActualKey, Phase, Presence},
-    cell::{Cell, Used},
+    actual::{ActualKey, ActualRecord, InstancePhase, Presence},
+    cell::{Cell, UsedResources},
     counts::Counts,
     crash,
-    desired::Desired,
+    desired::DesiredRecord,
     guid::{Guid, ProcessGuid},
     restart::Restart,
-    rollout::Progress,
+    rollout::RolloutCounts,
 };
 use crate::{
     ids::{Incarnation, NodeId},
@@ -27,7 +27,7 @@ use crate::{
 pub(super) struct Indexes {
     pub(super) by_cell: OrdSet<(Incarnation, ActualKey, Presence)>,
     /// The resources that the records of a cell take; absent without records.
-    pub(super) used: OrdMap<Incarnation, Used>,
+    pub(super) used: OrdMap<Incarnation, UsedResources>,
     /// Indices that were in no auction yet, oldest first.
     pub(super) waiting: OrdSet<(Timestamp, ActualKey)>,
     /// Indices that found no cell, oldest first.
@@ -37,7 +37,7 @@ pub(super) struct Indexes {
     /// The number of ordinary records that do not run, by LRP; absent if there are none.
     pub(super) down: OrdMap<ProcessGuid, u32>,
     /// The indexes of each LRP that is being updated.
-    pub(super) updates: OrdMap<ProcessGuid, Progress>,
+    pub(super) updates: OrdMap<ProcessGuid, RolloutCounts>,
     pub(super) counts: Counts,
     /// The records on a cell that have bindings.
     pub(super) bound: OrdSet<(NodeId, ActualKey, Presence)>,
@@ -60,8 +60,8 @@ pub(super) struct Indexes {
 }
 
 impl Indexes {
-    pub(super) fn add_desired(&mut self, desired: &Desired) {
-        let Desired { guid, definition, .. } = desired;
+    pub(super) fn add_desired(&mut self, desired: &DesiredRecord) {
+        let DesiredRecord { guid, definition, .. } = desired;
         self.counts.desired_instances += u64::from(desired.instances());
         self.hosts.add(desired);
         if desired.is_system() {
@@ -73,8 +73,8 @@ impl Indexes {
         self.mounts.extend(definition.sandbox.volume_names().map(|name| (name.clone(), guid.clone())));
     }
 
-    pub(super) fn remove_desired(&mut self, desired: &Desired) {
-        let Desired { guid, definition, .. } = desired;
+    pub(super) fn remove_desired(&mut self, desired: &DesiredRecord) {
+        let DesiredRecord { guid, definition, .. } = desired;
         self.counts.desired_instances -= u64::from(desired.instances());
         self.hosts.remove(desired);
         if desired.is_system() {
@@ -88,7 +88,7 @@ impl Indexes {
         }
     }
 
-    pub(super) fn add(&mut self, key: &ActualKey, presence: Presence, actual: &Actual) {
+    pub(super) fn add(&mut self, key: &ActualKey, presence: Presence, actual: &ActualRecord) {
         *self.counts.of(presence, &actual.phase) += 1;
         self.addresses.extend(actual.attachment.as_ref().map(|attachment| (attachment.address, presence)));
         if let Some(instance) = actual.instance() {
@@ -106,7 +106,7 @@ impl Indexes {
         }
     }
 
-    pub(super) fn remove(&mut self, key: &ActualKey, presence: Presence, actual: &Actual) {
+    pub(super) fn remove(&mut self, key: &ActualKey, presence: Presence, actual: &ActualRecord) {
         *self.counts.of(presence, &actual.phase) -= 1;
         if let Some(attachment) = &actual.attachment {
             self.addresses.remove(&(attachment.address, presence));
@@ -147,10 +147,10 @@ impl Indexes {
     pub(super) fn note_stranded(
         &mut self,
         key: &ActualKey,
-        before: Option<&Arc<Actual>>,
-        now: Option<&Arc<Actual>>,
+        before: Option<&Arc<ActualRecord>>,
+        now: Option<&Arc<ActualRecord>>,
     ) {
-        let entry = |actual: &Arc<Actual>| Some((actual.instance()?.cell.node, key.clone()));
+        let entry = |actual: &Arc<ActualRecord>| Some((actual.instance()?.cell.node, key.clone()));
         if let Some(before) = before.and_then(entry) {
             self.stranded.remove(&before);
         }
@@ -173,18 +173,18 @@ impl Indexes {
     }
 
     /// The set that holds a record, and the time under which it does.
-    fn by_time(&mut self, actual: &Actual) -> Option<(&mut OrdSet<(Timestamp, ActualKey)>, Timestamp)> {
+    fn by_time(&mut self, actual: &ActualRecord) -> Option<(&mut OrdSet<(Timestamp, ActualKey)>, Timestamp)> {
         match &actual.phase {
-            Phase::Unclaimed { placement_error } if placement_error.is_empty() => {
+            InstancePhase::Unclaimed { placement_error } if placement_error.is_empty() => {
                 Some((&mut self.waiting, actual.since))
             }
-            Phase::Unclaimed { .. } => Some((&mut self.unplaced, actual.since)),
-            Phase::Crashed => crash::restart_at(actual).map(|at| (&mut self.restarts, at)),
-            Phase::Claimed { .. } | Phase::Running { .. } => None,
+            InstancePhase::Unclaimed { .. } => Some((&mut self.unplaced, actual.since)),
+            InstancePhase::Crashed => crash::restart_at(actual).map(|at| (&mut self.restarts, at)),
+            InstancePhase::Claimed { .. } | InstancePhase::Running { .. } => None,
         }
     }
 }
 
-fn is_down(presence: Presence, actual: &Actual) -> bool {
+fn is_down(presence: Presence, actual: &ActualRecord) -> bool {
     presence == Presence::Ordinary && !actual.is_running()
 }

@@ -9,11 +9,11 @@ use std::{
 use imbl::OrdMap;
 
 use super::{
-    actual::{Actual, ActualKey, ActualRow, Group, InstanceKey, Presence},
-    cell::{Cell, Used},
+    actual::{ActualKey, ActualRecord, ActualRow, Group, InstanceKey, Presence},
+    cell::{Cell, UsedResources},
     counts::Counts,
     definition::Definition,
-    desired::Desired,
+    desired::DesiredRecord,
     domain::Domains,
     event::LrpEvent,
     guid::{Guid, ProcessGuid},
@@ -24,7 +24,7 @@ use super::{
     },
     publish::Publish,
     restart::Restart,
-    rollout::{Progress, Rollout},
+    rollout::{Rollout, RolloutCounts},
     version::{self, LrpVersion, Program},
 };
 use crate::{
@@ -37,7 +37,7 @@ use crate::{
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Lrps {
-    pub(super) desired: OrdMap<ProcessGuid, Arc<Desired>>,
+    pub(super) desired: OrdMap<ProcessGuid, Arc<DesiredRecord>>,
     pub(super) actual: OrdMap<ActualKey, Group>,
     pub domains: Domains,
     pub(super) cells: OrdMap<NodeId, Arc<Cell>>,
@@ -46,7 +46,7 @@ pub struct Lrps {
     /// The last restart of each node that kept instances or tasks.
     pub(super) restarts: OrdMap<NodeId, Restart>,
     /// The last records of [stranded](super::stranded) instances.
-    pub(super) stranded: OrdMap<ActualKey, Arc<Actual>>,
+    pub(super) stranded: OrdMap<ActualKey, Arc<ActualRecord>>,
     pub(super) indexes: Indexes,
     /// Definitions whose second row is still to come; empty outside a load.
     pub(super) loading: BTreeMap<ProcessGuid, Definition>,
@@ -54,14 +54,14 @@ pub struct Lrps {
 
 /// A record with its key.
 #[derive(Debug, Clone, Copy)]
-pub struct Record<'a> {
+pub struct KeyedRecord<'a> {
     pub key: &'a ActualKey,
     pub presence: Presence,
-    pub actual: &'a Arc<Actual>,
+    pub actual: &'a Arc<ActualRecord>,
 }
 
 impl Lrps {
-    pub fn desired(&self, guid: &str) -> Option<&Arc<Desired>> {
+    pub fn desired(&self, guid: &str) -> Option<&Arc<DesiredRecord>> {
         self.desired.get(guid)
     }
 
@@ -74,18 +74,18 @@ impl Lrps {
     }
 
     /// Ordered by guid.
-    pub fn all_desired(&self) -> impl Iterator<Item = &Arc<Desired>> {
+    pub fn all_desired(&self) -> impl Iterator<Item = &Arc<DesiredRecord>> {
         self.desired.values()
     }
 
     /// The desired LRPs after this guid, which need not be a legal one; without it all of them.
-    pub fn desired_after(&self, after: Option<&str>) -> impl Iterator<Item = &Arc<Desired>> {
+    pub fn desired_after(&self, after: Option<&str>) -> impl Iterator<Item = &Arc<DesiredRecord>> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.desired.range::<_, str>((from, Bound::Unbounded)).map(|(_, desired)| desired)
     }
 
     /// As [`Lrps::desired_after`], but only those of which an ordinary instance does not run.
-    pub fn down_after(&self, after: Option<&str>) -> impl Iterator<Item = &Arc<Desired>> {
+    pub fn down_after(&self, after: Option<&str>) -> impl Iterator<Item = &Arc<DesiredRecord>> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let guids = self.indexes.down.range::<_, str>((from, Bound::Unbounded));
         guids.filter_map(|(guid, _)| self.desired.get(guid))
@@ -129,19 +129,19 @@ impl Lrps {
     }
 
     /// The records on a cell, ordered by guid and index: its instances, which run or have to stop.
-    pub fn on_cell(&self, cell: Incarnation) -> impl Iterator<Item = Record<'_>> {
+    pub fn on_cell(&self, cell: Incarnation) -> impl Iterator<Item = KeyedRecord<'_>> {
         self.indexes.on_cell(cell).filter_map(|(_, key, presence)| self.record(key, *presence))
     }
 
     /// The records with bindings on any incarnation of a node, ordered by guid and index.
-    pub fn bound_to(&self, node: NodeId) -> impl Iterator<Item = Record<'_>> {
+    pub fn bound_to(&self, node: NodeId) -> impl Iterator<Item = KeyedRecord<'_>> {
         let from = (node, ActualKey::new(&Guid::lowest(), 0), Presence::Ordinary);
         let bound = self.indexes.bound.range(from..).take_while(move |(on, ..)| *on == node);
         bound.filter_map(|(_, key, presence)| self.record(key, *presence))
     }
 
     /// The pinned instances of a node. A drain leaves them where they are.
-    pub fn pinned_to(&self, node: NodeId) -> impl Iterator<Item = Record<'_>> {
+    pub fn pinned_to(&self, node: NodeId) -> impl Iterator<Item = KeyedRecord<'_>> {
         self.bound_to(node).filter(|record| record.actual.is_pinned())
     }
 
@@ -162,14 +162,14 @@ impl Lrps {
 
     /// The indices that wait for a cell, oldest first: those that were in no auction yet, then those that
     /// found no cell before `failed_before`.
-    pub fn unclaimed(&self, failed_before: Timestamp) -> impl Iterator<Item = Record<'_>> {
+    pub fn unclaimed(&self, failed_before: Timestamp) -> impl Iterator<Item = KeyedRecord<'_>> {
         let again = self.indexes.unplaced.iter().take_while(move |(since, _)| *since < failed_before);
         let keys = self.indexes.waiting.iter().chain(again).map(|(_, key)| key);
         keys.filter_map(|key| self.record(key, Presence::Ordinary))
     }
 
     /// The indices that found no cell, oldest first.
-    pub fn unplaced(&self) -> impl Iterator<Item = Record<'_>> {
+    pub fn unplaced(&self) -> impl Iterator<Item = KeyedRecord<'_>> {
         self.indexes.unplaced.iter().filter_map(|(_, key)| self.record(key, Presence::Ordinary))
     }
 
@@ -179,7 +179,7 @@ impl Lrps {
     }
 
     /// The resources that instances take of a cell, without those of tasks.
-    pub fn used(&self, cell: Incarnation) -> Used {
+    pub fn used(&self, cell: Incarnation) -> UsedResources {
         self.indexes.used.get(&cell).copied().unwrap_or_default()
     }
 
@@ -200,7 +200,7 @@ impl Lrps {
 
     /// Whether the instance of a record still counts, so that only its cell can end it. A pinned one also
     /// counts while its cell is silent, because no other cell could take its place.
-    pub(super) fn is_hosted(&self, actual: &Actual) -> bool {
+    pub(super) fn is_hosted(&self, actual: &ActualRecord) -> bool {
         let Some(InstanceKey { cell, .. }) = actual.instance() else { return false };
         let stays =
             actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence()) && !mutant!("pinned-replaced");
@@ -253,7 +253,7 @@ impl Lrps {
     }
 
     /// The definition of a version, for its records.
-    pub(crate) fn definition_of(&self, desired: &Desired, version: u32) -> Arc<Definition> {
+    pub(crate) fn definition_of(&self, desired: &DesiredRecord, version: u32) -> Arc<Definition> {
         let program = self.program(&desired.guid, version);
         program.map_or_else(|| desired.definition.clone(), |program| program.definition)
     }
@@ -268,7 +268,7 @@ impl Lrps {
     }
 
     /// The records of the desired indexes of an LRP, in order.
-    pub fn desired_groups(&self, desired: &Desired) -> impl Iterator<Item = (&ActualKey, &Group)> {
+    pub fn desired_groups(&self, desired: &DesiredRecord) -> impl Iterator<Item = (&ActualKey, &Group)> {
         self.groups_of(&desired.guid).filter(move |(key, group)| desired.wants(key.index, Some(*group)))
     }
 
@@ -297,9 +297,9 @@ impl Lrps {
         indexes.len()
     }
 
-    pub(super) fn record<'a>(&'a self, key: &'a ActualKey, presence: Presence) -> Option<Record<'a>> {
+    pub(super) fn record<'a>(&'a self, key: &'a ActualKey, presence: Presence) -> Option<KeyedRecord<'a>> {
         let actual = self.actual.get(key)?.get(presence)?;
-        Some(Record { key, presence, actual })
+        Some(KeyedRecord { key, presence, actual })
     }
 
     pub(crate) fn evolve(&mut self, event: &LrpEvent, sink: &mut RowSink) {
@@ -333,8 +333,10 @@ impl Lrps {
             }
             LrpEvent::Attached { key, attachment } => {
                 let record = self.record(key, Presence::Ordinary).expect("only an instance gets an address");
-                let attached =
-                    Actual { attachment: Some(attachment.clone()), ..Actual::clone(record.actual) };
+                let attached = ActualRecord {
+                    attachment: Some(attachment.clone()),
+                    ..ActualRecord::clone(record.actual)
+                };
                 self.set_actual(key, Presence::Ordinary, Some(&Arc::new(attached)), sink);
             }
             LrpEvent::DomainFresh { domain, until } => {
@@ -369,7 +371,8 @@ impl Lrps {
             LrpEvent::Prepared { key, version } => {
                 let record =
                     self.record(key, Presence::Ordinary).expect("only the cell of an instance prepares");
-                let prepared = Actual { prepared: Some(*version), ..Actual::clone(record.actual) };
+                let prepared =
+                    ActualRecord { prepared: Some(*version), ..ActualRecord::clone(record.actual) };
                 self.set_actual(key, Presence::Ordinary, Some(&Arc::new(prepared)), sink);
             }
             LrpEvent::Updated(_) | LrpEvent::CrashedAgain { .. } => {}
@@ -388,7 +391,7 @@ impl Lrps {
         }
     }
 
-    fn set_desired(&mut self, guid: &Guid, now: Option<&Arc<Desired>>, sink: Option<&mut RowSink>) {
+    fn set_desired(&mut self, guid: &Guid, now: Option<&Arc<DesiredRecord>>, sink: Option<&mut RowSink>) {
         let before = match now {
             Some(desired) => self.desired.insert(guid.clone(), desired.clone()),
             None => self.desired.remove(guid),
@@ -400,14 +403,14 @@ impl Lrps {
             self.indexes.add_desired(now);
         }
         let Some(sink) = sink else { return };
-        let definition = |desired: &Arc<Desired>| desired.definition.clone();
+        let definition = |desired: &Arc<DesiredRecord>| desired.definition.clone();
         let (old, new) = (before.as_ref().map(definition), now.map(definition));
         // The definition may be large, so it is encoded again only when an update has replaced it.
         let is_same = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| Arc::ptr_eq(old, new));
         if !is_same {
             sink.replace(&definition_key(guid), old.as_deref(), new.as_deref());
         }
-        let row = |desired: &Arc<Desired>| desired.row();
+        let row = |desired: &Arc<DesiredRecord>| desired.row();
         sink.replace(&changeable_key(guid), before.as_ref().map(row).as_ref(), now.map(row).as_ref());
     }
 
@@ -415,12 +418,12 @@ impl Lrps {
         &mut self,
         key: &ActualKey,
         presence: Presence,
-        now: Option<&Arc<Actual>>,
+        now: Option<&Arc<ActualRecord>>,
         sink: Option<&mut RowSink>,
     ) {
         let is_updated = self.indexes.updates.contains_key(&key.guid);
         if is_updated {
-            self.index_in_update(key, Progress::remove);
+            self.index_in_update(key, RolloutCounts::remove);
         }
         let group = self.actual.entry(key.clone()).or_default();
         let before = std::mem::replace(group.slot(presence), now.cloned());
@@ -428,7 +431,7 @@ impl Lrps {
             self.actual.remove(key);
         }
         if is_updated {
-            self.index_in_update(key, Progress::add);
+            self.index_in_update(key, RolloutCounts::add);
         }
         if let Some(before) = &before {
             self.indexes.remove(key, presence, before);
@@ -446,7 +449,7 @@ impl Lrps {
         }
     }
 
-    fn set_stranded(&mut self, key: &ActualKey, now: Option<&Arc<Actual>>, sink: Option<&mut RowSink>) {
+    fn set_stranded(&mut self, key: &ActualKey, now: Option<&Arc<ActualRecord>>, sink: Option<&mut RowSink>) {
         let before = set(&mut self.stranded, key.clone(), now.cloned());
         self.indexes.note_stranded(key, before.as_ref(), now);
         if let Some(sink) = sink {
@@ -477,14 +480,14 @@ impl Lrps {
     fn index_update(&mut self, guid: &ProcessGuid) {
         let active = self.rollouts.get(guid).filter(|rollout| rollout.is_active());
         let wanted = active.map(|rollout| rollout.wanted);
-        if self.indexes.updates.get(guid).map(Progress::wanted) == wanted {
+        if self.indexes.updates.get(guid).map(RolloutCounts::wanted) == wanted {
             return;
         }
-        let progress = wanted.map(|wanted| Progress::of(wanted, self.groups_of(guid)));
+        let progress = wanted.map(|wanted| RolloutCounts::of(wanted, self.groups_of(guid)));
         set(&mut self.indexes.updates, guid.clone(), progress);
     }
 
-    fn index_in_update(&mut self, key: &ActualKey, change: impl FnOnce(&mut Progress, u32, &Group)) {
+    fn index_in_update(&mut self, key: &ActualKey, change: impl FnOnce(&mut RolloutCounts, u32, &Group)) {
         let progress = self.indexes.updates.get_mut(&key.guid);
         if let (Some(progress), Some(group)) = (progress, self.actual.get(key)) {
             change(progress, key.index, group);
@@ -499,7 +502,7 @@ impl Lrps {
             group.records().for_each(|(presence, actual)| indexes.add(key, presence, actual));
         }
         for (guid, rollout) in self.rollouts.iter().filter(|(_, rollout)| rollout.is_active()) {
-            let progress = Progress::of(rollout.wanted, self.groups_of(guid));
+            let progress = RolloutCounts::of(rollout.wanted, self.groups_of(guid));
             indexes.updates.insert(guid.clone(), progress);
         }
         for cell in indexes.used.clone().keys() {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, ActualRow, Presence},
-    desired::{ChangeableRow, Desired},
+    actual::{ActualKey, ActualRecord, ActualRow, Presence},
+    desired::{ChangeableRow, DesiredRecord},
     guid::Guid,
 };
 use crate::{
@@ -60,7 +60,7 @@ impl Lrps {
                     self.loading.remove(&guid).ok_or_else(|| contradiction(&guid, "no definition"))?;
                 let ChangeableRow { changeable, tag } = rows::decode(key, value)?;
                 let desired =
-                    Desired { guid: guid.clone(), definition: Arc::new(definition), changeable, tag };
+                    DesiredRecord { guid: guid.clone(), definition: Arc::new(definition), changeable, tag };
                 self.desired.insert(guid, Arc::new(desired));
             }
             Some(Table::ActualLrp) => {
@@ -73,7 +73,7 @@ impl Lrps {
                 };
                 parts.end()?;
                 let group = self.actual.entry(ActualKey { guid, index }).or_default();
-                let row: ActualRow<Actual> = rows::decode_form(key, value)?;
+                let row: ActualRow<ActualRecord> = rows::decode_form(key, value)?;
                 *group.slot(presence) = Some(Arc::new(row.into()));
             }
             Some(Table::Domain) => {
@@ -98,7 +98,7 @@ impl Lrps {
             Some(Table::StrandedLrp) => {
                 let (guid, index) = (guid(key, &mut parts)?, parts.u32()?);
                 parts.end()?;
-                let row: ActualRow<Actual> = rows::decode_form(key, value)?;
+                let row: ActualRow<ActualRecord> = rows::decode_form(key, value)?;
                 self.stranded.insert(ActualKey { guid, index }, Arc::new(row.into()));
             }
             Some(Table::Restart) => {

@@ -72,7 +72,7 @@ pub(crate) use self::{
 };
 pub use self::{
     counts::Counts,
-    live::{Lrps, Record},
+    live::{KeyedRecord, Lrps},
     report::REASON_BYTES_MAX,
     summary::Summary,
 };

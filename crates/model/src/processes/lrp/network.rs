@@ -10,10 +10,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, Door, Group, Phase},
+    actual::{ActualKey, ActualRecord, Group, InstancePhase, TunnelPort},
     addresses,
     definition::Definition,
-    desired::Desired,
+    desired::DesiredRecord,
     guid::{Guid, ProcessGuid},
     sandbox::Sandbox,
 };
@@ -36,7 +36,7 @@ pub type Members = BTreeMap<Arc<str>, Vec<Peer>>;
 pub struct Peer {
     /// The address of its cell.
     pub address: Arc<str>,
-    pub door: Door,
+    pub door: TunnelPort,
     /// `None` for an instance without an [address](addresses). It is a peer only while it serves.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub host: Option<Arc<Host>>,
@@ -201,7 +201,7 @@ fn last_resorts<'a>(lrps: &'a Lrps, network: &'a str, guid: &'a ProcessGuid) -> 
     })
 }
 
-fn peer(lrps: &Lrps, network: &str, key: &ActualKey, actual: &Actual, is_chosen: bool) -> Option<Peer> {
+fn peer(lrps: &Lrps, network: &str, key: &ActualKey, actual: &ActualRecord, is_chosen: bool) -> Option<Peer> {
     let program = lrps.program(&key.guid, actual.version).filter(|_| actual.stopping().is_none())?;
     let sandbox = &program.definition.sandbox;
     sandbox.networks().find(|(name, _)| *name == network)?;
@@ -222,14 +222,14 @@ fn peer(lrps: &Lrps, network: &str, key: &ActualKey, actual: &Actual, is_chosen:
             };
             Some(Peer { address: attachment.cell.clone(), door: attachment.door, host: Some(Arc::new(host)) })
         }
-        (None, Phase::Running { net, .. }) if is_serving => {
+        (None, InstancePhase::Running { net, .. }) if is_serving => {
             Some(Peer { address: net.address.clone(), door: net.door?, host: None })
         }
         (None, _) => None,
     }
 }
 
-fn desired_in<'a>(lrps: &'a Lrps, network: &'a str) -> impl Iterator<Item = &'a Arc<Desired>> {
+fn desired_in<'a>(lrps: &'a Lrps, network: &'a str) -> impl Iterator<Item = &'a Arc<DesiredRecord>> {
     let from = lrps.indexes.networks.range((Arc::from(network), Guid::lowest())..);
     from.take_while(move |(name, _)| **name == *network).filter_map(|(_, guid)| lrps.desired.get(guid))
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, Phase, Presence},
+    actual::{ActualKey, ActualRecord, InstancePhase, Presence},
     command::{AuctionResults, PLACED_MAX, Placement},
     convergence,
-    draft::Draft,
-    handle::Decision,
-    live::Record,
+    draft::LrpDraft,
+    handle::LrpDecision,
+    live::KeyedRecord,
     tag::ModificationTag,
 };
 use crate::{
@@ -24,12 +24,12 @@ use crate::{
 
 /// Leaves out indices that have changed since the auction, and those that no longer fit. The next auction
 /// takes them.
-pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Decision {
+pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> LrpDecision {
     check_count(place.placements.len() + place.failures.len())?;
     for failure in &place.failures {
         check_size("the error of a placement", &failure.error, ERROR_BYTES_MAX)?;
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     for placement in &place.placements {
         let Some(actual) = seen(&draft, &placement.key, placement.tag) else {
             sometimes!("a placement comes too late for its index");
@@ -47,7 +47,7 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Dec
         if seen(&draft, &failure.key, failure.tag).is_some() && !failure.error.is_empty() {
             sometimes!("an index finds no cell");
             draft.change(&failure.key, |actual| {
-                actual.phase = Phase::Unclaimed { placement_error: failure.error.clone() };
+                actual.phase = InstancePhase::Unclaimed { placement_error: failure.error.clone() };
                 actual.placement_cause.clone_from(&failure.cause);
                 actual.since = at;
             });
@@ -58,7 +58,7 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Dec
 
 /// After an undrain, an index may return to the cell of its evacuating copy. If they share data, the new instance
 /// waits for the end of that copy, which therefore cannot wait for the new one.
-fn make_way(draft: &mut Draft, placement: &Placement, new: &Actual) {
+fn make_way(draft: &mut LrpDraft, placement: &Placement, new: &ActualRecord) {
     let Some(copy) = draft.actual(&placement.key, Presence::Evacuating) else { return };
     let shares_data = new.bindings.iter().chain(&copy.bindings).any(|bindings| bindings.has_local_data())
         || !copy.volumes().is_empty();
@@ -71,9 +71,9 @@ fn make_way(draft: &mut Draft, placement: &Placement, new: &Actual) {
 }
 
 /// Evacuates running instances to the cells that a [rebalance](crate::placement::auction::rebalance()) has chosen.
-pub(super) fn rebalance(state: &State, at: Timestamp, moves: &[Placement], draw: u128) -> Decision {
+pub(super) fn rebalance(state: &State, at: Timestamp, moves: &[Placement], draw: u128) -> LrpDecision {
     check_count(moves.len())?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     for Placement { key, tag, instance } in moves {
         let Some(actual) = draft.actual(key, Presence::Ordinary).filter(|actual| actual.tag == *tag) else {
             continue;
@@ -92,7 +92,7 @@ pub(super) fn rebalance(state: &State, at: Timestamp, moves: &[Placement], draw:
 impl Lrps {
     /// Whether an index has one healthy instance that another cell could run, and no update is replacing it.
     pub(crate) fn may_rebalance(&self, key: &ActualKey) -> bool {
-        let is_steady = |record: Record<'_>| {
+        let is_steady = |record: KeyedRecord<'_>| {
             let has_data = record.actual.bindings.as_ref().is_some_and(|bindings| bindings.has_local_data());
             !has_data
                 && record.actual.is_running()
@@ -116,9 +116,9 @@ fn check_count(count: usize) -> Result<(), Rejection> {
 }
 
 /// The record of a waiting index, unless it has changed since the auction.
-fn seen(draft: &Draft, key: &ActualKey, tag: ModificationTag) -> Option<Arc<Actual>> {
+fn seen(draft: &LrpDraft, key: &ActualKey, tag: ModificationTag) -> Option<Arc<ActualRecord>> {
     let actual = draft.actual(key, Presence::Ordinary)?;
-    let waits = matches!(actual.phase, Phase::Unclaimed { .. });
+    let waits = matches!(actual.phase, InstancePhase::Unclaimed { .. });
     if mutant!("stale-placement-accepted") {
         return waits.then_some(actual);
     }
@@ -126,7 +126,7 @@ fn seen(draft: &Draft, key: &ActualKey, tag: ModificationTag) -> Option<Arc<Actu
 }
 
 /// Whether a cell takes new work and has room for an instance.
-fn fits(state: &State, draft: &Draft, cell: Incarnation, actual: &Actual) -> bool {
+fn fits(state: &State, draft: &LrpDraft, cell: Incarnation, actual: &ActualRecord) -> bool {
     let Some(host) = draft.lrps.cell_of(cell).filter(|host| host.is_available()) else { return false };
     if mutant!("place-not-checked") {
         return true;
@@ -137,7 +137,13 @@ fn fits(state: &State, draft: &Draft, cell: Incarnation, actual: &Actual) -> boo
 }
 
 /// Whether the constraints of an instance allow a cell. Labels and volumes may have changed since the auction.
-fn is_allowed(state: &State, draft: &Draft, key: &ActualKey, cell: Incarnation, actual: &Actual) -> bool {
+fn is_allowed(
+    state: &State,
+    draft: &LrpDraft,
+    key: &ActualKey,
+    cell: Incarnation,
+    actual: &ActualRecord,
+) -> bool {
     let Some(desired) = draft.lrps.desired(key.guid.as_str()) else { return false };
     let definition = draft.lrps.definition_of(desired, actual.version);
     let constraints = Constraints::of_instance(state, key, &definition);

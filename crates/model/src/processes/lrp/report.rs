@@ -6,11 +6,11 @@ use std::sync::Arc;
 use capstan_types::cluster::CrashCause;
 
 use super::{
-    actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence, StopCause},
+    actual::{ActualKey, ActualRecord, InstanceKey, InstancePhase, NetInfo, Presence, StopCause},
     crash,
-    draft::Draft,
+    draft::LrpDraft,
     event::LrpEvent,
-    handle::Decision,
+    handle::LrpDecision,
     rollout, stranded,
 };
 use crate::{
@@ -26,7 +26,7 @@ use crate::{
 pub const REASON_BYTES_MAX: usize = 10_240;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct End<'a> {
+pub(super) struct EndedInstance<'a> {
     pub(super) key: &'a ActualKey,
     pub(super) instance: InstanceKey,
     pub(super) draw: u128,
@@ -39,16 +39,16 @@ pub(super) fn running(
     key: &ActualKey,
     instance: InstanceKey,
     net: &Arc<NetInfo>,
-) -> Decision {
+) -> LrpDecision {
     let (presence, actual) = find(state, key, instance)?;
     let is_known = match &actual.phase {
-        Phase::Running { net: known, .. } => known == net,
-        Phase::Claimed { .. } | Phase::Unclaimed { .. } | Phase::Crashed => false,
+        InstancePhase::Running { net: known, .. } => known == net,
+        InstancePhase::Claimed { .. } | InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => false,
     };
     if presence == Presence::Evacuating || is_known || actual.stopping().is_some() {
         return Ok(vec![]);
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     draft.start(key, instance, net);
     Ok(draft.into_events())
 }
@@ -58,10 +58,10 @@ pub(super) fn running(
 pub(super) fn crashed(
     state: &State,
     at: Timestamp,
-    end: End<'_>,
+    end: EndedInstance<'_>,
     reason: &Arc<str>,
     cause: Option<CrashCause>,
-) -> Decision {
+) -> LrpDecision {
     if find_stranded(state, end.key, end.instance).is_some() {
         return stopped(state, at, end);
     }
@@ -74,7 +74,7 @@ pub(super) fn crashed(
     check_size("the reason of a crash", reason, REASON_BYTES_MAX)?;
     let count = crash::count_after(actual, at);
     sometimes!("an instance waits after a crash", count >= crash::WAITS_FROM);
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     if count == actual.crash_count && state.allows(versions::V5) {
         draft.record(LrpEvent::CrashedAgain { key: end.key.clone(), reason: reason.clone(), at });
     }
@@ -88,8 +88,8 @@ pub(super) fn crashed(
     Ok(draft.into_events())
 }
 
-pub(super) fn stopped(state: &State, at: Timestamp, end: End<'_>) -> Decision {
-    let mut draft = Draft::new(state, at);
+pub(super) fn stopped(state: &State, at: Timestamp, end: EndedInstance<'_>) -> LrpDecision {
+    let mut draft = LrpDraft::new(state, at);
     if find_stranded(state, end.key, end.instance).is_some() {
         stranded::forget(&mut draft, end.key);
         return Ok(draft.into_events());
@@ -109,16 +109,17 @@ pub(super) fn healed(
     (key, instance): (&ActualKey, InstanceKey),
     count: u32,
     reason: &Arc<str>,
-) -> Decision {
+) -> LrpDecision {
     check_size("the reason of a crash", reason, REASON_BYTES_MAX)?;
-    let is_news = |actual: &Actual| count >= crash::count_after(actual, at) && actual.stopping().is_none();
-    let counted = |actual: &Actual| Actual {
+    let is_news =
+        |actual: &ActualRecord| count >= crash::count_after(actual, at) && actual.stopping().is_none();
+    let counted = |actual: &ActualRecord| ActualRecord {
         crash_count: count,
         crash_reason: reason.clone(),
         since: at,
         ..actual.clone()
     };
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     if let Some(actual) = find_stranded(state, key, instance).filter(|actual| is_news(actual)) {
         draft.record(LrpEvent::Stranded { key: key.clone(), now: Some(Arc::new(counted(actual))) });
     } else if let (Presence::Ordinary, actual) = find(state, key, instance)?
@@ -132,7 +133,11 @@ pub(super) fn healed(
     Ok(draft.into_events())
 }
 
-fn find_stranded<'a>(state: &'a State, key: &ActualKey, instance: InstanceKey) -> Option<&'a Arc<Actual>> {
+fn find_stranded<'a>(
+    state: &'a State,
+    key: &ActualKey,
+    instance: InstanceKey,
+) -> Option<&'a Arc<ActualRecord>> {
     state.lrps.stranded(key).filter(|actual| actual.instance() == Some(instance))
 }
 
@@ -140,7 +145,7 @@ pub(super) fn find<'a>(
     state: &'a State,
     key: &ActualKey,
     instance: InstanceKey,
-) -> Result<(Presence, &'a Actual), Rejection> {
+) -> Result<(Presence, &'a ActualRecord), Rejection> {
     let group = state.lrps.group(key);
     if mutant!("stale-instance-accepted")
         && let Some(group) = group.filter(|group| group.presence_of(instance).is_none())

@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Lrps,
-    actual::Needs,
-    cell::{self, Announcement, Cell, Used},
+    actual::ResourceNeeds,
+    cell::{self, Announcement, Cell, UsedResources},
     command::LrpCommand,
     event::LrpEvent,
-    handle::Decision,
-    live::Record,
+    handle::LrpDecision,
+    live::KeyedRecord,
     stranded,
 };
 use crate::{
@@ -89,7 +89,7 @@ pub(super) fn next_due(lrps: &Lrps) -> Option<Timestamp> {
 
 /// Decides on `CellAway`. An incarnation without a cell changes nothing, and neither does a silent cell
 /// without pinned instances: other cells get its instances already.
-pub(super) fn away(state: &State, at: Timestamp, incarnation: Incarnation) -> Decision {
+pub(super) fn away(state: &State, at: Timestamp, incarnation: Incarnation) -> LrpDecision {
     let present = present_cell(&state.lrps, incarnation.node);
     let Some(cell) = present.filter(|cell| cell.incarnation == incarnation) else {
         sometimes!("a silent cell announces a restart", state.lrps.cell_of(incarnation).is_some());
@@ -151,10 +151,10 @@ pub(super) fn announce_kept(
     at: Timestamp,
     announcement: &Announcement,
     kept: &[u128],
-) -> Decision {
+) -> LrpDecision {
     let mut events = cell::announce(state, announcement)?;
     let incarnation = announcement.incarnation;
-    let Some(Returned { instances, tasks, lost }) = Returned::new(state, announcement, kept) else {
+    let Some(ReturnedWork { instances, tasks, lost }) = ReturnedWork::new(state, announcement, kept) else {
         sometimes!(
             "a node returns after its instances were replaced",
             !events.is_empty() && !kept.is_empty()
@@ -164,7 +164,7 @@ pub(super) fn announce_kept(
     sometimes!("a node restarts and keeps an instance", !instances.is_empty());
     sometimes!("a node restarts and keeps a task", !tasks.is_empty());
     let kept = count(instances.len() + tasks.len());
-    events.extend(instances.into_iter().map(|Record { key, presence, .. }| LrpEvent::Adopted {
+    events.extend(instances.into_iter().map(|KeyedRecord { key, presence, .. }| LrpEvent::Adopted {
         key: key.clone(),
         presence,
         cell: incarnation,
@@ -178,21 +178,21 @@ pub(super) fn announce_kept(
 pub(crate) fn adopted_tasks(state: &State, command: &LrpCommand) -> Vec<TaskEvent> {
     let LrpCommand::AnnounceKept { announcement, kept } = command else { return vec![] };
     let cell = announcement.incarnation;
-    let tasks = Returned::new(state, announcement, kept).into_iter().flat_map(|returned| returned.tasks);
+    let tasks = ReturnedWork::new(state, announcement, kept).into_iter().flat_map(|returned| returned.tasks);
     tasks.map(|task| TaskEvent::Adopted { guid: task.guid.clone(), cell }).collect()
 }
 
 /// The work of a cell whose node has restarted.
-struct Returned<'a> {
+struct ReturnedWork<'a> {
     /// The instances that continue.
-    instances: Vec<Record<'a>>,
+    instances: Vec<KeyedRecord<'a>>,
     /// The tasks that continue.
     tasks: Vec<&'a Arc<Task>>,
     /// The number of instances and tasks that do not continue.
     lost: u32,
 }
 
-impl<'a> Returned<'a> {
+impl<'a> ReturnedWork<'a> {
     /// The guardian has `kept` these guids. The cell may have less room than before. `None` if the cluster
     /// does not wait for this announcement.
     fn new(state: &'a State, announcement: &Announcement, kept: &[u128]) -> Option<Self> {
@@ -202,8 +202,8 @@ impl<'a> Returned<'a> {
             Restart::Away { .. } | Restart::Over { .. } => return None,
         };
         let kept: BTreeSet<u128> = kept.iter().copied().collect();
-        let mut used = Used::default();
-        let mut continues = |is_kept: bool, needs: Needs| {
+        let mut used = UsedResources::default();
+        let mut continues = |is_kept: bool, needs: ResourceNeeds| {
             let mut with_it = used;
             with_it.take(needs);
             let fits = with_it.is_within(announcement.capacity);

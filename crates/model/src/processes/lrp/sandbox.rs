@@ -51,14 +51,14 @@ pub struct Network {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
-    pub source: Source,
+    pub source: MountOrigin,
     /// Absolute in a container, and relative to the working directory of a host process. It has no `..`.
     pub path: Arc<str>,
     pub read_only: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Source {
+pub enum MountOrigin {
     Volume(VolumeName),
     /// An absolute path without `..`. The cell checks it against its setting `cell.folders`.
     Host(Arc<str>),
@@ -110,8 +110,8 @@ impl Sandbox {
     /// The volumes that it mounts, without paths of the host.
     pub fn volume_names(&self) -> impl Iterator<Item = &VolumeName> {
         self.volumes.iter().filter_map(|mount| match &mount.source {
-            Source::Volume(name) => Some(name),
-            Source::Host(_) => None,
+            MountOrigin::Volume(name) => Some(name),
+            MountOrigin::Host(_) => None,
         })
     }
 
@@ -151,7 +151,8 @@ both_ways! {
 
 impl Convert<Mount> for wire::Mount {
     fn convert(&self) -> Mount {
-        let source = self.name.parse().map_or_else(|_| Source::Host(self.host.convert()), Source::Volume);
+        let source =
+            self.name.parse().map_or_else(|_| MountOrigin::Host(self.host.convert()), MountOrigin::Volume);
         Mount { source, path: self.path.convert(), read_only: self.read_only }
     }
 }
@@ -159,8 +160,8 @@ impl Convert<Mount> for wire::Mount {
 impl Convert<wire::Mount> for Mount {
     fn convert(&self) -> wire::Mount {
         let (name, host) = match &self.source {
-            Source::Volume(name) => (name.to_string(), String::new()),
-            Source::Host(path) => (String::new(), path.to_string()),
+            MountOrigin::Volume(name) => (name.to_string(), String::new()),
+            MountOrigin::Host(path) => (String::new(), path.to_string()),
         };
         wire::Mount { name, host, path: self.path.convert(), read_only: self.read_only }
     }

@@ -7,12 +7,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Lrps, Record,
-    actual::{Actual, ActualKey, InstanceKey, Phase, Presence},
+    KeyedRecord, Lrps,
+    actual::{ActualKey, ActualRecord, InstanceKey, InstancePhase, Presence},
     cell::Cell,
     command::LrpCommand,
     consequences, convergence,
-    draft::Draft,
+    draft::LrpDraft,
     event::LrpEvent,
     guid::ProcessGuid,
     system,
@@ -25,24 +25,27 @@ use crate::{
 
 impl Lrps {
     /// The last record of an index's stranded instance.
-    pub fn stranded(&self, key: &ActualKey) -> Option<&Arc<Actual>> {
+    pub fn stranded(&self, key: &ActualKey) -> Option<&Arc<ActualRecord>> {
         self.stranded.get(key)
     }
 
     /// Ordered by index.
-    pub(super) fn stranded_of(&self, guid: &ProcessGuid) -> impl Iterator<Item = (&ActualKey, &Arc<Actual>)> {
+    pub(super) fn stranded_of(
+        &self,
+        guid: &ProcessGuid,
+    ) -> impl Iterator<Item = (&ActualKey, &Arc<ActualRecord>)> {
         self.stranded.range(ActualKey::new(guid, 0)..=ActualKey::new(guid, u32::MAX))
     }
 
     /// Those of all incarnations of a node.
-    pub(crate) fn stranded_on(&self, node: NodeId) -> impl Iterator<Item = Record<'_>> {
+    pub(crate) fn stranded_on(&self, node: NodeId) -> impl Iterator<Item = KeyedRecord<'_>> {
         let from = self.indexes.stranded.range((node, ActualKey::new(&ProcessGuid::lowest(), 0))..);
         let keys = from.take_while(move |(on, _)| *on == node);
-        keys.map(|(_, key)| Record { key, presence: Presence::Ordinary, actual: &self.stranded[key] })
+        keys.map(|(_, key)| KeyedRecord { key, presence: Presence::Ordinary, actual: &self.stranded[key] })
     }
 
     /// The stranded instances of an LRP, unless another one serves.
-    pub fn last_resorts(&self, guid: &ProcessGuid) -> impl Iterator<Item = (&ActualKey, &Arc<Actual>)> {
+    pub fn last_resorts(&self, guid: &ProcessGuid) -> impl Iterator<Item = (&ActualKey, &Arc<ActualRecord>)> {
         let mut records = self.groups_of(guid).flat_map(|(_, group)| group.records());
         let are_needed = self.stranded_of(guid).next().is_some()
             && (!records.any(|(_, actual)| actual.is_serving()) || mutant!("stranded-always-listed"));
@@ -50,13 +53,13 @@ impl Lrps {
     }
 
     /// Whether a record has the address in its networks that this stranded instance has too.
-    pub(super) fn is_address_taken(&self, stranded: &Actual) -> bool {
+    pub(super) fn is_address_taken(&self, stranded: &ActualRecord) -> bool {
         stranded.attachment.as_ref().is_some_and(|attachment| self.has_address(attachment.address))
     }
 }
 
 /// Keeps a record aside that is about to be removed, because its cell is silent or gone.
-pub(super) fn keep(state: &State, draft: &mut Draft, key: &ActualKey, presence: Presence) {
+pub(super) fn keep(state: &State, draft: &mut LrpDraft, key: &ActualKey, presence: Presence) {
     let lrps = &draft.lrps;
     let Some(actual) = draft.actual(key, presence).filter(|actual| actual.is_serving()) else { return };
     let Some(InstanceKey { cell, .. }) = actual.instance() else { return };
@@ -71,7 +74,7 @@ pub(super) fn keep(state: &State, draft: &mut Draft, key: &ActualKey, presence: 
 }
 
 /// Gives up the stranded instance of an index, if it has one. Its cell stops it.
-pub(super) fn forget(draft: &mut Draft, key: &ActualKey) {
+pub(super) fn forget(draft: &mut LrpDraft, key: &ActualKey) {
     if draft.lrps.stranded.contains_key(key) {
         draft.record(LrpEvent::Stranded { key: key.clone(), now: None });
     }
@@ -98,12 +101,12 @@ pub(super) fn after(
         }
         _ => return events,
     };
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     events.into_iter().for_each(|event| draft.record(event));
     let Some(cell) = draft.lrps.cell_of(me).filter(|cell| !cell.silent).cloned() else {
         return draft.into_events();
     };
-    let still_runs = |actual: &Actual| {
+    let still_runs = |actual: &ActualRecord| {
         actual.instance().is_some_and(|it| it.cell == me || kept.contains(&it.instance_guid))
     };
     for (key, actual) in take_all(state, &mut draft, me, still_runs) {
@@ -118,20 +121,21 @@ pub(super) fn after(
 /// Removes and returns the stranded instances of a node, and those that convergence would strand next.
 fn take_all(
     state: &State,
-    draft: &mut Draft,
+    draft: &mut LrpDraft,
     me: Incarnation,
-    still_runs: impl Fn(&Actual) -> bool,
-) -> Vec<(ActualKey, Arc<Actual>)> {
+    still_runs: impl Fn(&ActualRecord) -> bool,
+) -> Vec<(ActualKey, Arc<ActualRecord>)> {
     let lrps = draft.lrps.clone();
     let earlier = lrps.closed_cells().filter(|cell| cell.node == me.node && *cell != me);
     let lost = earlier.flat_map(|cell| lrps.on_cell(cell));
     let mut all = Vec::new();
-    for Record { key, presence, actual } in lost.filter(|it| it.actual.is_serving() && still_runs(it.actual))
+    for KeyedRecord { key, presence, actual } in
+        lost.filter(|it| it.actual.is_serving() && still_runs(it.actual))
     {
         convergence::replace_lost(state, draft, key, presence, !actual.tag.epoch);
         all.push((key.clone(), actual.clone()));
     }
-    for Record { key, actual, .. } in lrps.stranded_on(me.node) {
+    for KeyedRecord { key, actual, .. } in lrps.stranded_on(me.node) {
         forget(draft, key);
         all.push((key.clone(), actual.clone()));
     }
@@ -139,7 +143,7 @@ fn take_all(
 }
 
 /// Gives an instance its record back. If its replacement is on its way, it serves as an evacuating copy until then.
-fn restore(state: &State, draft: &mut Draft, cell: &Cell, key: &ActualKey, actual: &Actual) {
+fn restore(state: &State, draft: &mut LrpDraft, cell: &Cell, key: &ActualKey, actual: &ActualRecord) {
     let mut used = draft.lrps.used(cell.incarnation);
     state.tasks.on_node(cell.incarnation.node).for_each(|task| used.take(task.definition.needs()));
     used.take(actual.needs);
@@ -147,7 +151,7 @@ fn restore(state: &State, draft: &mut Draft, cell: &Cell, key: &ActualKey, actua
         return;
     }
     system::readmit_proxy(state, draft, key, actual);
-    let is_open = |next: &Arc<Actual>| {
+    let is_open = |next: &Arc<ActualRecord>| {
         next.version == actual.version && next.stopping().is_none() && !next.is_running()
     };
     let Some(next) = draft.actual(key, Presence::Ordinary).filter(is_open) else { return };
@@ -157,7 +161,7 @@ fn restore(state: &State, draft: &mut Draft, cell: &Cell, key: &ActualKey, actua
         (actual.adopted_by(cell.incarnation), !draft.lrps.is_address_taken(actual));
     // Its replacement usually gets the same address. Callers still reach it by the name of its LRP.
     actual.attachment.take_if(|_| !has_address);
-    if matches!(next.phase, Phase::Claimed { .. }) {
+    if matches!(next.phase, InstancePhase::Claimed { .. }) {
         if !actual.has_data_or_pin() {
             draft.keep_evacuating(key, &actual, actual.since, draw);
         }

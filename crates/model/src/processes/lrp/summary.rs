@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::{
     Lrps,
-    actual::{Actual, Phase},
+    actual::{ActualRecord, InstancePhase},
     crash,
-    desired::Desired,
-    live::Record,
+    desired::DesiredRecord,
+    live::KeyedRecord,
 };
 use crate::time::Timestamp;
 
@@ -24,12 +24,12 @@ pub struct Summary<'a> {
     pub unplaced: u32,
     /// The instance with the worst problem. An instance without a cell is worse than one that crashes, and
     /// both are worse than one that takes too long to start.
-    pub problem: Option<Record<'a>>,
+    pub problem: Option<KeyedRecord<'a>>,
 }
 
 impl Lrps {
     /// Counts the desired instances of an LRP. `at` is the present log time.
-    pub fn summary(&self, desired: &Desired, at: Timestamp) -> Summary<'_> {
+    pub fn summary(&self, desired: &DesiredRecord, at: Timestamp) -> Summary<'_> {
         let wanted = desired.instances();
         if !self.indexes.down.contains_key(&desired.guid) {
             // Each desired index has an ordinary record.
@@ -41,18 +41,18 @@ impl Lrps {
         let (mut crashed, mut unplaced) = (None, None);
         for (key, group) in self.desired_groups(desired) {
             let Some((presence, actual)) = group.resolved(None) else { continue };
-            let record = Record { key, presence, actual };
+            let record = KeyedRecord { key, presence, actual };
             match &actual.phase {
-                Phase::Running { .. } => summary.running += 1,
-                Phase::Crashed => {
+                InstancePhase::Running { .. } => summary.running += 1,
+                InstancePhase::Crashed => {
                     summary.crashed += 1;
                     crashed.get_or_insert(record);
                 }
-                Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+                InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
                     summary.unplaced += 1;
                     unplaced.get_or_insert(record);
                 }
-                Phase::Unclaimed { .. } | Phase::Claimed { .. } => {
+                InstancePhase::Unclaimed { .. } | InstancePhase::Claimed { .. } => {
                     if is_late(actual, at, starts_within) {
                         late.get_or_insert(record);
                     }
@@ -64,7 +64,7 @@ impl Lrps {
 }
 
 /// Whether a start takes too long, or follows so many crashes that another crash is likely.
-fn is_late(actual: &Actual, at: Timestamp, starts_within: Duration) -> bool {
+fn is_late(actual: &ActualRecord, at: Timestamp, starts_within: Duration) -> bool {
     actual.crash_count >= crash::WAITS_FROM
         || crash::Restarts::of(actual).are_used_up(actual.crash_count)
         || at.since(actual.since) > starts_within

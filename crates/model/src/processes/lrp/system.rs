@@ -1,16 +1,16 @@
 //! System LRPs, which have `everywhere`: one instance on each matching cell.
 //!
 //! The index of an instance is the id of its node. An index is desired from the entry that creates its record to
-//! the one that retires it, and [`Desired::instances`] counts these indexes. Updates, crashes and restarts follow
+//! the one that retires it, and [`DesiredRecord::instances`] counts these indexes. Updates, crashes and restarts follow
 //! the rules of all LRPs. The selector of the target version applies to the instances of all versions.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    actual::{Actual, ActualKey, Presence, StopCause},
+    actual::{ActualKey, ActualRecord, Presence, StopCause},
     definition::Update,
-    desired::Desired,
-    draft::Draft,
+    desired::DesiredRecord,
+    draft::LrpDraft,
     event::LrpEvent,
     guid::ProcessGuid,
     rollout, stranded,
@@ -23,7 +23,7 @@ pub const SYSTEM_LRPS_MAX: usize = 100;
 /// Creates and retires the indexes of a system LRP on these nodes, as their cells require.
 pub(super) fn follow(
     state: &State,
-    draft: &mut Draft,
+    draft: &mut LrpDraft,
     guid: &ProcessGuid,
     nodes: impl Iterator<Item = NodeId>,
 ) {
@@ -52,7 +52,7 @@ pub(super) fn follow(
 
 /// Follows a new LRP or selector on all cells. A new LRP counts the records of an earlier one with its guid,
 /// which may still be stopping.
-pub(super) fn follow_all(state: &State, draft: &mut Draft, guid: &ProcessGuid) {
+pub(super) fn follow_all(state: &State, draft: &mut LrpDraft, guid: &ProcessGuid) {
     let Some(desired) = draft.lrps.desired(guid.as_str()).cloned() else { return };
     let indexes: Vec<u32> = draft.lrps.desired_groups(&desired).map(|(key, _)| key.index).collect();
     if indexes.len() != desired.instances() as usize {
@@ -65,7 +65,7 @@ pub(super) fn follow_all(state: &State, draft: &mut Draft, guid: &ProcessGuid) {
 
 /// Whether the cell of an index needs its instance. A drained cell keeps one that it has, until convergence stops
 /// it. A silent cell keeps only a proxy.
-fn belongs(state: &State, draft: &Draft, desired: &Desired, key: &ActualKey) -> bool {
+fn belongs(state: &State, draft: &LrpDraft, desired: &DesiredRecord, key: &ActualKey) -> bool {
     let node = NodeId(key.index.into());
     let has_proxy = || {
         let hosted = draft.actual(key, Presence::Ordinary).filter(|actual| draft.lrps.is_hosted(actual));
@@ -80,7 +80,7 @@ fn belongs(state: &State, draft: &Draft, desired: &Desired, key: &ActualKey) -> 
 }
 
 /// Gives a drained cell the index of its stranded proxy back. The caller reinstates the instance.
-pub(super) fn readmit_proxy(state: &State, draft: &mut Draft, key: &ActualKey, stranded: &Actual) {
+pub(super) fn readmit_proxy(state: &State, draft: &mut LrpDraft, key: &ActualKey, stranded: &ActualRecord) {
     let (node, Some(desired)) = (NodeId(key.index.into()), draft.lrps.desired(key.guid.as_str()).cloned())
     else {
         return;
@@ -96,7 +96,7 @@ pub(super) fn readmit_proxy(state: &State, draft: &mut Draft, key: &ActualKey, s
     }
 }
 
-fn retire(state: &State, draft: &mut Draft, key: &ActualKey) {
+fn retire(state: &State, draft: &mut LrpDraft, key: &ActualKey) {
     let (presence, cause) = (Presence::Ordinary, StopCause::Retired);
     // During an update, the old copy may be the only one that serves.
     stranded::keep(state, draft, key, Presence::Evacuating);
@@ -114,7 +114,7 @@ fn retire(state: &State, draft: &mut Draft, key: &ActualKey) {
     draft.stop(key, Presence::Evacuating, cause, 0);
 }
 
-fn recount(draft: &mut Draft, before: Arc<Desired>, instances: usize) {
+fn recount(draft: &mut LrpDraft, before: Arc<DesiredRecord>, instances: usize) {
     let instances = Some(u32::try_from(instances).expect("each index is a different u32"));
     let after = Arc::new(before.updated(&Update { instances, ..Update::default() }));
     draft.record(LrpEvent::DesiredChanged { before, after });

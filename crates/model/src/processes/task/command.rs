@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{definition::TaskDefinition, live::Outcome};
+use super::{definition::TaskDefinition, live::TaskResult};
 use crate::{
     ids::Incarnation,
     machine::{encoding::added, versions},
@@ -23,7 +23,7 @@ pub enum TaskCommand {
         guid: Guid,
         /// The incarnation that received the task.
         cell: Incarnation,
-        outcome: Outcome,
+        outcome: TaskResult,
         /// Tells the task from a later one with the same guid. Set from [`versions::V4`] on.
         #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
         created_at: Option<Timestamp>,

@@ -9,8 +9,8 @@ use imbl::OrdSet;
 
 use super::{
     Task,
-    handle::Draft,
-    live::{Phase, TaskEvent},
+    handle::TaskDraft,
+    live::{TaskEvent, TaskPhase},
 };
 use crate::{machine::state::State, processes::lrp::guid::Guid, time::Timestamp};
 
@@ -74,14 +74,14 @@ fn due<'a>(
 
 /// Ends all running tasks, whose cells belong to another cluster.
 pub(crate) fn fail_running(state: &State, at: Timestamp) -> Vec<TaskEvent> {
-    let mut draft = Draft::new(state, at);
-    let running = state.tasks.iter().filter(|task| matches!(task.phase, Phase::Running { .. }));
+    let mut draft = TaskDraft::new(state, at);
+    let running = state.tasks.iter().filter(|task| matches!(task.phase, TaskPhase::Running { .. }));
     running.for_each(|task| draft.fail(task, &CELL_LOST.into()));
     draft.into_events()
 }
 
 pub(super) fn converge(state: &State, at: Timestamp) -> Vec<TaskEvent> {
-    let mut draft = Draft::new(state, at);
+    let mut draft = TaskDraft::new(state, at);
     for step in steps(state, at).take(STEPS_MAX) {
         match step {
             TaskConvergenceStep::Lost(task) => {
@@ -93,7 +93,7 @@ pub(super) fn converge(state: &State, at: Timestamp) -> Vec<TaskEvent> {
             TaskConvergenceStep::CallAgain(task) => {
                 sometimes!("a callback is due again");
                 let completed = task.completed().expect("it is being resolved").clone();
-                draft.change(&task, Phase::Completed(completed));
+                draft.change(&task, TaskPhase::Completed(completed));
             }
         }
     }

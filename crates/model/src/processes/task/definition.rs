@@ -11,7 +11,7 @@ use crate::{
     machine::encoding::added,
     processes::lrp::{
         action::{Action, EnvVar},
-        actual::Needs,
+        actual::ResourceNeeds,
         bindings::Bindings,
         convert::{Convert, both_ways},
         egress::EgressRule,
@@ -71,8 +71,8 @@ both_ways! {
 
 impl TaskDefinition {
     /// The resources that the task takes of a cell.
-    pub fn needs(&self) -> Needs {
-        Needs { memory_mb: self.memory_mb, disk_mb: self.disk_mb }
+    pub fn needs(&self) -> ResourceNeeds {
+        ResourceNeeds { memory_mb: self.memory_mb, disk_mb: self.disk_mb }
     }
 
     pub fn bindings(&self) -> Option<Arc<Bindings>> {

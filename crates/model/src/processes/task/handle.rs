@@ -6,7 +6,7 @@ use super::{
     Tasks,
     command::{DesireTask, PlaceTasks, TaskCommand},
     convergence,
-    live::{Completed, Outcome, Phase, Task, TaskEvent},
+    live::{Task, TaskCompletion, TaskEvent, TaskPhase, TaskResult},
 };
 use crate::{
     ids::Incarnation,
@@ -60,7 +60,7 @@ fn desire(state: &State, at: Timestamp, desire: &DesireTask) -> Decision {
         definition: definition.clone(),
         created_at: at,
         updated_at: at,
-        phase: Phase::Pending,
+        phase: TaskPhase::Pending,
     }))])
 }
 
@@ -71,7 +71,7 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
         let what = "placements and failures in one command".to_owned();
         return Err(Rejection::TooMany { what, count_max: PLACED_MAX as u64 });
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = TaskDraft::new(state, at);
     for placement in &place.placements {
         let Some(task) = draft.seen(&placement.guid, placement.updated_at) else { continue };
         let available = state.lrps.cell_of(placement.cell).filter(|cell| cell.is_available());
@@ -81,7 +81,7 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
             used.is_within(cell.capacity)
         });
         if fits && Constraints::of_task(state, &task.definition).still_allow(state, placement.cell.node) {
-            draft.change(&task, Phase::Running { cell: placement.cell });
+            draft.change(&task, TaskPhase::Running { cell: placement.cell });
         }
     }
     for failure in &place.failures {
@@ -93,8 +93,8 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
     Ok(draft.into_events())
 }
 
-fn runs_on(phase: &Phase, cell: Incarnation) -> bool {
-    let Phase::Running { cell: on } = phase else { return false };
+fn runs_on(phase: &TaskPhase, cell: Incarnation) -> bool {
+    let TaskPhase::Running { cell: on } = phase else { return false };
     if mutant!("stale-task-report-accepted") {
         return true;
     }
@@ -106,7 +106,7 @@ fn ended(
     at: Timestamp,
     (guid, created_at): (&Guid, Option<Timestamp>),
     cell: Incarnation,
-    outcome: &Outcome,
+    outcome: &TaskResult,
 ) -> Decision {
     let task = state.tasks.get(guid.as_str()).filter(|task| runs_on(&task.phase, cell));
     let task = task.filter(|task| created_at.is_none_or(|created_at| created_at == task.created_at));
@@ -114,7 +114,7 @@ fn ended(
     let task = task.ok_or_else(|| Rejection::StaleTask { guid: guid.clone() })?;
     check_size("the result of a task", &outcome.result, RESULT_BYTES_MAX)?;
     check_size("the failure of a task", &outcome.failure_reason, REASON_BYTES_MAX)?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = TaskDraft::new(state, at);
     draft.complete(task, outcome.clone());
     Ok(draft.into_events())
 }
@@ -126,7 +126,7 @@ fn cancel(state: &State, at: Timestamp, guid: &Guid) -> Decision {
         return Err(Rejection::TaskOver { guid: guid.clone() });
     }
     sometimes!("a task is cancelled while a cell does it", task.cell().is_some());
-    let mut draft = Draft::new(state, at);
+    let mut draft = TaskDraft::new(state, at);
     draft.fail(task, &CANCELLED.into());
     Ok(draft.into_events())
 }
@@ -134,8 +134,8 @@ fn cancel(state: &State, at: Timestamp, guid: &Guid) -> Decision {
 fn delete(state: &State, guid: &Guid) -> Decision {
     let task = find(state, guid)?;
     match task.phase {
-        Phase::Completed(_) => Ok(vec![TaskEvent::Removed(task.clone())]),
-        Phase::Pending | Phase::Running { .. } | Phase::Resolving(_) => {
+        TaskPhase::Completed(_) => Ok(vec![TaskEvent::Removed(task.clone())]),
+        TaskPhase::Pending | TaskPhase::Running { .. } | TaskPhase::Resolving(_) => {
             Err(Rejection::TaskNotDeletable { guid: guid.clone() })
         }
     }
@@ -143,19 +143,19 @@ fn delete(state: &State, guid: &Guid) -> Decision {
 
 fn resolving(state: &State, at: Timestamp, guid: &Guid) -> Decision {
     let task = find(state, guid)?;
-    let Phase::Completed(completed) = &task.phase else {
+    let TaskPhase::Completed(completed) = &task.phase else {
         return Err(Rejection::StaleTask { guid: guid.clone() });
     };
-    let mut draft = Draft::new(state, at);
-    draft.change(task, Phase::Resolving(completed.clone()));
+    let mut draft = TaskDraft::new(state, at);
+    draft.change(task, TaskPhase::Resolving(completed.clone()));
     Ok(draft.into_events())
 }
 
 fn resolved(state: &State, guid: &Guid) -> Decision {
     let task = find(state, guid)?;
     match task.phase {
-        Phase::Resolving(_) => Ok(vec![TaskEvent::Removed(task.clone())]),
-        Phase::Pending | Phase::Running { .. } | Phase::Completed(_) => {
+        TaskPhase::Resolving(_) => Ok(vec![TaskEvent::Removed(task.clone())]),
+        TaskPhase::Pending | TaskPhase::Running { .. } | TaskPhase::Completed(_) => {
             Err(Rejection::StaleTask { guid: guid.clone() })
         }
     }
@@ -166,13 +166,13 @@ fn find<'a>(state: &'a State, guid: &Guid) -> Result<&'a Arc<Task>, Rejection> {
 }
 
 /// Collects the events of one command, and applies them to a copy of the tasks.
-pub(super) struct Draft {
+pub(super) struct TaskDraft {
     pub(super) tasks: Tasks,
     at: Timestamp,
     events: Vec<TaskEvent>,
 }
 
-impl Draft {
+impl TaskDraft {
     pub(super) fn new(state: &State, at: Timestamp) -> Self {
         Self { tasks: state.tasks.clone(), at, events: vec![] }
     }
@@ -184,10 +184,10 @@ impl Draft {
     /// A waiting task, unless it has changed since the auction.
     fn seen(&self, guid: &Guid, updated_at: Timestamp) -> Option<Arc<Task>> {
         let task = self.tasks.get(guid.as_str())?;
-        (task.phase == Phase::Pending && task.updated_at == updated_at).then(|| task.clone())
+        (task.phase == TaskPhase::Pending && task.updated_at == updated_at).then(|| task.clone())
     }
 
-    pub(super) fn change(&mut self, before: &Arc<Task>, phase: Phase) {
+    pub(super) fn change(&mut self, before: &Arc<Task>, phase: TaskPhase) {
         let after = Arc::new(Task { phase, updated_at: self.at, ..(**before).clone() });
         self.record(TaskEvent::Changed { before: before.clone(), after });
     }
@@ -197,12 +197,12 @@ impl Draft {
     }
 
     pub(super) fn fail(&mut self, task: &Arc<Task>, reason: &Arc<str>) {
-        self.complete(task, Outcome { failed: true, failure_reason: reason.clone(), result: "".into() });
+        self.complete(task, TaskResult { failed: true, failure_reason: reason.clone(), result: "".into() });
     }
 
-    fn complete(&mut self, task: &Arc<Task>, outcome: Outcome) {
-        let completed = Completed { cell: task.cell(), at: self.at, outcome };
-        self.change(task, Phase::Completed(completed));
+    fn complete(&mut self, task: &Arc<Task>, outcome: TaskResult) {
+        let completed = TaskCompletion { cell: task.cell(), at: self.at, outcome };
+        self.change(task, TaskPhase::Completed(completed));
     }
 
     fn record(&mut self, event: TaskEvent) {

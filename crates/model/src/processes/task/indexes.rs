@@ -2,10 +2,10 @@
 
 use imbl::{OrdMap, OrdSet};
 
-use super::live::{Phase, Task};
+use super::live::{Task, TaskPhase};
 use crate::{
     ids::Incarnation,
-    processes::lrp::{cell::Used, guid::Guid},
+    processes::lrp::{cell::UsedResources, guid::Guid},
     time::Timestamp,
 };
 
@@ -15,7 +15,7 @@ pub(super) struct Indexes {
     pub(super) pending: OrdSet<(Timestamp, Guid)>,
     pub(super) by_cell: OrdSet<(Incarnation, Guid)>,
     /// The resources that the tasks of a cell take; absent without tasks.
-    pub(super) used: OrdMap<Incarnation, Used>,
+    pub(super) used: OrdMap<Incarnation, UsedResources>,
     /// Complete tasks, by the time at which they ended.
     pub(super) done: OrdSet<(Timestamp, Guid)>,
     /// Complete tasks with a callback, by the time of their last change.
@@ -26,7 +26,7 @@ pub(super) struct Indexes {
 
 impl Indexes {
     pub(super) fn add(&mut self, task: &Task) {
-        if let Phase::Running { cell } = task.phase {
+        if let TaskPhase::Running { cell } = task.phase {
             self.by_cell.insert((cell, task.guid.clone()));
             self.used.entry(cell).or_default().take(task.definition.needs());
         }
@@ -36,7 +36,7 @@ impl Indexes {
     }
 
     pub(super) fn remove(&mut self, task: &Task) {
-        if let Phase::Running { cell } = task.phase {
+        if let TaskPhase::Running { cell } = task.phase {
             self.by_cell.remove(&(cell, task.guid.clone()));
             let used = self.used.get_mut(&cell).expect("each task on a cell was counted");
             used.give_back(task.definition.needs());
@@ -57,16 +57,16 @@ impl Indexes {
     /// The sets that hold a task, and the time under which they do.
     fn by_time(&mut self, task: &Task) -> Vec<(&mut OrdSet<(Timestamp, Guid)>, Timestamp)> {
         match &task.phase {
-            Phase::Pending => vec![(&mut self.pending, task.created_at)],
-            Phase::Running { .. } => vec![],
-            Phase::Completed(completed) => {
+            TaskPhase::Pending => vec![(&mut self.pending, task.created_at)],
+            TaskPhase::Running { .. } => vec![],
+            TaskPhase::Completed(completed) => {
                 let mut held = vec![(&mut self.done, completed.at)];
                 if !task.definition.completion_callback_url.is_empty() {
                     held.push((&mut self.callbacks, task.updated_at));
                 }
                 held
             }
-            Phase::Resolving(completed) => {
+            TaskPhase::Resolving(completed) => {
                 vec![(&mut self.done, completed.at), (&mut self.resolving, task.updated_at)]
             }
         }

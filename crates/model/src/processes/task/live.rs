@@ -11,7 +11,7 @@ use crate::{
     ids::{Incarnation, NodeId},
     machine::rows::RowSink,
     placement::assignment::diff,
-    processes::lrp::{Lrps, cell::Used, event::LrpEvent, guid::Guid},
+    processes::lrp::{Lrps, cell::UsedResources, event::LrpEvent, guid::Guid},
     time::Timestamp,
 };
 
@@ -21,11 +21,11 @@ pub struct Task {
     pub definition: Arc<TaskDefinition>,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
-    pub phase: Phase,
+    pub phase: TaskPhase,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
+pub enum TaskPhase {
     /// The task waits for a cell.
     Pending,
     Running {
@@ -33,22 +33,22 @@ pub enum Phase {
         cell: Incarnation,
     },
     /// The task has ended, with or without success.
-    Completed(Completed),
+    Completed(TaskCompletion),
     /// The task has ended, and its callback is being called.
-    Resolving(Completed),
+    Resolving(TaskCompletion),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Completed {
+pub struct TaskCompletion {
     /// `None` if the task never ran.
     pub cell: Option<Incarnation>,
     /// The time at which the task ended. Calls of the callback do not change it.
     pub at: Timestamp,
-    pub outcome: Outcome,
+    pub outcome: TaskResult,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct TaskResult {
     pub failed: bool,
     /// Empty unless the task has failed.
     pub failure_reason: Arc<str>,
@@ -61,7 +61,7 @@ pub struct Outcome {
 pub(super) struct TaskRow {
     pub(super) created_at: Timestamp,
     pub(super) updated_at: Timestamp,
-    pub(super) phase: Phase,
+    pub(super) phase: TaskPhase,
 }
 
 /// All are public except [`TaskEvent::Adopted`].
@@ -92,19 +92,19 @@ pub struct Tasks {
 
 impl Task {
     /// `None` until the task has ended.
-    pub fn completed(&self) -> Option<&Completed> {
+    pub fn completed(&self) -> Option<&TaskCompletion> {
         match &self.phase {
-            Phase::Completed(completed) | Phase::Resolving(completed) => Some(completed),
-            Phase::Pending | Phase::Running { .. } => None,
+            TaskPhase::Completed(completed) | TaskPhase::Resolving(completed) => Some(completed),
+            TaskPhase::Pending | TaskPhase::Running { .. } => None,
         }
     }
 
     /// The cell that runs the task, or did.
     pub fn cell(&self) -> Option<Incarnation> {
         match &self.phase {
-            Phase::Pending => None,
-            Phase::Running { cell } => Some(*cell),
-            Phase::Completed(completed) | Phase::Resolving(completed) => completed.cell,
+            TaskPhase::Pending => None,
+            TaskPhase::Running { cell } => Some(*cell),
+            TaskPhase::Completed(completed) | TaskPhase::Resolving(completed) => completed.cell,
         }
     }
 
@@ -118,8 +118,8 @@ impl Task {
 
     /// The task after its node has restarted and kept it.
     fn adopted_by(&self, cell: Incarnation) -> Self {
-        assert!(matches!(self.phase, Phase::Running { .. }), "only a running task is adopted");
-        Self { phase: Phase::Running { cell }, ..self.clone() }
+        assert!(matches!(self.phase, TaskPhase::Running { .. }), "only a running task is adopted");
+        Self { phase: TaskPhase::Running { cell }, ..self.clone() }
     }
 
     pub(super) fn row(&self) -> TaskRow {
@@ -127,7 +127,7 @@ impl Task {
     }
 }
 
-impl Phase {
+impl TaskPhase {
     /// Whether a task in this phase may enter the next one.
     pub fn may_become(&self, next: &Self) -> bool {
         match (self, next) {
@@ -242,7 +242,7 @@ impl Tasks {
     }
 
     /// The resources that tasks take of a cell, without those of instances.
-    pub fn used(&self, cell: Incarnation) -> Used {
+    pub fn used(&self, cell: Incarnation) -> UsedResources {
         self.indexes.used.get(&cell).copied().unwrap_or_default()
     }
 
@@ -300,7 +300,7 @@ mod tests {
     fn all_programs_know_a_task_by_the_same_number() {
         let (created_at, updated_at) = (Timestamp(7), Timestamp(9));
         let (guid, definition) = ("backup".parse().unwrap(), Arc::default());
-        let task = Task { guid, definition, created_at, updated_at, phase: Phase::Pending };
+        let task = Task { guid, definition, created_at, updated_at, phase: TaskPhase::Pending };
         assert_eq!(task.instance_guid(), 0x0655_9f27_042d_3d51_0014_d7c6_a4a2_0cc7);
     }
 }

@@ -11,10 +11,10 @@ use crate::{
     ids::NodeId,
     machine::{event::Event, state::State, versions},
     processes::lrp::{
-        actual::{Actual, ActualKey},
+        actual::{ActualKey, ActualRecord},
         definition::Definition,
         event::LrpEvent,
-        sandbox::{Mount, Source},
+        sandbox::{Mount, MountOrigin},
     },
 };
 
@@ -77,7 +77,7 @@ fn is_single(state: &State, key: &ActualKey) -> bool {
 }
 
 /// Whether an instance is on its [`home`].
-pub(crate) fn is_at_home(state: &State, key: &ActualKey, actual: &Actual) -> bool {
+pub(crate) fn is_at_home(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     let placed = actual.instance().zip(state.lrps.program(&key.guid, actual.version));
     placed
         .is_some_and(|(instance, program)| home(state, key, &program.definition) == Some(instance.cell.node))
@@ -111,7 +111,7 @@ pub fn mounted(definition: &Definition, volume: &VolumeName) -> Arc<Definition> 
     for path in definition.sandbox.kept_paths() {
         let options = extras.paths.entry(path.to_owned()).or_default();
         (options.subpath, options.mount) = (subpath(path), String::new());
-        let source = Source::Volume(volume.clone());
+        let source = MountOrigin::Volume(volume.clone());
         mounted.sandbox.volumes.push(Mount { source, path: path.into(), read_only: false });
     }
     mounted.sandbox.set_extras(&extras);

@@ -15,7 +15,7 @@ use crate::{
     },
     requests::{
         build::chain::JobPlace,
-        steps::{Action, Frame, Shape},
+        steps::{Action, Frame, FrameShape},
     },
     time::Timestamp,
 };
@@ -151,7 +151,7 @@ impl Visit {
         let (mut prefix, mut suffix) = (self.prefix.clone(), self.suffix.clone());
         let call = frame.step(job).filter(|step| matches!(step.action, Action::Request { .. }));
         prefix.extend(call.filter(|step| step.each.is_none()).map(|step| format!("{}.", step.name)));
-        if let Some(item) = frame.item(job).filter(|_| matches!(frame.shape, Shape::Each { .. })) {
+        if let Some(item) = frame.item(job).filter(|_| matches!(frame.shape, FrameShape::Each { .. })) {
             let item = item.to_plain().replace(['/', ':', ' '], "_");
             let is_safe = item.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
             let label = if is_safe && item.len() <= ITEM_BYTES { item } else { job.0.to_string() };

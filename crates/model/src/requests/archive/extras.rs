@@ -14,9 +14,9 @@ use crate::{
     },
     requests::{
         FinishedDataRow, FinishedTermsRow,
-        build::request_retry::{Finished, FinishedData},
+        build::request_retry::{ArchivedRequest, FinishedData},
         decision_key, retries_key,
-        run::{approval::Decision, control::Control},
+        run::{approval::ApprovalRecord, control::Control},
         terms::{JobData, RequestPolicy},
     },
 };
@@ -29,7 +29,7 @@ pub struct Extras {
     /// Whether it is paused, or was when it ended, and whether it timed out.
     pub control: Control,
     /// The decisions on its approvals, by job and then by try.
-    pub decisions: Vec<(JobId, TryNo, Decision)>,
+    pub decisions: Vec<(JobId, TryNo, ApprovalRecord)>,
     /// The newest hundred retries of this request, oldest first.
     pub retried_by: Vec<RequestId>,
 }
@@ -69,7 +69,7 @@ fn retried_by(rows: &dyn RowReader, id: RequestId) -> Result<Vec<RequestId>, Loa
 pub(super) fn decisions(
     rows: &dyn RowReader,
     id: RequestId,
-) -> Result<Vec<(JobId, TryNo, Decision)>, LoadError> {
+) -> Result<Vec<(JobId, TryNo, ApprovalRecord)>, LoadError> {
     let prefix = decision_key(id);
     let decision = |(key, value): (Bytes, Bytes)| {
         let mut parts = KeyReader::new(&key);
@@ -82,13 +82,13 @@ pub(super) fn decisions(
 }
 
 /// A finished request with everything that a retry of it needs.
-pub fn finished_for_retry(rows: &dyn RowReader, id: RequestId) -> Result<Option<Finished>, LoadError> {
+pub fn finished_for_retry(rows: &dyn RowReader, id: RequestId) -> Result<Option<ArchivedRequest>, LoadError> {
     let Some(detail) = finished_request(rows, id)? else { return Ok(None) };
     let FinishedTermsRow { terms, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
     let data: Option<FinishedDataRow> = get(rows, Table::FinishedData, id)?;
     let data = data.map_or_else(|| FinishedData::Kept(JobData::default()), FinishedData::from);
     let ends = super::family::ends(rows, &detail, &terms)?;
-    Ok(Some(Finished { detail, terms, data, ends }))
+    Ok(Some(ArchivedRequest { detail, terms, data, ends }))
 }
 
 /// The terms of a request, live or finished; empty for an unknown one.

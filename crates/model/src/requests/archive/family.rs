@@ -12,8 +12,8 @@ use crate::{
         ChildRow, FinishedTermsRow,
         build::{
             chain::JobPlace,
-            graph::Built,
-            request_retry::{Finished, RequestRetry},
+            graph::BuiltRequest,
+            request_retry::{ArchivedRequest, RequestRetry},
         },
         finished_key,
         job::JobState,
@@ -66,7 +66,7 @@ impl<'a> EarlierChildren<'a> {
         Self { rows, found: BTreeMap::new(), retried: Some(retried) }
     }
 
-    pub fn get(&mut self, job: JobPlace) -> Result<Option<Finished>, LoadError> {
+    pub fn get(&mut self, job: JobPlace) -> Result<Option<ArchivedRequest>, LoadError> {
         while let Some(retried) = self.retried.take_if(|_| !self.found.contains_key(&job)) {
             let Some((detail, terms)) = finished_with_terms(self.rows, retried)? else { break };
             // All steps of a workspace run again from their beginning.
@@ -85,7 +85,7 @@ impl<'a> EarlierChildren<'a> {
 pub fn retry_of_child(
     rows: &dyn RowReader,
     (retried, job): (RequestId, JobPlace),
-    built: &Built,
+    built: &BuiltRequest,
 ) -> Result<Option<RequestRetry>, LoadError> {
     Ok(EarlierChildren::of(rows, retried).get(job)?.and_then(|earlier| earlier.retry_as(built)))
 }

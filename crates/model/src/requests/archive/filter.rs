@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use super::{index_list::IndexList, place::ArchiveCursor, sorted::Sorted};
+use super::{index_list::IndexList, place::ArchiveCursor, sorted::SortedList};
 use crate::{
     machine::rows::RowReader,
     requests::{
@@ -69,7 +69,7 @@ impl Filter {
     }
 
     /// The finished requests that it matches, from its first place on; `None` if there are none.
-    pub(super) fn finished<'a>(&self, indexes: Indexes<'a>) -> Option<Sorted<'a>> {
+    pub(super) fn finished<'a>(&self, indexes: Indexes<'a>) -> Option<SortedList<'a>> {
         let mut all = Vec::new();
         all.extend(self.request_type.as_deref().map(|wanted| indexes.of(Index::Type(wanted))));
         all.extend(self.user.as_deref().map(|wanted| indexes.of(Index::User(wanted))));
@@ -80,11 +80,11 @@ impl Filter {
                 return None;
             }
             let of_states = wanted.into_iter().map(|state| indexes.of(Index::State(state)));
-            all.push(Sorted::Any(of_states.collect()));
+            all.push(SortedList::Any(of_states.collect()));
         }
         all.extend(self.args.iter().map(|(name, value)| indexes.with_arg(name, value)));
         all.extend(self.since.map(|since| indexes.ended_after(since)));
-        Some(if all.is_empty() { indexes.of(Index::Creation) } else { Sorted::All(all) })
+        Some(if all.is_empty() { indexes.of(Index::Creation) } else { SortedList::All(all) })
     }
 }
 
@@ -100,12 +100,12 @@ impl<'a> Indexes<'a> {
         IndexList::new(self.rows, index.prefix(), self.fingerprint)
     }
 
-    fn of(self, index: Index<'_>) -> Sorted<'a> {
-        Sorted::Index(Box::new(self.list(index)))
+    fn of(self, index: Index<'_>) -> SortedList<'a> {
+        SortedList::Index(Box::new(self.list(index)))
     }
 
     /// Requests with an arg: those in its index, and those with more args than index rows.
-    fn with_arg(self, name: &str, value: &str) -> Sorted<'a> {
+    fn with_arg(self, name: &str, value: &str) -> SortedList<'a> {
         let term = ArgTerm::of(name, value);
         let list = |term: &ArgTerm| self.list(Index::Arg(term));
         let indexed = match &term {
@@ -113,17 +113,17 @@ impl<'a> Indexes<'a> {
             ArgTerm::Hash(_) | ArgTerm::More => list(&term).unsure(),
         };
         let lists = [indexed, list(&ArgTerm::More).unsure()];
-        Sorted::Any(lists.into_iter().map(|list| Sorted::Index(Box::new(list))).collect())
+        SortedList::Any(lists.into_iter().map(|list| SortedList::Index(Box::new(list))).collect())
     }
 
     /// Requests that ended after a moment. None of a class was created earlier than that moment less the
     /// longest duration of the class.
-    fn ended_after(self, moment: Timestamp) -> Sorted<'a> {
+    fn ended_after(self, moment: Timestamp) -> SortedList<'a> {
         let of_class = |class: u8| {
             let longest = Duration::from_secs(4_u64.pow(class.into()));
             let list = self.list(Index::Length(class));
-            Sorted::Index(Box::new(list.ended_after(moment, moment.before(longest))))
+            SortedList::Index(Box::new(list.ended_after(moment, moment.before(longest))))
         };
-        Sorted::Any((0..LENGTH_CLASSES).map(of_class).collect())
+        SortedList::Any((0..LENGTH_CLASSES).map(of_class).collect())
     }
 }

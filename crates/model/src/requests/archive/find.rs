@@ -6,9 +6,9 @@ use super::{
     created_head,
     filter::{Filter, Indexes},
     finished_row, get,
-    metered::Metered,
+    metered::MeteredRows,
     place::ArchiveCursor,
-    sorted::{SeekResult, Sorted},
+    sorted::{SeekResult, SortedList},
     summary,
 };
 use crate::{
@@ -35,7 +35,7 @@ pub struct Page {
 
 /// The result of one step of a find.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct FindResult {
     /// The beginning of the page.
     pub requests: Vec<RequestSummary>,
     /// The rest of the page, if the step reached its limit of rows. `None`: the page is full, or the list has
@@ -54,7 +54,7 @@ pub fn find(
     filter: &Filter,
     page: Page,
     rows_max: usize,
-) -> Result<Found, LoadError> {
+) -> Result<FindResult, LoadError> {
     let mut first = match page.after {
         Some(after) => after.next().zip(filter.first()).map(|(next, first)| next.max(first)),
         None => filter.first(),
@@ -62,29 +62,29 @@ pub fn find(
     if mutant!("list-cursor-inclusive") {
         first = page.after.or(first);
     }
-    let Some(first) = first else { return Ok(Found::default()) };
-    let (rows, fingerprint) = (Metered::new(rows, rows_max), filter.fingerprint());
+    let Some(first) = first else { return Ok(FindResult::default()) };
+    let (rows, fingerprint) = (MeteredRows::new(rows, rows_max), filter.fingerprint());
     let list = filter.finished(Indexes { rows: &rows, fingerprint: &fingerprint });
     let live = state.requests.newest_first_from(first).filter(|live| filter.matches_live(live));
-    let finished = Finished { rows: &rows, filter, list, from: Some(first) };
+    let finished = FinishedMatches { rows: &rows, filter, list, from: Some(first) };
     let mut merged = Merge { live: live.peekable(), finished: finished.peekable() };
     let (mut requests, mut rest) = (Vec::new(), page);
     // Nothing after the limit is searched.
     while rest.limit != Some(0) {
         if rest != page && rows.is_spent() {
-            return Ok(Found { requests, rest: Some(rest) });
+            return Ok(FindResult { requests, rest: Some(rest) });
         }
         let found = match merged.next().transpose()? {
-            None => return Ok(Found { requests, rest: None }),
-            Some(Listed::Unread(place)) => {
+            None => return Ok(FindResult { requests, rest: None }),
+            Some(ListEntry::Unread(place)) => {
                 rest.after = place.previous();
-                return Ok(Found { requests, rest: Some(rest) });
+                return Ok(FindResult { requests, rest: Some(rest) });
             }
-            Some(Listed::Live(live)) => {
+            Some(ListEntry::Live(live)) => {
                 rest.after = Some(live.place());
                 (rest.offset == 0).then(|| live.summary())
             }
-            Some(Listed::Finished(place)) => {
+            Some(ListEntry::Finished(place)) => {
                 rest.after = Some(place);
                 // A request that has been trimmed meanwhile is left out.
                 let row = if rest.offset == 0 { finished_row(&rows, place.id())? } else { None };
@@ -95,7 +95,7 @@ pub fn find(
         rest.limit = rest.limit.map(|limit| limit - usize::from(found.is_some()));
         requests.extend(found);
     }
-    Ok(Found { requests, rest: None })
+    Ok(FindResult { requests, rest: None })
 }
 
 /// A whole page, without a limit of rows.
@@ -109,7 +109,7 @@ pub fn requests(
 }
 
 /// A request of a list, not read yet.
-enum Listed<'a> {
+enum ListEntry<'a> {
     Live(&'a LiveRequest),
     Finished(ArchiveCursor),
     /// The limit of rows is reached, and no further finished request is before this place.
@@ -117,17 +117,17 @@ enum Listed<'a> {
 }
 
 /// The finished requests that a filter matches.
-struct Finished<'a> {
-    rows: &'a Metered<'a>,
+struct FinishedMatches<'a> {
+    rows: &'a MeteredRows<'a>,
     filter: &'a Filter,
     /// `None` if it matches none.
-    list: Option<Sorted<'a>>,
+    list: Option<SortedList<'a>>,
     /// Where to continue; `None` after the last.
     from: Option<ArchiveCursor>,
 }
 
-impl<'a> Finished<'a> {
-    fn read_next(&mut self) -> Result<Option<Listed<'a>>, LoadError> {
+impl<'a> FinishedMatches<'a> {
+    fn read_next(&mut self) -> Result<Option<ListEntry<'a>>, LoadError> {
         let Some(list) = &mut self.list else { return Ok(None) };
         while let Some(from) = self.from {
             let next = match list.seek(from)? {
@@ -153,10 +153,10 @@ impl<'a> Finished<'a> {
                 }
             };
             if let Some(place) = next {
-                return Ok(Some(Listed::Finished(place)));
+                return Ok(Some(ListEntry::Finished(place)));
             }
             if let Some(from) = self.from.filter(|_| self.rows.is_spent()) {
-                return Ok(Some(Listed::Unread(from)));
+                return Ok(Some(ListEntry::Unread(from)));
             }
         }
         self.from = None;
@@ -164,8 +164,8 @@ impl<'a> Finished<'a> {
     }
 }
 
-impl<'a> Iterator for Finished<'a> {
-    type Item = Result<Listed<'a>, LoadError>;
+impl<'a> Iterator for FinishedMatches<'a> {
+    type Item = Result<ListEntry<'a>, LoadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.read_next().transpose()
@@ -173,7 +173,7 @@ impl<'a> Iterator for Finished<'a> {
 }
 
 /// Live and finished requests as one list.
-struct Merge<'a, L: Iterator<Item = &'a LiveRequest>, F: Iterator<Item = Result<Listed<'a>, LoadError>>> {
+struct Merge<'a, L: Iterator<Item = &'a LiveRequest>, F: Iterator<Item = Result<ListEntry<'a>, LoadError>>> {
     live: Peekable<L>,
     finished: Peekable<F>,
 }
@@ -181,18 +181,20 @@ struct Merge<'a, L: Iterator<Item = &'a LiveRequest>, F: Iterator<Item = Result<
 impl<'a, L, F> Iterator for Merge<'a, L, F>
 where
     L: Iterator<Item = &'a LiveRequest>,
-    F: Iterator<Item = Result<Listed<'a>, LoadError>>,
+    F: Iterator<Item = Result<ListEntry<'a>, LoadError>>,
 {
-    type Item = Result<Listed<'a>, LoadError>;
+    type Item = Result<ListEntry<'a>, LoadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let is_live_first = match (self.live.peek(), self.finished.peek()) {
-            (Some(live), Some(Ok(Listed::Finished(place) | Listed::Unread(place)))) => live.place() < *place,
+            (Some(live), Some(Ok(ListEntry::Finished(place) | ListEntry::Unread(place)))) => {
+                live.place() < *place
+            }
             (Some(_), None) => true,
             _ => false,
         };
         if is_live_first {
-            return self.live.next().map(|live| Ok(Listed::Live(live)));
+            return self.live.next().map(|live| Ok(ListEntry::Live(live)));
         }
         self.finished.next()
     }

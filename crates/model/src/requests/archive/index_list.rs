@@ -32,7 +32,7 @@ pub(super) struct IndexList<'a> {
     at: usize,
     /// The first place after the page; `None` if the index has ended.
     read_to: Option<ArchiveCursor>,
-    pace: Pace,
+    pace: PageSizer,
 }
 
 struct Row {
@@ -55,7 +55,7 @@ impl<'a> IndexList<'a> {
             page: Vec::new(),
             at: 0,
             read_to: Some(ArchiveCursor::FIRST),
-            pace: Pace::new(),
+            pace: PageSizer::new(),
         }
     }
 
@@ -73,7 +73,7 @@ impl<'a> IndexList<'a> {
         self
     }
 
-    /// As [`Sorted::seek`](super::sorted::Sorted::seek). Reads one page at most.
+    /// As [`Sorted::seek`](super::sorted::SortedList::seek). Reads one page at most.
     pub(super) fn seek(&mut self, from: ArchiveCursor) -> Result<SeekResult, LoadError> {
         let passed = self.page[self.at..].partition_point(|row| row.place < from);
         self.at += passed;
@@ -143,7 +143,7 @@ impl<'a> IndexList<'a> {
 
 /// Chooses the size of the next page: larger than the last if skipping rows in it cost less than new reads
 /// would have; smaller otherwise.
-struct Pace {
+struct PageSizer {
     page_rows: usize,
     /// Calls that moved forward.
     calls: usize,
@@ -151,7 +151,7 @@ struct Pace {
     skipped: usize,
 }
 
-impl Pace {
+impl PageSizer {
     fn new() -> Self {
         Self { page_rows: 0, calls: 0, skipped: 0 }
     }
@@ -176,14 +176,14 @@ mod tests {
     use super::*;
 
     /// The rows of the next page after calls that moved forward by these steps.
-    fn after(pace: &mut Pace, steps: &[usize]) -> usize {
+    fn after(pace: &mut PageSizer, steps: &[usize]) -> usize {
         steps.iter().for_each(|rows| pace.pass(*rows));
         pace.next_page()
     }
 
     #[test]
     fn pages_grow_where_an_index_is_read_through_and_shrink_where_it_is_leapt_over() {
-        let mut pace = Pace::new();
+        let mut pace = PageSizer::new();
         assert_eq!(after(&mut pace, &[0]), ROWS_MIN);
         assert_eq!(after(&mut pace, &[1; 16]), 64, "each row was needed");
         assert_eq!(after(&mut pace, &[30; 3]), 256, "few rows were skipped at a time");

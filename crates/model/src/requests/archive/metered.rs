@@ -12,12 +12,12 @@ pub(super) const ROWS_OF_A_SCAN: usize = 32;
 const ROWS_OF_A_GET: usize = 16;
 
 /// Counts the rows that may still be read. It refuses nothing: readers check it between pieces of work.
-pub(super) struct Metered<'a> {
+pub(super) struct MeteredRows<'a> {
     rows: &'a dyn RowReader,
     left: Cell<usize>,
 }
 
-impl<'a> Metered<'a> {
+impl<'a> MeteredRows<'a> {
     pub(super) fn new(rows: &'a dyn RowReader, rows_max: usize) -> Self {
         Self { rows, left: Cell::new(rows_max) }
     }
@@ -32,7 +32,7 @@ impl<'a> Metered<'a> {
     }
 }
 
-impl RowReader for Metered<'_> {
+impl RowReader for MeteredRows<'_> {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         self.spend(ROWS_OF_A_GET);
         self.rows.get(key)

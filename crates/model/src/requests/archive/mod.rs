@@ -33,14 +33,14 @@ pub use self::{
     extras::{Extras, extras, finished_for_retry, terms},
     family::{EarlierChildren, descendants, holder, retry_of_child},
     filter::Filter,
-    find::{FIND_ROWS_MAX, Found, Page, find, requests},
+    find::{FIND_ROWS_MAX, FindResult, Page, find, requests},
     place::{ArchiveCursor, InvalidPlace},
     range::Archive,
     superseded::superseded_by,
     tries::{Try, has_tries, origin_of_try, ran_on, tries},
     trim::{
-        Beside, TRIMMED_ROWS_MAX, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs, trim_requests,
-        trim_requests_to,
+        CompanionRows, TRIMMED_ROWS_MAX, TrimRequests, TrimmedLog, TrimmedLogs, TrimmedRequest,
+        trim_requests, trim_requests_to,
     },
 };
 use crate::{

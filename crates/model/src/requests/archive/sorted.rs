@@ -26,7 +26,7 @@ pub(super) struct Candidate {
 }
 
 /// A list of finished requests in the order of lists.
-pub(super) enum Sorted<'a> {
+pub(super) enum SortedList<'a> {
     /// One index.
     Index(Box<IndexList<'a>>),
     /// The union.
@@ -35,7 +35,7 @@ pub(super) enum Sorted<'a> {
     All(Vec<Self>),
 }
 
-impl Sorted<'_> {
+impl SortedList<'_> {
     /// The first request at or after a place, as far as one page of rows of each index shows. Places only
     /// move forward from call to call.
     pub(super) fn seek(&mut self, from: ArchiveCursor) -> Result<SeekResult, LoadError> {
@@ -47,7 +47,7 @@ impl Sorted<'_> {
     }
 }
 
-fn seek_any(lists: &mut [Sorted<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
+fn seek_any(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
     let (mut first, mut not_before): (Option<Candidate>, Option<ArchiveCursor>) = (None, None);
     for list in lists {
         match list.seek(from)? {
@@ -71,7 +71,7 @@ fn seek_any(lists: &mut [Sorted<'_>], from: ArchiveCursor) -> Result<SeekResult,
 }
 
 /// Searches each list once, from the place that the lists before it have reached.
-fn seek_all(lists: &mut [Sorted<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
+fn seek_all(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
     let mut common = Candidate { place: from, is_sure: true };
     // The lists in a row that have it.
     let mut agreed = 0;

@@ -17,7 +17,7 @@ use crate::{
         state::State,
     },
     requests::{
-        ArgTerm, FinishedTermsRow, Indexed, finished_key, job_log_key, request::RequestState, retries_key,
+        ArgTerm, FinishedTermsRow, IndexValues, finished_key, job_log_key, request::RequestState, retries_key,
     },
     time::Timestamp,
 };
@@ -26,7 +26,7 @@ use crate::{
 /// logs is removed in several steps, its last logs together with its other rows.
 pub const TRIMMED_ROWS_MAX: usize = 4_096;
 
-/// The most rows that a finished request has beside those of its tries and of [`Indexed`].
+/// The most rows that a finished request has beside those of its tries and of [`IndexValues`].
 const ROWS_OF_ITS_OWN: usize = 7;
 
 /// Removes the oldest finished requests. Its natural key is the range that was removed before it: a repeat
@@ -38,7 +38,7 @@ pub struct TrimRequests {
     /// Its logs that were removed already.
     pub logs_removed: u64,
     /// The oldest requests, in the order of their numbers. All their rows are removed.
-    pub whole: Vec<Trimmed>,
+    pub whole: Vec<TrimmedRequest>,
     /// Logs of the next request, if it has too many to be removed at once.
     pub part: Option<TrimmedLogs>,
     /// The keys of rows of children. Children are removed before their root.
@@ -48,8 +48,8 @@ pub struct TrimRequests {
 
 /// The rows of a request to remove.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trimmed {
-    pub indexed: Indexed,
+pub struct TrimmedRequest {
+    pub indexed: IndexValues,
     /// Its remaining logs, by job and then by try.
     pub logs: Vec<TrimmedLog>,
     /// Whether it has a row of parts that Spin Cycle does not have.
@@ -64,7 +64,7 @@ pub struct Trimmed {
 pub struct TrimmedLog {
     pub job: JobId,
     pub try_no: TryNo,
-    pub beside: Beside,
+    pub beside: CompanionRows,
 }
 
 /// The other rows of a try that has a log.
@@ -72,7 +72,7 @@ pub struct TrimmedLog {
 /// The first release stored a flag here: whether there is a decision. The first two variants have the bytes
 /// of that flag. Only clusters from [`crate::machine::versions::MEMBERS`] on have rows for the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Beside {
+pub enum CompanionRows {
     Nothing,
     /// The decision on an approval.
     Decision,
@@ -81,7 +81,7 @@ pub enum Beside {
     Both,
 }
 
-impl Beside {
+impl CompanionRows {
     fn new(has_decision: bool, has_result: bool) -> Self {
         match (has_decision, has_result) {
             (false, false) => Self::Nothing,
@@ -109,7 +109,7 @@ pub struct TrimmedLogs {
     pub logs: Vec<TrimmedLog>,
 }
 
-impl Trimmed {
+impl TrimmedRequest {
     /// Removes all its rows, except the one in the order of ends.
     pub(super) fn remove(&self, sink: &mut RowSink) {
         let id = self.indexed.id;
@@ -171,7 +171,7 @@ pub fn trim_requests_to(
     let too_many = archive.count().saturating_sub(count_max);
     let mut room = TRIMMED_ROWS_MAX;
     for number in first..archive.next() {
-        let oldest = Ended::read(rows, number)?;
+        let oldest = FinishedEntry::read(rows, number)?;
         let is_old = at.since(oldest.ended_at) >= state.settings.archive_age_max();
         if !is_old && number - first >= too_many {
             break;
@@ -202,12 +202,12 @@ pub fn trim_requests_to(
 }
 
 /// A finished request, by its number.
-struct Ended {
+struct FinishedEntry {
     id: RequestId,
     ended_at: Timestamp,
 }
 
-impl Ended {
+impl FinishedEntry {
     fn read(rows: &dyn RowReader, number: u64) -> Result<Self, LoadError> {
         let key = end_key(number);
         let missing = || LoadError::Contradiction { reason: format!("finished request {number} has no row") };
@@ -217,7 +217,7 @@ impl Ended {
     }
 
     /// All its rows. The workflow guarantees a log for every try, so none is read.
-    fn all(&self, rows: &dyn RowReader) -> Result<Trimmed, LoadError> {
+    fn all(&self, rows: &dyn RowReader) -> Result<TrimmedRequest, LoadError> {
         let row = finished_row(rows, self.id)?.ok_or_else(|| super::missing(self.id, "row"))?;
         let (created, jobs) = (created(rows, self.id)?, finished_jobs(rows, self.id)?);
         let terms: Option<FinishedTermsRow> = get(rows, Table::FinishedTerms, self.id)?;
@@ -229,16 +229,17 @@ impl Ended {
             tries::results(rows, self.id)?.into_iter().map(|(job, try_no, _)| (job, try_no)).collect();
         let of_job = |job: JobId, tries: TryNo| (1..=tries.0).map(move |try_no| (job, TryNo(try_no)));
         let log = |(job, try_no)| {
-            let beside = Beside::new(decided.contains(&(job, try_no)), results.contains(&(job, try_no)));
+            let beside =
+                CompanionRows::new(decided.contains(&(job, try_no)), results.contains(&(job, try_no)));
             TrimmedLog { job, try_no, beside }
         };
         let specs = created.chain.jobs().iter();
-        Ok(Trimmed {
+        Ok(TrimmedRequest {
             logs: specs.zip(&jobs).flat_map(|(spec, job)| of_job(spec.id, job.try_no)).map(log).collect(),
             has_terms: terms.is_some(),
             has_data: !is_complete && rows.get(&finished_key(Table::FinishedData, self.id)).is_some(),
             retry_of: retry_of.map(|retry_of| retry_of.request),
-            indexed: Indexed {
+            indexed: IndexValues {
                 id: self.id,
                 args: ArgTerm::all_of(&created.args),
                 request_type: row.request_type,
@@ -262,7 +263,7 @@ pub(crate) fn trim(state: &State, trim: &TrimRequests) -> Result<Vec<Event>, Rej
         let what = "finished requests that are kept".to_owned();
         return Err(Rejection::TooMany { what, count_max: state.archive.count() });
     }
-    let rows = trim.whole.iter().map(Trimmed::rows).sum::<usize>()
+    let rows = trim.whole.iter().map(TrimmedRequest::rows).sum::<usize>()
         + trim.part.as_ref().map_or(0, |part| part.logs.len())
         + trim.children.len();
     if rows > TRIMMED_ROWS_MAX {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
     chain_checks::{check_acyclic, check_ends, check_sequences, check_ways_in_and_out, count_parents},
-    nesting::Nesting,
+    nesting::SequenceTree,
 };
 use crate::{
     ids::JobId,
@@ -33,7 +33,7 @@ pub struct ValidChain {
     /// By place: the number of jobs on which a job directly depends.
     parents: Vec<u32>,
     source: JobPlace,
-    nesting: Nesting,
+    nesting: SequenceTree,
     parallels: parallel::Parallels,
     /// Sorted; without `noop`, which every node can run.
     job_types: JobTypes,
@@ -292,7 +292,7 @@ impl TryFrom<ChainParts> for ValidChain {
         check_acyclic(&jobs, &parents, source)?;
         check_ways_in_and_out(&jobs, &sequences)?;
         let parallels = parallel::Parallels::new(parallels, &jobs, &sequences, &parents)?;
-        let nesting = Nesting::new(&jobs, &sequences);
+        let nesting = SequenceTree::new(&jobs, &sequences);
         let job_types = job_types_of(&jobs);
         Ok(Self { jobs, sequences, parents, source, nesting, parallels, job_types })
     }

@@ -4,7 +4,7 @@ use super::chain::{JobPlace, JobSpec, SequencePlace, SequenceSpec};
 
 /// The tree of a chain's sequences, numbered so that a sequence and all it encloses are a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Nesting {
+pub(super) struct SequenceTree {
     /// By sequence: its number, and the first number after those it encloses.
     numbers: Vec<(usize, usize)>,
     /// All jobs, in the order of their sequences' numbers.
@@ -13,7 +13,7 @@ pub(super) struct Nesting {
     starts: Vec<usize>,
 }
 
-impl Nesting {
+impl SequenceTree {
     /// Numbers the sequences. Each comes after the one that encloses it, and the first encloses all.
     pub(crate) fn new(jobs: &[JobSpec], sequences: &[SequenceSpec]) -> Self {
         let mut sizes = vec![1; sequences.len()];

@@ -6,8 +6,8 @@ use capstan_types::cluster::PlannedJob;
 
 use super::{
     chain::{JobPlace, ValidChain},
-    graph::Built,
-    request_retry::{Finished, RequestRetry},
+    graph::BuiltRequest,
+    request_retry::{ArchivedRequest, RequestRetry},
 };
 use crate::{
     machine::rows::{LoadError, RowReader},
@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-pub fn of_built(built: &Built) -> Vec<PlannedJob> {
+pub fn of_built(built: &BuiltRequest) -> Vec<PlannedJob> {
     jobs(&built.chain, &built.terms, &built.args, &BTreeSet::new()).into_iter().map(|(_, job)| job).collect()
 }
 
@@ -31,7 +31,7 @@ pub fn of_built(built: &Built) -> Vec<PlannedJob> {
 pub fn of_retry(
     rows: &dyn RowReader,
     specs: &Specs,
-    finished: &Finished,
+    finished: &ArchivedRequest,
     retry: &RequestRetry,
 ) -> Result<Vec<PlannedJob>, LoadError> {
     let kept = retry.terms.retry_of.as_ref().map(|of| of.kept.clone()).unwrap_or_default();
@@ -44,7 +44,7 @@ pub fn of_retry(
 fn add_children(
     rows: &dyn RowReader,
     specs: &Specs,
-    parent: &Finished,
+    parent: &ArchivedRequest,
     args: &[RequestArg],
     jobs: &mut Jobs,
 ) -> Result<(), LoadError> {

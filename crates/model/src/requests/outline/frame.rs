@@ -18,7 +18,7 @@ use crate::requests::{
     json::JsonMap,
 };
 
-pub(super) struct Frame<'a> {
+pub(super) struct OutlineFrame<'a> {
     chain: &'a ValidChain,
     /// By place.
     parts: Vec<Part>,
@@ -52,7 +52,7 @@ struct Group {
     last: JobPlace,
 }
 
-impl<'a> Frame<'a> {
+impl<'a> OutlineFrame<'a> {
     pub(super) fn of(chain: &'a ValidChain) -> Self {
         let mut before = vec![None; chain.len()];
         for place in chain.places() {

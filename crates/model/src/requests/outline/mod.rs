@@ -8,7 +8,7 @@ mod waits;
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
-use self::frame::Frame;
+use self::frame::OutlineFrame;
 pub use self::waits::Waits;
 use super::{
     build::{
@@ -60,7 +60,7 @@ pub enum StepKind {
 
 impl Outline {
     pub fn of(chain: &ValidChain) -> Self {
-        let frame = Frame::of(chain);
+        let frame = OutlineFrame::of(chain);
         let mut steps = Vec::new();
         // By place: the step that begins with the job.
         let mut begun: Vec<Option<usize>> = vec![None; chain.len()];

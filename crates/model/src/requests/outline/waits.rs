@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Outline, Step};
 use crate::{
-    requests::{build::chain::JobPlace, job::Phase, placement::parts::Needs, request::LiveRequest},
+    requests::{build::chain::JobPlace, job::JobPhase, placement::parts::HostNeeds, request::LiveRequest},
     time::Timestamp,
 };
 
@@ -17,7 +17,7 @@ pub enum Waits {
     /// Its host lacks a slot, or this many MiB of free memory.
     Memory(u32),
     /// No machine with these needs has taken it yet. It also waits for the lock with this name.
-    Host(Arc<Needs>, Option<Arc<str>>),
+    Host(Arc<HostNeeds>, Option<Arc<str>>),
     /// As many elements of its list run as may run at a time, or one has failed.
     Parallel,
     /// It is tried again later.
@@ -63,7 +63,7 @@ impl Outline {
     }
 
     fn steps_before(&self, step: &Step, live: &LiveRequest) -> Option<Waits> {
-        let is_left = |before: &usize| live.job_at(self.steps[*before].last).phase != Phase::Complete;
+        let is_left = |before: &usize| live.job_at(self.steps[*before].last).phase != JobPhase::Complete;
         let left: Vec<usize> = step.after.iter().copied().filter(is_left).take(STEPS_MAX).collect();
         (!left.is_empty()).then_some(Waits::Steps(left))
     }
@@ -72,27 +72,27 @@ impl Outline {
 /// Whether a job on which this one depends is not complete.
 fn is_blocked(live: &LiveRequest, job: JobPlace) -> bool {
     let job = live.job_at(job);
-    job.phase == Phase::Pending && !job.is_reached()
+    job.phase == JobPhase::Pending && !job.is_reached()
 }
 
 /// The reason of a job that only waits for a start.
 fn of_job(live: &LiveRequest, place: JobPlace) -> Option<Waits> {
     let phase = live.job_at(place).phase;
     match phase {
-        Phase::Running { .. }
-        | Phase::Overdue { .. }
-        | Phase::Delegated { .. }
-        | Phase::Complete
-        | Phase::Failed
-        | Phase::Stopped => None,
-        Phase::Awaiting { .. } => Some(Waits::Approval),
+        JobPhase::Running { .. }
+        | JobPhase::Overdue { .. }
+        | JobPhase::Delegated { .. }
+        | JobPhase::Complete
+        | JobPhase::Failed
+        | JobPhase::Stopped => None,
+        JobPhase::Awaiting { .. } => Some(Waits::Approval),
         _ if live.control.paused.is_some() => Some(Waits::Pause),
         _ if live.progress.owner.is_none() => {
             let limit = live.awaited_limit().map(|limit| Waits::Limit(limit.name.clone()));
             live.starts_at().map(Waits::Start).or(limit).or(Some(Waits::Owner))
         }
-        Phase::RetryWait { until } => Some(Waits::Retry { until: Some(until) }),
-        Phase::Ready => {
+        JobPhase::RetryWait { until } => Some(Waits::Retry { until: Some(until) }),
+        JobPhase::Ready => {
             let lock = live.terms.lock(place).map(|lock| lock.name.clone());
             Some(match live.awaited_host(place) {
                 Some(needs) => Waits::Host(needs.clone(), lock),
@@ -100,9 +100,9 @@ fn of_job(live: &LiveRequest, place: JobPlace) -> Option<Waits> {
                 None => lock.map_or(Waits::Slot, Waits::Lock),
             })
         }
-        Phase::Pending if live.is_failing(place) => Some(Waits::Retry { until: None }),
-        Phase::Pending if !live.is_admitted(place) => Some(Waits::Parallel),
+        JobPhase::Pending if live.is_failing(place) => Some(Waits::Retry { until: None }),
+        JobPhase::Pending if !live.is_admitted(place) => Some(Waits::Parallel),
         // Its node is being drained, and starts nothing more.
-        Phase::Pending => Some(Waits::Owner),
+        JobPhase::Pending => Some(Waits::Owner),
     }
 }

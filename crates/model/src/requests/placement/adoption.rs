@@ -21,7 +21,8 @@ use crate::{
     ids::{GuardianId, Incarnation, NodeId, RequestId},
     machine::{event::Event, state::State, versions},
     requests::{
-        build::chain::JobPlace, event::WorkflowEvent, request::LiveRequest, run::draft::Draft, spec::Wait,
+        build::chain::JobPlace, event::WorkflowEvent, request::LiveRequest, run::draft::RequestDraft,
+        spec::Wait,
     },
     time::Timestamp,
 };
@@ -59,12 +60,12 @@ pub enum AdoptionCommand {
     /// An incarnation is about to shut down, and the next one follows at once.
     Restart { incarnation: Incarnation },
     /// Proposed by the leader.
-    Expire(Detached),
+    Expire(DetachedWork),
 }
 
 /// The work of an ended incarnation whose grace period is at most this long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Detached {
+pub struct DetachedWork {
     pub host: Incarnation,
     pub grace: Duration,
 }
@@ -117,11 +118,12 @@ impl State {
     }
 
     /// The work that expires unless it is adopted.
-    pub fn detached(&self) -> BTreeSet<Detached> {
+    pub fn detached(&self) -> BTreeSet<DetachedWork> {
         let indexes = &self.requests.indexes;
         let hosts = indexes.placed.keys().map(|job| job.0).chain(indexes.workspaces.iter().map(|it| it.0));
         let ended: BTreeSet<_> = hosts.filter(|host| !ownership::is_current(self, *host)).collect();
-        let of_host = |host| self.survivors(host).into_values().map(move |grace| Detached { host, grace });
+        let of_host =
+            |host| self.survivors(host).into_values().map(move |grace| DetachedWork { host, grace });
         ended.into_iter().flat_map(of_host).collect()
     }
 
@@ -179,7 +181,7 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
     if matches!(state.adoption(incarnation), None | Some(Adoption::Done)) {
         return vec![];
     }
-    let (mut draft, node) = (Draft::new(state, at), incarnation.node);
+    let (mut draft, node) = (RequestDraft::new(state, at), incarnation.node);
     let known = state.record(node).and_then(|record| record.guardian);
     if let Some(known) = known {
         let is_same = guardian == Some(known.id) || guardian.is_some() && mutant!("any-guardian-adopts");
@@ -197,11 +199,11 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
     draft.into_events().into_iter().map(Event::Workflow).chain(changed).collect()
 }
 
-fn expire(state: &State, at: Timestamp, Detached { host, grace }: Detached) -> Vec<Event> {
+fn expire(state: &State, at: Timestamp, DetachedWork { host, grace }: DetachedWork) -> Vec<Event> {
     if ownership::is_current(state, host) {
         return vec![];
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     for (part, own) in state.survivors(host) {
         if own <= grace || mutant!("shortest-grace-expires-all") {
             sometimes!("detached work expires");
@@ -214,7 +216,7 @@ fn expire(state: &State, at: Timestamp, Detached { host, grace }: Detached) -> V
 
 /// After an adoption: ends the work that is left over, and starts the jobs that have waited.
 pub(crate) fn follow(state: &State, at: Timestamp, node: NodeId) -> Vec<Event> {
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     draft.vacate(node);
     if let Some(record) = state.record(node) {
         draft.hand_out_slots(record.incarnation, false);
@@ -222,7 +224,7 @@ pub(crate) fn follow(state: &State, at: Timestamp, node: NodeId) -> Vec<Event> {
     draft.into_events().into_iter().map(Event::Workflow).collect()
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Gives detached work to a successor, under the same epoch. Without one, [`Self::vacate`] ends it.
     fn reattach(&mut self, (request, of): (RequestId, HostOf), successor: Option<Incarnation>) {
         let host = self.request(request).hosts.get(&of).map(|host| match successor {

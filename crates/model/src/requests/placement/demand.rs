@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::parts::{Needs, Obstacle};
+use super::parts::{HostNeeds, Obstacle};
 use crate::{
     ids::{Incarnation, NodeId, RequestId},
     machine::{encoding::added, rejection::Rejection, state::State},
@@ -63,7 +63,7 @@ impl Demand {
     }
 }
 
-impl Needs {
+impl HostNeeds {
     pub fn memory_mb(&self) -> u32 {
         self.demand.as_ref().map_or(0, |demand| demand.memory_mb)
     }

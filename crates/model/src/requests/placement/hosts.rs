@@ -19,7 +19,7 @@ use crate::{
         event::WorkflowEvent,
         indexes::{FIRST_JOB, FIRST_REQUEST, JobKey, OwnedJob},
         request::LiveRequest,
-        run::draft::Draft,
+        run::draft::RequestDraft,
         steps::Workspace,
     },
 };
@@ -178,7 +178,7 @@ impl State {
     }
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     pub(super) fn binding(&self, request: RequestId, job: JobPlace) -> Binding {
         let live = self.request(request);
         let Some((part, host)) = live.terms.part(job).zip(self.shared_host(request, job)) else {

@@ -17,8 +17,8 @@ use crate::{
     ids::{Incarnation, JobId, RequestId},
     machine::{encoding::added, state::State},
     requests::{
-        LiveRequests, event::WorkflowEvent, indexes::Turn, job::takes_slot, json::JsonText,
-        request::LiveRequest, run::draft::Draft,
+        LiveRequests, event::WorkflowEvent, indexes::SlotOrder, job::takes_slot, json::JsonText,
+        request::LiveRequest, run::draft::RequestDraft,
     },
     time::Timestamp,
 };
@@ -107,7 +107,7 @@ impl LockRule {
 
 impl Claim {
     /// `None` for a limit.
-    pub(crate) fn turn(self) -> Option<Turn> {
+    pub(crate) fn turn(self) -> Option<SlotOrder> {
         Some((self.rank, self.request, self.job?))
     }
 }
@@ -242,7 +242,7 @@ impl LiveRequests {
     pub(crate) fn free_runner(
         &self,
         machines: &State,
-        turn @ (_, request, job): Turn,
+        turn @ (_, request, job): SlotOrder,
     ) -> Option<Incarnation> {
         let live = self.get(&request)?;
         let job = live.chain().place(job)?;
@@ -253,7 +253,7 @@ impl LiveRequests {
     }
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Gives free locks and limits to those that wait. A command of one request may free them for any other.
     pub(crate) fn hand_out_locks(&mut self) {
         self.supersede();

@@ -8,8 +8,8 @@ use crate::{
     ids::Incarnation,
     machine::{state::State, versions},
     requests::{
-        LiveRequests, build::chain::JobPlace, event::WorkflowEvent, indexes::Turn, request::LiveRequest,
-        run::draft::Draft,
+        LiveRequests, build::chain::JobPlace, event::WorkflowEvent, indexes::SlotOrder, request::LiveRequest,
+        run::draft::RequestDraft,
     },
     time::Timestamp,
 };
@@ -23,7 +23,13 @@ impl LiveRequest {
 
 impl LiveRequests {
     /// Whether a job may take this much memory of a host now.
-    pub(crate) fn has_memory(&self, machines: &State, host: Incarnation, turn: Turn, memory_mb: u32) -> bool {
+    pub(crate) fn has_memory(
+        &self,
+        machines: &State,
+        host: Incarnation,
+        turn: SlotOrder,
+        memory_mb: u32,
+    ) -> bool {
         if memory_mb == 0 {
             return true;
         }
@@ -43,7 +49,7 @@ impl LiveRequests {
     }
 
     /// The free memory with which a waiting job could start on a host; `None` if it cannot run there.
-    fn awaited_mb(&self, machines: &State, host: Incarnation, (_, request, job): Turn) -> Option<u32> {
+    fn awaited_mb(&self, machines: &State, host: Incarnation, (_, request, job): SlotOrder) -> Option<u32> {
         let (live, job) = self.find(request, job)?;
         match live.awaited_host(job) {
             Some(needs) => machines.can_host(host.node, needs).then(|| needs.peak_mb()),
@@ -52,9 +58,10 @@ impl LiveRequests {
     }
 
     /// Of the jobs that wait on a host: the first one of each size.
-    fn first_by_memory(&self, machines: &State, host: Incarnation) -> impl Iterator<Item = (u32, Turn)> {
-        let may_run =
-            move |turn: &Turn| self.get(&turn.1).is_some_and(|live| ownership::may_run(machines, live, host));
+    fn first_by_memory(&self, machines: &State, host: Incarnation) -> impl Iterator<Item = (u32, SlotOrder)> {
+        let may_run = move |turn: &SlotOrder| {
+            self.get(&turn.1).is_some_and(|live| ownership::may_run(machines, live, host))
+        };
         let queues = self.indexes.ready_by_memory.range((host, 0)..=(host, u32::MAX));
         queues.filter_map(move |((_, memory_mb), turns)| {
             Some((*memory_mb, turns.iter().copied().find(may_run)?))
@@ -62,7 +69,7 @@ impl LiveRequests {
     }
 
     /// The first job that waits on a host, and may take its memory there.
-    pub(crate) fn next_with_memory(&self, machines: &State, host: Incarnation) -> Option<Turn> {
+    pub(crate) fn next_with_memory(&self, machines: &State, host: Incarnation) -> Option<SlotOrder> {
         if self.indexes.ready_by_memory.is_empty() {
             return None;
         }
@@ -78,7 +85,7 @@ pub(crate) fn hand_out_memory(state: &State, at: Timestamp) -> Vec<WorkflowEvent
     if !may_wait || !state.allows(versions::V5) || mutant!("freed-memory-not-handed-out") {
         return Vec::new();
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     for (host, _) in indexes.ready_by_memory.keys() {
         draft.hand_out_slots(*host, false);
     }

@@ -19,11 +19,11 @@ use crate::{
         event::WorkflowEvent,
         request::LiveRequest,
         run::{
-            draft::{Draft, EndOfTry},
-            handle::{self, Decision},
+            draft::{EndOfTry, RequestDraft},
+            handle::{self, RequestDecision},
             retry::Cause,
         },
-        steps::Shape,
+        steps::FrameShape,
     },
     time::Timestamp,
 };
@@ -49,23 +49,23 @@ impl LiveRequest {
 }
 
 /// Lets a host start a try. A repeat succeeds for as long as the try runs.
-pub(crate) fn accept_try(state: &State, at: Timestamp, id: &TryId) -> Decision {
+pub(crate) fn accept_try(state: &State, at: Timestamp, id: &TryId) -> RequestDecision {
     let (live, job) = handle::find_try(state, id)?;
     if !live.job_at(job).phase.runs() {
         return Err(Rejection::TryOver { job: id.job, try_no: id.try_no });
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     draft.accept(id.request, job);
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// The offer with which a try begins. A host that has proposed this command was alive a moment ago, so it needs
     /// one only for `finally`. That saves a commit for each further step of a sequence.
     pub(super) fn new_offer(&self, request: RequestId, host: Incarnation) -> Option<Offer> {
         let knows_offers = self.machines.allows(versions::V5)
             && self.machines.workers.get(host.node).is_none_or(|worker| worker.newest >= versions::V5);
-        let is_finally = || self.live.shapes_around(request).any(|shape| *shape == Shape::Finally);
+        let is_finally = || self.live.shapes_around(request).any(|shape| *shape == FrameShape::Finally);
         (knows_offers && (self.proposer != Some(host) || is_finally())).then_some(Offer::Open)
     }
 

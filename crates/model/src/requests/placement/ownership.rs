@@ -12,10 +12,10 @@ use crate::{
         build::chain::JobPlace,
         command::{TryEnd, TryReport},
         event::WorkflowEvent,
-        job::{Phase, is_child, takes_slot},
+        job::{JobPhase, is_child, takes_slot},
         request::{LiveRequest, RequestState},
         run::{
-            draft::{Draft, EndOfTry},
+            draft::{EndOfTry, RequestDraft},
             retry::Cause,
         },
         steps::{CONTAINER, Workspace},
@@ -161,7 +161,7 @@ impl LiveRequests {
     }
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Gives a new request its first owner, unless it waits for its time or its limit. A child in the workspace
     /// of its parent gets the parent's owner, which continues during a drain if it has that workspace.
     pub(crate) fn begin(&mut self, request: RequestId) {
@@ -286,15 +286,15 @@ fn tries_on_owner(live: &LiveRequest) -> Vec<JobPlace> {
 
 /// The start of a try that is lost with its node, and the cause of its end; `None` for a job that runs
 /// nowhere.
-fn lost_try(phase: Phase) -> Option<(Timestamp, Cause)> {
+fn lost_try(phase: JobPhase) -> Option<(Timestamp, Cause)> {
     if mutant!("approval-lost-with-owner")
-        && let Phase::Awaiting { since } = phase
+        && let JobPhase::Awaiting { since } = phase
     {
         return Some((since, Cause::Lost));
     }
     match phase {
-        Phase::Running { since } => Some((since, Cause::Lost)),
-        Phase::Overdue { since } => Some((since, Cause::Overdue)),
+        JobPhase::Running { since } => Some((since, Cause::Lost)),
+        JobPhase::Overdue { since } => Some((since, Cause::Overdue)),
         _ => None,
     }
 }

@@ -30,8 +30,8 @@ const NAMED: usize = 5;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Part {
-    pub needs: Arc<Needs>,
-    pub sharing: Sharing,
+    pub needs: Arc<HostNeeds>,
+    pub sharing: HostSharing,
 }
 
 /// The position of a [`Part`] in its terms.
@@ -40,7 +40,7 @@ pub struct PartPlace(pub u32);
 
 /// The jobs that run on the same host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Sharing {
+pub enum HostSharing {
     /// None: each try gets a host of its own.
     Alone,
     /// All jobs of this part. Without their host, they continue on another one.
@@ -51,7 +51,7 @@ pub enum Sharing {
 
 /// What a host must have. Waiting jobs with equal needs share a queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Needs {
+pub struct HostNeeds {
     /// The only machine that the selector names. It sorts first, so that a machine finds its own queues.
     pub name: Option<Arc<str>>,
     pub selector: Selector,
@@ -82,7 +82,7 @@ pub enum TargetsError {
 
 /// A machine on which `everywhere` runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct TargetNode {
     pub(crate) name: Arc<str>,
     /// Whether it takes no jobs now.
     pub(crate) is_down: bool,
@@ -126,7 +126,7 @@ impl fmt::Display for Obstacle<'_> {
     }
 }
 
-impl Needs {
+impl HostNeeds {
     pub(crate) fn new(selector: Selector, job_types: Vec<Arc<str>>) -> Self {
         let names = selector.terms().find(|(key, names)| ***key == *NAME && names.len() == 1);
         let name = names.map(|(_, names)| names[0].clone());
@@ -149,11 +149,11 @@ impl Needs {
 }
 
 impl PartList {
-    pub(crate) fn add(&mut self, needs: Needs, sharing: Sharing) -> PartPlace {
+    pub(crate) fn add(&mut self, needs: HostNeeds, sharing: HostSharing) -> PartPlace {
         let part = Part { needs: Arc::new(needs), sharing };
         let next = PartPlace(u32::try_from(self.parts.len()).expect("parts are fewer than jobs"));
         let place =
-            if sharing == Sharing::Part { next } else { *self.known.entry(part.clone()).or_insert(next) };
+            if sharing == HostSharing::Part { next } else { *self.known.entry(part.clone()).or_insert(next) };
         self.parts.extend((place == next).then_some(part));
         place
     }
@@ -196,9 +196,9 @@ impl LiveRequest {
     /// shares no host.
     pub(crate) fn shared_host(&self, job: JobPlace) -> Option<(RequestId, HostOf)> {
         match self.terms.part(job)?.sharing {
-            Sharing::Alone => None,
-            Sharing::Part => Some((self.id(), HostOf::Part(self.terms.jobs.get(&job)?.part?))),
-            Sharing::Workspace => Some((self.workspace_holder()?, HostOf::Workspace)),
+            HostSharing::Alone => None,
+            HostSharing::Part => Some((self.id(), HostOf::Part(self.terms.jobs.get(&job)?.part?))),
+            HostSharing::Workspace => Some((self.workspace_holder()?, HostOf::Workspace)),
         }
     }
 
@@ -214,13 +214,13 @@ impl LiveRequest {
 
 impl State {
     /// The machines that can host a new part with these needs, with or without a free slot.
-    pub(crate) fn hosts_for<'a>(&'a self, needs: &'a Needs) -> impl Iterator<Item = &'a NodeRecord> {
+    pub(crate) fn hosts_for<'a>(&'a self, needs: &'a HostNeeds) -> impl Iterator<Item = &'a NodeRecord> {
         let able = self.matching(&needs.selector).filter(|node| self.obstacle(*node, Some(needs)).is_none());
         able.filter_map(|node| self.record(node))
     }
 
     /// Whether a machine is one of [`Self::hosts_for`].
-    pub(super) fn can_host(&self, node: NodeId, needs: &Needs) -> bool {
+    pub(super) fn can_host(&self, node: NodeId, needs: &HostNeeds) -> bool {
         self.matches(node, &needs.selector) && self.obstacle(node, Some(needs)).is_none()
     }
 
@@ -230,7 +230,7 @@ impl State {
     }
 
     /// Why no machine can host a part; `None` if one can, as soon as it has a free slot.
-    pub fn why_no_host(&self, needs: &Needs) -> Option<String> {
+    pub fn why_no_host(&self, needs: &HostNeeds) -> Option<String> {
         if self.hosts_for(needs).next().is_some() {
             return None;
         }
@@ -256,9 +256,13 @@ impl State {
     ///
     /// # Errors
     /// None of them is up, or one is down without `skip_down`.
-    pub(crate) fn targets(&self, selector: &Selector, skip_down: bool) -> Result<Vec<Target>, TargetsError> {
-        let target = |node| Target { name: self.name(node), is_down: !self.takes_parts(node) };
-        let mut targets: Vec<Target> = self.matching(selector).map(target).collect();
+    pub(crate) fn targets(
+        &self,
+        selector: &Selector,
+        skip_down: bool,
+    ) -> Result<Vec<TargetNode>, TargetsError> {
+        let target = |node| TargetNode { name: self.name(node), is_down: !self.takes_parts(node) };
+        let mut targets: Vec<TargetNode> = self.matching(selector).map(target).collect();
         targets.sort_by(|a, b| a.name.cmp(&b.name));
         match self.obstacles(selector, None) {
             None if targets.is_empty() => Err(TargetsError::NoneMatches(self.why_unmatched(selector))),
@@ -269,7 +273,7 @@ impl State {
     }
 
     /// Lists the matching machines that cannot run jobs with these needs; `None` if there are none.
-    fn obstacles(&self, selector: &Selector, needs: Option<&Needs>) -> Option<String> {
+    fn obstacles(&self, selector: &Selector, needs: Option<&HostNeeds>) -> Option<String> {
         let mut all = self.matching(selector).filter_map(|node| Some((node, self.obstacle(node, needs)?)));
         let mut named: Vec<String> = all
             .by_ref()
@@ -280,7 +284,7 @@ impl State {
         (!named.is_empty()).then(|| named.join(", "))
     }
 
-    fn obstacle<'a>(&self, node: NodeId, needs: Option<&'a Needs>) -> Option<Obstacle<'a>> {
+    fn obstacle<'a>(&self, node: NodeId, needs: Option<&'a HostNeeds>) -> Option<Obstacle<'a>> {
         let Some(record) = self.record(node).filter(|record| !record.lost && !self.is_unreachable(node))
         else {
             return Some(Obstacle::Unreachable);

@@ -10,7 +10,7 @@ use super::{
     hosts::{Binding, Host, HostOf},
     locks::Claim,
     ownership,
-    parts::Needs,
+    parts::HostNeeds,
 };
 use crate::{
     ids::{Epoch, Incarnation, JobId, NodeId, RequestId, TryNo},
@@ -20,14 +20,14 @@ use crate::{
         build::chain::JobPlace,
         command::{FailUnmatched, PartPlacement, TryEnd, TryReport, WaitingTry},
         event::WorkflowEvent,
-        indexes::{FIRST_JOB, FIRST_REQUEST, Turn},
-        job::Phase,
+        indexes::{FIRST_JOB, FIRST_REQUEST, SlotOrder},
+        job::JobPhase,
         request::LiveRequest,
         run::{
-            draft::{Draft, EndOfTry, may_start_jobs},
-            handle::Decision,
+            draft::{EndOfTry, RequestDraft, may_start_jobs},
+            handle::RequestDecision,
         },
-        steps::Shape,
+        steps::FrameShape,
     },
     time::Timestamp,
 };
@@ -42,9 +42,9 @@ const WORKERS_COMPARED: usize = 32;
 /// A job that waits for a host, or for a lock that has room.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Waiter<'a> {
-    pub(crate) turn: Turn,
+    pub(crate) turn: SlotOrder,
     /// `None` if it has a host, or runs on the owner.
-    pub(crate) needs: Option<&'a Arc<Needs>>,
+    pub(crate) needs: Option<&'a Arc<HostNeeds>>,
     /// The `max` of its lock.
     pub(crate) holders_max: Option<usize>,
     /// Its newest try.
@@ -62,8 +62,8 @@ pub(crate) struct WaitQueue<'a> {
 
 impl LiveRequest {
     /// The needs of a job that is ready and has no host yet.
-    pub fn awaited_host(&self, job: JobPlace) -> Option<&Arc<Needs>> {
-        let waits = self.job_at(job).phase == Phase::Ready && self.host(job).is_none();
+    pub fn awaited_host(&self, job: JobPlace) -> Option<&Arc<HostNeeds>> {
+        let waits = self.job_at(job).phase == JobPhase::Ready && self.host(job).is_none();
         let is_queued = waits && self.progress.owner.is_some() && self.control.paused.is_none();
         self.terms.part(job).filter(|_| is_queued).map(|part| &part.needs)
     }
@@ -85,12 +85,16 @@ impl LiveRequests {
         )
     }
 
-    fn queue<'a>(&'a self, turns: impl Iterator<Item = Turn> + 'a, holders: Option<usize>) -> WaitQueue<'a> {
+    fn queue<'a>(
+        &'a self,
+        turns: impl Iterator<Item = SlotOrder> + 'a,
+        holders: Option<usize>,
+    ) -> WaitQueue<'a> {
         let waiters: Box<dyn Iterator<Item = _>> = Box::new(turns.map_while(move |turn| self.waiter(turn)));
         WaitQueue { waiters: waiters.peekable(), holders }
     }
 
-    fn waiter(&self, turn: Turn) -> Option<Waiter<'_>> {
+    fn waiter(&self, turn: SlotOrder) -> Option<Waiter<'_>> {
         let (live, job) = self.find(turn.1, turn.2)?;
         let (try_no, shared) = (live.job_at(job).try_no, live.shared_host(job));
         let holders_max = live.terms.lock(job).map(|lock| lock.max as usize);
@@ -112,16 +116,16 @@ impl LiveRequests {
     }
 
     /// The shapes of the frames of a request and of its ancestors.
-    pub(super) fn shapes_around(&self, request: RequestId) -> impl Iterator<Item = &Shape> {
+    pub(super) fn shapes_around(&self, request: RequestId) -> impl Iterator<Item = &FrameShape> {
         let family = std::iter::successors(self.get(&request), |live| self.get(&live.terms.parent?.request));
         family.filter_map(|live| Some(&live.terms.frame.as_ref()?.shape))
     }
 
     /// The first job of each queue that may be for a machine, and of each lock with room.
-    pub(super) fn first_waiters(&self, machines: &State, node: NodeId) -> impl Iterator<Item = Turn> {
+    pub(super) fn first_waiters(&self, machines: &State, node: NodeId) -> impl Iterator<Item = SlotOrder> {
         let (queues, name) = (&self.indexes.unplaced, Some(machines.name(node)));
         let of_any = queues.iter().take_while(|(needs, _)| needs.name.is_none()).take(QUEUES_COMPARED);
-        let first_own = Arc::new(Needs { name: name.clone(), ..Needs::default() });
+        let first_own = Arc::new(HostNeeds { name: name.clone(), ..HostNeeds::default() });
         let own = queues.range(first_own..).take_while(move |(needs, _)| needs.name == name);
         let firsts = of_any.chain(own).filter_map(|(_, turns)| turns.get_min().copied());
         firsts.chain(self.indexes.locks.next().filter_map(Claim::turn))
@@ -135,7 +139,7 @@ impl LiveRequests {
 
 /// Starts jobs on the hosts that the auction chose. Choices that are out of date are left out.
 pub(crate) fn place_parts(state: &State, at: Timestamp, placements: &[PartPlacement]) -> Vec<WorkflowEvent> {
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     for &placement @ PartPlacement { request, host, overtakes, .. } in placements {
         let Some((waiter, job)) = draft.live.next_waiter(placement) else { continue };
         sometimes!("a lock passes a waiter that cannot run", overtakes);
@@ -160,13 +164,13 @@ pub(crate) fn place_parts(state: &State, at: Timestamp, placements: &[PartPlacem
 }
 
 /// Fails the jobs that still wait, and that no machine can host.
-pub(crate) fn fail_unmatched(state: &State, at: Timestamp, fail: &FailUnmatched) -> Decision {
+pub(crate) fn fail_unmatched(state: &State, at: Timestamp, fail: &FailUnmatched) -> RequestDecision {
     if let Some(first) = fail.jobs.first().filter(|_| !state.has_waited(fail.since, UNMATCHED_WAIT_MAX, at)) {
         return Err(Rejection::MayWait { request: first.request });
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     // A reason costs a search of the machines, and neighbours have the same needs.
-    let mut last: Option<(Arc<Needs>, Option<String>)> = None;
+    let mut last: Option<(Arc<HostNeeds>, Option<String>)> = None;
     for &WaitingTry { request, job, after } in &fail.jobs {
         let waiter = draft.live.find(request, job).and_then(|(live, job)| {
             Some((live.awaited_host(job).filter(|_| live.job_at(job).try_no == after)?.clone(), job))
@@ -186,12 +190,12 @@ pub(crate) fn fail_unmatched(state: &State, at: Timestamp, fail: &FailUnmatched)
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Starts a placed job on the host of its part, or lets it wait for a slot there or for a host.
     pub(crate) fn launch_placed(&mut self, request: RequestId, job: JobPlace) {
         let live = self.request(request);
         let (phase, has_lock) = (live.job_at(job).phase, live.terms.lock(job).is_some());
-        let waits = matches!(phase, Phase::Pending | Phase::Ready | Phase::RetryWait { .. });
+        let waits = matches!(phase, JobPhase::Pending | JobPhase::Ready | JobPhase::RetryWait { .. });
         if !(waits && live.progress.owner.is_some() && may_start_jobs(live) && live.may_launch(job)) {
             return;
         }
@@ -220,13 +224,13 @@ impl Draft<'_> {
                 sometimes!("a step of a workspace waits for memory", !has_memory);
                 self.assign(request, job, Some(host));
                 let host = host.incarnation;
-                if phase != Phase::Ready && !has_lock && has_memory && self.has_slot(host) {
+                if phase != JobPhase::Ready && !has_lock && has_memory && self.has_slot(host) {
                     return self.start(request, job);
                 }
                 self.vacancies.push((host, false));
             }
         }
-        if phase != Phase::Ready {
+        if phase != JobPhase::Ready {
             self.record(WorkflowEvent::JobReady { request, job });
         }
     }
@@ -241,14 +245,14 @@ impl Draft<'_> {
             return;
         };
         // Owners are servers, and a list should use all machines.
-        let is_item = self.live.shapes_around(request).any(|shape| matches!(shape, Shape::Each { .. }));
+        let is_item = self.live.shapes_around(request).any(|shape| matches!(shape, FrameShape::Each { .. }));
         if let Some(owner) = live.progress.owner.filter(|_| !is_item) {
             self.hand_out_slots(owner, true);
         }
     }
 
     /// The first job without a host that could start on this one. Only the auction gives jobs to an impaired machine.
-    pub(crate) fn next_unplaced(&self, host: Incarnation) -> Option<Turn> {
+    pub(crate) fn next_unplaced(&self, host: Incarnation) -> Option<SlotOrder> {
         let is_impaired = || {
             self.machines.record(host.node).is_some_and(|record| record.is_impaired)
                 && !mutant!("impaired-slot-handed-on")
@@ -256,7 +260,7 @@ impl Draft<'_> {
         if !self.live.has_waiting_parts() || !self.has_room(host) || is_impaired() {
             return None;
         }
-        let may_start = |turn: &Turn| {
+        let may_start = |turn: &SlotOrder| {
             self.live.waiter(*turn).and_then(|waiter| waiter.needs).is_some_and(|needs| {
                 self.fits(*turn, needs, host) && !self.yields_to_worker(*turn, needs, host)
             }) && self.binding(turn.1, self.place_of(turn.1, turn.2)) == Binding::Free
@@ -265,7 +269,7 @@ impl Draft<'_> {
     }
 
     /// Whether a server leaves a job to the auction, because an idle worker may take it.
-    fn yields_to_worker(&self, turn: Turn, needs: &Needs, host: Incarnation) -> bool {
+    fn yields_to_worker(&self, turn: SlotOrder, needs: &HostNeeds, host: Incarnation) -> bool {
         let workers = &self.machines.workers;
         if workers.is_empty() || self.machines.is_worker(host.node) || !self.machines.allows(versions::V5) {
             return false;
@@ -284,7 +288,7 @@ impl Draft<'_> {
             && ownership::slots_left(self.machines, &self.live, host) > 0
     }
 
-    fn fits(&self, turn: Turn, needs: &Needs, host: Incarnation) -> bool {
+    fn fits(&self, turn: SlotOrder, needs: &HostNeeds, host: Incarnation) -> bool {
         self.machines.record(host.node).is_some_and(|record| needs.fit(self.machines, record))
             && needs.demand.as_ref().is_none_or(|demand| {
                 demand.obstacle(self.machines, host.node).is_none()

@@ -10,9 +10,9 @@ use crate::{
     requests::{
         LiveRequests,
         event::WorkflowEvent,
-        job::Phase,
+        job::JobPhase,
         request::LiveRequest,
-        run::{draft::Draft, stop::GUARDED_JOB},
+        run::{draft::RequestDraft, stop::GUARDED_JOB},
     },
 };
 
@@ -25,7 +25,7 @@ pub enum Supersede {
     Running,
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Runs after each command, because an older request may reach its approval at any time.
     pub(super) fn supersede(&mut self) {
         let contested = self.live.indexes.limits.contested().filter(|_| !mutant!("supersede-ignored"));
@@ -56,7 +56,7 @@ impl LiveRequests {
             return Vec::new();
         };
         let is_in_finally =
-            |live: &LiveRequest| live.is_guarded() && live.job_at(GUARDED_JOB).phase == Phase::Complete;
+            |live: &LiveRequest| live.is_guarded() && live.job_at(GUARDED_JOB).phase == JobPhase::Complete;
         let older = rivals.into_iter().filter(|live| age(live) < newest && !is_in_finally(live));
         older
             .filter(|live| mode == Supersede::Running || self.only_waits(live))

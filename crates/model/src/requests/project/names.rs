@@ -5,9 +5,9 @@ use std::sync::Arc;
 use crate::{
     requests::{
         json::JsonText,
-        spec::{Node, Sequence, Specs, Work},
+        spec::{Node, NodeWork, Sequence, Specs},
         steps::{Action, BUILD, COMPOSE_UP, Data, ImageBuild, Scope, Step, Template},
-        triggers::{TriggerSpec, When},
+        triggers::{TriggerSource, TriggerSpec},
     },
     secrets::{SecretName, SecretRefs},
 };
@@ -68,9 +68,9 @@ impl Prefix<'_> {
         };
         trigger.name = full(&trigger.name).into();
         match &mut trigger.when {
-            When::Cron { .. } => {}
-            When::Webhook { secret } => self.secret(secret),
-            When::After { subject, .. } => {
+            TriggerSource::Cron { .. } => {}
+            TriggerSource::Webhook { secret } => self.secret(secret),
+            TriggerSource::After { subject, .. } => {
                 let named = match subject.split_once('/') {
                     Some(("request", name)) if let Some((name, source)) = name.split_once('@') => {
                         format!("request/{}@{source}", qualified(source, name))
@@ -88,9 +88,9 @@ impl Prefix<'_> {
         node.lock.iter_mut().for_each(|lock| self.name(&mut lock.name));
         node.secrets.iter_mut().for_each(|secrets| self.secrets(&mut Arc::make_mut(secrets).refs));
         match &mut node.work {
-            Work::Job(_) => {}
-            Work::Sequence(name) => self.name(name),
-            Work::Conditional(condition) => {
+            NodeWork::Job(_) => {}
+            NodeWork::Sequence(name) => self.name(name),
+            NodeWork::Conditional(condition) => {
                 let defined = condition.branches.values_mut().filter(|name| specs.sequence(name).is_some());
                 defined.for_each(|name| self.name(name));
             }

@@ -11,16 +11,16 @@ use crate::{
     requests::{
         build::{chain::JobSpec, graph::BuildError},
         job::CONTAINER_JOB,
-        spec::{Node, Sequence, Work},
+        spec::{Node, NodeWork, Sequence},
         steps::{
             Action, BUILD, COMPOSE_FILES, COMPOSE_UP, Data, Environment, JobImage, Scope, Step, StepError,
         },
-        triggers::When,
+        triggers::TriggerSource,
     },
     secrets::SecretName,
 };
 
-type Checked = Result<(), StepError>;
+type RightsCheck = Result<(), StepError>;
 
 struct Rights<'a> {
     state: &'a State,
@@ -34,7 +34,7 @@ impl Sequence {
     /// It belongs to a project, and names something that the project may not use.
     pub fn check_rights(&self, state: &State) -> Result<(), BuildError> {
         let Some(project) = &self.project else {
-            let is_foreign = |when: &When| matches!(when, When::After { subject, .. } if subject.starts_with("request/") && subject.contains('@'));
+            let is_foreign = |when: &TriggerSource| matches!(when, TriggerSource::After { subject, .. } if subject.starts_with("request/") && subject.contains('@'));
             let text = |name| {
                 format!(
                     "{name}: only the spec of a project can follow request/TYPE@PROJECT; push it with --project"
@@ -48,7 +48,7 @@ impl Sequence {
     }
 }
 
-pub(crate) fn check_try(state: &State, project: &str, job: &JobSpec, input: &JobInput) -> Checked {
+pub(crate) fn check_try(state: &State, project: &str, job: &JobSpec, input: &JobInput) -> RightsCheck {
     let mut rights = Rights { state, project, scope: None };
     match input {
         JobInput::Job { secrets, .. } => {
@@ -65,11 +65,11 @@ pub(crate) fn check_try(state: &State, project: &str, job: &JobSpec, input: &Job
 }
 
 impl Rights<'_> {
-    fn sequence(&self, sequence: &Sequence) -> Checked {
+    fn sequence(&self, sequence: &Sequence) -> RightsCheck {
         self.object(ObjectKind::RequestType, &sequence.name)?;
         self.secrets(sequence.secrets().into_iter())?;
         for trigger in &sequence.options.triggers {
-            let When::After { subject, .. } = &trigger.when else { continue };
+            let TriggerSource::After { subject, .. } = &trigger.when else { continue };
             match subject.trim_end_matches(&subject_suffix(self.project)).split_once('/') {
                 Some(("request" | "lrp" | "trigger" | "problem", "*")) => {}
                 Some(("request", name)) if let Some((_, source)) = name.split_once('@') => {
@@ -91,18 +91,18 @@ impl Rights<'_> {
         }
         for Node { lock, work, .. } in &sequence.nodes {
             lock.iter().try_for_each(|lock| self.object(ObjectKind::Lock, &lock.name))?;
-            if let Work::Job(job_type) = work {
+            if let NodeWork::Job(job_type) = work {
                 self.job(job_type, &Data::Mapping(Vec::new()))?;
             }
         }
         sequence.frame.iter().try_for_each(|frame| self.steps(&frame.steps, &frame.environment))
     }
 
-    fn steps(&self, steps: &[Step], defaults: &Environment) -> Checked {
+    fn steps(&self, steps: &[Step], defaults: &Environment) -> RightsCheck {
         steps.iter().try_for_each(|step| self.step(step, defaults).map_err(StepError::in_step(step)))
     }
 
-    fn step(&self, step: &Step, defaults: &Environment) -> Checked {
+    fn step(&self, step: &Step, defaults: &Environment) -> RightsCheck {
         // Artifacts and caches have no names outside of their request type.
         let Step {
             action,
@@ -159,7 +159,7 @@ impl Rights<'_> {
     }
 
     /// A job type that both formats have. Any that is not listed runs a program on the host.
-    fn job(&self, job_type: &str, args: &Data) -> Checked {
+    fn job(&self, job_type: &str, args: &Data) -> RightsCheck {
         match job_type {
             "noop" | "sleep" | "approval" | "http-request" => Ok(()),
             CONTAINER_JOB => {
@@ -175,11 +175,11 @@ impl Rights<'_> {
         }
     }
 
-    fn secrets<'n>(&self, mut names: impl Iterator<Item = &'n SecretName>) -> Checked {
+    fn secrets<'n>(&self, mut names: impl Iterator<Item = &'n SecretName>) -> RightsCheck {
         names.try_for_each(|name| self.object(ObjectKind::Secret, name.as_str()))
     }
 
-    fn image(&self, reference: Option<&Data>) -> Checked {
+    fn image(&self, reference: Option<&Data>) -> RightsCheck {
         let Some(reference) = self.text(reference)? else { return Ok(()) };
         let JobImage { image, .. } = JobImage::new(&reference, None)?;
         Object::of_image(self.state, Some(self.project), &image)
@@ -188,7 +188,7 @@ impl Rights<'_> {
             .map_err(|why| StepError::OutOfScope(Arc::new(why)))
     }
 
-    fn named(&self, kind: ObjectKind, name: Option<&Data>) -> Checked {
+    fn named(&self, kind: ObjectKind, name: Option<&Data>) -> RightsCheck {
         self.text(name)?.map_or(Ok(()), |name| self.object(kind, &name))
     }
 
@@ -203,7 +203,7 @@ impl Rights<'_> {
         Ok((value.as_str() != "null").then(|| value.to_plain()).filter(|text| !text.is_empty()))
     }
 
-    fn object(&self, kind: ObjectKind, name: &str) -> Checked {
+    fn object(&self, kind: ObjectKind, name: &str) -> RightsCheck {
         let projects = &self.state.auth.policy().projects;
         projects
             .check_use(self.project, &kind.named(name))

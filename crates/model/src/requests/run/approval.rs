@@ -6,8 +6,8 @@ use std::{fmt, ops::Bound, str::FromStr, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    draft::{Draft, EndOfTry},
-    handle::{self, Decision as Decided},
+    draft::{EndOfTry, RequestDraft},
+    handle::{self, RequestDecision as Decided},
     retry::Cause,
 };
 use crate::{
@@ -24,10 +24,10 @@ use crate::{
         build::chain::JobPlace,
         command::{DecideApproval, TryEnd, TryReport},
         event::{AfterTry, EndedTry, WorkflowEvent},
-        job::Phase,
+        job::JobPhase,
         output::Output,
         request::LiveRequest,
-        view::Awaiting,
+        view::AwaitingJob,
     },
     time::Timestamp,
 };
@@ -39,7 +39,7 @@ pub const COMMENT_BYTES_MAX: usize = 4 * 1024;
 
 /// The decision on one try of an approval.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decision {
+pub struct ApprovalRecord {
     /// Whether the jobs after it may run.
     pub approved: bool,
     /// The caller; empty without authentication.
@@ -50,7 +50,7 @@ pub struct Decision {
     pub at: Timestamp,
 }
 
-impl Decision {
+impl ApprovalRecord {
     /// One readable line: `approved by ann: looks good`.
     pub fn text(&self) -> String {
         let verb = if self.approved { "approved" } else { "rejected" };
@@ -103,16 +103,17 @@ pub(crate) fn decide(state: &State, at: Timestamp, decide: &DecideApproval) -> D
     let (request, job) = (*request, *job);
     let place = live.chain().place(job).ok_or(Rejection::NoSuchJob { request, job })?;
     let current = live.job_at(place);
-    let Phase::Awaiting { since } = current.phase else {
+    let JobPhase::Awaiting { since } = current.phase else {
         return Err(Rejection::NotAwaiting { request, job });
     };
     if current.try_no != *try_no {
         return Err(Rejection::StaleTry { job, current: current.try_no, named: *try_no });
     }
-    let decision = Arc::new(Decision { approved: *approved, by: by.clone(), comment: comment.clone(), at });
+    let decision =
+        Arc::new(ApprovalRecord { approved: *approved, by: by.clone(), comment: comment.clone(), at });
     let report = decided_report(&decision, since);
     let cause = if *approved { Cause::Reported } else { Cause::Rejected };
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     sometimes!("an approval is rejected", !approved);
     sometimes!("an approval is decided in a paused request", live.control.paused.is_some());
     draft.record(WorkflowEvent::ApprovalDecided { request, job: place, try_no: *try_no, decision });
@@ -121,12 +122,12 @@ pub(crate) fn decide(state: &State, at: Timestamp, decide: &DecideApproval) -> D
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Ends the open approvals among some jobs, since they no longer need a decision.
     pub(super) fn end_approvals(&mut self, request: RequestId, among: &[JobPlace], why: &str) {
         for place in among {
             let job = self.job(request, *place).1;
-            let Phase::Awaiting { since } = job.phase else { continue };
+            let JobPhase::Awaiting { since } = job.phase else { continue };
             let try_no = job.try_no;
             let report = TryReport::without_output(TryEnd::Stopped, why.into(), since, self.at);
             let ended = EndedTry { request, job: *place, try_no, report, then: AfterTry::Stopped };
@@ -153,7 +154,7 @@ impl LiveRequests {
     pub fn awaiting_after(
         &self,
         after: Option<ApprovalPlace>,
-    ) -> impl Iterator<Item = (ApprovalPlace, &LiveRequest, Awaiting<'_>)> {
+    ) -> impl Iterator<Item = (ApprovalPlace, &LiveRequest, AwaitingJob<'_>)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.indexes.awaiting.range((from, Bound::Unbounded)).filter_map(|at| {
             let live = self.get(&at.request)?;
@@ -169,7 +170,7 @@ impl LiveRequests {
         request: RequestId,
         job: JobPlace,
         try_no: TryNo,
-        decision: &Decision,
+        decision: &ApprovalRecord,
         sink: Option<&mut RowSink>,
     ) {
         if !decision.approved {
@@ -187,7 +188,7 @@ impl LiveRequests {
     }
 }
 
-fn decided_report(decision: &Decision, since: Timestamp) -> TryReport {
+fn decided_report(decision: &ApprovalRecord, since: Timestamp) -> TryReport {
     let text = decision.text();
     let end = if decision.approved { TryEnd::Complete } else { TryEnd::Failed };
     let report = TryReport::without_output(end, Arc::default(), since, decision.at);

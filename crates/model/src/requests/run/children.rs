@@ -11,8 +11,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    draft::{Draft, EndOfTry},
-    handle::{self, Decision},
+    draft::{EndOfTry, RequestDraft},
+    handle::{self, RequestDecision},
     retry::Cause,
 };
 use crate::{
@@ -23,10 +23,10 @@ use crate::{
         build::chain::JobPlace,
         command::{CreateRequest, CreateWithTerms, StartChild, TryEnd, TryReport},
         event::WorkflowEvent,
-        job::{JOB_DATA_BYTES_MAX, Mark, Phase, is_child},
+        job::{JOB_DATA_BYTES_MAX, JobPhase, Mark, is_child},
         json::{JsonMap, JsonText},
         request::{LiveRequest, RequestState},
-        steps::{STATE, Shape, Step},
+        steps::{FrameShape, STATE, Step},
         terms::RequestPolicy,
     },
     time::Timestamp,
@@ -60,7 +60,7 @@ impl LiveRequest {
     /// Whether its only step, or an item of it, has failed and counts as complete.
     pub(super) fn has_failed_item(&self) -> bool {
         self.terms.frame.as_ref().is_some_and(|frame| {
-            matches!(frame.shape, Shape::Each { .. } | Shape::Single)
+            matches!(frame.shape, FrameShape::Each { .. } | FrameShape::Single)
                 && self.jobs.iter().any(|job| job.mark == Some(Mark::Failed))
         })
     }
@@ -106,11 +106,11 @@ impl LiveRequest {
         for (place, step) in (1..).map(JobPlace).zip(&frame.steps) {
             for key in step.with_inner().flat_map(keys).filter(|key| !frame.private.contains(key)) {
                 let value = match &frame.shape {
-                    Shape::Each { .. } if key == step.output_key(STATE) => None,
-                    Shape::Each { items, .. } => Some(self.list_of(&key, items.len())?),
+                    FrameShape::Each { .. } if key == step.output_key(STATE) => None,
+                    FrameShape::Each { items, .. } => Some(self.list_of(&key, items.len())?),
                     // No report has ended a step that was stopped while it waited for a decision or a retry.
                     _ if is_v5
-                        && self.job_at(place).phase == Phase::Stopped
+                        && self.job_at(place).phase == JobPhase::Stopped
                         && key == step.output_key(STATE) =>
                     {
                         Some(JsonText::string("STOPPED"))
@@ -165,12 +165,12 @@ impl LiveRequests {
 }
 
 /// Creates the child of a running try.
-pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> Decision {
+pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> RequestDecision {
     let StartChild { id, child: CreateWithTerms { create, terms, data } } = start;
     let (live, job) = handle::find_try(state, id)?;
-    let is_running = matches!(live.job_at(job).phase, Phase::Running { .. });
+    let is_running = matches!(live.job_at(job).phase, JobPhase::Running { .. });
     let is_repeat =
-        mutant!("child-started-twice") && matches!(live.job_at(job).phase, Phase::Delegated { .. });
+        mutant!("child-started-twice") && matches!(live.job_at(job).phase, JobPhase::Delegated { .. });
     if !(is_running || is_repeat) || !is_child(&live.chain().job(job).job_type) {
         sometimes!("a child is started for a try that has one, or has ended");
         return Err(Rejection::TryOver { job: id.job, try_no: id.try_no });
@@ -209,7 +209,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> D
         project: live.terms.project.clone().or_else(|| terms.project.clone()),
         ..(**terms).clone()
     });
-    let mut draft = Draft::of_report(state, at, id.incarnation);
+    let mut draft = RequestDraft::of_report(state, at, id.incarnation);
     if is_running {
         draft.record(WorkflowEvent::TryDelegated { request: id.request, job });
     }
@@ -228,7 +228,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> D
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Ends a request that has no job left to run, and the try of its parent.
     pub(super) fn end_as(&mut self, request: RequestId, state: RequestState) {
         let (live, is_v5) = (self.request(request), self.machines.allows(versions::V5));

@@ -15,8 +15,8 @@ use crate::{
         build::chain::{JobPlace, JobSpec},
         command::{CreateRequest, TryEnd, TryReport},
         event::{AfterTry, EndedTry, WorkflowEvent},
-        indexes::Turn,
-        job::{Job, Phase, is_noop, takes_slot},
+        indexes::SlotOrder,
+        job::{Job, JobPhase, is_noop, takes_slot},
         placement::ownership,
         request::{LiveRequest, RequestState},
         terms::{JobData, RequestPolicy},
@@ -24,7 +24,7 @@ use crate::{
     time::Timestamp,
 };
 
-pub(crate) struct Draft<'a> {
+pub(crate) struct RequestDraft<'a> {
     /// For nodes and their labels. Its requests lack the events of this draft.
     pub(crate) machines: &'a State,
     pub(crate) live: LiveRequests,
@@ -53,7 +53,7 @@ impl EndOfTry {
     }
 }
 
-impl<'a> Draft<'a> {
+impl<'a> RequestDraft<'a> {
     pub(crate) fn new(state: &'a State, at: Timestamp) -> Self {
         let live = state.requests.clone();
         let (events, runnable, vacancies, queued) = Default::default();
@@ -225,7 +225,7 @@ impl<'a> Draft<'a> {
         let (spec, current) = self.job(request, job);
         let (needs_slot, needs_lock) = (takes_slot(&spec.job_type), live.terms.lock(job).is_some());
         match current.phase {
-            Phase::Pending | Phase::RetryWait { .. } if is_noop(&spec.job_type) => {
+            JobPhase::Pending | JobPhase::RetryWait { .. } if is_noop(&spec.job_type) => {
                 let try_no = TryNo(current.try_no.0 + 1);
                 // It takes no time.
                 let mut report =
@@ -233,18 +233,20 @@ impl<'a> Draft<'a> {
                 report.skipped = live.terms.jobs.get(&job).is_some_and(|terms| terms.is_skipped);
                 self.end_try(request, job, try_no, EndOfTry::reported(report));
             }
-            Phase::Pending | Phase::RetryWait { .. } if needs_lock || needs_slot && !self.has_slot(owner) => {
+            JobPhase::Pending | JobPhase::RetryWait { .. }
+                if needs_lock || needs_slot && !self.has_slot(owner) =>
+            {
                 self.record(WorkflowEvent::JobReady { request, job });
             }
-            Phase::Ready if needs_slot || needs_lock => {} // It waits for them already.
-            Phase::Pending | Phase::Ready | Phase::RetryWait { .. } => self.start(request, job),
-            Phase::Running { .. }
-            | Phase::Overdue { .. }
-            | Phase::Awaiting { .. }
-            | Phase::Delegated { .. }
-            | Phase::Complete
-            | Phase::Failed
-            | Phase::Stopped => {}
+            JobPhase::Ready if needs_slot || needs_lock => {} // It waits for them already.
+            JobPhase::Pending | JobPhase::Ready | JobPhase::RetryWait { .. } => self.start(request, job),
+            JobPhase::Running { .. }
+            | JobPhase::Overdue { .. }
+            | JobPhase::Awaiting { .. }
+            | JobPhase::Delegated { .. }
+            | JobPhase::Complete
+            | JobPhase::Failed
+            | JobPhase::Stopped => {}
         }
     }
 
@@ -285,9 +287,9 @@ impl<'a> Draft<'a> {
     }
 
     /// The job that gets the next slot of an incarnation: by priority, then by the age of its request.
-    fn next_ready(&self, runner: Incarnation) -> Option<Turn> {
+    fn next_ready(&self, runner: Incarnation) -> Option<SlotOrder> {
         let may_run =
-            |(_, request, _): &Turn| ownership::may_run(self.machines, self.request(*request), runner);
+            |(_, request, _): &SlotOrder| ownership::may_run(self.machines, self.request(*request), runner);
         let first = self.live.ready(runner).find(may_run);
         let first = first.into_iter().chain(self.live.next_with_memory(self.machines, runner)).min();
         if !self.live.indexes.locks.has_next() {
@@ -301,20 +303,20 @@ impl<'a> Draft<'a> {
 /// Whether a stop withdraws this waiting job.
 fn is_withdrawn(live: &LiveRequest, job: JobPlace) -> bool {
     let phase = live.job_at(job).phase;
-    if mutant!("stop-forgets-retries") && matches!(phase, Phase::RetryWait { .. }) {
+    if mutant!("stop-forgets-retries") && matches!(phase, JobPhase::RetryWait { .. }) {
         return false;
     }
     match phase {
-        Phase::Ready | Phase::RetryWait { .. } => true,
+        JobPhase::Ready | JobPhase::RetryWait { .. } => true,
         // Its sequence was about to be retried, so this failure does not count.
-        Phase::Failed => live.is_failing(job),
-        Phase::Pending
-        | Phase::Running { .. }
-        | Phase::Overdue { .. }
-        | Phase::Awaiting { .. }
-        | Phase::Delegated { .. }
-        | Phase::Complete
-        | Phase::Stopped => false,
+        JobPhase::Failed => live.is_failing(job),
+        JobPhase::Pending
+        | JobPhase::Running { .. }
+        | JobPhase::Overdue { .. }
+        | JobPhase::Awaiting { .. }
+        | JobPhase::Delegated { .. }
+        | JobPhase::Complete
+        | JobPhase::Stopped => false,
     }
 }
 

@@ -2,14 +2,14 @@
 //! those that have passed, and this module checks them.
 
 use super::{
-    draft::Draft,
-    handle::{self, Decision},
+    draft::RequestDraft,
+    handle::{self, RequestDecision},
 };
 use crate::{
     ids::TryNo,
     machine::{rejection::Rejection, reply::CommandOutput, state::State},
     requests::{
-        LiveRequests, build::chain::JobPlace, command::Expire, event::WorkflowEvent, job::Phase,
+        LiveRequests, build::chain::JobPlace, command::Expire, event::WorkflowEvent, job::JobPhase,
         request::LiveRequest,
     },
     time::Timestamp,
@@ -17,10 +17,10 @@ use crate::{
 
 /// Stops a try or a request whose timeout has passed, or starts a request whose time has come. The timeout also ends a
 /// pause that holds back `finally`.
-pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> Decision {
+pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> RequestDecision {
     let request = expire.request;
     let live = handle::find(state, request)?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     match expire.try_of {
         None if is_over(live.starts_at(), at) => {
             draft.record(WorkflowEvent::RequestDue { request });
@@ -53,7 +53,7 @@ fn is_over(deadline: Option<Timestamp>, at: Timestamp) -> bool {
     deadline.is_some_and(|deadline| deadline <= at)
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Stops a request like a user's stop, except that it ends as failed.
     fn expire_request(&mut self, expire: &Expire) {
         let request = expire.request;
@@ -65,7 +65,7 @@ impl Draft<'_> {
     fn expire_try(&mut self, expire: &Expire, job: JobPlace, try_no: TryNo) {
         let request = expire.request;
         match self.job(request, job).1.phase {
-            Phase::Awaiting { since } => {
+            JobPhase::Awaiting { since } => {
                 sometimes!("an approval times out");
                 self.expire_approval(request, job, try_no, since);
             }

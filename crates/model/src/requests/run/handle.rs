@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     control::CALLER_BYTES_MAX,
-    draft::{Draft, EndOfTry},
+    draft::{EndOfTry, RequestDraft},
     retry::Cause,
 };
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
         build::chain::JobPlace,
         command::{CreateRequest, CreateWithTerms, FinishTry, StartRetry, TryEnd, TryId, TryReport},
         event::WorkflowEvent,
-        job::{ERROR_BYTES_MAX, Phase},
+        job::{ERROR_BYTES_MAX, JobPhase},
         output::{self, Output},
         placement::ownership,
         request::{LiveRequest, RequestState},
@@ -29,15 +29,15 @@ use crate::{
     time::Timestamp,
 };
 
-pub(crate) type Decision = Result<(CommandOutput, Vec<WorkflowEvent>), Rejection>;
+pub(crate) type RequestDecision = Result<(CommandOutput, Vec<WorkflowEvent>), Rejection>;
 
 /// Stores a request. It starts at once if a node can own it.
-pub(crate) fn create_request(state: &State, at: Timestamp, create: &Arc<CreateRequest>) -> Decision {
+pub(crate) fn create_request(state: &State, at: Timestamp, create: &Arc<CreateRequest>) -> RequestDecision {
     create_with(state, at, create, &Arc::default(), &Arc::default())
 }
 
 /// Stores a request with parts that Spin Cycle does not have.
-pub(crate) fn create_with_terms(state: &State, at: Timestamp, create: &CreateWithTerms) -> Decision {
+pub(crate) fn create_with_terms(state: &State, at: Timestamp, create: &CreateWithTerms) -> RequestDecision {
     let CreateWithTerms { create, terms, data } = create;
     check_terms(create, terms, data)?;
     if let Some(RetryOf { request, .. }) = terms.retry_of
@@ -73,10 +73,10 @@ fn create_with(
     create: &Arc<CreateRequest>,
     terms: &Arc<RequestPolicy>,
     data: &Arc<JobData>,
-) -> Decision {
+) -> RequestDecision {
     check_unused(state, create.id)?;
     spec_store::require_current(state, create.specs)?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     draft.create(create.clone(), terms.clone(), data.clone());
     draft.begin(create.id);
     draft.hand_out_locks();
@@ -85,7 +85,7 @@ fn create_with(
 }
 
 /// Records the end of a try, and starts the jobs that become runnable.
-pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Decision {
+pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> RequestDecision {
     let FinishTry { id, report } = finish;
     let (live, place) = find_try(state, id)?;
     let phase = live.job_at(place).phase;
@@ -94,7 +94,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> De
         return Err(Rejection::TryOver { job: id.job, try_no: id.try_no });
     }
     check_size(live, report)?;
-    let mut draft = Draft::of_report(state, at, id.incarnation);
+    let mut draft = RequestDraft::of_report(state, at, id.incarnation);
     let stopped = live.progress.stopped_at.is_some();
     let mut report = report.clone();
     let (names, node) = (state.names_to_store(), id.incarnation.node);
@@ -129,22 +129,22 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> De
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
-fn was_overdue(phase: Phase) -> bool {
+fn was_overdue(phase: JobPhase) -> bool {
     if mutant!("overdue-try-may-complete") {
         return false;
     }
-    matches!(phase, Phase::Overdue { .. })
+    matches!(phase, JobPhase::Overdue { .. })
 }
 
 /// Starts the next try of a job, once its wait is over.
-pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> Decision {
+pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> RequestDecision {
     let (live, place) = find_try(state, &start.id)?;
     // An owner that is drained starts nothing; the next owner will.
     let may_start = ownership::may_run(state, live, start.id.incarnation);
     let may_start = may_start && live.control.paused.is_none();
     match live.job_at(place).phase {
-        Phase::RetryWait { until } if until <= at && may_start => {
-            let mut draft = Draft::of_report(state, at, start.id.incarnation);
+        JobPhase::RetryWait { until } if until <= at && may_start => {
+            let mut draft = RequestDraft::of_report(state, at, start.id.incarnation);
             draft.make_runnable(start.id.request, place);
             draft.settle(start.id.request);
             Ok((CommandOutput::Done, draft.into_events()))
@@ -159,7 +159,7 @@ pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> D
 /// Gives requests that have no owner, or whose owner may no longer run them, to nodes that can; as many as
 /// one command may.
 pub(crate) fn take_over(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     draft.take_over_some();
     draft.into_events()
 }
@@ -167,7 +167,7 @@ pub(crate) fn take_over(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
 /// After a node became unreachable, or was lost, restarted, drained or relabelled: frees it of the parts that it can
 /// no longer host, and takes over requests.
 pub(crate) fn follow_node(state: &State, at: Timestamp, node: NodeId) -> Vec<WorkflowEvent> {
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     draft.vacate(node);
     draft.take_over_some();
     draft.into_events()
@@ -175,7 +175,7 @@ pub(crate) fn follow_node(state: &State, at: Timestamp, node: NodeId) -> Vec<Wor
 
 /// As [`follow_node`], for all nodes of a new cluster. The old one may have accepted the open offers since.
 pub(crate) fn follow_all_nodes(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     state.requests.hosts().into_iter().for_each(|node| draft.accept_all(node));
     state.requests.hosts().into_iter().for_each(|node| draft.vacate(node));
     draft.take_over_some();
@@ -184,20 +184,20 @@ pub(crate) fn follow_all_nodes(state: &State, at: Timestamp) -> Vec<WorkflowEven
 
 /// After a drain, a node continues the requests that it still has, and takes waiting ones.
 pub(crate) fn continue_after_drain(state: &State, at: Timestamp, node: NodeId) -> Vec<WorkflowEvent> {
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     draft.continue_after_drain(node);
     draft.take_over_some();
     draft.into_events()
 }
 
 /// Ends a request that has been suspended for longer than the setting allows.
-pub(crate) fn end_suspended(state: &State, at: Timestamp, request: RequestId) -> Decision {
+pub(crate) fn end_suspended(state: &State, at: Timestamp, request: RequestId) -> RequestDecision {
     let live = find(state, request)?;
     let wait_max = state.suspended_max(at);
     if !wait_max.is_some_and(|max| live.progress.is_overdue(max, at)) {
         return Err(Rejection::MayWait { request });
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     if draft.children(request).is_empty() && live.tally().running == 0 {
         draft.withdraw_all(request);
         draft.end_as(request, RequestState::Failed);

@@ -1,12 +1,14 @@
 //! Retries of finished requests. Some of their jobs are complete from the start, with their earlier data.
 
 use super::{
-    draft::Draft,
+    draft::RequestDraft,
     parallel::{ParallelPlace, ParallelProgress},
 };
 use crate::{
     ids::RequestId,
-    requests::{build::chain::JobPlace, job::Phase, json::SharedMap, request::LiveRequest, terms::JobData},
+    requests::{
+        build::chain::JobPlace, job::JobPhase, json::SharedMap, request::LiveRequest, terms::JobData,
+    },
 };
 
 impl LiveRequest {
@@ -47,7 +49,7 @@ impl LiveRequest {
         if mutant!("kept-job-runs-again") {
             return;
         }
-        self.jobs[job.at()].phase = Phase::Complete;
+        self.jobs[job.at()].phase = JobPhase::Complete;
     }
 
     /// Passes data to a job that has no kept data. Kept data already includes the data from its parents.
@@ -58,7 +60,7 @@ impl LiveRequest {
     }
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Admits the expansions that may start at once: those behind jobs that are complete already.
     pub(super) fn admit_kept(&mut self, request: RequestId) {
         let begun: Vec<ParallelPlace> = self.request(request).parallels.keys().copied().collect();

@@ -1,7 +1,7 @@
 //! Admits expansions up to their limit, see [`super::parallel`].
 
 use super::{
-    draft::Draft,
+    draft::RequestDraft,
     parallel::{ParallelPlace, ParallelProgress},
 };
 use crate::{
@@ -22,7 +22,7 @@ impl LiveRequest {
     }
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Admits expansions up to the limit, after the job before them or the last job of one is complete.
     pub(super) fn admit_expansions(&mut self, request: RequestId, job: JobPlace) {
         let parallels = self.request(request).chain().parallels();

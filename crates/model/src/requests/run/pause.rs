@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{
-    draft::Draft,
-    handle::{self, Decision},
+    draft::RequestDraft,
+    handle::{self, RequestDecision},
 };
 use crate::{
     ids::RequestId,
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// A repeat changes nothing.
-pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> Decision {
+pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> RequestDecision {
     handle::check_caller(&pause.by)?;
     let live = find(state, pause.request)?;
     if live.control.is_closing && state.allows(versions::V5) {
@@ -30,21 +30,21 @@ pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> Decis
         "a request is paused while its jobs run",
         live.control.paused.is_none() && live.tally().running > 0
     );
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     draft.pause(pause.request, &pause.by);
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
 /// A request that is not paused stays as it is.
-pub(crate) fn resume(state: &State, at: Timestamp, resume: &ResumeRequest) -> Decision {
+pub(crate) fn resume(state: &State, at: Timestamp, resume: &ResumeRequest) -> RequestDecision {
     handle::check_caller(&resume.by)?;
     find(state, resume.request)?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     draft.resume(resume.request, &resume.by);
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Pauses a request and its descendants. Those that are being stopped continue to their end.
     pub(crate) fn pause(&mut self, request: RequestId, by: &Arc<str>) {
         let live = self.request(request);

@@ -8,7 +8,7 @@ use crate::{
         build::chain::{JobPlace, JobSpec},
         command::{TryEnd, TryReport},
         event::AfterTry,
-        job::{JOB_DATA_BYTES_MAX, Job, Phase, is_child, is_noop},
+        job::{JOB_DATA_BYTES_MAX, Job, JobPhase, is_child, is_noop},
         json::{self, JsonMap},
         request::LiveRequest,
         spec::{Backoff, Wait},
@@ -120,7 +120,7 @@ fn fail_overdue(live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
 /// The error in the log of a try that timed out.
 fn overdue(live: &LiveRequest, job: JobPlace) -> Arc<str> {
     let after = live.terms.try_timeout(job).map_or("", |timeout| &**timeout.text());
-    let undecided = matches!(live.job_at(job).phase, Phase::Awaiting { .. });
+    let undecided = matches!(live.job_at(job).phase, JobPhase::Awaiting { .. });
     let why = if undecided { ": nobody decided" } else { "" };
     format!("timed out after {after}{why}").into()
 }

@@ -8,14 +8,14 @@
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{draft::Draft, parallel::ParallelPlace, retry};
+use super::{draft::RequestDraft, parallel::ParallelPlace, retry};
 use crate::{
     ids::RequestId,
     requests::{
         LiveRequests,
         build::chain::{JobPlace, SequencePlace, ValidChain},
         event::WorkflowEvent,
-        job::{Phase, is_noop},
+        job::{JobPhase, is_noop},
         request::LiveRequest,
     },
     time::Timestamp,
@@ -85,7 +85,7 @@ impl LiveRequest {
     }
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// After the failure of a job with no try left, fails the innermost sequence around it that may be
     /// retried.
     pub(crate) fn fail_sequence(&mut self, request: RequestId, job: JobPlace) {
@@ -132,8 +132,8 @@ impl LiveRequests {
         let members = self.members(request, sequence);
         for place in members {
             let phase = self.live_mut(request).job_at(place).phase;
-            if matches!(phase, Phase::Ready | Phase::RetryWait { .. }) {
-                self.change_job(request, place, |job, kind| job.enter(Phase::Pending, kind));
+            if matches!(phase, JobPhase::Ready | JobPhase::RetryWait { .. }) {
+                self.change_job(request, place, |job, kind| job.enter(JobPhase::Pending, kind));
             }
         }
         let progress = self.live_mut(request).sequence_progress(sequence);
@@ -166,7 +166,7 @@ impl LiveRequests {
                 // The jobs before its first one are outside, and complete.
                 job.reset(if *place == begin { 0 } else { chain.parents(*place) });
                 if let Some(until) = retry_at.filter(|_| *place == begin) {
-                    job.phase = Phase::RetryWait { until };
+                    job.phase = JobPhase::RetryWait { until };
                 }
             });
         }

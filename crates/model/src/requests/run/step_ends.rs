@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{draft::Draft, stop::GUARDED_JOB};
+use super::{draft::RequestDraft, stop::GUARDED_JOB};
 use crate::{
     ids::{RequestId, TryNo},
     machine::versions,
@@ -10,10 +10,10 @@ use crate::{
         build::chain::JobPlace,
         command::{TryEnd, TryReport},
         event::{AfterTry, WorkflowEvent},
-        job::{Mark, Phase, is_child},
+        job::{JobPhase, Mark, is_child},
         json::JsonText,
         request::{LiveRequest, RequestState},
-        steps::{STATE, Shape, Step},
+        steps::{FrameShape, STATE, Step},
         tries::shortened,
     },
 };
@@ -24,7 +24,7 @@ impl LiveRequest {
         self.terms.frame.as_ref()?.step(job)
     }
 
-    fn shape(&self) -> Option<&Shape> {
+    fn shape(&self) -> Option<&FrameShape> {
         self.terms.frame.as_ref().map(|frame| &frame.shape)
     }
 
@@ -65,7 +65,7 @@ impl LiveRequest {
         let is_guarded = is_guarded && !(mutant!("finally-lost-at-takeover") && self.progress.epoch.0 > 1);
         match then {
             AfterTry::Failed | AfterTry::Stopped if is_guarded => AfterTry::Complete,
-            AfterTry::Failed if step.continue_on_error || self.shape() == Some(&Shape::Finally) => {
+            AfterTry::Failed if step.continue_on_error || self.shape() == Some(&FrameShape::Finally) => {
                 AfterTry::Complete
             }
             then => then,
@@ -75,7 +75,7 @@ impl LiveRequest {
     /// The state of a request whose jobs are all complete. Some of them may have failed before `finally`, or
     /// in it.
     pub(crate) fn state_behind_marks(&self) -> RequestState {
-        if !matches!(self.shape(), Some(Shape::Guarded | Shape::Finally)) {
+        if !matches!(self.shape(), Some(FrameShape::Guarded | FrameShape::Finally)) {
             return RequestState::Complete;
         }
         let counts = |job: &JobPlace| self.step(*job).is_some_and(|step| !step.continue_on_error);
@@ -89,29 +89,29 @@ impl LiveRequest {
     /// Whether a job is an item that never starts, because another one has failed.
     pub(super) fn is_abandoned(&self, job: JobPlace) -> bool {
         self.tally.failed > 0
-            && matches!(self.shape(), Some(Shape::Each { .. }))
+            && matches!(self.shape(), Some(FrameShape::Each { .. }))
             && self.job_at(job).try_no == TryNo(0)
     }
 
     /// Whether it can complete although this job fails. The failure of an item always fails its step.
     pub(super) fn tolerates_failure(&self, job: JobPlace) -> bool {
-        let is_item = matches!(self.shape(), Some(Shape::Each { .. } | Shape::Single));
+        let is_item = matches!(self.shape(), Some(FrameShape::Each { .. } | FrameShape::Single));
         !is_item && self.step(job).is_some_and(|step| step.continue_on_error)
     }
 
     /// The error of a job's last try as that of its request; `None` if the job does not make the request fail.
     pub(crate) fn failure(&self, job: JobPlace, error: &str) -> Option<Arc<str>> {
         let has_failed =
-            self.job_at(job).phase == Phase::Failed || self.job_at(job).mark == Some(Mark::Failed);
+            self.job_at(job).phase == JobPhase::Failed || self.job_at(job).mark == Some(Mark::Failed);
         if !has_failed || self.tolerates_failure(job) {
             return None;
         }
         let name = &self.chain().job(job).name;
         let item = self.terms.frame.as_ref().and_then(|frame| frame.item(job));
         let text = match (self.shape(), item) {
-            (Some(Shape::Single), _) => error.to_string(),
-            (Some(Shape::Guarded), _) if job == GUARDED_JOB => error.to_string(),
-            (Some(Shape::Each { .. }), Some(item)) => {
+            (Some(FrameShape::Single), _) => error.to_string(),
+            (Some(FrameShape::Guarded), _) if job == GUARDED_JOB => error.to_string(),
+            (Some(FrameShape::Each { .. }), Some(item)) => {
                 format!("item {item:.60}: {error}", item = item.as_str())
             }
             _ => format!("{name}: {error}"),
@@ -120,7 +120,7 @@ impl LiveRequest {
     }
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// Whether a job is the `noop` behind the inner steps or the items of a step. A pause or a stop must not hold it
     /// back: the step would time out or count as stopped, although all its work is done.
     pub(super) fn only_ends_step(&self, live: &LiveRequest, job: JobPlace) -> bool {
@@ -150,7 +150,7 @@ impl Draft<'_> {
         if live.tally.failed != 1 || live.terms.frame.is_none() {
             return;
         }
-        let waits = |job: &JobPlace| live.job_at(*job).phase == Phase::Ready && live.is_abandoned(*job);
+        let waits = |job: &JobPlace| live.job_at(*job).phase == JobPhase::Ready && live.is_abandoned(*job);
         let waiting: Vec<JobPlace> = live.chain().places().filter(waits).collect();
         waiting.into_iter().for_each(|job| self.record(WorkflowEvent::JobWithdrawn { request, job }));
     }

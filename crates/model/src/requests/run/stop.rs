@@ -1,15 +1,15 @@
 //! Stops of requests. A stop reaches all children, and lets the steps of `finally` run.
 
 use super::{
-    draft::Draft,
-    handle::{self, Decision},
+    draft::RequestDraft,
+    handle::{self, RequestDecision},
 };
 use crate::{
     ids::RequestId,
     machine::{reply::CommandOutput, state::State},
     requests::{
         LiveRequests, build::chain::JobPlace, command::StopRequest, event::WorkflowEvent,
-        request::LiveRequest, steps::Shape,
+        request::LiveRequest, steps::FrameShape,
     },
     time::Timestamp,
 };
@@ -20,7 +20,7 @@ pub(crate) const GUARDED_JOB: JobPlace = JobPlace(1);
 impl LiveRequest {
     /// Whether it has `finally`.
     pub(crate) fn is_guarded(&self) -> bool {
-        self.terms.frame.as_ref().is_some_and(|frame| frame.shape == Shape::Guarded)
+        self.terms.frame.as_ref().is_some_and(|frame| frame.shape == FrameShape::Guarded)
     }
 
     /// Whether it is paused, and `finally` comes after this job.
@@ -43,9 +43,9 @@ impl LiveRequests {
 }
 
 /// Waiting jobs are withdrawn, and the owner stops the running ones. A repeat changes nothing.
-pub(crate) fn stop_request(state: &State, at: Timestamp, stop: &StopRequest) -> Decision {
+pub(crate) fn stop_request(state: &State, at: Timestamp, stop: &StopRequest) -> RequestDecision {
     let is_repeat = handle::find(state, stop.request)?.progress.stopped_at.is_some();
-    let mut draft = Draft::new(state, at);
+    let mut draft = RequestDraft::new(state, at);
     draft.stop(stop.request, stop.force);
     let ended = draft.live.get(&stop.request).is_none();
     sometimes!("a request is stopped twice", is_repeat);
@@ -54,7 +54,7 @@ pub(crate) fn stop_request(state: &State, at: Timestamp, stop: &StopRequest) -> 
     Ok((CommandOutput::RequestStopping { ended }, draft.into_events()))
 }
 
-impl Draft<'_> {
+impl RequestDraft<'_> {
     /// With `force`, no steps of `finally` run.
     pub(crate) fn stop(&mut self, request: RequestId, force: bool) {
         let Some(live) = self.live.get(&request) else { return };

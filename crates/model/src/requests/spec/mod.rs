@@ -17,7 +17,9 @@ pub use self::{
     nearest::{did_you_mean, nearest},
     request_list::{ListedArg, ListedRequest},
     rule::Rule,
-    sequence::{AclRule, Arg, ArgKind, Condition, Node, Placement, Rename, RequestOptions, Sequence, Work},
+    sequence::{
+        AclRule, Arg, ArgKind, BranchCondition, Node, NodeWork, Placement, Rename, RequestOptions, Sequence,
+    },
 };
 use crate::requests::triggers::{TriggerSpec, request_type};
 

@@ -14,7 +14,7 @@ use crate::{
     requests::{
         placement::locks::LockRule,
         steps::{Action, ArgRules, Data, Frame, Scope},
-        triggers::{TriggerSpec, When},
+        triggers::{TriggerSource, TriggerSpec},
     },
     secrets::{JobSecrets, SecretName, SecretRefs},
 };
@@ -71,8 +71,8 @@ impl Sequence {
             frame.all_steps().map(|step| &step.environment.secrets).chain([&frame.environment.secrets])
         });
         let of_hooks = self.options.triggers.iter().filter_map(|trigger| match &trigger.when {
-            When::Webhook { secret } => Some(secret),
-            When::Cron { .. } | When::After { .. } => None,
+            TriggerSource::Webhook { secret } => Some(secret),
+            TriggerSource::Cron { .. } | TriggerSource::After { .. } => None,
         });
         of_nodes.chain(of_steps).flat_map(SecretRefs::names).chain(of_hooks).collect()
     }
@@ -170,7 +170,7 @@ impl AclRule {
 pub struct Node {
     /// Unique in the sequence.
     pub name: Arc<str>,
-    pub work: Work,
+    pub work: NodeWork,
     /// The args it gets: `from` the sequence's, `to` its own. It sees no others.
     pub args: Vec<Rename>,
     /// The args it returns: `from` its own, `to` the sequence's.
@@ -210,32 +210,32 @@ pub enum Placement {
 
 /// The work of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Work {
+pub enum NodeWork {
     /// A job of this type.
     Job(Arc<str>),
     /// The sequence of this name.
     Sequence(Arc<str>),
     /// The sequence that an arg chooses.
-    Conditional(Condition),
+    Conditional(BranchCondition),
 }
 
 /// Chooses one of several sequences by the value of an arg.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Condition {
+pub struct BranchCondition {
     /// The arg of the calling sequence.
     pub arg: Arc<str>,
     /// The sequence for each value. The one for `default` also serves every value that is not listed.
     pub branches: BTreeMap<Arc<str>, Arc<str>>,
 }
 
-impl Condition {
+impl BranchCondition {
     /// The sequence for a value; case matters.
     pub fn choose(&self, value: &str) -> Option<&Arc<str>> {
         self.branches.get(value).or_else(|| self.branches.get("default"))
     }
 }
 
-impl Work {
+impl NodeWork {
     /// The sequences it may run; none for a job.
     pub fn callees(&self) -> impl Iterator<Item = &Arc<str>> {
         let (one, branches) = match self {

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     ids::JobId,
     requests::{
-        build::graph::{BuildError, BuildProgress, Built, CreateCall, Created, NodePath},
+        build::graph::{BuildError, BuildProgress, BuiltRequest, CreateCall, CreateResponse, NodePath},
         command::RequestArg,
         json::JsonMap,
         spec::Sequence,
@@ -51,8 +51,8 @@ impl StepsBuilder {
         Ok(builder)
     }
 
-    pub(crate) fn advance(&mut self, created: Vec<Created>) -> Result<BuildProgress, BuildError> {
-        for Created { job, result } in created {
+    pub(crate) fn advance(&mut self, created: Vec<CreateResponse>) -> Result<BuildProgress, BuildError> {
+        for CreateResponse { job, result } in created {
             let Some((job_type, name)) = self.creating.remove(&job) else { continue };
             match result {
                 Ok(output) => self.idempotent.extend(output.idempotent.then_some(job_type)),
@@ -75,7 +75,7 @@ impl StepsBuilder {
         let (chain, mut terms) = frame.into_chain(&self.request_type, self.scope.clone())?;
         terms.title = title;
         let (request_type, args) = (self.request_type.clone(), self.args.clone());
-        Ok(BuildProgress::Done(Box::new(Built { request_type, args, chain, terms, specs: None })))
+        Ok(BuildProgress::Done(Box::new(BuiltRequest { request_type, args, chain, terms, specs: None })))
     }
 
     fn check_all(&mut self, steps: &[Step]) -> Result<(), BuildError> {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, iter, sync::Arc};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{ImageBuild, Shape, StepError, StepRun, StepTry};
+use super::{FrameShape, ImageBuild, StepError, StepRun, StepTry};
 use crate::{
     ids::{RequestId, VariableName},
     time::Timestamp,
@@ -61,7 +61,11 @@ impl StepTry<'_> {
             Some((self.state.requests.get(&parent.request)?, parent.job))
         });
         let lists = around.filter_map(|(live, job)| {
-            live.terms.frame.as_ref().filter(|frame| matches!(frame.shape, Shape::Each { .. }))?.item(job)
+            live.terms
+                .frame
+                .as_ref()
+                .filter(|frame| matches!(frame.shape, FrameShape::Each { .. }))?
+                .item(job)
         });
         lists.map(|item| format!("[{item}]")).collect()
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 
 use super::{
-    Action, Expression, Frame, Scope, Shape, Step, StepError, Workspace, expression::budget::Budget,
+    Action, Expression, Frame, FrameShape, Scope, Step, StepError, Workspace, expression::budget::Budget,
 };
 use crate::{
     ids::JobId,
@@ -50,7 +50,7 @@ impl Frame {
             self.workspace_demand = self.find_workspace_demand(&scope).map(Arc::new);
         }
         let count = match &self.shape {
-            Shape::Each { items, .. } => items.len(),
+            FrameShape::Each { items, .. } => items.len(),
             _ => self.steps.len(),
         };
         let last = JobPlace(u32::try_from(count + 1).expect("steps and items are bounded"));
@@ -72,7 +72,7 @@ impl Frame {
         jobs.iter_mut().filter(|job| job.successors.is_empty()).for_each(|job| job.successors.push(last));
         jobs.push(new_job(last, format!("{name}_end").into(), "noop".into()));
         let parallels = match self.shape {
-            Shape::Each { parallel: Some(running_max), .. } if (running_max as usize) < count => {
+            FrameShape::Each { parallel: Some(running_max), .. } if (running_max as usize) < count => {
                 let expansions = places().map(|place| Expansion { first: place, last: place }).collect();
                 vec![ParallelSpec { begin: JobPlace(0), running_max, expansions }]
             }
@@ -142,10 +142,10 @@ impl Frame {
         // An expression that fails must fail its own step when that has its turn, and not the whole frame now.
         let runs = runs.unwrap_or(Some(Ok(true))).and_then(Result::ok);
         let is_usable = |expression: &Expression| {
-            is_known(expression) && (self.shape == Shape::Single || expression.evaluate(scope).is_ok())
+            is_known(expression) && (self.shape == FrameShape::Single || expression.evaluate(scope).is_ok())
         };
         let is_image_open = self.workspace == Workspace::None
-            && self.shape != Shape::Single
+            && self.shape != FrameShape::Single
             && step
                 .image(self.environment.image.as_ref())
                 .is_some_and(|image| image.only_expression().is_some_and(|it| !is_known(it)));
@@ -181,7 +181,7 @@ impl Frame {
         !scope.budget.is_low()
             && expression.references().iter().all(|path| match path[0] {
                 "args" => true,
-                "steps" => matches!(self.shape, Shape::Single | Shape::Each { .. }),
+                "steps" => matches!(self.shape, FrameShape::Single | FrameShape::Each { .. }),
                 other => scope.others.contains_key(other),
             })
     }

@@ -58,7 +58,7 @@ pub use self::{
     services::{Service, ServiceCheck, ServiceRun},
     template::{Data, Template},
     title::TITLE_CHARS_MAX,
-    work::{REQUEST_ID, StepTry, Work, url_of_request},
+    work::{REQUEST_ID, StepTry, StepWork, url_of_request},
 };
 pub(crate) use self::{build::StepsBuilder, expression::request_outputs};
 use crate::{
@@ -83,7 +83,7 @@ pub const STATE: &str = "state";
 /// The steps of one request, and the values that they inherit. Stored: never rename a field.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frame {
-    pub shape: Shape,
+    pub shape: FrameShape,
     pub steps: Vec<Step>,
     /// The defaults of the steps.
     pub environment: Environment,
@@ -114,7 +114,7 @@ pub struct Frame {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Shape {
+pub enum FrameShape {
     /// A job for each step.
     #[default]
     Steps,
@@ -261,7 +261,7 @@ impl Frame {
     pub fn step(&self, job: JobPlace) -> Option<&Step> {
         let at = (job.0 as usize).checked_sub(1)?;
         match &self.shape {
-            Shape::Each { items, .. } => self.steps.first().filter(|_| at < items.len()),
+            FrameShape::Each { items, .. } => self.steps.first().filter(|_| at < items.len()),
             _ => self.steps.get(at),
         }
     }
@@ -269,14 +269,14 @@ impl Frame {
     /// The item of a job.
     pub fn item(&self, job: JobPlace) -> Option<&JsonText> {
         match &self.shape {
-            Shape::Each { items, .. } => items.get((job.0 as usize).checked_sub(1)?),
+            FrameShape::Each { items, .. } => items.get((job.0 as usize).checked_sub(1)?),
             _ => self.item.as_ref(),
         }
     }
 
     /// Whether a job is for a machine that `skip_down` leaves out.
     pub fn skips(&self, job: JobPlace) -> bool {
-        matches!(&self.shape, Shape::Each { skipped, .. } if job.0.checked_sub(1).is_some_and(|at| skipped.contains(&at)))
+        matches!(&self.shape, FrameShape::Each { skipped, .. } if job.0.checked_sub(1).is_some_and(|at| skipped.contains(&at)))
     }
 
     /// Whether both have the same steps, as their authors wrote them.
@@ -288,7 +288,7 @@ impl Frame {
             // A `request` step may shorten this timeout.
             steps
                 .iter_mut()
-                .take(usize::from(frame.shape == Shape::Guarded))
+                .take(usize::from(frame.shape == FrameShape::Guarded))
                 .for_each(|all| all.timeout = None);
             (steps, frame.workspace == Workspace::None)
         };

@@ -2,7 +2,7 @@
 //!
 //! This follows from the spec and not from the steps that happen to run, so a step behaves the same each time.
 
-use super::{Action, Frame, Shape, Step, Workspace};
+use super::{Action, Frame, FrameShape, Step, Workspace};
 use crate::{
     machine::state::State,
     requests::{build::chain::JobPlace, job::CONTAINER_JOB, request::LiveRequest},
@@ -32,7 +32,7 @@ impl Frame {
         let users = Vec::from_iter(
             self.steps.iter().map(|step| step.workspace_user(self.environment.image.is_some(), is_old_host)),
         );
-        if let Shape::Each { items, parallel, .. } = &self.shape {
+        if let FrameShape::Each { items, parallel, .. } = &self.shape {
             return items.len() == 1 || *parallel == Some(1) || users == [Some(WorkspaceUser::Container)];
         }
         // Searches the steps that may overlap it, directly or through others. If there is one, that includes itself.

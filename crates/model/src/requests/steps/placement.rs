@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Action, CONTAINER, Data, Frame, ITEMS_MAX, RUN, Scope, Shape, Step, StepError, Template, Workspace,
+    Action, CONTAINER, Data, Frame, FrameShape, ITEMS_MAX, RUN, Scope, Step, StepError, Template, Workspace,
 };
 use crate::{
     cluster::labels::{NAME, Selector},
@@ -14,7 +14,7 @@ use crate::{
         json::JsonText,
         placement::{
             demand::Demand,
-            parts::{Needs, Sharing},
+            parts::{HostNeeds, HostSharing},
         },
     },
 };
@@ -48,7 +48,7 @@ pub(super) fn everywhere(
     selector: &Selector,
     skip_down: bool,
     parallel: Option<u32>,
-) -> Result<(Shape, Data), StepError> {
+) -> Result<(FrameShape, Data), StepError> {
     let targets = state.targets(selector, skip_down)?;
     if targets.len() > ITEMS_MAX {
         return Err(StepError::TooManyMachines(targets.len()));
@@ -60,7 +60,7 @@ pub(super) fn everywhere(
     let mut labels = Data::of_selector(selector).fields().to_vec();
     labels.retain(|(key, _)| **key != *NAME);
     labels.push((NAME.into(), Data::Text(Template::parse("${{ item }}").expect("the template is valid"))));
-    Ok((Shape::Each { items, parallel, skipped }, Data::Mapping(labels)))
+    Ok((FrameShape::Each { items, parallel, skipped }, Data::Mapping(labels)))
 }
 
 impl Step {
@@ -82,17 +82,20 @@ impl Frame {
         step: &Step,
         job_type: &Arc<str>,
         scope: &Scope,
-    ) -> Result<(Needs, Sharing), StepError> {
+    ) -> Result<(HostNeeds, HostSharing), StepError> {
         let selector = self.selector(step).map(|selector| selector.render_selector(scope)).transpose();
         let selector = selector.map_err(StepError::in_field("where"))?.unwrap_or_default();
         let (job_types, sharing) = match self.workspace {
-            Workspace::None => (vec![job_type.clone()], Sharing::Alone),
+            Workspace::None => (vec![job_type.clone()], HostSharing::Alone),
             // After a loss it needs no more than its own type.
-            Workspace::IfAlive(_) => (vec![job_type.clone()], Sharing::Workspace),
-            Workspace::Own | Workspace::Of(_) => (self.workspace_types.clone(), Sharing::Workspace),
+            Workspace::IfAlive(_) => (vec![job_type.clone()], HostSharing::Workspace),
+            Workspace::Own | Workspace::Of(_) => (self.workspace_types.clone(), HostSharing::Workspace),
         };
         Ok((
-            Needs { demand: self.demand(step, scope).map(Arc::new), ..Needs::new(selector, job_types) },
+            HostNeeds {
+                demand: self.demand(step, scope).map(Arc::new),
+                ..HostNeeds::new(selector, job_types)
+            },
             sharing,
         ))
     }

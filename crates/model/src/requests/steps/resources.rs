@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    processes::lrp::sandbox::{Mount, Source},
+    processes::lrp::sandbox::{Mount, MountOrigin},
     requests::placement::demand::Demand,
 };
 
@@ -38,7 +38,7 @@ impl StepResources {
         demand.peak_mb = demand.peak_mb.max(self.memory_mb);
         demand.limits_cpu |= self.cpu_millis > 0;
         for mount in &self.volumes {
-            if let Source::Volume(name) = &mount.source {
+            if let MountOrigin::Volume(name) = &mount.source {
                 demand.volumes.insert(name.clone());
             }
         }

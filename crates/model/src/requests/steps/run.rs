@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    Action, COMPOSE_UP, CacheUser, Expression, PathPattern, Scope, ServiceRun, Step, StepError, Template,
-    Work,
+    Action, COMPOSE_UP, CacheUser, Expression, PathPattern, Scope, ServiceRun, Step, StepError, StepWork,
+    Template,
     expression::budget::Budget,
     work::{outputs_read, sleep_args},
 };
@@ -137,21 +137,23 @@ impl StepRun {
     ///
     /// # Errors
     /// An expression fails. Another try would fail in the same way.
-    pub fn work(&mut self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, StepError> {
+    pub fn work(&mut self, secrets: &BTreeMap<Arc<str>, String>) -> Result<StepWork, StepError> {
         if matches!(self.step.action, Action::Job { .. }) {
             self.scope.others.insert("secrets".into(), (&json!(secrets)).into());
         }
         let scope = &self.scope;
         match &self.step.action {
-            Action::Script(script) => Ok(Work::Run(self.shell_command(script), self.process_of_run(scope)?)),
+            Action::Script(script) => {
+                Ok(StepWork::Run(self.shell_command(script), self.process_of_run(scope)?))
+            }
             Action::Program(words) => {
                 let words = words.iter().map(|word| word.render(scope)).collect::<Result<_, _>>()?;
-                Ok(Work::Run(words, self.process_of_run(scope)?))
+                Ok(StepWork::Run(words, self.process_of_run(scope)?))
             }
-            Action::Sleep(duration) => Ok(Work::Job(sleep_args(duration, scope)?, Process::default())),
+            Action::Sleep(duration) => Ok(StepWork::Job(sleep_args(duration, scope)?, Process::default())),
             action @ Action::Job { job_type, args } => {
                 let args = args.render_args(job_type, scope)?;
-                Ok(Work::Job(
+                Ok(StepWork::Job(
                     args,
                     if action.has_process() { self.process(scope)? } else { Process::default() },
                 ))

@@ -10,7 +10,7 @@ use crate::{
         build::graph::BuildError,
         job::CONTAINER_JOB,
         spec::Sequence,
-        triggers::{TriggerSpec, When},
+        triggers::{TriggerSource, TriggerSpec},
     },
 };
 
@@ -34,12 +34,14 @@ impl Sequence {
     fn v6_key(&self) -> Option<&'static str> {
         let steps = || self.frame.iter().flat_map(|frame| frame.all_steps());
         let of_trigger = |trigger: &TriggerSpec| match &trigger.when {
-            When::After { subject, .. } => subject.starts_with("problem/").then_some("after: problem"),
-            When::Webhook { .. } => first_set([
+            TriggerSource::After { subject, .. } => {
+                subject.starts_with("problem/").then_some("after: problem")
+            }
+            TriggerSource::Webhook { .. } => first_set([
                 ("paths", !trigger.paths.is_empty()),
                 ("event.name", trigger.references().any(|path| path[0] == "event")),
             ]),
-            When::Cron { .. } => None,
+            TriggerSource::Cron { .. } => None,
         };
         let mut keys = ["run", "atomic", "message", "hide_data", "replace_data"].into_iter();
         keys.find(|key| steps().any(|step| step.compose_arg(key).is_some()))

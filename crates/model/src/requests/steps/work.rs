@@ -10,15 +10,15 @@ use capstan_types::cluster::is_loopback;
 use serde_json::json;
 
 use super::{
-    ARTIFACT, Action, COMPOSE_UP, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope,
-    Shape, Step, StepError, StepRun, Template, Workspace, expression::budget::Budget, overlap, placement,
-    request_outputs,
+    ARTIFACT, Action, COMPOSE_UP, Data, Environment, Expression, FINALLY, Frame, FrameShape, ITEMS_MAX,
+    Process, Scope, Step, StepError, StepRun, Template, Workspace, expression::budget::Budget, overlap,
+    placement, request_outputs,
 };
 use crate::{
     ids::RequestId,
     machine::{state::State, versions},
     requests::{
-        build::{chain::JobPlace, graph::Built},
+        build::{chain::JobPlace, graph::BuiltRequest},
         command::RequestArg,
         job::{CONTAINER_JOB, Job, is_child},
         json::{self, JsonMap, JsonText},
@@ -46,9 +46,9 @@ pub struct StepTry<'a> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Work {
+pub enum StepWork {
     /// Start this child request.
-    Child(Box<Built>),
+    Child(Box<BuiltRequest>),
     /// Build a request of this type, and start it as a child.
     Request { request_type: Arc<str>, args: JsonMap },
     /// Run this binary, with the arguments behind it.
@@ -102,7 +102,7 @@ impl<'a> StepTry<'a> {
     ///
     /// # Errors
     /// An expression fails, or `everywhere` lacks machines. Another try would fail in the same way.
-    pub fn work(self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, StepError> {
+    pub fn work(self, secrets: &BTreeMap<Arc<str>, String>) -> Result<StepWork, StepError> {
         if !self.is_child() {
             return self.into_run().work(secrets);
         }
@@ -120,7 +120,7 @@ impl<'a> StepTry<'a> {
                 item.environment.selector = Some(of_item);
                 shape
             } else {
-                Shape::Each {
+                FrameShape::Each {
                     items: items(&each.items, scope)?,
                     parallel: each.parallel,
                     skipped: Default::default(),
@@ -129,11 +129,12 @@ impl<'a> StepTry<'a> {
             return self.child(shape, vec![item]);
         }
         match &step.action {
-            Action::Group { steps, .. } => {
-                self.child(if &*step.name == FINALLY { Shape::Finally } else { Shape::Steps }, steps.clone())
-            }
+            Action::Group { steps, .. } => self.child(
+                if &*step.name == FINALLY { FrameShape::Finally } else { FrameShape::Steps },
+                steps.clone(),
+            ),
             Action::Request { request_type, args } => {
-                Ok(Work::Request { request_type: request_type.clone(), args: args.render_fields(scope)? })
+                Ok(StepWork::Request { request_type: request_type.clone(), args: args.render_fields(scope)? })
             }
             _ => self.alone(),
         }
@@ -206,16 +207,16 @@ impl<'a> StepTry<'a> {
             && overlap::may_own(self.state, self.live, self.job, !self.host_knows(versions::V6))
     }
 
-    fn alone(&self) -> Result<Work, StepError> {
-        self.child(Shape::Single, vec![Step { condition: None, needs: Vec::new(), ..self.step.clone() }])
+    fn alone(&self) -> Result<StepWork, StepError> {
+        self.child(FrameShape::Single, vec![Step { condition: None, needs: Vec::new(), ..self.step.clone() }])
     }
 
-    fn child(&self, shape: Shape, steps: Vec<Step>) -> Result<Work, StepError> {
-        let is_group = matches!(shape, Shape::Steps | Shape::Finally);
+    fn child(&self, shape: FrameShape, steps: Vec<Step>) -> Result<StepWork, StepError> {
+        let is_group = matches!(shape, FrameShape::Steps | FrameShape::Finally);
         // Apply would refuse it too, but only after thousands of items have each built their child.
         let root = self.state.requests.get(&self.live.root());
         let earlier = root.map_or(0, |root| root.total_jobs() + root.control.jobs_below);
-        let items = if let Shape::Each { items, .. } = &shape { items.len() } else { 0 };
+        let items = if let FrameShape::Each { items, .. } = &shape { items.len() } else { 0 };
         if items > 0
             && earlier as usize + items * least_jobs(&steps[0], &self.scope) > FAMILY_JOBS_MAX as usize
         {
@@ -223,7 +224,7 @@ impl<'a> StepTry<'a> {
         }
         let workspace = match (self.frame.workspace, &self.step.action) {
             (_, Action::Group { has_workspace: true, .. }) if is_group => Workspace::Own,
-            (Workspace::Own, _) if shape == Shape::Finally => Workspace::IfAlive(self.live.id()),
+            (Workspace::Own, _) if shape == FrameShape::Finally => Workspace::IfAlive(self.live.id()),
             (Workspace::Own, _) => Workspace::Of(self.live.id()),
             (inherited, _) => inherited,
         };
@@ -247,7 +248,13 @@ impl<'a> StepTry<'a> {
         let (chain, mut terms) = frame.into_chain(&self.step.name, self.scope.clone())?;
         terms.timeout = self.step.timeout.clone().filter(|_| is_group);
         let request_type = self.base.created.request_type.clone();
-        Ok(Work::Child(Box::new(Built { request_type, args: Vec::new(), chain, terms, specs: None })))
+        Ok(StepWork::Child(Box::new(BuiltRequest {
+            request_type,
+            args: Vec::new(),
+            chain,
+            terms,
+            specs: None,
+        })))
     }
 
     /// Nodes of version 4 need a copy of these in the frame.
@@ -314,7 +321,8 @@ fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
     let mut outputs = around.map(|(live, job)| outputs_before(state, live, job)).unwrap_or_default();
     let mut add =
         |job: &Job| outputs.extend(job.data.iter().map(|(name, value)| (name.clone(), value.clone())));
-    let is_item = live.terms.frame.as_ref().is_some_and(|frame| matches!(frame.shape, Shape::Each { .. }));
+    let is_item =
+        live.terms.frame.as_ref().is_some_and(|frame| matches!(frame.shape, FrameShape::Each { .. }));
     if live.terms.data_stays && !is_item {
         // The linter lets a step read only those that have ended before it.
         live.jobs().take(job.0 as usize).for_each(|(_, earlier)| add(earlier));

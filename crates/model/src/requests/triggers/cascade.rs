@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Missed, Pending, Trigger, TriggerEvent, handle::changed};
+use super::{MissedRuns, PendingStart, Trigger, TriggerEvent, handle::changed};
 use crate::machine::{event::Event, state::State};
 
 /// The most starts of a cascade, for each trigger with `after` that the cluster has. Without loops, each trigger starts
@@ -12,7 +12,7 @@ const STARTS_PER_TRIGGER_MAX: usize = 10;
 
 /// Counts the starts that an end causes, and removes those beyond the budget. `cascade` is that of the end; without
 /// one, they begin a new one.
-pub(super) fn admit(state: &State, cascade: Option<u64>, starts: &mut Vec<Pending>) -> Vec<Event> {
+pub(super) fn admit(state: &State, cascade: Option<u64>, starts: &mut Vec<PendingStart>) -> Vec<Event> {
     let triggers = &state.triggers;
     let Some(cascade) = cascade else {
         starts.iter_mut().for_each(|start| start.cascade = Some(triggers.head.next_pending));
@@ -31,11 +31,11 @@ pub(super) fn admit(state: &State, cascade: Option<u64>, starts: &mut Vec<Pendin
     *count += u32::try_from(starts.len()).expect("triggers are bounded");
 
     let mut events = vec![Event::Trigger(TriggerEvent::Counted(Arc::new(counts)))];
-    for Pending { trigger: name, earlier, .. } in refused {
+    for PendingStart { trigger: name, earlier, .. } in refused {
         let Some(trigger) = triggers.get(&name) else { continue };
         let reason =
             format!("one end has led to {count_max} requests, because triggers fire each other").into();
-        let missed = Missed { at: state.log_time(), count: 1, reason };
+        let missed = MissedRuns { at: state.log_time(), count: 1, reason };
         events.push(changed(&name, Trigger { missed: Some(missed.clone()), ..(**trigger).clone() }));
         events.push(Event::Trigger(TriggerEvent::Missed { name, missed, earlier, cascade: Some(cascade) }));
     }

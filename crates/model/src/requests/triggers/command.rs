@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{IncidentReason, Missed, Pending, Trigger, When};
+use super::{IncidentReason, MissedRuns, PendingStart, Trigger, TriggerSource};
 use crate::{
     ids::RequestId,
     machine::{encoding::added, versions},
@@ -19,7 +19,7 @@ pub enum TriggerCommand {
     /// their pauses. Proposed by the leader; repeats change nothing.
     Declare {
         specs: SpecsId,
-        triggers: Vec<Declared>,
+        triggers: Vec<DeclaredTrigger>,
     },
     Fire(Box<Fire>),
     Pause {
@@ -47,9 +47,9 @@ pub enum TriggerCommand {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Declared {
+pub struct DeclaredTrigger {
     pub name: Arc<str>,
-    pub when: When,
+    pub when: TriggerSource,
     /// The first due time of a schedule.
     pub next: Option<Timestamp>,
     /// See [`Trigger::is_of_cluster`].
@@ -79,7 +79,7 @@ pub enum Cause {
         /// The due time after `newest`.
         next: Option<Timestamp>,
     },
-    /// The [`Pending`] with this number.
+    /// The [`PendingStart`] with this number.
     End(u64),
     Webhook,
     /// `capstan trigger run`.
@@ -98,7 +98,7 @@ pub enum TriggerEvent {
         trigger: Option<Arc<Trigger>>,
     },
     /// It gets the next number.
-    Queued(Arc<Pending>),
+    Queued(Arc<PendingStart>),
     Served(u64),
     /// `None` ends the incident.
     Incident {
@@ -114,7 +114,7 @@ pub enum TriggerEvent {
     /// `earlier` has the triggers that led to the start.
     Missed {
         name: Arc<str>,
-        missed: Missed,
+        missed: MissedRuns,
         earlier: Vec<Arc<str>>,
         cascade: Option<u64>,
     },

@@ -1,17 +1,17 @@
-//! The ends that triggers wait for. The entry with the end also stores the [`Pending`] starts.
+//! The ends that triggers wait for. The entry with the end also stores the [`PendingStart`] starts.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_types::{Image, cluster::ReleaseResult};
 
-use super::{Missed, PENDING_MAX, Pending, Trigger, TriggerEvent, When, cascade, overlap};
+use super::{MissedRuns, PENDING_MAX, PendingStart, Trigger, TriggerEvent, TriggerSource, cascade, overlap};
 use crate::{
     auth::projects::ObjectKind,
     ids::NodeId,
     machine::{event::Event, state::State, versions},
     processes::{
         lrp::{
-            actual::{Actual, ActualKey},
+            actual::{ActualKey, ActualRecord},
             cell::{cell_id, parse_cell_id},
             crash::FORGOTTEN_AFTER,
             event::LrpEvent,
@@ -59,7 +59,7 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
     let too_many = (state.triggers.pending.len() + queued.len()).saturating_sub(PENDING_MAX);
     for (number, dropped) in state.triggers.pending().take(too_many) {
         let reason = format!("more than {PENDING_MAX} ends waited for their requests").into();
-        let missed = Missed { at: state.log_time(), count: 1, reason };
+        let missed = MissedRuns { at: state.log_time(), count: 1, reason };
         let missed = TriggerEvent::Missed {
             name: dropped.trigger.clone(),
             missed,
@@ -80,7 +80,8 @@ fn is_repeated_crash(state: &State, event: &Event) -> bool {
         Event::Lrp(LrpEvent::CrashedAgain { key, reason, at }) => (key, reason, *at),
         _ => return false,
     };
-    let has_recovered = |actual: &Actual| actual.is_running() && at.since(actual.since) > FORGOTTEN_AFTER;
+    let has_recovered =
+        |actual: &ActualRecord| actual.is_running() && at.since(actual.since) > FORGOTTEN_AFTER;
     let mut all = state.lrps.groups_of(guid).filter_map(|(_, group)| group.instance.as_deref());
     all.any(|actual| actual.crash_count > 0 && actual.crash_reason == *reason && !has_recovered(actual))
 }
@@ -178,7 +179,7 @@ impl<'a> End<'a> {
             .then(|| Self { machine: Some((node, name.into())), ..Self::new("node", &node, "LOST", "") })
     }
 
-    fn starts(&self, state: &State) -> Vec<Pending> {
+    fn starts(&self, state: &State) -> Vec<PendingStart> {
         let subjects = self.subjects(state);
         let waiting = subjects.iter().flat_map(|subject| {
             let from = (subject.clone(), Arc::default());
@@ -246,8 +247,8 @@ impl<'a> End<'a> {
         (!images.is_empty() && json.as_str().len() <= ARG_EXPORTED_BYTES_MAX).then_some(json)
     }
 
-    fn pending_for(&self, state: &State, name: &Arc<str>, trigger: &Trigger) -> Option<Pending> {
-        let When::After { states, args, .. } = &trigger.when else { return None };
+    fn pending_for(&self, state: &State, name: &Arc<str>, trigger: &Trigger) -> Option<PendingStart> {
+        let TriggerSource::After { states, args, .. } = &trigger.when else { return None };
         if self.earlier.contains(name)
             || !states.is_empty() && states.iter().all(|state| **state != *self.state)
         {
@@ -265,7 +266,7 @@ impl<'a> End<'a> {
         let all = self.request.iter().flat_map(|live| &live.created.args);
         let read =
             all.filter(|arg| args.contains(&arg.name) && arg.value.as_str().len() <= ARG_EXPORTED_BYTES_MAX);
-        Some(Pending {
+        Some(PendingStart {
             trigger: name.clone(),
             event: fields
                 .map(|(field, text)| (field.into(), JsonText::string(text)))

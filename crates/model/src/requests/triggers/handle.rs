@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Cause, Declared, Delivery, Fire, LastRun, Missed, Origin, Overlap, TRIGGERS_MAX, Trigger, TriggerCommand,
-    TriggerEvent, WEBHOOK_CALLS_MAX, When, incidents,
+    Cause, DeclaredTrigger, Delivery, Fire, LastRun, MissedRuns, Overlap, TRIGGERS_MAX, Trigger,
+    TriggerCommand, TriggerEvent, TriggerOrigin, TriggerSource, WEBHOOK_CALLS_MAX, incidents,
 };
 use crate::{
     machine::{event::Event, rejection::Rejection, reply::CommandOutput, state::State, versions},
@@ -36,7 +36,7 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: &TriggerCommand) -> 
         }
         TriggerCommand::Resume { trigger: name, next } => {
             let mut trigger = find(state, name)?;
-            if trigger.paused.take().is_some() && matches!(trigger.when, When::Cron { .. }) {
+            if trigger.paused.take().is_some() && matches!(trigger.when, TriggerSource::Cron { .. }) {
                 // A sender whose clock is behind must not bring back a time that was served.
                 trigger.next = trigger.next.max(*next);
             }
@@ -60,7 +60,7 @@ pub(super) fn changed(name: &Arc<str>, trigger: Trigger) -> Event {
     Event::Trigger(TriggerEvent::Changed { name: name.clone(), trigger: Some(Arc::new(trigger)) })
 }
 
-fn declare(state: &State, specs: SpecsId, declared: &[Declared]) -> Decision {
+fn declare(state: &State, specs: SpecsId, declared: &[DeclaredTrigger]) -> Decision {
     spec_store::require_current(state, Some(specs))?;
     if declared.len() > TRIGGERS_MAX {
         return Err(Rejection::TooMany { what: "triggers".to_owned(), count_max: TRIGGERS_MAX as u64 });
@@ -73,7 +73,7 @@ fn declare(state: &State, specs: SpecsId, declared: &[Declared]) -> Decision {
     let orphans = orphans.map(|(number, _)| TriggerEvent::Served(number));
     let mut events: Vec<Event> =
         removed.chain(orphans).chain([TriggerEvent::Declared { specs }]).map(Event::Trigger).collect();
-    for Declared { name, when, next, is_of_cluster } in declared.iter().cloned() {
+    for DeclaredTrigger { name, when, next, is_of_cluster } in declared.iter().cloned() {
         let trigger = match triggers.get(&name) {
             Some(old) if old.when == when && old.is_of_cluster == is_of_cluster => continue,
             Some(old) if old.when == when => Trigger { is_of_cluster, ..(**old).clone() },
@@ -94,7 +94,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
     }
     let mut trigger = find(state, name)?;
     let mut request = request.as_ref().map_err(shortened);
-    let mut origin = Origin { triggers: Vec::new(), due: None, cascade: None };
+    let mut origin = TriggerOrigin { triggers: Vec::new(), due: None, cascade: None };
     let (mut events, mut missed) = (Vec::new(), Vec::new());
     match *cause {
         Cause::Due { first, newest, passed, next } => {
@@ -112,7 +112,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
             origin.due = Some(newest);
             missed
                 .extend((passed > 0).then(|| (passed, "only the newest of several due starts runs".into())));
-            if let (When::Cron { overlap: Overlap::Skip, .. }, Some(running)) =
+            if let (TriggerSource::Cron { overlap: Overlap::Skip, .. }, Some(running)) =
                 (&trigger.when, trigger.running())
             {
                 sometimes!("a schedule skips a start");
@@ -158,7 +158,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
         Err(reason) => missed.push((1, reason)),
     }
     for (count, reason) in missed {
-        let missed = trigger.missed.insert(Missed { at, count, reason }).clone();
+        let missed = trigger.missed.insert(MissedRuns { at, count, reason }).clone();
         events.push(Event::Trigger(TriggerEvent::Missed {
             name: name.clone(),
             missed,

@@ -51,12 +51,12 @@ impl IncidentReason {
 /// The memory of one leader. Its times are on a monotonic clock.
 #[derive(Debug, Default)]
 pub struct IncidentWatch {
-    sightings: BTreeMap<Arc<str>, Sighting>,
+    sightings: BTreeMap<Arc<str>, ProblemSighting>,
     ended_at: BTreeMap<Arc<str>, Duration>,
 }
 
 #[derive(Debug)]
-struct Sighting {
+struct ProblemSighting {
     first: Duration,
     last: Duration,
     /// The absence after which it is over.
@@ -93,8 +93,11 @@ impl IncidentWatch {
         for name in found.keys().chain(open.keys()) {
             let is_flapping = self.ended_at.contains_key(name) && !mutant!("flapping-not-folded");
             let patience = if is_flapping { FLAPPING } else { DEBOUNCE };
-            let seen =
-                self.sightings.entry(name.clone()).or_insert(Sighting { first: now, last: now, patience });
+            let seen = self.sightings.entry(name.clone()).or_insert(ProblemSighting {
+                first: now,
+                last: now,
+                patience,
+            });
             if found.contains_key(name) {
                 seen.last = now;
             }

@@ -1,7 +1,7 @@
 //! Triggers: they start a request at a time, on a webhook, or after an end.
 //!
 //! Specs declare them. The leader's scheduler copies the declarations into State, builds the requests, and
-//! proposes [`Fire`]. That command names the due time or the [`Pending`] row that it serves, and the entry
+//! proposes [`Fire`]. That command names the due time or the [`PendingStart`] row that it serves, and the entry
 //! that creates the request also consumes it. So each start happens once, whichever node leads.
 //!
 //! * `schedule`: the times of a cron expression. Apply never calls it.
@@ -24,7 +24,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    command::{Cause, Declared, Fire, TriggerCommand, TriggerEvent},
+    command::{Cause, DeclaredTrigger, Fire, TriggerCommand, TriggerEvent},
     incidents::{CLUSTER_PROBLEMS, INCIDENTS_MAX, IncidentReason, IncidentWatch, Problems},
     schedule::{Schedule, ScheduleError, rfc3339},
     webhook::Delivery,
@@ -59,7 +59,7 @@ pub const WEBHOOK_CALLS_MAX: u32 = 60;
 pub struct TriggerSpec {
     /// `REQUEST/NAME`.
     pub name: Arc<str>,
-    pub when: When,
+    pub when: TriggerSource,
     /// The args of the request, as a mapping.
     pub args: Data,
     /// A webhook call for which this is false starts nothing.
@@ -70,7 +70,7 @@ pub struct TriggerSpec {
 
 /// New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum When {
+pub enum TriggerSource {
     Cron {
         cron: Arc<str>,
         zone: Arc<str>,
@@ -103,13 +103,13 @@ pub enum Overlap {
 /// The row of a trigger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trigger {
-    pub when: When,
+    pub when: TriggerSource,
     /// The next due time of a schedule, in log time.
     pub next: Option<Timestamp>,
     pub paused: Option<Pause>,
     pub last: Option<LastRun>,
     /// The newest starts that did not happen.
-    pub missed: Option<Missed>,
+    pub missed: Option<MissedRuns>,
     /// The minute of the last webhook call since 1970, and the calls in it.
     pub calls: (u64, u32),
     /// The last calls of a webhook, the newest first. Since version 5.
@@ -129,7 +129,7 @@ pub struct LastRun {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Missed {
+pub struct MissedRuns {
     /// When it was recorded, in log time.
     pub at: Timestamp,
     pub count: u32,
@@ -138,7 +138,7 @@ pub struct Missed {
 
 /// An end that has yet to start the request of a trigger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pending {
+pub struct PendingStart {
     pub trigger: Arc<str>,
     /// The fields of `event` for the trigger's expressions.
     pub event: JsonMap,
@@ -146,19 +146,19 @@ pub struct Pending {
     pub args: JsonMap,
     /// The triggers that led to the end.
     pub earlier: Vec<Arc<str>>,
-    /// As in [`Origin`].
+    /// As in [`TriggerOrigin`].
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub cascade: Option<u64>,
 }
 
 /// The triggers that led to a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub struct TriggerOrigin {
     /// The last one started it. Its end fires none of them, so triggers cannot loop.
     pub triggers: Vec<Arc<str>>,
     /// The time of the schedule that it serves.
     pub due: Option<Timestamp>,
-    /// Equal for all requests that one end has led to: the number of their first [`Pending`]. Since version 5.
+    /// Equal for all requests that one end has led to: the number of their first [`PendingStart`]. Since version 5.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub cascade: Option<u64>,
 }
@@ -167,7 +167,7 @@ pub struct Origin {
 pub struct Triggers {
     head: Head,
     by_name: OrdMap<Arc<str>, Arc<Trigger>>,
-    pending: OrdMap<u64, Arc<Pending>>,
+    pending: OrdMap<u64, Arc<PendingStart>>,
     /// The descriptions of the open incidents, by name.
     incidents: OrdMap<Arc<str>, IncidentReason>,
     /// Schedules that may start, by due time; follows from the rows.
@@ -180,14 +180,14 @@ pub struct Triggers {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     specs: Option<SpecsId>,
-    /// The number of the next [`Pending`].
+    /// The number of the next [`PendingStart`].
     next_pending: u64,
     /// The starts of each cascade after those of its first end. Since version 5.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     cascades: Arc<BTreeMap<u64, u32>>,
 }
 
-impl When {
+impl TriggerSource {
     /// `None` for other triggers, and if this machine lacks the zone.
     pub fn schedule(&self) -> Option<Schedule> {
         match self {
@@ -205,14 +205,14 @@ impl Trigger {
 
     /// The time at which the scheduler has to act.
     fn wakes_at(&self) -> Option<Timestamp> {
-        let waits =
-            matches!(self.when, When::Cron { overlap: Overlap::Wait, .. }) && self.running().is_some();
+        let waits = matches!(self.when, TriggerSource::Cron { overlap: Overlap::Wait, .. })
+            && self.running().is_some();
         self.next.filter(|_| self.paused.is_none() && !waits)
     }
 
     fn subject(&self) -> Option<&Arc<str>> {
         match &self.when {
-            When::After { subject, .. } if self.paused.is_none() => Some(subject),
+            TriggerSource::After { subject, .. } if self.paused.is_none() => Some(subject),
             _ => None,
         }
     }
@@ -248,16 +248,16 @@ impl Triggers {
     }
 
     /// The schedules that have missed a start, and have started no request since. Paused ones do not count.
-    pub fn missing(&self) -> impl Iterator<Item = (&Arc<str>, &Missed)> {
+    pub fn missing(&self) -> impl Iterator<Item = (&Arc<str>, &MissedRuns)> {
         self.iter().filter_map(|(name, trigger)| {
             let missed = trigger.missed.as_ref()?;
-            let is_active = matches!(trigger.when, When::Cron { .. }) && trigger.paused.is_none();
+            let is_active = matches!(trigger.when, TriggerSource::Cron { .. }) && trigger.paused.is_none();
             (is_active && trigger.last.is_none_or(|last| last.at < missed.at)).then_some((name, missed))
         })
     }
 
     /// By number, the oldest first.
-    pub fn pending(&self) -> impl Iterator<Item = (u64, &Arc<Pending>)> {
+    pub fn pending(&self) -> impl Iterator<Item = (u64, &Arc<PendingStart>)> {
         self.pending.iter().map(|(number, pending)| (*number, pending))
     }
 

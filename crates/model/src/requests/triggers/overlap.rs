@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{LastRun, Overlap, Trigger, When, handle::changed};
+use super::{LastRun, Overlap, Trigger, TriggerSource, handle::changed};
 use crate::{
     ids::RequestId,
     machine::{event::Event, state::State, versions},
@@ -44,5 +44,5 @@ fn schedule_of_retry<'a>(state: &State, terms: &'a RequestPolicy) -> Option<&'a 
 fn is_exclusive(state: &State, name: &str) -> bool {
     let when = state.triggers.get(name).map(|trigger| &trigger.when);
     state.allows(versions::V5)
-        && matches!(when, Some(When::Cron { overlap: Overlap::Skip | Overlap::Wait, .. }))
+        && matches!(when, Some(TriggerSource::Cron { overlap: Overlap::Skip | Overlap::Wait, .. }))
 }

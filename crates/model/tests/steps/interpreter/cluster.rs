@@ -17,7 +17,7 @@ use capstan_model::{
         build::preview,
         command::{DecideApproval, PauseRequest, ResumeRequest, StopRequest, TryEnd, TryId},
         json::{JsonMap, JsonText},
-        steps::{BUILD, CONTAINER, Process, REQUEST_ID, StepTry, Work},
+        steps::{BUILD, CONTAINER, Process, REQUEST_ID, StepTry, StepWork},
         view::RunningTry,
     },
     time::Timestamp,
@@ -191,9 +191,9 @@ fn commands_of_user(request: RequestId, scenario: &Scenario) -> BTreeMap<Duratio
 
 fn observe(world: &World, running: &RunningTry<'_>, at: Duration) -> StartedTry {
     let (values, environment) = match world.work(running).unwrap().unwrap() {
-        Work::Run(words, process) => (in_text(&words[1]), environment(world, running, process)),
-        Work::Job(args, _) => (in_args(&args), BTreeMap::new()),
-        Work::Child(_) | Work::Request { .. } => unreachable!("the world has started all children"),
+        StepWork::Run(words, process) => (in_text(&words[1]), environment(world, running, process)),
+        StepWork::Job(args, _) => (in_args(&args), BTreeMap::new()),
+        StepWork::Child(_) | StepWork::Request { .. } => unreachable!("the world has started all children"),
     };
     StartedTry { at, step: running.spec.name.to_string(), values, environment }
 }

@@ -16,7 +16,7 @@ pub use self::{
 };
 use crate::{
     page::{Block, Page, Section},
-    parts::{Action, Look, Tab, command, failure, head, icon, tabs},
+    parts::{Action, StatusStyle, Tab, command, failure, head, icon, tabs},
 };
 
 /// The most tokens, and the most records of the audit, on a page.
@@ -96,13 +96,13 @@ fn rights(shown: &Access) -> Markup {
                 @for right in &shown.rights {
                     li {
                         @match &right.refused {
-                            None => { (icon(Look::Good, "yes")) span { (words(&right.operation)) } }
+                            None => { (icon(StatusStyle::Good, "yes")) span { (words(&right.operation)) } }
                             Some(_) if !right.projects.is_empty() => {
-                                (icon(Look::Good, "yes"))
+                                (icon(StatusStyle::Good, "yes"))
                                 span { (words(&right.operation)) " " small { "only in " (right.projects.join(", ")) } }
                             }
                             Some(refused) => {
-                                (icon(Look::Idle, "no"))
+                                (icon(StatusStyle::Idle, "no"))
                                 span.dim { (words(&right.operation)) " " small { (refused) } }
                             }
                         }

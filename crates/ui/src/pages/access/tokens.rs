@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use crate::{
     page::{Block, Row},
     pages::text::{address, encoded},
-    parts::{Action, Look, at, badge, command, empty, failure, problem, until},
+    parts::{Action, StatusStyle, at, badge, command, empty, failure, problem, until},
 };
 
 /// The roles with a fixed meaning, beside the admin roles.
@@ -99,7 +99,7 @@ fn row(token: &TokenEntry, now: UtcTime) -> Row {
             td {
                 b { (name) }
                 @if let Some(parent) = session_of {
-                    " " (badge(Look::Idle, "session")) small.dim { " of " (parent) }
+                    " " (badge(StatusStyle::Idle, "session")) small.dim { " of " (parent) }
                 }
             }
             td data-name="Roles" { (roles.join(", ")) }
@@ -167,7 +167,7 @@ fn question(new: &NewToken) -> Result<Markup, &'static str> {
         "It is shown once: copy it then."
     };
     let actions = html! { (action.button()) a.go href="/ui/access?view=tokens" { "Cancel" } };
-    Ok(problem(Look::Asks, "new token", headline, None, actions))
+    Ok(problem(StatusStyle::Asks, "new token", headline, None, actions))
 }
 
 fn form(new: &NewToken, admin_roles: &[String]) -> Markup {

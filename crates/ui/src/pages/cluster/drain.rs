@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use super::{seen::undrain, votes::Votes};
 use crate::{
     pages::amounts::count,
-    parts::{Action, Look, command, icon},
+    parts::{Action, StatusStyle, command, icon},
 };
 
 /// The most requests, and the most instances, without a place that the page names.
@@ -32,7 +32,7 @@ pub struct Drain {
     /// The number of instances that move, by their new cell. The key is empty until one is chosen.
     pub moves: BTreeMap<String, u64>,
     /// Some instances that find no other cell.
-    pub staying: Vec<Staying>,
+    pub staying: Vec<StuckInstance>,
     /// The number of all such instances.
     pub staying_count: u64,
     /// The guids of the processes whose instances stay, because they are pinned to the node.
@@ -42,7 +42,7 @@ pub struct Drain {
 
 /// An instance that no other cell takes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Staying {
+pub struct StuckInstance {
     pub process_guid: String,
     pub index: u32,
     pub reason: String,
@@ -53,12 +53,16 @@ impl Drain {
     pub(super) fn shown(&self, votes: Option<&Votes>, refused: Option<&String>) -> Markup {
         let (node, named) = (self.node, words::machine(self.node, self.name.as_deref()));
         let (look, word, headline) = match (self.is_on, self.is_empty()) {
-            (false, _) => (Look::Asks, "plan", format!("If node {named} is drained")),
-            (true, false) => (Look::Again, "moves", format!("Node {named} hands over its work")),
-            (true, true) if !self.pinned.is_empty() => {
-                (Look::Asks, "pinned", format!("Node {named} is drained, and keeps only pinned instances"))
+            (false, _) => (StatusStyle::Asks, "plan", format!("If node {named} is drained")),
+            (true, false) => (StatusStyle::Again, "moves", format!("Node {named} hands over its work")),
+            (true, true) if !self.pinned.is_empty() => (
+                StatusStyle::Asks,
+                "pinned",
+                format!("Node {named} is drained, and keeps only pinned instances"),
+            ),
+            (true, true) => {
+                (StatusStyle::Good, "empty", format!("Node {named} is drained, and has no work left"))
             }
-            (true, true) => (Look::Good, "empty", format!("Node {named} is drained, and has no work left")),
         };
         html! {
             div id={ "drain-" (node) } class={ "problem " (look.class()) } {
@@ -142,7 +146,7 @@ impl Drain {
                         @for id in &self.bound { " " a href={ "/ui/requests/" (id) } { (id) } }
                     }
                 }
-                @for Staying { process_guid: guid, index, reason } in &self.staying {
+                @for StuckInstance { process_guid: guid, index, reason } in &self.staying {
                     li.bad {
                         "Without a place: "
                         a href={ "/ui/processes/" (guid) "?index=" (index) } { (guid) "/" (index) }

@@ -10,7 +10,7 @@ use super::Cluster;
 use crate::{
     page::{Block, Row},
     pages::{amounts::used, text::address},
-    parts::{Look, empty, find, icon},
+    parts::{StatusStyle, empty, find, icon},
 };
 
 /// The most machines on a page.
@@ -59,16 +59,16 @@ impl Machines {
     }
 }
 
-pub(in crate::pages) fn state(state: MachineState) -> (Look, &'static str) {
+pub(in crate::pages) fn state(state: MachineState) -> (StatusStyle, &'static str) {
     match state {
-        MachineState::Up => (Look::Good, "is up"),
-        MachineState::Joining => (Look::Again, "joins"),
-        MachineState::Restarting => (Look::Again, "restarts"),
-        MachineState::Unreachable => (Look::Bad, "is unreachable"),
-        MachineState::Lost => (Look::Bad, "is lost"),
-        MachineState::Draining => (Look::Stopped, "is drained"),
-        MachineState::Leaving => (Look::Stopped, "leaves the cluster"),
-        MachineState::Unknown => (Look::Idle, "is in an unknown state"),
+        MachineState::Up => (StatusStyle::Good, "is up"),
+        MachineState::Joining => (StatusStyle::Again, "joins"),
+        MachineState::Restarting => (StatusStyle::Again, "restarts"),
+        MachineState::Unreachable => (StatusStyle::Bad, "is unreachable"),
+        MachineState::Lost => (StatusStyle::Bad, "is lost"),
+        MachineState::Draining => (StatusStyle::Stopped, "is drained"),
+        MachineState::Leaving => (StatusStyle::Stopped, "leaves the cluster"),
+        MachineState::Unknown => (StatusStyle::Idle, "is in an unknown state"),
     }
 }
 

@@ -6,7 +6,7 @@ use capstan_types::{
 };
 use maud::{Markup, html};
 
-use crate::parts::{Action, Look, counted};
+use crate::parts::{Action, StatusStyle, counted};
 
 /// A node that is less far behind counts as current: under load, some entries are always on their way.
 const BEHIND_MIN: u64 = 1_000;
@@ -60,22 +60,22 @@ impl<'a> ObservedNode<'a> {
     }
 
     /// `cell` is that of the node, if it has one.
-    pub(crate) fn state(&self, cell: Option<&CellStatus>) -> (Look, &'static str) {
+    pub(crate) fn state(&self, cell: Option<&CellStatus>) -> (StatusStyle, &'static str) {
         if cell.is_some_and(restarts) {
-            return (Look::Again, "restarts");
+            return (StatusStyle::Again, "restarts");
         }
-        let Some(known) = self.known else { return (Look::Again, "joins") };
+        let Some(known) = self.known else { return (StatusStyle::Again, "joins") };
         if self.member.is_some_and(|member| member.role == MemberRole::Leaving) {
-            return (Look::Stopped, "leaves the cluster");
+            return (StatusStyle::Stopped, "leaves the cluster");
         }
         match self.status {
-            None if known.lost => (Look::Bad, "is lost"),
-            None if self.is_asked => (Look::Bad, "does not respond"),
-            _ if known.draining => (Look::Stopped, "is drained"),
-            Some(status) if !status.ready => (Look::Bad, "is not ready"),
-            _ if self.is_leader => (Look::Good, "leads"),
-            _ if self.is_voter => (Look::Good, "follows"),
-            _ => (Look::Good, "does not vote"),
+            None if known.lost => (StatusStyle::Bad, "is lost"),
+            None if self.is_asked => (StatusStyle::Bad, "does not respond"),
+            _ if known.draining => (StatusStyle::Stopped, "is drained"),
+            Some(status) if !status.ready => (StatusStyle::Bad, "is not ready"),
+            _ if self.is_leader => (StatusStyle::Good, "leads"),
+            _ if self.is_voter => (StatusStyle::Good, "follows"),
+            _ => (StatusStyle::Good, "does not vote"),
         }
     }
 

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use capstan_types::cluster::{Machine, MachineList, NodeStatus};
 use serde_json::{Value, json};
 
-use super::{drain::Staying, *};
+use super::{drain::StuckInstance, *};
 use crate::pages::requests::samples::{ODD, at, compare};
 
 /// Node 3 has been silent for 12 seconds.
@@ -157,7 +157,7 @@ fn a_plan_says_what_would_move_and_what_would_find_no_place() {
         bound: vec!["dc05ckj8di16o61bq710".to_owned()],
         bound_count: 1,
         moves: BTreeMap::from([("cell-1".to_owned(), 15), ("cell-3".to_owned(), 13)]),
-        staying: vec![Staying {
+        staying: vec![StuckInstance {
             process_guid: "web".to_owned(),
             index: 1,
             reason: "insufficient resources: memory".to_owned(),
@@ -209,7 +209,7 @@ fn names_and_errors_stay_text() {
         bound: vec![text()],
         bound_count: 1,
         moves: BTreeMap::from([(text(), 1)]),
-        staying: vec![Staying { process_guid: text(), index: 0, reason: text() }],
+        staying: vec![StuckInstance { process_guid: text(), index: 0, reason: text() }],
         staying_count: 1,
         ..Drain::default()
     }];

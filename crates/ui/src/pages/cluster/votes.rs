@@ -5,7 +5,7 @@ use capstan_types::{
     doctor,
 };
 
-use crate::parts::Look;
+use crate::parts::StatusStyle;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Votes {
@@ -40,22 +40,22 @@ impl Votes {
     }
 
     /// The effect of another failure.
-    pub(super) fn effect_of_a_failure(&self, has_leader: bool) -> (Look, String) {
+    pub(super) fn effect_of_a_failure(&self, has_leader: bool) -> (StatusStyle, String) {
         let (up, all) = (self.up.len(), self.all);
         let answer = format!("{up} of {all} voters respond");
         // The loss of a learner stops nothing.
         let node = if self.has_learners { "voter" } else { "node" };
         match up.checked_sub(self.majority()) {
-            None => (Look::Bad, format!("{answer}: no majority, so the cluster takes no writes")),
+            None => (StatusStyle::Bad, format!("{answer}: no majority, so the cluster takes no writes")),
             Some(_) if !has_leader => {
-                (Look::Bad, format!("{answer}, but none leads: the cluster takes no writes"))
+                (StatusStyle::Bad, format!("{answer}, but none leads: the cluster takes no writes"))
             }
             Some(0) => {
-                let look = if up < all { Look::Bad } else { Look::Asks };
+                let look = if up < all { StatusStyle::Bad } else { StatusStyle::Asks };
                 (look, format!("{answer}: no further {node} may fail"))
             }
-            Some(1) => (Look::Good, format!("{answer}: one more {node} may fail")),
-            Some(more) => (Look::Good, format!("{answer}: {more} more {node}s may fail")),
+            Some(1) => (StatusStyle::Good, format!("{answer}: one more {node} may fail")),
+            Some(more) => (StatusStyle::Good, format!("{answer}: {more} more {node}s may fail")),
         }
     }
 }
@@ -71,19 +71,19 @@ mod tests {
             votes.effect_of_a_failure(has_leader)
         };
         let cases = [
-            (of(3, 3, false, true), Look::Good, "3 of 3 voters respond: one more node may fail"),
-            (of(2, 3, false, true), Look::Bad, "2 of 3 voters respond: no further node may fail"),
-            (of(2, 3, true, true), Look::Bad, "2 of 3 voters respond: no further voter may fail"),
-            (of(1, 1, false, true), Look::Asks, "1 of 1 voters respond: no further node may fail"),
-            (of(5, 5, false, true), Look::Good, "5 of 5 voters respond: 2 more nodes may fail"),
+            (of(3, 3, false, true), StatusStyle::Good, "3 of 3 voters respond: one more node may fail"),
+            (of(2, 3, false, true), StatusStyle::Bad, "2 of 3 voters respond: no further node may fail"),
+            (of(2, 3, true, true), StatusStyle::Bad, "2 of 3 voters respond: no further voter may fail"),
+            (of(1, 1, false, true), StatusStyle::Asks, "1 of 1 voters respond: no further node may fail"),
+            (of(5, 5, false, true), StatusStyle::Good, "5 of 5 voters respond: 2 more nodes may fail"),
             (
                 of(1, 3, false, false),
-                Look::Bad,
+                StatusStyle::Bad,
                 "1 of 3 voters respond: no majority, so the cluster takes no writes",
             ),
             (
                 of(2, 3, false, false),
-                Look::Bad,
+                StatusStyle::Bad,
                 "2 of 3 voters respond, but none leads: the cluster takes no writes",
             ),
         ];

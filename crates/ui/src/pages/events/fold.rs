@@ -13,7 +13,7 @@ use crate::parts::ms_between;
 const PAUSE_MS_MAX: u64 = 30 * 60 * 1_000;
 
 /// An event, and the older ones that it repeats.
-pub(in crate::pages) struct Folded<'a> {
+pub(in crate::pages) struct FoldedEvent<'a> {
     pub(super) event: &'a PastEvent,
     pub(super) sentence: Sentence,
     /// The number of events, with this one.
@@ -27,8 +27,8 @@ pub(in crate::pages) struct Folded<'a> {
 /// The events are newest first, and so are the lines.
 pub(in crate::pages) fn fold<'a>(
     events: impl IntoIterator<Item = (&'a PastEvent, Sentence)>,
-) -> Vec<Folded<'a>> {
-    let mut lines: Vec<Folded<'a>> = Vec::new();
+) -> Vec<FoldedEvent<'a>> {
+    let mut lines: Vec<FoldedEvent<'a>> = Vec::new();
     for (event, sentence) in events {
         let gist = sentence.gist(event);
         if let Some(Part::Process { guid, index: None }) = gist.first() {
@@ -46,7 +46,7 @@ pub(in crate::pages) fn fold<'a>(
         });
         match repeated {
             Some(line) => (lines[line].count, lines[line].first_at) = (lines[line].count + 1, sentence.at),
-            None => lines.push(Folded { event, first_at: sentence.at, sentence, count: 1, gist }),
+            None => lines.push(FoldedEvent { event, first_at: sentence.at, sentence, count: 1, gist }),
         }
     }
     lines

@@ -9,11 +9,11 @@ use capstan_types::{
 };
 use maud::{Markup, html};
 
-use super::fold::{Folded, fold};
+use super::fold::{FoldedEvent, fold};
 use crate::{
     page::{Block, Row},
     pages::text::{encoded, shortened},
-    parts::{Look, at, clock, duration, icon, ms_between},
+    parts::{StatusStyle, at, clock, duration, icon, ms_between},
 };
 
 /// The types of requests, by id. A link to any other request shows its id.
@@ -41,7 +41,7 @@ pub(super) fn marked_block(
     let is_older = |sentence: &Sentence| sentence.at.zip(mark).is_some_and(|(at, mark)| at < mark);
     let first_older = newer.iter().position(|(_, sentence)| is_older(sentence));
     let older = newer.split_off(first_older.unwrap_or(newer.len()));
-    let row = |line: &Folded<'_>| row(id, line, types, args);
+    let row = |line: &FoldedEvent<'_>| row(id, line, types, args);
     let mut rows: Vec<Row> = fold(newer).iter().map(row).collect();
     rows.extend(mark.map(mark_at));
     rows.extend(fold(older).iter().map(row));
@@ -54,8 +54,8 @@ fn mark_at(moment: UtcTime) -> Row {
 }
 
 /// `prefix` makes the id of the row unique in the page.
-pub(in crate::pages) fn row(prefix: &str, line: &Folded<'_>, types: &Types, args: &Args) -> Row {
-    let Folded { event, sentence, count, first_at, .. } = line;
+pub(in crate::pages) fn row(prefix: &str, line: &FoldedEvent<'_>, types: &Types, args: &Args) -> Row {
+    let FoldedEvent { event, sentence, count, first_at, .. } = line;
     let id = format!("{prefix}-{}", event.id);
     let args = match sentence.parts.first() {
         Some(Part::Request { id, .. }) => args.get(id),
@@ -81,14 +81,14 @@ pub(in crate::pages) fn row(prefix: &str, line: &Folded<'_>, types: &Types, args
     Row::new(id, markup)
 }
 
-fn look(effect: Effect) -> (Look, &'static str) {
+fn look(effect: Effect) -> (StatusStyle, &'static str) {
     match effect {
-        Effect::Good => (Look::Good, "good"),
-        Effect::Bad => (Look::Bad, "failure"),
-        Effect::Waits => (Look::Again, "waits"),
-        Effect::Runs => (Look::Runs, "runs"),
-        Effect::Stopped => (Look::Stopped, "stopped"),
-        Effect::Other => (Look::Idle, "change"),
+        Effect::Good => (StatusStyle::Good, "good"),
+        Effect::Bad => (StatusStyle::Bad, "failure"),
+        Effect::Waits => (StatusStyle::Again, "waits"),
+        Effect::Runs => (StatusStyle::Runs, "runs"),
+        Effect::Stopped => (StatusStyle::Stopped, "stopped"),
+        Effect::Other => (StatusStyle::Idle, "change"),
     }
 }
 

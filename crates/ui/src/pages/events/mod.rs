@@ -56,11 +56,11 @@ pub struct Filters {
 pub struct Events {
     pub filters: Filters,
     /// The events, or the error in a filter.
-    pub found: Result<Found, String>,
+    pub found: Result<EventResults, String>,
 }
 
 #[derive(Debug, Clone)]
-pub struct Found {
+pub struct EventResults {
     pub place: PagePosition,
     /// The names of its jobs include their elements, as in `start-agent for web-03`.
     pub page: EventPage,
@@ -151,7 +151,7 @@ fn top(filters: &Filters, facts: &[Markup]) -> Markup {
 }
 
 /// Which events these are, and the way to the newest ones.
-fn order(filters: &Filters, found: &Found) -> Markup {
+fn order(filters: &Filters, found: &EventResults) -> Markup {
     let newest = filters.address(&[]);
     // The script of the page puts this address into the address bar.
     let (kept, order) = match &found.place {
@@ -181,7 +181,7 @@ fn order(filters: &Filters, found: &Found) -> Markup {
 }
 
 /// In place of an empty list.
-fn nothing(filters: &Filters, found: &Found) -> Markup {
+fn nothing(filters: &Filters, found: &EventResults) -> Markup {
     let words = if found.page.next.is_some() {
         "None of the events that were searched matches. Older ones may match."
     } else if filters.are_given() {
@@ -194,7 +194,7 @@ fn nothing(filters: &Filters, found: &Found) -> Markup {
 }
 
 /// Links to the other events, and the command that shows the same.
-fn others(filters: &Filters, found: &Found) -> Markup {
+fn others(filters: &Filters, found: &EventResults) -> Markup {
     let newer = found.page.newer.as_ref().filter(|_| !matches!(found.place, PagePosition::Newest { .. }));
     html! {
         div.actions {

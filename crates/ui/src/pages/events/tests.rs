@@ -48,14 +48,14 @@ fn events() -> Vec<PastEvent> {
     ]
 }
 
-fn found(place: PagePosition, events: Vec<PastEvent>) -> Found {
+fn found(place: PagePosition, events: Vec<PastEvent>) -> EventResults {
     let page = EventPage { events, next: Some("1-0".to_owned()), newer: Some("9-0".to_owned()) };
     let of_request = |text: &str| [(REQUEST.to_owned(), text.to_owned())];
     let (types, args) = (of_request("upgrade-fleet").into(), of_request("hosts=[\"web-01\"]").into());
-    Found { place, page, types, args }
+    EventResults { place, page, types, args }
 }
 
-fn shown(filters: Filters, found: Found) -> Page {
+fn shown(filters: Filters, found: EventResults) -> Page {
     page(&Events { filters, found: Ok(found) })
 }
 
@@ -98,7 +98,12 @@ fn a_moment_before_all_events_is_marked_too() {
 fn an_empty_list_says_what_belongs_there() {
     let nothing = |next: Option<&str>| {
         let page = EventPage { next: next.map(str::to_owned), ..EventPage::default() };
-        Found { place: PagePosition::Newest { newer: 0 }, page, types: Types::new(), args: Args::new() }
+        EventResults {
+            place: PagePosition::Newest { newer: 0 },
+            page,
+            types: Types::new(),
+            args: Args::new(),
+        }
     };
     compare(&shown(Filters::default(), nothing(None)), "events-none.html");
     let filters = Filters { process: ODD.to_owned(), ..Filters::default() };

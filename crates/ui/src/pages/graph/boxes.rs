@@ -13,14 +13,14 @@ use maud::{Markup, html};
 
 use super::{
     nodes::Node,
-    places::{Frame, NAME_WIDTH_MAX, PADDING, TEXT_LEFT},
-    tally::{Tally, job_of, look_of, word},
+    places::{NAME_WIDTH_MAX, PADDING, Rectangle, TEXT_LEFT},
+    tally::{StateCounts, job_of, look_of, word},
     text::{self, NAME, SMALL},
 };
 use crate::{
     page::Row,
     pages::request::steps::{is_group, look},
-    parts::{Look, since, took, until},
+    parts::{StatusStyle, since, took, until},
 };
 
 /// The shortest part of a bar. A single failure among thousands of jobs must be visible.
@@ -35,7 +35,7 @@ pub(super) struct Boxes<'a> {
 
 impl Boxes<'_> {
     /// A box without others inside.
-    pub(super) fn step(&self, node: &Node<'_>, id: String, frame: Frame) -> Row {
+    pub(super) fn step(&self, node: &Node<'_>, id: String, frame: Rectangle) -> Row {
         let room = frame.width - TEXT_LEFT - PADDING;
         let content = html! {
             rect x=".5" y=".5" width=(frame.width - 1) height=(frame.height - 1) {}
@@ -49,24 +49,24 @@ impl Boxes<'_> {
     }
 
     /// The head of a group.
-    pub(super) fn head(&self, node: &Node<'_>, id: String, frame: Frame) -> Row {
-        let looks: Vec<Look> = node.elements.iter().map(|element| look_of(&[*element])).collect();
-        let count = |wanted: Look| looks.iter().filter(|look| **look == wanted).count();
+    pub(super) fn head(&self, node: &Node<'_>, id: String, frame: Rectangle) -> Row {
+        let looks: Vec<StatusStyle> = node.elements.iter().map(|element| look_of(&[*element])).collect();
+        let count = |wanted: StatusStyle| looks.iter().filter(|look| **look == wanted).count();
         let content = html! {
             rect.target width=(frame.width) height=(frame.height) {}
             text x=(TEXT_LEFT) y="25" {
                 (name(node))
                 tspan.small {
                     @if has_called(node) { " · " (text::cut(node.called, SMALL, NAME_WIDTH_MAX)) }
-                    @if !looks.is_empty() { " · " (count(Look::Good)) " complete" }
-                    @if count(Look::Bad) > 0 { " · " tspan.bad { (count(Look::Bad)) " failed" } }
+                    @if !looks.is_empty() { " · " (count(StatusStyle::Good)) " complete" }
+                    @if count(StatusStyle::Bad) > 0 { " · " tspan.bad { (count(StatusStyle::Bad)) " failed" } }
                 }
             }
         };
         self.row(node, id, frame, content)
     }
 
-    fn row(&self, node: &Node<'_>, id: String, frame: Frame, content: Markup) -> Row {
+    fn row(&self, node: &Node<'_>, id: String, frame: Rectangle, content: Markup) -> Row {
         let look = look_of(&node.steps);
         let class = look.class();
         let markup = html! {
@@ -98,21 +98,21 @@ impl Boxes<'_> {
         let times = tried.map(|tried| (tried.started_at, tried.finished_at));
         match (look(job).0, times) {
             _ if job.skipped => plain(html! { "skipped" }),
-            (Look::Bad, _) if job.continued => plain(html! { "failed, continued" }),
-            (Look::Good, Some((from, to @ Some(_)))) => {
+            (StatusStyle::Bad, _) if job.continued => plain(html! { "failed, continued" }),
+            (StatusStyle::Good, Some((from, to @ Some(_)))) => {
                 plain(html! { (called) " · " (took(from, to, self.now)) })
             }
-            (Look::Runs, Some((from, _))) => counted(html! { (called) " · " (since(from, self.now)) }),
-            (Look::Again, _) => match job.waits.as_ref().and_then(|wait| wait.until) {
+            (StatusStyle::Runs, Some((from, _))) => counted(html! { (called) " · " (since(from, self.now)) }),
+            (StatusStyle::Again, _) => match job.waits.as_ref().and_then(|wait| wait.until) {
                 Some(moment) => counted(html! { "next try in " (until(moment, self.now)) }),
                 None => plain(html! { "will be tried again" }),
             },
-            (Look::Asks, _) => plain(html! { "needs approval" }),
-            (Look::Bad, _) => match tried.map_or(0, |tried| tried.exit) {
+            (StatusStyle::Asks, _) => plain(html! { "needs approval" }),
+            (StatusStyle::Bad, _) => match tried.map_or(0, |tried| tried.exit) {
                 0 => plain(html! { "failed" }),
                 exit => plain(html! { "failed: exit " (exit) }),
             },
-            (Look::Stopped, _) => plain(html! { "stopped" }),
+            (StatusStyle::Stopped, _) => plain(html! { "stopped" }),
             _ => plain(html! { (reason(job).unwrap_or(&called)) }),
         }
     }
@@ -145,14 +145,14 @@ fn reason(job: &OutlineItem) -> Option<&'static str> {
 }
 
 /// The second line in a box that stands for several jobs, with a bar.
-fn of_many(tally: &Tally, room: i64) -> Markup {
-    let (total, failed) = (tally.total(), tally.count(Look::Bad));
+fn of_many(tally: &StateCounts, room: i64) -> Markup {
+    let (total, failed) = (tally.total(), tally.count(StatusStyle::Bad));
     html! {
         @if total == 0 {
             text.small x=(TEXT_LEFT) y="32" { "no jobs" }
         } @else {
             text.small x=(TEXT_LEFT) y="29" {
-                (tally.count(Look::Good)) "/" (total)
+                (tally.count(StatusStyle::Good)) "/" (total)
                 @if failed > 0 { " · " tspan.bad { (failed) " failed" } }
             }
             path.idle d={ "M" (TEXT_LEFT) " 35h" (room) } {}
@@ -164,15 +164,16 @@ fn of_many(tally: &Tally, room: i64) -> Markup {
 }
 
 /// The parts of a bar from left to right: the look of each, where it begins, and its length.
-fn bar(tally: &Tally, width: i64) -> Vec<(Look, i64, i64)> {
-    const OTHERS: [Look; 5] = [Look::Runs, Look::Again, Look::Asks, Look::Bad, Look::Stopped];
-    let share = |look: Look| match tally.count(look) as i64 {
+fn bar(tally: &StateCounts, width: i64) -> Vec<(StatusStyle, i64, i64)> {
+    const OTHERS: [StatusStyle; 5] =
+        [StatusStyle::Runs, StatusStyle::Again, StatusStyle::Asks, StatusStyle::Bad, StatusStyle::Stopped];
+    let share = |look: StatusStyle| match tally.count(look) as i64 {
         0 => 0,
         count => (count * width / tally.total() as i64).max(PART_WIDTH_MIN),
     };
     let others: i64 = OTHERS.into_iter().map(share).sum();
-    let complete = share(Look::Good).min(width - others).max(0);
-    let lengths = [(Look::Good, complete)].into_iter().chain(OTHERS.map(|look| (look, share(look))));
+    let complete = share(StatusStyle::Good).min(width - others).max(0);
+    let lengths = [(StatusStyle::Good, complete)].into_iter().chain(OTHERS.map(|look| (look, share(look))));
     let mut from = 0;
     let mut parts = Vec::new();
     for (look, length) in lengths.filter(|(_, length)| *length > 0) {

@@ -26,15 +26,15 @@ use maud::html;
 use self::{
     boxes::Boxes,
     nodes::{Graph, Node},
-    places::{Area, BOX_HEIGHT, Frame, NodeLayout, PADDING},
+    places::{Area, BOX_HEIGHT, NodeLayout, PADDING, Rectangle},
     squares::Elements,
-    tally::{Tally, WORDS, word},
+    tally::{StateCounts, WORDS, word},
     text::SMALL,
 };
 use crate::{
     layout::Line,
     page::{Block, Row},
-    parts::{Look, empty},
+    parts::{StatusStyle, empty},
 };
 
 const ID: &str = "graph";
@@ -76,7 +76,7 @@ pub fn block(
     picture.add(&graph, &area, (PADDING, top), 0);
     let Picture { groups, lines, rows, squares, first, .. } = picture;
 
-    let tally = Tally::of(&outline.items.iter().collect::<Vec<_>>());
+    let tally = StateCounts::of(&outline.items.iter().collect::<Vec<_>>());
     let summary = has_summary.then(|| summary(&tally, &first, area.width));
     let rows = summary.into_iter().chain(rows).chain(squares).collect();
     let (width, height) = (area.width + 2 * PADDING, area.height + top + PADDING);
@@ -101,14 +101,14 @@ struct Picture<'a> {
     boxes: Boxes<'a>,
     /// The most squares of a list with links of their own.
     links_max: usize,
-    groups: Vec<Frame>,
+    groups: Vec<Rectangle>,
     /// The path of all lines.
     lines: String,
     /// The boxes and the heads of groups, in the order in which the key Tab goes through them.
     rows: Vec<Row>,
     squares: Vec<Row>,
     /// The ids of the first boxes with jobs of each look.
-    first: BTreeMap<Look, String>,
+    first: BTreeMap<StatusStyle, String>,
 }
 
 impl Picture<'_> {
@@ -144,7 +144,7 @@ impl Picture<'_> {
                 self.squares.extend(elements.rows(field, &id, (left, top)));
             }
             self.groups.push(frame);
-            self.rows.push(self.boxes.head(node, id, Frame { height: BOX_HEIGHT, ..frame }));
+            self.rows.push(self.boxes.head(node, id, Rectangle { height: BOX_HEIGHT, ..frame }));
             self.add(&node.inside, &place.inside, (left, frame.y + BOX_HEIGHT), level + 1);
         }
     }
@@ -165,7 +165,7 @@ fn path(line: &Line, left: i64, top: i64) -> String {
 }
 
 /// The number of jobs by state. On a phone, a link leads to the first one, which may be out of sight.
-fn summary(tally: &Tally, first: &BTreeMap<Look, String>, width: i64) -> Row {
+fn summary(tally: &StateCounts, first: &BTreeMap<StatusStyle, String>, width: i64) -> Row {
     let mut end = PADDING;
     let parts = first.iter().map(|(look, id)| {
         let text = format!("{} {}", tally.count(*look), word(*look));

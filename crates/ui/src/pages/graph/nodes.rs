@@ -15,7 +15,7 @@ use std::{
 
 use capstan_types::cluster::{OutlineItem, RequestOutline};
 
-use super::tally::Tally;
+use super::tally::StateCounts;
 use crate::{
     layout::layers,
     pages::request::steps::{is_group, is_list},
@@ -41,7 +41,7 @@ pub(super) struct Node<'a> {
     pub(super) called: &'a str,
     /// The steps for which it stands: one, or the same one in all elements of a list.
     pub(super) steps: Vec<&'a OutlineItem>,
-    pub(super) tally: Tally,
+    pub(super) tally: StateCounts,
     /// The number of elements that run the group; `None` if that is not part of its name.
     pub(super) times: Option<usize>,
     /// The elements for which its squares stand.
@@ -178,7 +178,7 @@ impl<'a> Node<'a> {
         Self {
             name: Cow::Borrowed(&first.name),
             called: if is_one_kind && !is_repeated { &first.called } else { "" },
-            tally: Tally::of(&steps),
+            tally: StateCounts::of(&steps),
             times: is_repeated.then_some(runs.len()),
             elements: if is_repeated && steps.len() == 1 { runs } else { Vec::new() },
             steps,
@@ -191,7 +191,7 @@ impl<'a> Node<'a> {
         Self {
             name: Cow::Borrowed(&steps[0].called),
             called: "",
-            tally: Tally::of(&steps),
+            tally: StateCounts::of(&steps),
             times: is_group(steps[0]).then_some(steps.len()),
             elements: Vec::new(),
             inside: Graph::inside(&steps),
@@ -206,7 +206,7 @@ impl<'a> Node<'a> {
         Self {
             name: Cow::Owned(format!("{count} more")),
             called: "",
-            tally: Tally::of(&steps),
+            tally: StateCounts::of(&steps),
             times: None,
             elements: if is_single { steps.clone() } else { Vec::new() },
             steps,

@@ -10,7 +10,7 @@ use super::{
     squares::Field,
     text::{self, NAME, SMALL},
 };
-use crate::layout::{BOX_GAP, Layout, Line, Shape};
+use crate::layout::{BOX_GAP, BoxShape, GraphLayout, Line};
 
 /// The height of a box and of the head of a group, in pixels. A finger can hit it.
 pub(super) const BOX_HEIGHT: i64 = 40;
@@ -31,7 +31,7 @@ const COLUMN_MAX: usize = 10;
 
 /// A place in the area around it, or in the whole picture.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Frame {
+pub(super) struct Rectangle {
     pub(super) x: i64,
     pub(super) y: i64,
     pub(super) width: i64,
@@ -51,14 +51,14 @@ pub(super) struct Area {
 
 #[derive(Debug, Default)]
 pub(super) struct NodeLayout {
-    pub(super) frame: Frame,
+    pub(super) frame: Rectangle,
     /// The nodes inside a group, below its head.
     pub(super) inside: Area,
     /// The squares of a list, at its bottom.
     pub(super) field: Option<Field>,
 }
 
-impl Frame {
+impl Rectangle {
     pub(super) fn moved(self, x: i64, y: i64) -> Self {
         Self { x: self.x + x, y: self.y + y, ..self }
     }
@@ -86,10 +86,10 @@ impl Area {
                 height += place.frame.height + BOX_GAP;
             }
             let leave = last_top + PORT;
-            shapes.push(Shape { width, height: height - BOX_GAP, enter: PORT, leave });
+            shapes.push(BoxShape { width, height: height - BOX_GAP, enter: PORT, leave });
         }
         let edges = graph.edges.iter().map(|(from, to)| (column_of[*from], column_of[*to]));
-        let layout = Layout::new(&shapes, &edges.filter(|(from, to)| from != to).collect::<Vec<_>>());
+        let layout = GraphLayout::new(&shapes, &edges.filter(|(from, to)| from != to).collect::<Vec<_>>());
         for (place, column) in places.iter_mut().zip(&column_of) {
             let (x, y) = layout.corners[*column];
             place.frame = place.frame.moved(x, y);
@@ -119,7 +119,7 @@ impl NodeLayout {
             let texts = name_width(node).max(remark.min(NAME_WIDTH_MAX)).max(TEXT_WIDTH_MIN);
             let width = TEXT_LEFT + texts + PADDING;
             return Self {
-                frame: Frame { width, height: BOX_HEIGHT, ..Frame::default() },
+                frame: Rectangle { width, height: BOX_HEIGHT, ..Rectangle::default() },
                 ..Self::default()
             };
         }
@@ -132,7 +132,8 @@ impl NodeLayout {
         let parts = [inside.height, field.map_or(0, Field::height)];
         let content: i64 =
             parts.into_iter().filter(|height| *height > 0).map(|height| height + PADDING).sum();
-        let frame = Frame { width: width + 2 * PADDING, height: BOX_HEIGHT + content, ..Frame::default() };
+        let frame =
+            Rectangle { width: width + 2 * PADDING, height: BOX_HEIGHT + content, ..Rectangle::default() };
         Self { frame, inside, field }
     }
 

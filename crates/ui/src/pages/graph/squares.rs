@@ -9,7 +9,7 @@ use capstan_types::cluster::OutlineItem;
 use maud::{Markup, html};
 
 use super::tally::{job_of, look_of, word};
-use crate::{page::Row, pages::request::steps::title, parts::Look};
+use crate::{page::Row, pages::request::steps::title, parts::StatusStyle};
 
 /// The usual width of a field, in pixels.
 const WIDTH: usize = 384;
@@ -45,7 +45,7 @@ struct Square<'a> {
     steps: &'a [&'a OutlineItem],
     /// The place of its first element.
     from: usize,
-    look: Look,
+    look: StatusStyle,
     has_link: bool,
 }
 
@@ -93,7 +93,7 @@ impl Elements<'_> {
             .collect();
         let is_short = squares.len() <= self.links_max;
         let mut linked: Vec<usize> =
-            (0..squares.len()).filter(|at| is_short || squares[*at].look < Look::Good).collect();
+            (0..squares.len()).filter(|at| is_short || squares[*at].look < StatusStyle::Good).collect();
         linked.sort_by_key(|at| squares[*at].look);
         for at in linked.into_iter().take(self.links_max) {
             squares[at].has_link = true;
@@ -102,7 +102,7 @@ impl Elements<'_> {
     }
 
     fn row(&self, squares: &[Square<'_>], steps: &[&OutlineItem], pitch: usize) -> Markup {
-        let (mut shared, mut own) = (BTreeMap::<Look, String>::new(), Vec::new());
+        let (mut shared, mut own) = (BTreeMap::<StatusStyle, String>::new(), Vec::new());
         let mut column = 0;
         // A dashed line draws neighbours of the same colour.
         let belong =
@@ -127,7 +127,7 @@ impl Elements<'_> {
             }
             @for (square, path) in own {
                 a class=(square.look.class()) href=((self.link)(job_of(square.steps, square.look)))
-                    tabindex=[(square.look > Look::Asks).then_some("-1")] {
+                    tabindex=[(square.look > StatusStyle::Asks).then_some("-1")] {
                     title { (self.names(square.steps, square.from)) ": " (word(square.look)) }
                     path d=(path) {}
                 }

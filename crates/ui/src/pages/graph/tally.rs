@@ -4,29 +4,29 @@ use capstan_types::cluster::OutlineItem;
 
 use crate::{
     pages::request::steps::{is_group, look},
-    parts::Look,
+    parts::StatusStyle,
 };
 
 /// All looks with their words, the most urgent first.
-pub(super) const WORDS: [(Look, &str); 7] = [
-    (Look::Bad, "failed"),
-    (Look::Asks, "waiting for approval"),
-    (Look::Again, "waiting for its next try"),
-    (Look::Runs, "running"),
-    (Look::Good, "complete"),
-    (Look::Stopped, "stopped"),
-    (Look::Idle, "not started"),
+pub(super) const WORDS: [(StatusStyle, &str); 7] = [
+    (StatusStyle::Bad, "failed"),
+    (StatusStyle::Asks, "waiting for approval"),
+    (StatusStyle::Again, "waiting for its next try"),
+    (StatusStyle::Runs, "running"),
+    (StatusStyle::Good, "complete"),
+    (StatusStyle::Stopped, "stopped"),
+    (StatusStyle::Idle, "not started"),
 ];
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct StateCounts {
     /// In the order of [`WORDS`].
     jobs: [usize; WORDS.len()],
     /// The jobs that have not started, but will.
     waiting: usize,
 }
 
-impl Tally {
+impl StateCounts {
     pub(super) fn of(steps: &[&OutlineItem]) -> Self {
         let mut tally = Self::default();
         for step in steps {
@@ -43,12 +43,12 @@ impl Tally {
             return;
         }
         // A skipped step does not keep its group from being complete.
-        let look = if step.skipped { Look::Good } else { look(step).0 };
+        let look = if step.skipped { StatusStyle::Good } else { look(step).0 };
         self.jobs[look as usize] += 1;
-        self.waiting += usize::from(look == Look::Idle && step.waits.is_some());
+        self.waiting += usize::from(look == StatusStyle::Idle && step.waits.is_some());
     }
 
-    pub(super) fn count(&self, look: Look) -> usize {
+    pub(super) fn count(&self, look: StatusStyle) -> usize {
         self.jobs[look as usize]
     }
 
@@ -65,43 +65,45 @@ impl Tally {
     }
 
     /// The most urgent look, or how far the jobs are; `None` without jobs.
-    fn look(&self) -> Option<Look> {
-        let has = |look: &Look| self.count(*look) > 0;
-        let urgent = [Look::Bad, Look::Asks, Look::Again, Look::Runs].into_iter().find(has);
-        urgent.or(match [Look::Stopped, Look::Good, Look::Idle].map(|look| has(&look)) {
-            [true, ..] => Some(Look::Stopped),
+    fn look(&self) -> Option<StatusStyle> {
+        let has = |look: &StatusStyle| self.count(*look) > 0;
+        let urgent = [StatusStyle::Bad, StatusStyle::Asks, StatusStyle::Again, StatusStyle::Runs]
+            .into_iter()
+            .find(has);
+        urgent.or(match [StatusStyle::Stopped, StatusStyle::Good, StatusStyle::Idle].map(|look| has(&look)) {
+            [true, ..] => Some(StatusStyle::Stopped),
             // The next job starts soon, or the request has ended before it.
-            [_, true, true] => Some(if self.waiting > 0 { Look::Runs } else { Look::Stopped }),
-            [_, true, false] => Some(Look::Good),
-            [_, false, true] => Some(Look::Idle),
+            [_, true, true] => Some(if self.waiting > 0 { StatusStyle::Runs } else { StatusStyle::Stopped }),
+            [_, true, false] => Some(StatusStyle::Good),
+            [_, false, true] => Some(StatusStyle::Idle),
             [_, false, false] => None,
         })
     }
 }
 
 /// The look of some steps together: that of the most urgent one. They are complete once all are.
-pub(super) fn look_of(steps: &[&OutlineItem]) -> Look {
+pub(super) fn look_of(steps: &[&OutlineItem]) -> StatusStyle {
     if steps.iter().all(|step| step.skipped) {
-        return Look::Idle;
+        return StatusStyle::Idle;
     }
     // A list without elements has no jobs.
-    let looks = steps.iter().map(|step| Tally::of(&[*step]).look().unwrap_or_else(|| look(step).0));
-    looks.min_by_key(|look| (*look == Look::Good, *look)).unwrap_or(Look::Idle)
+    let looks = steps.iter().map(|step| StateCounts::of(&[*step]).look().unwrap_or_else(|| look(step).0));
+    looks.min_by_key(|look| (*look == StatusStyle::Good, *look)).unwrap_or(StatusStyle::Idle)
 }
 
-pub(super) fn word(look: Look) -> &'static str {
+pub(super) fn word(look: StatusStyle) -> &'static str {
     WORDS[look as usize].1
 }
 
 /// The job that a link to some steps opens: the first one with this look, or else the first one that is not
 /// complete.
-pub(super) fn job_of<'a>(steps: &[&'a OutlineItem], wanted: Look) -> &'a str {
-    let first = |fits: &dyn Fn(Look) -> bool| steps.iter().find_map(|step| first_job(step, fits));
-    let found = first(&|look| look == wanted).or_else(|| first(&|look| look != Look::Good));
+pub(super) fn job_of<'a>(steps: &[&'a OutlineItem], wanted: StatusStyle) -> &'a str {
+    let first = |fits: &dyn Fn(StatusStyle) -> bool| steps.iter().find_map(|step| first_job(step, fits));
+    let found = first(&|look| look == wanted).or_else(|| first(&|look| look != StatusStyle::Good));
     &found.or_else(|| first(&|_| true)).unwrap_or(steps[0]).id
 }
 
-fn first_job<'a>(step: &'a OutlineItem, fits: &dyn Fn(Look) -> bool) -> Option<&'a OutlineItem> {
+fn first_job<'a>(step: &'a OutlineItem, fits: &dyn Fn(StatusStyle) -> bool) -> Option<&'a OutlineItem> {
     if is_group(step) {
         return step.items.iter().find_map(|inner| first_job(inner, fits));
     }
@@ -135,13 +137,17 @@ mod tests {
     fn a_group_looks_like_its_most_urgent_job() {
         let complete = job("a", "COMPLETE", None);
         let cases = [
-            (vec![], Look::Good, "g"),
-            (vec![complete.clone(), job("b", "COMPLETE", None)], Look::Good, "a"),
-            (vec![complete.clone(), job("b", "PENDING", Some("jobs"))], Look::Runs, "b"),
-            (vec![complete.clone(), job("b", "PENDING", None)], Look::Stopped, "b"),
-            (vec![job("a", "PENDING", Some("jobs"))], Look::Idle, "a"),
-            (vec![job("a", "RUNNING", None), job("b", "RUNNING", Some("approval"))], Look::Asks, "b"),
-            (vec![complete, job("b", "RUNNING", Some("retry")), job("c", "FAIL", None)], Look::Bad, "c"),
+            (vec![], StatusStyle::Good, "g"),
+            (vec![complete.clone(), job("b", "COMPLETE", None)], StatusStyle::Good, "a"),
+            (vec![complete.clone(), job("b", "PENDING", Some("jobs"))], StatusStyle::Runs, "b"),
+            (vec![complete.clone(), job("b", "PENDING", None)], StatusStyle::Stopped, "b"),
+            (vec![job("a", "PENDING", Some("jobs"))], StatusStyle::Idle, "a"),
+            (vec![job("a", "RUNNING", None), job("b", "RUNNING", Some("approval"))], StatusStyle::Asks, "b"),
+            (
+                vec![complete, job("b", "RUNNING", Some("retry")), job("c", "FAIL", None)],
+                StatusStyle::Bad,
+                "c",
+            ),
         ];
         for (items, look, opened) in cases {
             let group = group(&items);
@@ -154,8 +160,8 @@ mod tests {
     fn a_job_that_waits_in_some_elements_does_not_run() {
         let of = |state: &str, waits| serde_json::from_value::<OutlineItem>(job("a", state, waits)).unwrap();
         let (complete, waiting) = (of("COMPLETE", None), of("PENDING", Some("jobs")));
-        assert_eq!(look_of(&[&complete, &waiting]), Look::Idle);
-        assert_eq!(look_of(&[&complete, &complete]), Look::Good);
-        assert_eq!(Tally::of(&[&complete, &waiting, &complete]).words(), "2 complete, 1 not started");
+        assert_eq!(look_of(&[&complete, &waiting]), StatusStyle::Idle);
+        assert_eq!(look_of(&[&complete, &complete]), StatusStyle::Good);
+        assert_eq!(StateCounts::of(&[&complete, &waiting, &complete]).words(), "2 complete, 1 not started");
     }
 }

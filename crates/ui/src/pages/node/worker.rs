@@ -12,7 +12,7 @@ use crate::{
             seen::{cannot_drain, restarts, undrain},
         },
     },
-    parts::{Look, badge, head, problem},
+    parts::{StatusStyle, badge, head, problem},
 };
 
 pub(super) fn top(shown: &Node, title: &str) -> Markup {
@@ -37,6 +37,6 @@ pub(super) fn top(shown: &Node, title: &str) -> Markup {
 pub(super) fn problems(shown: &Node) -> Markup {
     let restarting = shown.cell.as_ref().map(|cell| &cell.status).filter(|cell| restarts(cell));
     html! {
-        @if let Some(cell) = restarting { (problem(Look::Again, "restarts", restart_now(cell), None, html! {})) }
+        @if let Some(cell) = restarting { (problem(StatusStyle::Again, "restarts", restart_now(cell), None, html! {})) }
     }
 }

@@ -16,13 +16,13 @@ use super::{
 use crate::{
     pages::{
         amounts::count,
-        approval::Awaited,
+        approval::ApprovalView,
         crash::{FailedDeploy, output_link},
         requests::ListedRequest,
         text::{encoded, shortened},
         updates,
     },
-    parts::{Look, command, problem, since, until},
+    parts::{StatusStyle, command, problem, since, until},
 };
 
 /// The longest question of an approval or reason of a missed start, in characters.
@@ -44,7 +44,7 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
             }
         }
     };
-    let awaited = Awaited {
+    let awaited = ApprovalView {
         request_id,
         request_type,
         job_id,
@@ -55,7 +55,7 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
     };
     html! {
         div id={ "a-" (request_id) "-" (job_id) } {
-            (problem(Look::Asks, "needs approval", headline, None, awaited.buttons()))
+            (problem(StatusStyle::Asks, "needs approval", headline, None, awaited.buttons()))
         }
     }
 }
@@ -63,7 +63,7 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
 pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcTime) -> Markup {
     let ListedUpdate { process_guid: guid, domain, update, lrp, last_lines, refused } = listed;
     let address = format!("/ui/processes/{}", encoded(guid));
-    let (look, word) = updates::state(update).unwrap_or((Look::Good, "complete"));
+    let (look, word) = updates::state(update).unwrap_or((StatusStyle::Good, "complete"));
     let failed = updates::failure(update).map(|failed| FailureKey::of_update(guid, failed));
     let keys = failed.into_iter().chain(lrp.as_ref().map(FailureKey::of_lrp));
     let keys: Vec<FailureKey> = keys.chain(requests.iter().copied().map(FailureKey::of_request)).collect();
@@ -111,15 +111,18 @@ pub(super) fn failure(listed: &ListedRequest, may_retry: bool, now: UtcTime) -> 
         Some(deploy) => deploy.lines(),
         None => Some(&*failure.output).filter(|output| !output.is_empty() && *output != failure.reason),
     });
-    let notice = problem(Look::Bad, "failed", headline, output, actions);
+    let notice = problem(StatusStyle::Bad, "failed", headline, output, actions);
     card(Some(&format!("f-{}", request.id)), &[FailureKey::of_request(listed)], notice)
 }
 
 pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let LrpSummary { process_guid: guid, domain, crashed, unplaced, problem: reason, .. } = &listed.summary;
     let address = format!("/ui/processes/{}", encoded(guid));
-    let (look, word) =
-        if *unplaced > 0 { (Look::Bad, "has no cell") } else { (Look::Again, "starts again later") };
+    let (look, word) = if *unplaced > 0 {
+        (StatusStyle::Bad, "has no cell")
+    } else {
+        (StatusStyle::Again, "starts again later")
+    };
     let headline = html! {
         a href=(address) { b { (guid) } } " " (runs(&listed.summary))
         small {
@@ -146,7 +149,8 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
 
 pub(super) fn trigger(entry: &TriggerEntry, now: UtcTime) -> Markup {
     let name = format!("{}/{}", entry.request, entry.name);
-    let (look, word) = if entry.paused.is_some() { (Look::Again, "paused") } else { (Look::Bad, "missed") };
+    let (look, word) =
+        if entry.paused.is_some() { (StatusStyle::Again, "paused") } else { (StatusStyle::Bad, "missed") };
     let headline = html! {
         "trigger " a href={ "/ui/triggers?name=" (encoded(&entry.request)) } { b { (name) } }
         @if let Some(pause) = &entry.paused {
@@ -179,16 +183,20 @@ fn id_of(prefix: &str, guid: &str) -> String {
     format!("{prefix}-{:016x}", xxh3_64(guid.as_bytes()))
 }
 
-pub(crate) fn finding(finding: &Finding, look: Look) -> Markup {
+pub(crate) fn finding(finding: &Finding, look: StatusStyle) -> Markup {
     finding_with(finding, look, html! {})
 }
 
 /// A finding that does not stop the cluster.
 pub(super) fn minor_finding(finding: &Finding) -> Markup {
-    card(None, &[FailureKey::of_finding(finding)], finding_with(finding, Look::Asks, dismiss::button()))
+    card(
+        None,
+        &[FailureKey::of_finding(finding)],
+        finding_with(finding, StatusStyle::Asks, dismiss::button()),
+    )
 }
 
-fn finding_with(finding: &Finding, look: Look, button: Markup) -> Markup {
+fn finding_with(finding: &Finding, look: StatusStyle, button: Markup) -> Markup {
     let Finding { problem: headline, evidence, next_step, .. } = finding;
     let NextStep { advice, command: line, .. } = next_step;
     let next = html! {

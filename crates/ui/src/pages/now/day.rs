@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use crate::{
     pages::requests,
-    parts::{Look, at, icon},
+    parts::{StatusStyle, at, icon},
 };
 
 /// The width of an hour with the gap behind its bar.
@@ -42,8 +42,12 @@ impl Hour {
 
     /// The parts of this hour's bar, each with its top and its height. Failures are at the bottom, where they
     /// can be compared.
-    fn parts(&self, highest: u64) -> Vec<(Look, u64, u64)> {
-        let parts = [(Look::Bad, self.failed), (Look::Stopped, self.stopped), (Look::Good, self.complete())];
+    fn parts(&self, highest: u64) -> Vec<(StatusStyle, u64, u64)> {
+        let parts = [
+            (StatusStyle::Bad, self.failed),
+            (StatusStyle::Stopped, self.stopped),
+            (StatusStyle::Good, self.complete()),
+        ];
         let mut top = HEIGHT;
         let placed = parts.into_iter().filter(|(_, count)| *count > 0).map(|(look, count)| {
             let height = (count.saturating_mul(HEIGHT) / highest.max(1)).max(PART_HEIGHT_MIN);
@@ -76,19 +80,19 @@ pub(super) fn day(day: &Day) -> Markup {
                     span { (ended) " ended" }
                 } @else {
                     span {
-                        (icon(Look::Good, "complete")) " "
+                        (icon(StatusStyle::Good, "complete")) " "
                         a href=(find("COMPLETE")) { (day.sum(Hour::complete)) " complete" }
                     }
                 }
                 @if failed > 0 {
                     span {
-                        (icon(Look::Bad, "failed")) " "
+                        (icon(StatusStyle::Bad, "failed")) " "
                         a href=(find("FAIL")) { (at_least) (failed) " failed" }
                     }
                 }
                 @if stopped > 0 {
                     span {
-                        (icon(Look::Stopped, "stopped")) " "
+                        (icon(StatusStyle::Stopped, "stopped")) " "
                         a href=(find("STOPPED")) { (at_least) (stopped) " stopped" }
                     }
                 }
@@ -137,9 +141,9 @@ mod tests {
     #[test]
     fn a_failure_among_many_requests_is_visible() {
         let hour = Hour { ended: 100, failed: 1, stopped: 2 };
-        let parts = [(Look::Bad, 38, 2), (Look::Stopped, 36, 2), (Look::Good, 0, 36)];
+        let parts = [(StatusStyle::Bad, 38, 2), (StatusStyle::Stopped, 36, 2), (StatusStyle::Good, 0, 36)];
         assert_eq!(hour.parts(100), parts);
-        assert_eq!(Hour { ended: 1, ..Hour::default() }.parts(4), [(Look::Good, 30, 10)]);
+        assert_eq!(Hour { ended: 1, ..Hour::default() }.parts(4), [(StatusStyle::Good, 30, 10)]);
         assert!(Hour::default().parts(100).is_empty());
     }
 }

@@ -21,7 +21,7 @@ pub use self::day::{Day, Hour};
 use super::requests::{self, ListedRequest, table};
 use crate::{
     page::{Block, Page, Section},
-    parts::{Look, command, empty, icon},
+    parts::{StatusStyle, command, empty, icon},
 };
 
 /// The most items of each kind on the page.
@@ -31,13 +31,13 @@ pub const SHOWN_MAX: usize = 50;
 #[derive(Debug, Clone)]
 pub struct Now {
     /// The oldest first.
-    pub approvals: Counted<Approval>,
+    pub approvals: CountedList<Approval>,
     /// The cursor behind the approvals; `None` if there are no more.
     pub approvals_next: Option<String>,
     /// Those that wait for a promotion, then those that have failed.
-    pub updates: Counted<ListedUpdate>,
+    pub updates: CountedList<ListedUpdate>,
     /// Failed requests without a retry or a later success, the newest first.
-    pub failed: Counted<ListedRequest>,
+    pub failed: CountedList<ListedRequest>,
     /// The ids of those that the reader may not retry.
     pub denied_retries: Vec<String>,
     /// Whether the reader may start any type of request.
@@ -45,20 +45,20 @@ pub struct Now {
     /// How far back the page shows failures, such as `24h`.
     pub since: String,
     /// LRPs with problems.
-    pub lrps: Counted<ListedLrp>,
+    pub lrps: CountedList<ListedLrp>,
     /// Triggers that are paused, or have missed their last start.
-    pub triggers: Counted<TriggerEntry>,
+    pub triggers: CountedList<TriggerEntry>,
     /// The findings of the doctor, the worst first.
     pub findings: Vec<Finding>,
     /// Requests that have not ended, the oldest first.
-    pub running: Counted<ListedRequest>,
+    pub running: CountedList<ListedRequest>,
     pub day: Day,
     pub now: UtcTime,
 }
 
 /// The first items of a list, at most [`SHOWN_MAX`], and the number of all.
 #[derive(Debug, Clone)]
-pub struct Counted<T> {
+pub struct CountedList<T> {
     pub first: Vec<T>,
     pub count: usize,
     /// Whether there were too many to count them all.
@@ -101,7 +101,7 @@ pub struct ListedLrp {
     pub epoch: u128,
 }
 
-impl<T> Counted<T> {
+impl<T> CountedList<T> {
     /// Keeps the first items of a list. `has_more` is whether the list itself was cut.
     pub fn of(mut items: Vec<T>, has_more: bool) -> Self {
         let count = items.len();
@@ -137,7 +137,7 @@ pub fn page(shown: &Now) -> Page {
         Block::new("top", top(total)),
         Block::new(
             "stopping",
-            html! { @for finding in stopping { (attention::finding(finding, Look::Bad)) } },
+            html! { @for finding in stopping { (attention::finding(finding, StatusStyle::Bad)) } },
         ),
         Block::new("findings", html! { @for finding in other { (attention::minor_finding(finding)) } }),
         Block::new(
@@ -194,7 +194,7 @@ pub(crate) fn is_outage(finding: &Finding) -> bool {
 fn top(total: usize) -> Markup {
     html! {
         @if total == 0 {
-            h1 { (icon(Look::Good, "well")) " Nothing needs attention." }
+            h1 { (icon(StatusStyle::Good, "well")) " Nothing needs attention." }
         } @else {
             // The script subtracts the dismissed cards.
             div.head {

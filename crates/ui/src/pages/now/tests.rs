@@ -17,15 +17,15 @@ fn quiet() -> Now {
     Now {
         denied_retries: Vec::new(),
         may_start: true,
-        approvals: Counted::of(vec![], false),
+        approvals: CountedList::of(vec![], false),
         approvals_next: None,
-        updates: Counted::of(vec![], false),
-        failed: Counted::of(vec![], false),
+        updates: CountedList::of(vec![], false),
+        failed: CountedList::of(vec![], false),
         since: "24h".to_owned(),
-        lrps: Counted::of(vec![], false),
-        triggers: Counted::of(vec![], false),
+        lrps: CountedList::of(vec![], false),
+        triggers: CountedList::of(vec![], false),
         findings: vec![],
-        running: Counted::of(vec![], false),
+        running: CountedList::of(vec![], false),
         day: Day { from: at(0), hours: vec![Hour::default(); 24], has_more: false },
         now: at(1_020),
     }
@@ -103,12 +103,12 @@ fn the_worst_comes_first() {
     hours[3] = Hour { ended: 100, failed: 1, stopped: 2 };
     hours[23] = Hour { ended: 4, failed: 4, stopped: 0 };
     let shown = Now {
-        approvals: Counted::of(
+        approvals: CountedList::of(
             vec![approval(1, "release-it", None), approval(2, ODD, Some("needs the role deploy"))],
             false,
         ),
-        failed: Counted::of(vec![listed(1, State::Fail), odd(2)], false),
-        lrps: Counted::of(vec![lrp("web", 2), lrp(ODD, 0)], false),
+        failed: CountedList::of(vec![listed(1, State::Fail), odd(2)], false),
+        lrps: CountedList::of(vec![lrp("web", 2), lrp(ODD, 0)], false),
         findings: vec![
             finding(
                 Problem::SilentNode,
@@ -116,7 +116,7 @@ fn the_worst_comes_first() {
             ),
             finding(Problem::NoLeader, NextStep::run("capstan cluster doctor")),
         ],
-        running: Counted::of(vec![listed(4, State::Running), listed(3, State::Pending)], false),
+        running: CountedList::of(vec![listed(4, State::Running), listed(3, State::Pending)], false),
         day: Day { from: at(0), hours, has_more: false },
         ..quiet()
     };
@@ -133,7 +133,7 @@ fn updates_that_wait_or_have_failed_need_a_person() {
         listed_update("api", update(UpdateStage::Halted), Some("it takes one of operator, lrps:write")),
         listed_update(ODD, reverted(ODD), None),
     ];
-    let page = page(&Now { updates: Counted::of(updates, false), ..quiet() });
+    let page = page(&Now { updates: CountedList::of(updates, false), ..quiet() });
     assert_eq!(page.title, "(3) Now");
     compare(&page, "now-updates.html");
 }
@@ -156,9 +156,9 @@ fn a_failed_deploy_makes_one_card() {
             ..listed_update("web", open.update, None)
         });
         page(&Now {
-            updates: Counted::of(updates.collect(), false),
-            failed: Counted::of(requests, false),
-            lrps: Counted::of(found.processes.into_iter().map(listed_lrp).collect(), false),
+            updates: CountedList::of(updates.collect(), false),
+            failed: CountedList::of(requests, false),
+            lrps: CountedList::of(found.processes.into_iter().map(listed_lrp).collect(), false),
             ..quiet()
         })
     };
@@ -183,12 +183,12 @@ fn a_dismissed_failure_keeps_its_key_and_the_next_one_gets_another() {
     let of_update = |failed_at: u64, now: u64| {
         let mut update = reverted("web/5 crashed");
         update.failed.as_mut().unwrap().at = at(failed_at);
-        let updates = Counted::of(vec![listed_update("web", update, None)], false);
+        let updates = CountedList::of(vec![listed_update("web", update, None)], false);
         keys(&Now { updates, now: at(now), ..quiet() })
     };
     assert_eq!(of_update(600, 700), of_update(600, 900));
     assert_ne!(of_update(600, 900), of_update(800, 900));
-    let of_lrp = |lrp: ListedLrp| keys(&Now { lrps: Counted::of(vec![lrp], false), ..quiet() });
+    let of_lrp = |lrp: ListedLrp| keys(&Now { lrps: CountedList::of(vec![lrp], false), ..quiet() });
     for other in
         [lrp("web", 1), ListedLrp { version: 9, ..lrp("web", 0) }, ListedLrp { epoch: 0, ..lrp("web", 0) }]
     {
@@ -199,8 +199,8 @@ fn a_dismissed_failure_keeps_its_key_and_the_next_one_gets_another() {
 #[test]
 fn decisions_and_a_stopped_cluster_cannot_be_dismissed() {
     let shown = Now {
-        approvals: Counted::of(vec![approval(1, "release-it", None)], false),
-        updates: Counted::of(vec![listed_update("web", update(UpdateStage::Waiting), None)], false),
+        approvals: CountedList::of(vec![approval(1, "release-it", None)], false),
+        updates: CountedList::of(vec![listed_update("web", update(UpdateStage::Waiting), None)], false),
         findings: vec![finding(Problem::NoLeader, NextStep::run("capstan cluster doctor"))],
         ..quiet()
     };
@@ -211,9 +211,9 @@ fn decisions_and_a_stopped_cluster_cannot_be_dismissed() {
 fn a_long_list_is_cut_and_counted() {
     let many = |count: usize| (0..count).map(|job| approval(job, "release-it", None)).collect::<Vec<_>>();
     let shown = Now {
-        approvals: Counted::of(many(62), false),
+        approvals: CountedList::of(many(62), false),
         approvals_next: Some("9-dc05ckj8di16o61bq710-j049".to_owned()),
-        failed: Counted::of((0..90).map(|number| listed(number, State::Fail)).collect(), true),
+        failed: CountedList::of((0..90).map(|number| listed(number, State::Fail)).collect(), true),
         day: Day { has_more: true, ..quiet().day },
         ..quiet()
     };
@@ -238,7 +238,7 @@ fn paused_triggers_and_missed_starts_need_a_person() {
     for (key, value, expected) in cases {
         let entry =
             json!({ "request": "r", "name": "n", "kind": "cron", "when": "", "next": [], key: value });
-        let triggers = Counted::of(vec![serde_json::from_value(entry).unwrap()], false);
+        let triggers = CountedList::of(vec![serde_json::from_value(entry).unwrap()], false);
         let page = page(&Now { triggers, ..quiet() });
         assert_eq!(page.title, "(1) Now");
         assert!(page.content().0.contains(expected), "{expected}");

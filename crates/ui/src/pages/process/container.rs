@@ -11,7 +11,7 @@ use super::Process;
 use crate::{
     page::Block,
     pages::text::encoded,
-    parts::{Look, problem, since},
+    parts::{StatusStyle, problem, since},
 };
 
 /// The length of `sha256:` and the 12 digits by which people tell images apart.
@@ -72,7 +72,7 @@ pub(super) fn problems(shown: &Process) -> Markup {
                     (shown.cell_link(cell_id)) " cannot pull the image. It has tried for "
                     (since(pull.since, shown.now)) ", and keeps trying."
                 };
-                (problem(Look::Again, "pull fails", headline, Some(error), html! {}))
+                (problem(StatusStyle::Again, "pull fails", headline, Some(error), html! {}))
             }
         }
     }
@@ -83,9 +83,9 @@ fn stranded(shown: &Process) -> Option<Markup> {
     let cell_id = desired.pinned_to.as_deref()?;
     let (look, why) = match shown.cells.iter().find(|cell| cell.cell_id == cell_id).map(|cell| cell.state) {
         Some(CellState::Open | CellState::Away | CellState::Unknown) => return None,
-        Some(CellState::Evacuating) => (Look::Asks, "is drained"),
-        Some(CellState::Silent) => (Look::Bad, "is unreachable"),
-        None => (Look::Bad, "is not running"),
+        Some(CellState::Evacuating) => (StatusStyle::Asks, "is drained"),
+        Some(CellState::Silent) => (StatusStyle::Bad, "is unreachable"),
+        None => (StatusStyle::Bad, "is not running"),
     };
     let headline = html! {
         b { (shown.explanation.process_guid) } " is pinned to " (shown.cell_link(cell_id)) ", which " (why)

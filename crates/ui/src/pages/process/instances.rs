@@ -13,7 +13,7 @@ use crate::{
         amounts::{memory_mib, size, used},
         usage::graphs,
     },
-    parts::{Action, Look, counted, empty, icon, since, until},
+    parts::{Action, StatusStyle, counted, empty, icon, since, until},
 };
 
 pub(super) fn block(shown: &Process) -> Block {
@@ -93,11 +93,11 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
     let index = record.index;
     let id = format!("i-{index}{}", if record.evacuating { "-old" } else { "" });
     let (look, word) = match (record.placement_error.is_empty(), moves) {
-        _ if record.idle && !record.stopping => (Look::Idle, "has exited with 0"),
+        _ if record.idle && !record.stopping => (StatusStyle::Idle, "has exited with 0"),
         (true, _) => state(record.state, record.evacuating, record.stopping),
-        (false, Some(Move::Drain)) => (Look::Again, "finds no other cell"),
-        (false, Some(Move::Update)) => (Look::Again, "finds no cell beside its old copy"),
-        (false, None) => (Look::Bad, "has no cell"),
+        (false, Some(Move::Drain)) => (StatusStyle::Again, "finds no other cell"),
+        (false, Some(Move::Update)) => (StatusStyle::Again, "finds no cell beside its old copy"),
+        (false, None) => (StatusStyle::Bad, "has no cell"),
     };
     let crashes = shown.past.crashes(record);
     let of_others = shown.past.all_crashes(index) - crashes;
@@ -133,15 +133,15 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
 }
 
 /// The state of an instance, also in words.
-pub(crate) fn state(state: ActualLrpState, evacuating: bool, stopping: bool) -> (Look, &'static str) {
+pub(crate) fn state(state: ActualLrpState, evacuating: bool, stopping: bool) -> (StatusStyle, &'static str) {
     match state {
-        _ if stopping => (Look::Stopped, "stops"),
-        ActualLrpState::Running if evacuating => (Look::Again, "runs until its replacement does"),
-        ActualLrpState::Running => (Look::Good, "runs"),
-        ActualLrpState::Claimed => (Look::Runs, "starts"),
-        ActualLrpState::Crashed => (Look::Again, "has crashed"),
-        ActualLrpState::Unclaimed => (Look::Again, "waits for a cell"),
-        ActualLrpState::Invalid => (Look::Idle, "is in an unknown state"),
+        _ if stopping => (StatusStyle::Stopped, "stops"),
+        ActualLrpState::Running if evacuating => (StatusStyle::Again, "runs until its replacement does"),
+        ActualLrpState::Running => (StatusStyle::Good, "runs"),
+        ActualLrpState::Claimed => (StatusStyle::Runs, "starts"),
+        ActualLrpState::Crashed => (StatusStyle::Again, "has crashed"),
+        ActualLrpState::Unclaimed => (StatusStyle::Again, "waits for a cell"),
+        ActualLrpState::Invalid => (StatusStyle::Idle, "is in an unknown state"),
     }
 }
 

@@ -12,7 +12,7 @@ use super::{Process, indices_around, past::InstanceStep};
 use crate::{
     page::Block,
     pages::text::{address, shortened},
-    parts::{Look, OutputLine, failure, output_with_search},
+    parts::{OutputLine, StatusStyle, failure, output_with_search},
 };
 
 /// The longest line, in characters.
@@ -41,7 +41,7 @@ struct Line {
     instance: String,
     text: String,
     is_stderr: bool,
-    look: Option<Look>,
+    look: Option<StatusStyle>,
 }
 
 pub(super) fn block(shown: &Process) -> Block {
@@ -119,11 +119,16 @@ fn lines(shown: &Process) -> Vec<Line> {
             InstanceStep::Wanted | InstanceStep::Healthy => continue,
             InstanceStep::Placed { node } => {
                 let name = shown.names.get(node).map(String::as_str);
-                (format!("── started on node {}", capstan_types::words::machine(node, name)), Look::Idle)
+                (
+                    format!("── started on node {}", capstan_types::words::machine(node, name)),
+                    StatusStyle::Idle,
+                )
             }
-            InstanceStep::Crashed { reason } if reason.is_empty() => ("── ended".to_owned(), Look::Bad),
-            InstanceStep::Crashed { reason } => (format!("── ended: {reason}"), Look::Bad),
-            InstanceStep::Ended => ("── stopped".to_owned(), Look::Idle),
+            InstanceStep::Crashed { reason } if reason.is_empty() => {
+                ("── ended".to_owned(), StatusStyle::Bad)
+            }
+            InstanceStep::Crashed { reason } => (format!("── ended: {reason}"), StatusStyle::Bad),
+            InstanceStep::Ended => ("── stopped".to_owned(), StatusStyle::Idle),
         };
         let instance = format!("{}/{}", shortened(guid, 20), news.index);
         lines.push(Line { at: news.at, instance, text, is_stderr: false, look: Some(look) });

@@ -12,7 +12,7 @@ const STEPS: u64 = 24 * 3_600 / STEP_SECS;
 
 /// The events about the instances of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Past {
+pub struct InstanceHistory {
     /// The oldest first.
     pub news: Vec<InstanceNews>,
     /// Earlier events are not known: they were deleted, or there were too many to read.
@@ -44,7 +44,7 @@ pub enum InstanceStep {
     Ended,
 }
 
-impl Past {
+impl InstanceHistory {
     /// The events about one index, the oldest first.
     pub(super) fn of(&self, index: u32) -> impl DoubleEndedIterator<Item = &InstanceNews> {
         self.news.iter().filter(move |news| news.index == index)
@@ -70,7 +70,7 @@ impl Past {
 }
 
 /// A day of an index: a bar while its instance ran, and a mark for each crash of the present version.
-pub(super) fn lane(past: &Past, record: &ExplainedRecord, now: UtcTime) -> Markup {
+pub(super) fn lane(past: &InstanceHistory, record: &ExplainedRecord, now: UtcTime) -> Markup {
     let scale = Scale::until(now);
     let known = scale.place(past.known_since);
     let (runs, crashes) = drawn(past, record, &scale);
@@ -111,7 +111,11 @@ fn secs(time: UtcTime) -> u64 {
 }
 
 /// The beginning and the end of each time in which the instance ran, and the places of its crashes.
-fn drawn(past: &Past, record: &ExplainedRecord, scale: &Scale) -> (Vec<(u64, u64)>, BTreeSet<u64>) {
+fn drawn(
+    past: &InstanceHistory,
+    record: &ExplainedRecord,
+    scale: &Scale,
+) -> (Vec<(u64, u64)>, BTreeSet<u64>) {
     let ran_before = match past.of(record.index).next() {
         Some(first) => matches!(first.step, InstanceStep::Crashed { .. } | InstanceStep::Ended),
         None => record.state == ActualLrpState::Running,
@@ -146,20 +150,20 @@ mod tests {
         UtcTime::from_unix_nanos((20_000 * 1_440 + minutes) * 60_000_000_000)
     }
 
-    fn past(known_since: u64, news: &[(u64, InstanceStep)]) -> Past {
+    fn past(known_since: u64, news: &[(u64, InstanceStep)]) -> InstanceHistory {
         let news = news.iter().map(|(minutes, step)| InstanceNews {
             index: 1,
             version: record(1, ActualLrpState::Running).version,
             at: at(*minutes),
             step: step.clone(),
         });
-        Past { news: news.collect(), known_since: at(known_since) }
+        InstanceHistory { news: news.collect(), known_since: at(known_since) }
     }
 
     #[test]
     fn a_lane_shows_when_an_instance_ran_and_crashed() {
         let crash = || InstanceStep::Crashed { reason: String::new() };
-        let draw = |past: &Past, state| {
+        let draw = |past: &InstanceHistory, state| {
             let (runs, crashes) = drawn(past, &record(1, state), &Scale::until(at(1_440)));
             (runs, crashes.into_iter().collect::<Vec<_>>())
         };

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState};
 use maud::{Markup, html};
 
-use super::{Crashing, Move, Process, container, instances::replace, moment, moving, versions};
+use super::{CrashingInstance, Move, Process, container, instances::replace, moment, moving, versions};
 use crate::{
     pages::updates,
-    parts::{Look, problem, since, until},
+    parts::{StatusStyle, problem, since, until},
 };
 
 pub(super) fn problems(shown: &Process) -> Markup {
@@ -27,7 +27,7 @@ pub(super) fn problems(shown: &Process) -> Markup {
         (versions::notice(shown))
         (container::problems(shown))
         @for ((moves, reason), records) in unplaced { (without_cell(shown, moves, reason, &records)) }
-        @for Crashing { index, last_lines } in &shown.crashing {
+        @for CrashingInstance { index, last_lines } in &shown.crashing {
             (crashes(shown, *index, seen.insert(last_lines.as_str()).then_some(last_lines.as_str())))
         }
         @if more > 0 { p.dim { (more) " more instances crash again and again." } }
@@ -42,12 +42,12 @@ fn without_cell(shown: &Process, moves: Option<Move>, reason: &str, records: &[&
     let again_at = records.iter().map(|record| record.since.saturating_add(wait)).min();
     let (look, one, many) = match moves {
         Some(Move::Drain) => {
-            (Look::Again, "cannot leave its drained cell", "cannot leave their drained cells")
+            (StatusStyle::Again, "cannot leave its drained cell", "cannot leave their drained cells")
         }
         Some(Move::Update) => {
-            (Look::Again, "finds no cell beside its old copy", "find no cell beside their old copies")
+            (StatusStyle::Again, "finds no cell beside its old copy", "find no cell beside their old copies")
         }
-        None => (Look::Bad, "has no cell", "have no cell"),
+        None => (StatusStyle::Bad, "has no cell", "have no cell"),
     };
     let headline = html! {
         b { (guid) "/" (first.index) }
@@ -75,13 +75,13 @@ fn crashes(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
     };
     let (look, then) = match (record.state, record.restart_at) {
         (ActualLrpState::Running, _) => {
-            (Look::Again, html! { "Runs again for " (since(moment(record.since), now)) "." })
+            (StatusStyle::Again, html! { "Runs again for " (since(moment(record.since), now)) "." })
         }
         (ActualLrpState::Crashed, Some(at)) => {
-            (Look::Bad, html! { "Starts again in " (until(moment(at), now)) "." })
+            (StatusStyle::Bad, html! { "Starts again in " (until(moment(at), now)) "." })
         }
-        (ActualLrpState::Crashed, None) => (Look::Bad, html! { "Does not start again by itself." }),
-        _ => (Look::Bad, html! { "Starts again now." }),
+        (ActualLrpState::Crashed, None) => (StatusStyle::Bad, html! { "Does not start again by itself." }),
+        _ => (StatusStyle::Bad, html! { "Starts again now." }),
     };
     let headline = html! {
         b { (guid) "/" (index) } " crashed " (record.crash_count) " times in a row"

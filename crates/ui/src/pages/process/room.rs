@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use super::{Process, waits_for_room};
 use crate::{
     pages::amounts::{size, used},
-    parts::{Look, icon},
+    parts::{StatusStyle, icon},
 };
 
 /// The most cells on the page.
@@ -73,8 +73,11 @@ fn outcome(desired: &ExplainedDesire, one_more: &OneMore) -> String {
 
 fn row(shown: &Process, desired: &ExplainedDesire, verdict: &CellVerdict) -> Markup {
     let cell = shown.cells.iter().find(|cell| cell.cell_id == verdict.cell_id);
-    let (look, word) =
-        if verdict.verdict == Verdict::Fits { (Look::Good, "room") } else { (Look::Idle, "no room") };
+    let (look, word) = if verdict.verdict == Verdict::Fits {
+        (StatusStyle::Good, "room")
+    } else {
+        (StatusStyle::Idle, "no room")
+    };
     html! {
         tr {
             td {

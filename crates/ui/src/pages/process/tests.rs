@@ -13,7 +13,7 @@ use serde_json::{json, value::RawValue};
 
 use super::*;
 use crate::{
-    changes::Sent,
+    changes::SentPage,
     pages::requests::samples::{ODD, at, compare},
 };
 
@@ -121,7 +121,7 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
         usage: None,
         cells: vec![cell(1, "a", 200), cell(2, "b", 984)],
         names: [1, 2].map(|node| (node, format!("host-{node}"))).into(),
-        past: Past { news: vec![], known_since: at(0) },
+        past: InstanceHistory { news: vec![], known_since: at(0) },
         crashing: vec![],
         crashing_count: 0,
         failed_lines: String::new(),
@@ -219,7 +219,7 @@ fn problems_come_first_with_their_reasons_and_the_next_step() {
     ];
     shown.output.lines = vec![line(599, "out of memory"), line(602, "starting"), line(639, "out of memory")];
     let last_lines = "starting\nout of memory".to_owned();
-    (shown.crashing, shown.crashing_count) = (vec![Crashing { index: 1, last_lines }], 2);
+    (shown.crashing, shown.crashing_count) = (vec![CrashingInstance { index: 1, last_lines }], 2);
     compare(&page(&shown), "process-problems.html");
 }
 
@@ -229,7 +229,7 @@ fn instances_that_crash_with_the_same_lines_show_them_once() {
     let mut shown = process("web", (0..3).map(crashed).collect());
     let crashing = (0..).zip(["no config", "no config", "no disk"]);
     shown.crashing =
-        crashing.map(|(index, lines)| Crashing { index, last_lines: lines.to_owned() }).collect();
+        crashing.map(|(index, lines)| CrashingInstance { index, last_lines: lines.to_owned() }).collect();
     let html = page(&shown).content().into_string();
     let counts = ["crashed 3 times", "no config", "no disk"].map(|part| html.matches(part).count());
     assert_eq!(counts, [3, 1, 1], "{html}");
@@ -319,7 +319,8 @@ fn names_and_reasons_stay_text() {
     let desired = shown.desired.as_mut().unwrap();
     (desired.manifest.domain, desired.manifest.rootfs) = (ODD.to_owned(), ODD.to_owned());
     shown.output.lines = vec![line(1, ODD)];
-    (shown.crashing, shown.crashing_count) = (vec![Crashing { index: 0, last_lines: ODD.to_owned() }], 1);
+    (shown.crashing, shown.crashing_count) =
+        (vec![CrashingInstance { index: 0, last_lines: ODD.to_owned() }], 1);
     compare(&page(&shown), "process-odd.html");
 }
 
@@ -361,7 +362,7 @@ fn a_restart_adds_a_line_and_replaces_none() {
     let before = page(&shown);
     shown.past.news = vec![news(0, 603, InstanceStep::Crashed { reason: "exit 1".to_owned() })];
     shown.output.lines.push(line(605, "first"));
-    let steps = Sent::of(&before).steps_to(&page(&shown)).unwrap();
+    let steps = SentPage::of(&before).steps_to(&page(&shown)).unwrap();
     let of_output = |step: &&Value| step[1].as_str().is_some_and(|id| id.starts_with("out-0"));
     let changed: Vec<&Value> = steps.as_array().unwrap().iter().filter(of_output).collect();
     assert!(matches!(&changed[..], [added] if added[0] == "add"), "{steps}");

@@ -11,7 +11,7 @@ use super::Process;
 use crate::{
     page::{Block, Row},
     pages::{text::shortened, updates},
-    parts::{Look, at, badge, bar, command, problem},
+    parts::{StatusStyle, at, badge, bar, command, problem},
 };
 
 /// The most versions on the page.
@@ -73,12 +73,12 @@ impl Version {
         let is_wanted = self.number == update.version;
         html! {
             @if has_failed {
-                (badge(Look::Bad, "failed"))
+                (badge(StatusStyle::Bad, "failed"))
             } @else if is_wanted {
                 @match update.stage {
-                    UpdateStage::Complete => { (badge(Look::Good, "in use")) }
-                    UpdateStage::Waiting => { (badge(Look::Asks, "waits for promotion")) }
-                    _ => { (badge(Look::Runs, "updating")) }
+                    UpdateStage::Complete => { (badge(StatusStyle::Good, "in use")) }
+                    UpdateStage::Waiting => { (badge(StatusStyle::Asks, "waits for promotion")) }
+                    _ => { (badge(StatusStyle::Runs, "updating")) }
                 }
             } @else if !self.was_complete {
                 small.dim { "was never complete" }
@@ -112,7 +112,7 @@ pub(super) fn notice(shown: &Process) -> Markup {
     let headline = html! {
         b { (guid) } ": " (updates::sentence(update, shown.now))
         @if update.stage != UpdateStage::Complete {
-            (bar(&[(Look::Good, updated)], all, &format!("{updated} of {all} instances are updated")))
+            (bar(&[(StatusStyle::Good, updated)], all, &format!("{updated} of {all} instances are updated")))
         }
     };
     let actions = html! {
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
     use crate::pages::{
         process::{
-            Crashing, page,
+            CrashingInstance, page,
             tests::{process, record},
         },
         requests::samples::{ODD, at, compare},
@@ -232,7 +232,7 @@ mod tests {
         let mut shown = updated(reverted("web/5 crashed three times with version 8 (exit status 1)"));
         shown.failed_lines = "no config".to_owned();
         compare(&page(&shown), "process-reverted.html");
-        shown.crashing = vec![Crashing { index: 5, last_lines: shown.failed_lines.clone() }];
+        shown.crashing = vec![CrashingInstance { index: 5, last_lines: shown.failed_lines.clone() }];
         assert_eq!(page(&shown).content().0.matches("no config").count(), 1);
     }
 

@@ -3,14 +3,14 @@
 use capstan_types::{cluster::ArtifactEntry, words::size};
 use maud::{Markup, html};
 
-use super::Shown;
+use super::RequestView;
 use crate::{page::Block, pages::text::encoded};
 
 /// The most artifacts in the list. The panel of each job has its own.
 const ROWS_MAX: usize = 20;
 
 /// Those of the last tries; `None` if there are none.
-pub(super) fn block(shown: &Shown) -> Option<Block> {
+pub(super) fn block(shown: &RequestView) -> Option<Block> {
     let newest: Vec<_> = shown.artifacts.iter().filter(|artifact| !artifact.superseded).collect();
     let content = html! {
         h2 { "Artifacts" }
@@ -24,13 +24,13 @@ pub(super) fn block(shown: &Shown) -> Option<Block> {
     (!newest.is_empty()).then(|| Block::new("artifacts", content))
 }
 
-pub(super) fn of_try(shown: &Shown, job: &str, try_no: u32) -> Markup {
+pub(super) fn of_try(shown: &RequestView, job: &str, try_no: u32) -> Markup {
     let mut own = shown.artifacts.iter().filter(|artifact| artifact.request == shown.request.id);
     let found = own.find(|artifact| artifact.job == job && artifact.try_no == try_no);
     html! { @if let Some(artifact) = found { (line(shown, artifact)) } }
 }
 
-fn line(shown: &Shown, artifact: &ArtifactEntry) -> Markup {
+fn line(shown: &RequestView, artifact: &ArtifactEntry) -> Markup {
     let (request, file) = (&shown.request.id, format!("{}.tar.gz", artifact.name));
     let remark = artifact.remark(request);
     html! {

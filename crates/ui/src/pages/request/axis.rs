@@ -44,7 +44,7 @@ struct Piece {
     is_folded: bool,
 }
 
-type Stretch = (u64, u64);
+type TimeRange = (u64, u64);
 
 impl Axis {
     /// The axis of some tries, which are ordered by start; `None` without any. `waiting` has the jobs that
@@ -154,8 +154,8 @@ fn rounded(passed: u64, unfolded: u64) -> (u64, u64) {
 }
 
 /// Joins stretches that touch. They are ordered by start.
-fn union(stretches: impl Iterator<Item = Stretch>) -> Vec<Stretch> {
-    let mut joined: Vec<Stretch> = Vec::new();
+fn union(stretches: impl Iterator<Item = TimeRange>) -> Vec<TimeRange> {
+    let mut joined: Vec<TimeRange> = Vec::new();
     for (from, to) in stretches {
         match joined.last_mut() {
             Some(last) if from <= last.1 => last.1 = last.1.max(to),
@@ -166,22 +166,22 @@ fn union(stretches: impl Iterator<Item = Stretch>) -> Vec<Stretch> {
 }
 
 /// The longest stretches between `busy` ones, in their order.
-fn folds(busy: &[Stretch], end: u64) -> Vec<Stretch> {
+fn folds(busy: &[TimeRange], end: u64) -> Vec<TimeRange> {
     let total: u64 = busy.iter().map(|(from, to)| to - from).sum();
     if total == 0 {
         return Vec::new();
     }
     let ends = [0].into_iter().chain(busy.iter().map(|(_, to)| *to));
     let starts = busy.iter().map(|(from, _)| *from).chain([end]);
-    let is_long = |(from, to): &Stretch| to.saturating_sub(*from) > FOLDED_MS_MIN.max(total / FOLDED_SHARE);
-    let mut folds: Vec<Stretch> = ends.zip(starts).filter(is_long).collect();
+    let is_long = |(from, to): &TimeRange| to.saturating_sub(*from) > FOLDED_MS_MIN.max(total / FOLDED_SHARE);
+    let mut folds: Vec<TimeRange> = ends.zip(starts).filter(is_long).collect();
     folds.sort_by_key(|(from, to)| std::cmp::Reverse(to - from));
     folds.truncate(FOLDS_MAX);
     folds.sort_unstable();
     folds
 }
 
-fn pieces(folds: &[Stretch], end: u64) -> Vec<Piece> {
+fn pieces(folds: &[TimeRange], end: u64) -> Vec<Piece> {
     let folded: u64 = folds.iter().map(|(from, to)| to - from).sum();
     let room = WIDTH - FOLD_WIDTH * folds.len() as u64;
     let unfolded = end.saturating_sub(folded).max(1);

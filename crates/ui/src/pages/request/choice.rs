@@ -30,7 +30,7 @@ pub(super) struct Choice<'a> {
     /// The ids of the open job and the groups around it.
     pub(super) path: HashSet<&'a str>,
     /// The part of a group that the address asks for.
-    pub(super) part: Option<Part<'a>>,
+    pub(super) part: Option<StepRange<'a>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -52,7 +52,7 @@ pub(super) enum Line<'a> {
 
 /// Steps of a group, shown one after the other.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Part<'a> {
+pub(super) struct StepRange<'a> {
     /// `None` for the request itself.
     pub(super) group: Option<&'a OutlineItem>,
     pub(super) from: usize,
@@ -62,7 +62,7 @@ pub(super) struct Part<'a> {
     pub(super) total: usize,
 }
 
-type Numbered<'a> = (usize, &'a OutlineItem);
+type NumberedItem<'a> = (usize, &'a OutlineItem);
 
 impl<'a> Choice<'a> {
     pub(super) fn new(items: &'a [OutlineItem], address: &Address) -> Self {
@@ -71,7 +71,7 @@ impl<'a> Choice<'a> {
         let path: HashSet<&str> =
             found.iter().flat_map(|found| found.groups.iter().copied().chain([found.job])).map(id).collect();
         let part = address.within.as_deref().and_then(|within| part(items, within, address.from));
-        let first: Vec<Numbered<'a>> = match part {
+        let first: Vec<NumberedItem<'a>> = match part {
             Some(part) => {
                 let steps = part.group.map_or(items, |group| group.items.as_slice());
                 steps.iter().enumerate().skip(part.from).take(PART_MAX).collect()
@@ -92,7 +92,13 @@ impl<'a> Choice<'a> {
     }
 
     /// Adds some steps of a group, and those of the open groups among them.
-    fn add(&mut self, group: Option<&'a OutlineItem>, steps: &[Numbered<'a>], total: usize, level: usize) {
+    fn add(
+        &mut self,
+        group: Option<&'a OutlineItem>,
+        steps: &[NumberedItem<'a>],
+        total: usize,
+        level: usize,
+    ) {
         let mut shown = 0;
         for step in steps {
             if self.lines.len() < ROWS_MAX || self.path.contains(id(step.1)) {
@@ -105,7 +111,7 @@ impl<'a> Choice<'a> {
         }
     }
 
-    fn add_step(&mut self, group: Option<&'a OutlineItem>, (at, item): Numbered<'a>, level: usize) {
+    fn add_step(&mut self, group: Option<&'a OutlineItem>, (at, item): NumberedItem<'a>, level: usize) {
         let number = group.is_some_and(is_list).then_some(at + 1);
         self.lines.push(Line::Step { item, number, level });
         if is_group(item) && self.open.contains(id(item)) {
@@ -115,7 +121,7 @@ impl<'a> Choice<'a> {
     }
 
     /// Adds steps until the page is full. The next part begins where this one ends.
-    fn add_part(&mut self, part: Part<'a>, steps: &[Numbered<'a>]) {
+    fn add_part(&mut self, part: StepRange<'a>, steps: &[NumberedItem<'a>]) {
         let mut to = part.from;
         for step in steps {
             if self.lines.len() >= PART_MAX {
@@ -124,7 +130,7 @@ impl<'a> Choice<'a> {
             self.add_step(part.group, *step, 0);
             to = step.0 + 1;
         }
-        self.part = Some(Part { to, ..part });
+        self.part = Some(StepRange { to, ..part });
     }
 }
 
@@ -132,11 +138,11 @@ fn id(item: &OutlineItem) -> &str {
     &item.id
 }
 
-fn part<'a>(items: &'a [OutlineItem], within: &str, from: usize) -> Option<Part<'a>> {
+fn part<'a>(items: &'a [OutlineItem], within: &str, from: usize) -> Option<StepRange<'a>> {
     let group = if within.is_empty() { None } else { Some(group(items, within)?) };
     let total = group.map_or(items.len(), |group| group.items.len());
     let from = if from < total { from } else { 0 };
-    Some(Part { group, from, to: from, total })
+    Some(StepRange { group, from, to: from, total })
 }
 
 fn group<'a>(items: &'a [OutlineItem], id: &str) -> Option<&'a OutlineItem> {
@@ -163,7 +169,7 @@ fn groups_among<'a>(items: &'a [OutlineItem], ids: &BTreeSet<String>) -> BTreeSe
 
 /// The steps of a group that a page shows. Of too many, those that need a person and the open one come first.
 /// The others are around the first one that is not complete.
-fn fitting<'a>(items: &'a [OutlineItem], is_list: bool, path: &HashSet<&str>) -> Vec<Numbered<'a>> {
+fn fitting<'a>(items: &'a [OutlineItem], is_list: bool, path: &HashSet<&str>) -> Vec<NumberedItem<'a>> {
     let max = if is_list { ELEMENTS_MAX } else { USUAL_ROWS_MAX };
     let all = items.iter().enumerate();
     if items.len() <= max {
@@ -205,7 +211,7 @@ enum Urgency {
 }
 
 /// The groups that are open at first: the most urgent ones, as long as the page stays short.
-fn usual<'a>(first: &[Numbered<'a>], is_list: bool, path: &HashSet<&str>) -> BTreeSet<&'a str> {
+fn usual<'a>(first: &[NumberedItem<'a>], is_list: bool, path: &HashSet<&str>) -> BTreeSet<&'a str> {
     let mut open = BTreeSet::new();
     let mut room = USUAL_ROWS_MAX.saturating_sub(first.len());
     let mut waiting = bundles(first, is_list, path);
@@ -222,13 +228,13 @@ fn usual<'a>(first: &[Numbered<'a>], is_list: bool, path: &HashSet<&str>) -> BTr
     }
 }
 
-fn fitting_in<'a>(group: &'a OutlineItem, path: &HashSet<&str>) -> Vec<Numbered<'a>> {
+fn fitting_in<'a>(group: &'a OutlineItem, path: &HashSet<&str>) -> Vec<NumberedItem<'a>> {
     fitting(&group.items, is_list(group), path)
 }
 
 /// The groups among some steps. The elements of a list look alike, so those without a problem open together
 /// or not at all.
-fn bundles<'a>(steps: &[Numbered<'a>], is_list: bool, path: &HashSet<&str>) -> Vec<Bundle<'a>> {
+fn bundles<'a>(steps: &[NumberedItem<'a>], is_list: bool, path: &HashSet<&str>) -> Vec<Bundle<'a>> {
     let groups = steps.iter().map(|(_, item)| *item).filter(|item| is_group(item));
     let (single, together): (Vec<_>, Vec<_>) =
         groups.partition(|group| !is_list || urgency(group) == Urgency::Problem);

@@ -8,14 +8,14 @@ use capstan_types::{
 };
 use maud::html;
 
-use super::{Shown, address::Address, steps::names};
+use super::{RequestView, address::Address, steps::names};
 use crate::{
     page::{Block, Row},
     pages::events::{Args, Types, fold::fold, list},
     parts::empty,
 };
 
-pub(super) fn blocks(shown: &Shown, address: &Address) -> Vec<Block> {
+pub(super) fn blocks(shown: &RequestView, address: &Address) -> Vec<Block> {
     let events = &shown.events.events;
     let jobs = events.iter().filter_map(|event| event.data.get("id")?.as_str());
     let names = names(&shown.outline.items, jobs);

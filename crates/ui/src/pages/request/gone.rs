@@ -11,7 +11,7 @@ use crate::{
 
 /// The facts that remain about a request that is gone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gone {
+pub struct RemovedRequest {
     /// As in the address.
     pub id: String,
     /// The time in the id; `None` if the text is no id.
@@ -25,8 +25,8 @@ pub struct Gone {
 }
 
 /// Says why there is no request, and finds others.
-pub fn gone(gone: &Gone) -> Page {
-    let Gone { id, created_at, kept_days, is_old, request_type } = gone;
+pub fn gone(gone: &RemovedRequest) -> Page {
+    let RemovedRequest { id, created_at, kept_days, is_old, request_type } = gone;
     let wanted = request_type.as_ref().map(|name| format!("type:{}", search_word(name))).unwrap_or_default();
     let content = html! {
         h1 { @if *is_old { "Request removed" } @else { "No such request" } }

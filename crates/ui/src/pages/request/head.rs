@@ -4,16 +4,16 @@ use capstan_types::{cluster::RequestDetail, spin_cycle::UtcTime};
 use maud::{Markup, html};
 
 use super::{
-    Shown, SpecFormat,
+    RequestView, SpecFormat,
     address::{Address, View},
 };
 use crate::{
     page::Block,
     pages::text::{encoded, node_link},
-    parts::{Action, Look, at, badge, bar, copy_link, head, since, took, until},
+    parts::{Action, StatusStyle, at, badge, bar, copy_link, head, since, took, until},
 };
 
-pub(super) fn block(shown: &Shown, address: &Address) -> Block {
+pub(super) fn block(shown: &RequestView, address: &Address) -> Block {
     let request = &shown.request;
     let (look, word) = state(shown);
     // Screen readers read each new state.
@@ -24,11 +24,11 @@ pub(super) fn block(shown: &Shown, address: &Address) -> Block {
     let running = count("RUNNING");
     let asking = running.min(request.awaiting.len() as u64);
     let parts = [
-        (Look::Good, count("COMPLETE")),
-        (Look::Asks, asking),
-        (Look::Runs, running - asking),
-        (Look::Bad, count("FAIL") + count("UNKNOWN")),
-        (Look::Stopped, count("STOPPED")),
+        (StatusStyle::Good, count("COMPLETE")),
+        (StatusStyle::Asks, asking),
+        (StatusStyle::Runs, running - asking),
+        (StatusStyle::Bad, count("FAIL") + count("UNKNOWN")),
+        (StatusStyle::Stopped, count("STOPPED")),
     ];
     let jobs = format!("{} of {total} jobs complete", count("COMPLETE"));
     let content = html! {
@@ -43,33 +43,35 @@ pub(super) fn is_over(request: &RequestDetail) -> bool {
 }
 
 /// The state of a request in words.
-pub(super) fn state(shown: &Shown) -> (Look, String) {
+pub(super) fn state(shown: &RequestView) -> (StatusStyle, String) {
     let request = &shown.request;
     match &*request.state {
-        "COMPLETE" => return (Look::Good, "Complete".to_owned()),
-        "FAIL" | "STOPPED" if request.timed_out_at.is_some() => return (Look::Bad, "Timed out".to_owned()),
-        "FAIL" => return (Look::Bad, "Failed".to_owned()),
-        "STOPPED" => return (Look::Stopped, "Stopped".to_owned()),
+        "COMPLETE" => return (StatusStyle::Good, "Complete".to_owned()),
+        "FAIL" | "STOPPED" if request.timed_out_at.is_some() => {
+            return (StatusStyle::Bad, "Timed out".to_owned());
+        }
+        "FAIL" => return (StatusStyle::Bad, "Failed".to_owned()),
+        "STOPPED" => return (StatusStyle::Stopped, "Stopped".to_owned()),
         _ => {}
     }
     let (look, word) = match &*request.state {
-        _ if request.paused.is_some() => (Look::Again, "Paused"),
-        _ if request.closing => (Look::Stopped, "Stopping"),
-        "RUNNING" => (Look::Runs, "Running"),
-        _ if request.waits.is_some() => (Look::Idle, "Queued"),
-        _ => (Look::Again, "Waits for a node"),
+        _ if request.paused.is_some() => (StatusStyle::Again, "Paused"),
+        _ if request.closing => (StatusStyle::Stopped, "Stopping"),
+        "RUNNING" => (StatusStyle::Runs, "Running"),
+        _ if request.waits.is_some() => (StatusStyle::Idle, "Queued"),
+        _ => (StatusStyle::Again, "Waits for a node"),
     };
     let failed = shown.outline.counts.get("FAIL").copied().unwrap_or(0);
     if failed > 0 {
-        (Look::Bad, format!("{word}, {failed} failed"))
+        (StatusStyle::Bad, format!("{word}, {failed} failed"))
     } else if !request.awaiting.is_empty() {
-        (Look::Asks, format!("{word}, needs approval"))
+        (StatusStyle::Asks, format!("{word}, needs approval"))
     } else {
         (look, word.to_owned())
     }
 }
 
-fn actions(shown: &Shown, address: &Address) -> Markup {
+fn actions(shown: &RequestView, address: &Address) -> Markup {
     let request = &shown.request;
     if !is_over(request) {
         let stop = if is_ending(shown) { force_stop(shown) } else { stop(shown) };
@@ -91,7 +93,7 @@ pub(super) fn again(request: &RequestDetail) -> String {
 }
 
 /// Pauses the request, or resumes it.
-fn pause(shown: &Shown) -> Action {
+fn pause(shown: &RequestView) -> Action {
     let RequestDetail { id, kind, paused, .. } = &shown.request;
     let (label, verb, effect) = match paused {
         None => ("Pause", "pause", "Running jobs continue, and no other job starts."),
@@ -108,7 +110,7 @@ fn pause(shown: &Shown) -> Action {
     }
 }
 
-fn stop(shown: &Shown) -> Action {
+fn stop(shown: &RequestView) -> Action {
     let RequestDetail { id, kind, .. } = &shown.request;
     let running = match shown.outline.counts.get("RUNNING") {
         None | Some(0) => "No job runs now.".to_owned(),
@@ -123,12 +125,12 @@ fn stop(shown: &Shown) -> Action {
 }
 
 /// Whether only the steps of `finally` are left, which a plain stop does not end.
-fn is_ending(shown: &Shown) -> bool {
+fn is_ending(shown: &RequestView) -> bool {
     let has_begun = shown.outline.items.last().is_some_and(|last| last.name == "finally" && last.try_no > 0);
     shown.request.closing || shown.format != SpecFormat::Sequences && has_begun
 }
 
-fn force_stop(shown: &Shown) -> Action {
+fn force_stop(shown: &RequestView) -> Action {
     let RequestDetail { id, kind, .. } = &shown.request;
     let ask = format!(
         "Force {kind} {id} to stop? The steps of finally end or never run, so they may not clean up."
@@ -149,7 +151,7 @@ pub(super) fn ran(started: UtcTime, finished: Option<UtcTime>, now: UtcTime) -> 
     }
 }
 
-fn facts(shown: &Shown, jobs: &str) -> Vec<Markup> {
+fn facts(shown: &RequestView, jobs: &str) -> Vec<Markup> {
     let (request, now) = (&shown.request, shown.now);
     let mut facts: Vec<_> = request.title.iter().map(|title| html! { b { bdi { (title) } } }).collect();
     facts.push(match request.started_at {

@@ -10,7 +10,7 @@ use super::{
     axis::{Axis, WIDTH},
     steps::is_failure,
 };
-use crate::parts::{Look, clock};
+use crate::parts::{StatusStyle, clock};
 
 /// The height of a lane in its own units.
 const HEIGHT: u64 = 20;
@@ -26,13 +26,13 @@ const COLUMN_WIDTH: u64 = WIDTH / COLUMNS as u64;
 
 /// The lane of a job. `tries` are its tries in their order, and `look` is that of the running one.
 /// `is_waiting` says whether the job waits for its next try.
-pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], look: Look, is_waiting: bool) -> Markup {
+pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], look: StatusStyle, is_waiting: bool) -> Markup {
     let Some(first) = tries.first() else { return html! {} };
-    let (mut bars, mut waits) = (BTreeMap::<Look, String>::new(), String::new());
+    let (mut bars, mut waits) = (BTreeMap::<StatusStyle, String>::new(), String::new());
     let mut free_from = axis.x(first.started_at);
     for tried in &tries[tries.len().saturating_sub(BARS_MAX)..] {
         let (from, to) = ends(axis, tried);
-        let look = if tried.finished_at.is_none() { look } else { Look::of_state(&tried.state) };
+        let look = if tried.finished_at.is_none() { look } else { StatusStyle::of_state(&tried.state) };
         line(&mut waits, free_from, from);
         line(bars.entry(look).or_default(), from, to.max(from + BAR_WIDTH_MIN));
         free_from = to;
@@ -151,7 +151,7 @@ mod tests {
             tried("a", 2, "FAIL", 20_000, Some(20_001)),
             tried("a", 3, "COMPLETE", 30_000, Some(100_000)),
         ];
-        let drawn = of_job(&axis(&tries), &tries.iter().collect::<Vec<_>>(), Look::Runs, false).0;
+        let drawn = of_job(&axis(&tries), &tries.iter().collect::<Vec<_>>(), StatusStyle::Runs, false).0;
         assert!(drawn.contains("class=\"wait\" d=\"M100 10h100M200 10h100\""), "{drawn}");
         assert!(drawn.contains("class=\"bad\" d=\"M0 10h100M200 10h3\""), "{drawn}");
         assert!(drawn.contains("class=\"good\" d=\"M300 10h700\""), "{drawn}");
@@ -178,7 +178,7 @@ mod tests {
         let tries: Vec<JobTry> =
             (0..5_000).map(|at| tried("a", 1, "FAIL", at * 20, Some(at * 20 + 9_000))).collect();
         let all: Vec<&JobTry> = tries.iter().collect();
-        for drawn in [of_job(&axis(&tries), &all, Look::Runs, false), of_group(&axis(&tries), &all)] {
+        for drawn in [of_job(&axis(&tries), &all, StatusStyle::Runs, false), of_group(&axis(&tries), &all)] {
             assert!(drawn.0.len() < 2_000, "{} bytes", drawn.0.len());
         }
     }

@@ -43,7 +43,7 @@ use serde_json::{Map, Value};
 
 pub use self::{
     address::{Address, View},
-    gone::{Gone, gone},
+    gone::{RemovedRequest, gone},
     try_output::LINES_MAX,
 };
 use self::{choice::Choice, timeline::Tries};
@@ -53,7 +53,7 @@ use crate::{
     parts::{Tab, command, tabs},
 };
 
-/// The number of lines in each of [`Shown::ends`]. They include all that a failed deploy copies from an instance.
+/// The number of lines in each of [`RequestView::ends`]. They include all that a failed deploy copies from an instance.
 pub const END_LINES_MAX: usize = 32;
 /// The largest output of a page, in bytes of markup.
 const OUTPUT_BYTES_MAX: usize = 44_000;
@@ -64,7 +64,7 @@ const ROW_BYTES: usize = 760;
 
 /// The data of the page. [`jobs_with_ends`] and [`tries_with_output`] say which outputs it shows.
 #[derive(Debug, Clone)]
-pub struct Shown {
+pub struct RequestView {
     pub request: RequestDetail,
     pub format: SpecFormat,
     pub args: Vec<RequestArg>,
@@ -122,12 +122,12 @@ pub fn jobs_with_ends(outline: &RequestOutline) -> Vec<String> {
     failed.iter().map(|found| found.job.id.clone()).collect()
 }
 
-/// The tries for [`Shown::outputs`], in their order.
+/// The tries for [`RequestView::outputs`], in their order.
 pub fn tries_with_output<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a JobTry> {
     if address.view == View::Output { output::wanted(tries, address) } else { Vec::new() }
 }
 
-pub fn page(shown: &Shown, address: &Address) -> Page {
+pub fn page(shown: &RequestView, address: &Address) -> Page {
     let tries = Tries::new(&shown.tries);
     let mut blocks = vec![
         head::block(shown, address),
@@ -162,7 +162,7 @@ pub fn page(shown: &Shown, address: &Address) -> Page {
 }
 
 /// The state comes first, because the titles of many tabs are cut.
-fn title(shown: &Shown) -> String {
+fn title(shown: &RequestView) -> String {
     let (_, state) = head::state(shown);
     let title = shown.request.title.as_ref().map(|title| format!(" {title}")).unwrap_or_default();
     format!("{state}: {}{title}", shown.request.kind)

@@ -9,7 +9,7 @@ use capstan_types::{
 use maud::html;
 
 use super::{
-    Shown,
+    RequestView,
     address::Address,
     problems::reason,
     steps::{is_failure, names, state_word},
@@ -18,7 +18,7 @@ use super::{
 use crate::{
     page::Block,
     pages::text::shortened,
-    parts::{Look, OutputLine, output},
+    parts::{OutputLine, StatusStyle, output},
 };
 
 /// The most tries with their output on one page.
@@ -27,7 +27,7 @@ const TRIES_MAX: usize = 20;
 const LINE_CHARS_MAX: usize = 1_000;
 
 /// A line with its own text, and whether it is from standard error.
-type Line = (Option<UtcTime>, String, Option<Look>, bool);
+type Line = (Option<UtcTime>, String, Option<StatusStyle>, bool);
 
 /// The tries whose output the page shows, in its order.
 pub(super) fn wanted<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a JobTry> {
@@ -37,7 +37,7 @@ pub(super) fn wanted<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a JobT
     tries.split_off(tries.len().saturating_sub(TRIES_MAX))
 }
 
-pub(super) fn block(shown: &Shown, address: &Address, bytes_max: usize) -> Block {
+pub(super) fn block(shown: &RequestView, address: &Address, bytes_max: usize) -> Block {
     let tries = wanted(&shown.tries, address);
     let names = names(&shown.outline.items, tries.iter().map(|tried| &*tried.job));
     let mut lines: Vec<Line> = Vec::new();
@@ -74,14 +74,17 @@ fn of_try(tried: &JobTry, name: &str, read: &Result<Vec<JobOutputLine>, String>)
             };
             read.iter().map(line).collect()
         }
-        Err(reason) => vec![(None, reason.clone(), Some(Look::Bad), false)],
+        Err(reason) => vec![(None, reason.clone(), Some(StatusStyle::Bad), false)],
     };
     let has_failed = is_failure(tried);
     if written.is_empty() && !has_failed {
         return written;
     }
-    let (look, why) =
-        if has_failed { (Look::Bad, format!(": {}", reason(tried))) } else { (Look::Idle, String::new()) };
+    let (look, why) = if has_failed {
+        (StatusStyle::Bad, format!(": {}", reason(tried)))
+    } else {
+        (StatusStyle::Idle, String::new())
+    };
     let head = format!("── {name}, try {} {}{why}", tried.try_no, state_word(&tried.state));
     let head = (Some(tried.finished_at.unwrap_or(tried.started_at)), head, Some(look), false);
     [head].into_iter().chain(written).collect()
@@ -116,9 +119,9 @@ mod tests {
         let line = json!({ "at": null, "stream": "stderr", "text": "no route" });
         let written = Ok(vec![serde_json::from_value(line).unwrap()]);
         let failed = of_try(&tried("a", 2, "FAIL", 0, Some(10)), "a for b", &written);
-        let lines: Vec<(&str, Option<Look>)> =
+        let lines: Vec<(&str, Option<StatusStyle>)> =
             failed.iter().map(|(_, text, look, _)| (&**text, *look)).collect();
         let head = "── a for b, try 2 failed: exit status 1";
-        assert_eq!(lines, [(head, Some(Look::Bad)), ("no route", Some(Look::Bad))]);
+        assert_eq!(lines, [(head, Some(StatusStyle::Bad)), ("no route", Some(StatusStyle::Bad))]);
     }
 }

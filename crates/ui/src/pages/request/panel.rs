@@ -9,19 +9,19 @@ use maud::{Markup, html};
 use serde_json::{Map, Value};
 
 use super::{
-    Shown,
+    RequestView,
     address::Address,
     artifacts,
     head::ran,
     problems::{decisions, reason},
-    steps::{Found, find, is_failure, look, state_word, wait},
+    steps::{LocatedJob, find, is_failure, look, state_word, wait},
     timeline::Tries,
     try_output,
 };
 use crate::{
     page::Block,
     pages::text::{node_link, shortened},
-    parts::{Look, at, failure, icon, took},
+    parts::{StatusStyle, at, failure, icon, took},
 };
 
 /// The most tries that the panel offers at a time.
@@ -32,7 +32,12 @@ const ARGS_MAX: usize = 40;
 const VALUE_CHARS_MAX: usize = 300;
 
 /// The panel of the open job; nothing if none is open. Its output takes at most `bytes_max` of the page.
-pub(super) fn blocks(shown: &Shown, tries: &Tries<'_>, address: &Address, bytes_max: usize) -> Vec<Block> {
+pub(super) fn blocks(
+    shown: &RequestView,
+    tries: &Tries<'_>,
+    address: &Address,
+    bytes_max: usize,
+) -> Vec<Block> {
     let Some(id) = address.shown_job() else { return Vec::new() };
     let Some(found) = find(&shown.outline.items, 1, &|job| job.id == id).pop() else {
         let missing = format!("This request has no job {id}.");
@@ -67,7 +72,7 @@ pub(super) fn blocks(shown: &Shown, tries: &Tries<'_>, address: &Address, bytes_
     blocks
 }
 
-fn top(shown: &Shown, found: &Found<'_>, address: &Address) -> Markup {
+fn top(shown: &RequestView, found: &LocatedJob<'_>, address: &Address) -> Markup {
     let job = found.job;
     let (shape, word) = look(job);
     html! {
@@ -84,7 +89,7 @@ fn top(shown: &Shown, found: &Found<'_>, address: &Address) -> Markup {
 }
 
 /// Why a job without a wait has no tries.
-fn never_ran(shown: &Shown, job: &str) -> Markup {
+fn never_ran(shown: &RequestView, job: &str) -> Markup {
     let is_kept = shown.request.jobs.iter().any(|state| state.id == job && state.kept);
     html! {
         @match shown.request.retry_of.as_ref().filter(|_| is_kept) {
@@ -110,7 +115,7 @@ fn tabs(tries: &[&JobTry], opened: Option<&JobTry>, address: &Address, now: UtcT
         nav.tabs aria-label="Tries" {
             @if let Some(tried) = newer { a href=(to(tried)) { "Newer" } }
             @for tried in newest_first.iter().skip(from).take(TABS_MAX) {
-                @let look = Look::of_state(&tried.state);
+                @let look = StatusStyle::of_state(&tried.state);
                 a href=(to(tried)) aria-current=[is_open(tried).then_some("page")] {
                     (icon(look, state_word(&tried.state))) " Try " (tried.try_no) " "
                     small {
@@ -125,7 +130,7 @@ fn tabs(tries: &[&JobTry], opened: Option<&JobTry>, address: &Address, now: UtcT
 }
 
 /// How, when and where a try ran.
-fn facts(shown: &Shown, found: &Found<'_>, tried: &JobTry) -> Markup {
+fn facts(shown: &RequestView, found: &LocatedJob<'_>, tried: &JobTry) -> Markup {
     let job = shown.request.jobs.iter().find(|job| job.id == tried.job);
     let limit = job.and_then(|job| job.timeout.as_ref());
     html! {
@@ -143,7 +148,7 @@ fn facts(shown: &Shown, found: &Found<'_>, tried: &JobTry) -> Markup {
 }
 
 /// The question of an approval with its buttons, and the decision.
-fn approval(shown: &Shown, job: &str) -> Markup {
+fn approval(shown: &RequestView, job: &str) -> Markup {
     let awaited = shown.request.awaiting.iter().find(|awaited| awaited.job_id == job);
     let decided = shown.request.decisions.iter().filter(|decision| decision.job_id == job);
     html! {
@@ -157,7 +162,8 @@ fn approval(shown: &Shown, job: &str) -> Markup {
 
 /// The decision about `subject`, such as a job.
 pub(super) fn decision_line(subject: &str, decision: &ApprovalDecision) -> Markup {
-    let (look, word) = if decision.approved { (Look::Good, "approved") } else { (Look::Bad, "rejected") };
+    let (look, word) =
+        if decision.approved { (StatusStyle::Good, "approved") } else { (StatusStyle::Bad, "rejected") };
     html! {
         p {
             (icon(look, word)) " " (subject) " was " (word)

@@ -7,16 +7,16 @@ use capstan_types::{
 use maud::{Markup, html};
 
 use super::{
-    Shown,
+    RequestView,
     address::Address,
     head::is_over,
-    steps::{self, Found, is_failure},
+    steps::{self, LocatedJob, is_failure},
     timeline::Tries,
 };
 use crate::{
     page::Block,
-    pages::{approval::Awaited, crash::FailedDeploy, text::shortened},
-    parts::{Look, at, problem, since, until},
+    pages::{approval::ApprovalView, crash::FailedDeploy, text::shortened},
+    parts::{StatusStyle, at, problem, since, until},
 };
 
 /// The most failed jobs, and the most approvals, with a notice of their own.
@@ -30,7 +30,7 @@ const LINES_MAX: usize = 4;
 /// The longest line of output in a notice, in characters.
 const LINE_CHARS_MAX: usize = 200;
 
-pub(super) fn block(shown: &Shown, tries: &Tries<'_>, address: &Address) -> Block {
+pub(super) fn block(shown: &RequestView, tries: &Tries<'_>, address: &Address) -> Block {
     let request = &shown.request;
     let failed = steps::failed(&shown.outline.items, NOTICES_MAX);
     let more_failed = all_failed(shown).saturating_sub(failed.len());
@@ -62,47 +62,47 @@ pub(super) fn block(shown: &Shown, tries: &Tries<'_>, address: &Address) -> Bloc
     Block::new("problems", content)
 }
 
-fn all_failed(shown: &Shown) -> usize {
+fn all_failed(shown: &RequestView) -> usize {
     let count = |state: &str| shown.outline.counts.get(state).copied().unwrap_or(0);
     usize::try_from(count("FAIL") + count("UNKNOWN")).unwrap_or(usize::MAX)
 }
 
 /// Why the request starts no jobs; nothing if it does.
-fn not_running(shown: &Shown) -> Markup {
+fn not_running(shown: &RequestView) -> Markup {
     let (request, now) = (&shown.request, shown.now);
     if let Some(paused) = &request.paused {
         let headline = html! {
             "Paused" @if !paused.by.is_empty() { " by " b { (paused.by) } } " for " (since(paused.since, now))
             ". Running jobs continue, and no other job starts."
         };
-        return problem(Look::Again, "paused", headline, None, html! {});
+        return problem(StatusStyle::Again, "paused", headline, None, html! {});
     }
     if request.state == "RUNNING" {
         return html! {};
     }
     if let Some(waits) = &request.waits {
         let headline = html! { "The request " (steps::wait(waits, now)) "." };
-        return problem(Look::Idle, "waits", headline, None, html! {});
+        return problem(StatusStyle::Idle, "waits", headline, None, html! {});
     }
     let headline = html! {
         "No node runs the request now. It continues as soon as a node can take it. "
         a.go href="/ui/cluster" { "Show the nodes" }
     };
-    problem(Look::Again, "waits for a node", headline, None, html! {})
+    problem(StatusStyle::Again, "waits for a node", headline, None, html! {})
 }
 
 fn closing() -> Markup {
     let headline = html! { "The request is stopping. It ends after the steps of " code { "finally" } "." };
-    problem(Look::Stopped, "stopping", headline, None, html! {})
+    problem(StatusStyle::Stopped, "stopping", headline, None, html! {})
 }
 
 fn timed_out(request: &RequestDetail, moment: UtcTime) -> Markup {
     let limit = request.timeout.as_deref().unwrap_or_default();
     let headline = html! { "The request timed out at " (at(moment)) ": its time limit is " (limit) "." };
-    problem(Look::Bad, "timed out", headline, None, html! {})
+    problem(StatusStyle::Bad, "timed out", headline, None, html! {})
 }
 
-fn approval(shown: &Shown, awaited: &AwaitedApproval, address: &Address) -> Markup {
+fn approval(shown: &RequestView, awaited: &AwaitedApproval, address: &Address) -> Markup {
     let AwaitedApproval { job_id, name, message, since: begun, deadline, .. } = awaited;
     let headline = html! {
         a href={ (address.to_job(job_id)) "#job" } { b { (name) } }
@@ -118,15 +118,15 @@ fn approval(shown: &Shown, awaited: &AwaitedApproval, address: &Address) -> Mark
             }
         }
     };
-    problem(Look::Asks, "needs approval", headline, None, actions)
+    problem(StatusStyle::Asks, "needs approval", headline, None, actions)
 }
 
 /// The buttons that approve and reject a job.
-pub(super) fn decisions(shown: &Shown, awaited: &AwaitedApproval) -> Markup {
+pub(super) fn decisions(shown: &RequestView, awaited: &AwaitedApproval) -> Markup {
     let RequestDetail { id, kind, .. } = &shown.request;
     let AwaitedApproval { job_id, name, try_no, .. } = awaited;
     let refused = shown.may_start.as_deref();
-    Awaited {
+    ApprovalView {
         request_id: id,
         request_type: kind,
         job_id,
@@ -138,7 +138,7 @@ pub(super) fn decisions(shown: &Shown, awaited: &AwaitedApproval) -> Markup {
     .buttons()
 }
 
-fn failure(shown: &Shown, found: &Found<'_>, tries: &[&JobTry], address: &Address) -> Markup {
+fn failure(shown: &RequestView, found: &LocatedJob<'_>, tries: &[&JobTry], address: &Address) -> Markup {
     let (job, elements) = (found.job, found.elements());
     // The steps of `finally` continue after a failure too, but it fails the request.
     let is_tolerated = found.is_continued() && shown.request.state != "FAIL";
@@ -150,7 +150,7 @@ fn failure(shown: &Shown, found: &Found<'_>, tries: &[&JobTry], address: &Addres
         @if let Some(tried) = tries.last() { ": " (reason(tried)) }
     };
     let lines = shown.ends.get(&job.id).map(Vec::as_slice).unwrap_or_default();
-    let look = if is_tolerated { Look::Again } else { Look::Bad };
+    let look = if is_tolerated { StatusStyle::Again } else { StatusStyle::Bad };
     if let Some(deploy) = FailedDeploy::find(lines.iter().map(|line| &*line.text)) {
         return problem(look, "failed", headline, deploy.lines(), deploy.link());
     }
@@ -163,10 +163,10 @@ fn failure(shown: &Shown, found: &Found<'_>, tries: &[&JobTry], address: &Addres
 }
 
 /// A failure without a failed job: that of a `noop` around a group, which no author wrote.
-fn failed_group(shown: &Shown) -> Markup {
+fn failed_group(shown: &RequestView) -> Markup {
     let last = shown.tries.iter().rfind(|tried| is_failure(tried));
     let headline = html! { "The request failed" @if let Some(tried) = last { ": " (reason(tried)) } };
-    problem(Look::Bad, "failed", headline, None, html! {})
+    problem(StatusStyle::Bad, "failed", headline, None, html! {})
 }
 
 /// Why a try failed, in one line.

@@ -4,22 +4,22 @@ use capstan_types::cluster::OutlineItem;
 use maud::{Markup, html};
 
 use super::{
-    Shown, SpecFormat,
+    RequestView, SpecFormat,
     address::Address,
     choice::Choice,
     head::again,
     steps::is_group,
-    table::{Columns, Table, size},
+    table::{Columns, StepTable, size},
 };
 use crate::{
     page::Block,
     pages::amounts::count,
-    parts::{Action, Look, failure},
+    parts::{Action, StatusStyle, failure},
 };
 
-struct Kept;
+struct KeptColumns;
 
-impl Columns for Kept {
+impl Columns for KeptColumns {
     fn head(&self) -> Markup {
         html! { th { "In the retry" } }
     }
@@ -42,16 +42,16 @@ impl Columns for Kept {
         size(group)
     }
 
-    fn look(&self, step: &OutlineItem) -> (Look, &'static str) {
+    fn look(&self, step: &OutlineItem) -> (StatusStyle, &'static str) {
         match &*step.state {
-            "COMPLETE" => (Look::Good, "kept"),
-            _ if step.try_no > 0 => (Look::Again, "runs again"),
-            _ => (Look::Idle, "runs"),
+            "COMPLETE" => (StatusStyle::Good, "kept"),
+            _ if step.try_no > 0 => (StatusStyle::Again, "runs again"),
+            _ => (StatusStyle::Idle, "runs"),
         }
     }
 }
 
-pub(super) fn blocks(shown: &Shown, address: &Address) -> Vec<Block> {
+pub(super) fn blocks(shown: &RequestView, address: &Address) -> Vec<Block> {
     let request = &shown.request;
     let counts = &shown.outline.counts;
     let kept = counts.get("COMPLETE").copied().unwrap_or(0);
@@ -95,7 +95,7 @@ pub(super) fn blocks(shown: &Shown, address: &Address) -> Vec<Block> {
     let choice = Choice::new(&shown.outline.items, address);
     let mut blocks = vec![Block::new("retry", content)];
     if shown.retry_refused.is_none() && has_preview {
-        blocks.extend(Table { choice: &choice, address, columns: &Kept }.blocks(Vec::new()));
+        blocks.extend(StepTable { choice: &choice, address, columns: &KeptColumns }.blocks(Vec::new()));
     }
     blocks
 }

@@ -6,7 +6,7 @@ use capstan_types::{
 };
 use maud::{Markup, html};
 
-use super::{Shown, SpecFormat, panel::decision_line, steps::names};
+use super::{RequestView, SpecFormat, panel::decision_line, steps::names};
 use crate::{page::Block, pages::text::shortened, parts::at};
 
 /// The most args, and the most decisions, that the page shows.
@@ -14,14 +14,14 @@ const ROWS_MAX: usize = 100;
 /// The longest value of an arg, in characters.
 const VALUE_CHARS_MAX: usize = 300;
 
-pub(super) fn blocks(shown: &Shown) -> Vec<Block> {
+pub(super) fn blocks(shown: &RequestView) -> Vec<Block> {
     vec![
         Block::new("args", html! { h2 { "Args" } (args(shown)) }),
         Block::new("spec", html! { h2 { "Spec" } (spec(shown)) }),
     ]
 }
 
-fn args(shown: &Shown) -> Markup {
+fn args(shown: &RequestView) -> Markup {
     let args = &shown.args;
     if args.is_empty() {
         return html! { p.dim { "This type of request has no args." } };
@@ -54,7 +54,7 @@ fn origin(arg: &RequestArg, user: &str) -> Markup {
     }
 }
 
-fn spec(shown: &Shown) -> Markup {
+fn spec(shown: &RequestView) -> Markup {
     let request = &shown.request;
     let decisions = &request.decisions[..request.decisions.len().min(ROWS_MAX)];
     let names = names(&shown.outline.items, decisions.iter().map(|decision| &*decision.job_id));

@@ -15,7 +15,7 @@ use super::{
     address::Address,
     choice::Choice,
     steps::is_group,
-    table::{Columns, Table},
+    table::{Columns, StepTable},
 };
 use crate::{
     page::{Block, Page, Section},
@@ -42,7 +42,7 @@ pub struct Form {
     /// The request whose args are in the form.
     pub from: Option<String>,
     /// The plan, or why there is none; `None` until the user asks for it.
-    pub plan: Option<Result<Plan, String>>,
+    pub plan: Option<Result<PlanPreview, String>>,
     /// Why the reader cannot start such requests.
     pub may_start: Option<String>,
 }
@@ -52,15 +52,15 @@ pub struct FormArg {
     pub declared: RequestArg,
     /// Whether the spec repeats steps for its elements.
     pub is_list: bool,
-    pub accepts: Accepted,
+    pub accepts: ArgConstraints,
     pub value: Option<Value>,
     /// What the user typed instead of a value.
-    pub wrong: Option<Wrong>,
+    pub wrong: Option<InvalidInput>,
 }
 
 /// The values that an arg accepts. The node checks them, because browsers have other regular expressions.
 #[derive(Debug, Clone, Default)]
-pub struct Accepted {
+pub struct ArgConstraints {
     pub is_boolean: bool,
     /// Empty for any value.
     pub choices: Vec<String>,
@@ -69,13 +69,13 @@ pub struct Accepted {
 
 /// A text that is no value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wrong {
+pub struct InvalidInput {
     pub text: String,
     pub reason: String,
 }
 
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct PlanPreview {
     pub outline: RequestOutline,
     /// The args of its jobs, by job.
     pub jobs: HashMap<String, Map<String, Value>>,
@@ -138,7 +138,7 @@ impl Shape {
 /// value.
 pub fn given<N: AsRef<str>, V: AsRef<str>>(
     parameters: impl Iterator<Item = (N, V)>,
-) -> (Map<String, Value>, HashMap<String, Wrong>) {
+) -> (Map<String, Value>, HashMap<String, InvalidInput>) {
     let (mut args, mut wrong) = (Map::new(), HashMap::new());
     for (name, text) in parameters.filter(|(_, text)| !text.as_ref().is_empty()) {
         let (name, text) = (name.as_ref(), text.as_ref());
@@ -150,7 +150,7 @@ pub fn given<N: AsRef<str>, V: AsRef<str>>(
                 args.insert(name.to_owned(), value);
             }
             Err(reason) => {
-                wrong.insert(name.to_owned(), Wrong { text: text.to_owned(), reason });
+                wrong.insert(name.to_owned(), InvalidInput { text: text.to_owned(), reason });
             }
         }
     }
@@ -229,7 +229,7 @@ fn field(at: usize, arg: &FormArg) -> Markup {
     let (id, field) = (format!("arg-{at}"), format!("{}{name}", shape.prefix()));
     let is_required = *kind == ArgKind::Required;
     let default = Some(plain(default)).filter(|text| !default.is_null() && !text.is_empty());
-    let Accepted { is_boolean, choices, pattern } = &arg.accepts;
+    let ArgConstraints { is_boolean, choices, pattern } = &arg.accepts;
     // A value that a checkbox or a select cannot show stays in a text field.
     let is_single = !arg.is_list && arg.wrong.is_none();
     let as_text = format!("{}{name}", Shape::Text.prefix());
@@ -293,7 +293,7 @@ impl Columns for Args {
     }
 }
 
-fn planned(form: &Form, args: &BTreeMap<&str, &Value>, plan: &Plan, address: &Address) -> Vec<Block> {
+fn planned(form: &Form, args: &BTreeMap<&str, &Value>, plan: &PlanPreview, address: &Address) -> Vec<Block> {
     let (items, names) = numbered(&plan.outline.items);
     let of_jobs = plan.jobs.iter().filter_map(|(id, args)| Some((names.get(id)?.clone(), summary(args))));
     let columns = Args(of_jobs.collect());
@@ -305,7 +305,7 @@ fn planned(form: &Form, args: &BTreeMap<&str, &Value>, plan: &Plan, address: &Ad
     };
     let choice = Choice::new(&items, &address);
     let mut blocks = vec![Block::new("plan", content)];
-    blocks.extend(Table { choice: &choice, address: &address, columns: &columns }.blocks(Vec::new()));
+    blocks.extend(StepTable { choice: &choice, address: &address, columns: &columns }.blocks(Vec::new()));
     blocks
 }
 
@@ -386,7 +386,7 @@ mod tests {
         });
         let value = (!value.is_null()).then_some(value);
         let declared = serde_json::from_value(declared).unwrap();
-        FormArg { declared, is_list, accepts: Accepted::default(), value, wrong: None }
+        FormArg { declared, is_list, accepts: ArgConstraints::default(), value, wrong: None }
     }
 
     fn form(args: Vec<FormArg>) -> Form {
@@ -418,7 +418,7 @@ mod tests {
     #[test]
     fn a_wrong_text_stays_in_its_field() {
         let reason = "This is not JSON.".to_owned();
-        let wrong = Some(Wrong { text: "[".to_owned(), reason });
+        let wrong = Some(InvalidInput { text: "[".to_owned(), reason });
         let form = form(vec![FormArg { wrong, ..arg("hosts", true, json!(null)) }]);
         let shown = page(&form, &Address::default()).content().into_string();
         assert!(shown.contains("name=\"json.hosts\"") && shown.contains(">[</textarea>"), "{shown}");

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     pages::text::shortened,
-    parts::{Look, at, until},
+    parts::{StatusStyle, at, until},
 };
 
 /// The longest name of an element, in characters.
@@ -22,7 +22,7 @@ const HOLDERS_MAX: usize = 3;
 
 /// A job, and the groups around it from the request inwards.
 #[derive(Debug, Clone)]
-pub(super) struct Found<'a> {
+pub(super) struct LocatedJob<'a> {
     pub(super) job: &'a OutlineItem,
     pub(super) groups: Vec<&'a OutlineItem>,
 }
@@ -32,7 +32,7 @@ pub(super) fn find<'a>(
     items: &'a [OutlineItem],
     found_max: usize,
     fits: &dyn Fn(&OutlineItem) -> bool,
-) -> Vec<Found<'a>> {
+) -> Vec<LocatedJob<'a>> {
     let mut found = Vec::new();
     search(items, found_max, fits, &mut Vec::new(), &mut found);
     found
@@ -43,7 +43,7 @@ fn search<'a>(
     found_max: usize,
     fits: &dyn Fn(&OutlineItem) -> bool,
     groups: &mut Vec<&'a OutlineItem>,
-    found: &mut Vec<Found<'a>>,
+    found: &mut Vec<LocatedJob<'a>>,
 ) {
     for item in items {
         if found.len() == found_max {
@@ -54,20 +54,20 @@ fn search<'a>(
             search(&item.items, found_max, fits, groups, found);
             groups.pop();
         } else if fits(item) {
-            found.push(Found { job: item, groups: groups.clone() });
+            found.push(LocatedJob { job: item, groups: groups.clone() });
         }
     }
 }
 
 /// The first failed jobs. Those after which the request continued come last.
-pub(super) fn failed(items: &[OutlineItem], found_max: usize) -> Vec<Found<'_>> {
+pub(super) fn failed(items: &[OutlineItem], found_max: usize) -> Vec<LocatedJob<'_>> {
     let mut failed = find(items, usize::MAX, &has_failed);
-    failed.sort_by_key(Found::is_continued);
+    failed.sort_by_key(LocatedJob::is_continued);
     failed.truncate(found_max);
     failed
 }
 
-impl Found<'_> {
+impl LocatedJob<'_> {
     /// Whether the request continued after a failure of the job, or of a group around it.
     pub(super) fn is_continued(&self) -> bool {
         self.job.continued || self.groups.iter().any(|group| group.continued)
@@ -86,7 +86,7 @@ impl Found<'_> {
     }
 }
 
-/// The names of jobs by their ids, as [`Found::name`]. Jobs that no author wrote have none.
+/// The names of jobs by their ids, as [`LocatedJob::name`]. Jobs that no author wrote have none.
 pub(super) fn names<'a>(
     items: &[OutlineItem],
     ids: impl Iterator<Item = &'a str>,
@@ -110,7 +110,7 @@ pub(super) fn has_failed(item: &OutlineItem) -> bool {
 }
 
 pub(super) fn is_failure(tried: &JobTry) -> bool {
-    Look::of_state(&tried.state) == Look::Bad
+    StatusStyle::of_state(&tried.state) == StatusStyle::Bad
 }
 
 /// Whether a job waits for an approval. Of a group, whether one of its jobs does.
@@ -135,16 +135,16 @@ pub(in crate::pages) fn state_word(state: &str) -> &'static str {
 }
 
 /// The look of a step, with its word.
-pub(in crate::pages) fn look(item: &OutlineItem) -> (Look, &'static str) {
+pub(in crate::pages) fn look(item: &OutlineItem) -> (StatusStyle, &'static str) {
     match &*item.state {
-        _ if item.skipped => return (Look::Idle, "skipped"),
+        _ if item.skipped => return (StatusStyle::Idle, "skipped"),
         "COMPLETE" | "FAIL" | "UNKNOWN" | "STOPPED" => {}
-        _ if asks(item) => return (Look::Asks, "needs approval"),
-        _ if waits_for(item, WaitReason::Retry) => return (Look::Again, "waits for its next try"),
-        _ if item.waits.is_some() => return (Look::Idle, "waits"),
+        _ if asks(item) => return (StatusStyle::Asks, "needs approval"),
+        _ if waits_for(item, WaitReason::Retry) => return (StatusStyle::Again, "waits for its next try"),
+        _ if item.waits.is_some() => return (StatusStyle::Idle, "waits"),
         _ => {}
     }
-    (Look::of_state(&item.state), state_word(&item.state))
+    (StatusStyle::of_state(&item.state), state_word(&item.state))
 }
 
 /// The note after a step that was skipped, or after whose failure the request continued.
@@ -238,11 +238,11 @@ mod tests {
             "waits": { "reason": "approval" },
         });
         let group = step(json!({ "kind": "sequence", "state": "RUNNING", "items": [asking] }));
-        assert_eq!(look(&group), (Look::Asks, "needs approval"));
-        assert_eq!(look(&step(json!({ "state": "RUNNING" }))), (Look::Runs, "running"));
+        assert_eq!(look(&group), (StatusStyle::Asks, "needs approval"));
+        assert_eq!(look(&step(json!({ "state": "RUNNING" }))), (StatusStyle::Runs, "running"));
         let retry = json!({ "state": "RUNNING", "waits": { "reason": "retry" } });
-        assert_eq!(look(&step(retry)).0, Look::Again);
-        assert_eq!(look(&step(json!({ "waits": { "reason": "slot" } }))), (Look::Idle, "waits"));
+        assert_eq!(look(&step(retry)).0, StatusStyle::Again);
+        assert_eq!(look(&step(json!({ "waits": { "reason": "slot" } }))), (StatusStyle::Idle, "waits"));
     }
 
     #[test]

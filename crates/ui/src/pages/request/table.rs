@@ -7,13 +7,13 @@ use maud::{Markup, html};
 
 use super::{
     address::Address,
-    choice::{Choice, Line, Part},
+    choice::{Choice, Line, StepRange},
     steps::{is_group, is_list, look, outcome, title},
 };
 use crate::{
     page::{Block, Row},
     pages::amounts,
-    parts::{Look, icon},
+    parts::{StatusStyle, icon},
 };
 
 /// The deepest level with an indent of its own.
@@ -28,7 +28,7 @@ pub(super) trait Columns {
     fn cells(&self, item: &OutlineItem) -> Markup;
 
     /// The look of a step, with its word.
-    fn look(&self, item: &OutlineItem) -> (Look, &'static str) {
+    fn look(&self, item: &OutlineItem) -> (StatusStyle, &'static str) {
         look(item)
     }
 
@@ -49,13 +49,13 @@ pub(super) trait Columns {
 }
 
 /// A table of steps.
-pub(super) struct Table<'a> {
+pub(super) struct StepTable<'a> {
     pub(super) choice: &'a Choice<'a>,
     pub(super) address: &'a Address,
     pub(super) columns: &'a dyn Columns,
 }
 
-impl Table<'_> {
+impl StepTable<'_> {
     /// The table, with `panel` below the row of the open job.
     pub(super) fn blocks(&self, panel: Vec<Block>) -> Vec<Block> {
         let mut blocks = Vec::new();
@@ -142,7 +142,7 @@ impl Table<'_> {
     }
 
     /// Says which steps the page shows, and leads to the others.
-    fn part(&self, part: &Part<'_>) -> Markup {
+    fn part(&self, part: &StepRange<'_>) -> Markup {
         html! {
             nav.part aria-label="Part" {
                 a href=(self.address.to_start()) { "All steps" }
@@ -156,13 +156,13 @@ impl Table<'_> {
         }
     }
 
-    fn next_part(&self, part: &Part<'_>) -> Option<Row> {
+    fn next_part(&self, part: &StepRange<'_>) -> Option<Row> {
         let left = part.total - part.to;
         let link = self.part_from(part, part.to);
         (left > 0).then(|| more("more-part", 0, &link, &format!("Next, {left} more")))
     }
 
-    fn part_from(&self, part: &Part<'_>, from: usize) -> Address {
+    fn part_from(&self, part: &StepRange<'_>, from: usize) -> Address {
         self.address.to_steps(part.group.map_or("", |group| &*group.id), from)
     }
 }
@@ -211,7 +211,7 @@ mod tests {
 
     fn shown(items: &[OutlineItem], address: &Address) -> String {
         let choice = Choice::new(items, address);
-        let table = Table { choice: &choice, address, columns: &Bare };
+        let table = StepTable { choice: &choice, address, columns: &Bare };
         table.blocks(Vec::new()).iter().map(|block| block.markup.0.as_str()).collect()
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     samples::{at, counts, detail, group, job, outline, tried},
-    start::{Accepted, Form, FormArg, Plan},
+    start::{ArgConstraints, Form, FormArg, PlanPreview},
     *,
 };
 
@@ -76,8 +76,8 @@ fn line(stream: &str, text: &str) -> JobOutputLine {
     serde_json::from_value(json!({ "at": null, "stream": stream, "text": text })).unwrap()
 }
 
-fn shown(state: &str, changes: &Value, items: Vec<OutlineItem>, tries: Vec<JobTry>) -> Shown {
-    Shown {
+fn shown(state: &str, changes: &Value, items: Vec<OutlineItem>, tries: Vec<JobTry>) -> RequestView {
+    RequestView {
         request: detail(state, changes),
         format: SpecFormat::Sequences,
         args: Vec::new(),
@@ -98,16 +98,16 @@ fn shown(state: &str, changes: &Value, items: Vec<OutlineItem>, tries: Vec<JobTr
     }
 }
 
-fn running() -> Shown {
+fn running() -> RequestView {
     let reason = "cannot listen on 0.0.0.0:7070: address already in use";
-    Shown {
+    RequestView {
         statuses: BTreeMap::from([("web-02-start-agent".to_owned(), "waits for port 7070".to_owned())]),
         ends: BTreeMap::from([("web-03-start-agent".to_owned(), vec![line("stderr", reason)])]),
         ..shown("RUNNING", &json!({}), fleet(), fleet_tries())
     }
 }
 
-fn opened(mut shown: Shown) -> Shown {
+fn opened(mut shown: RequestView) -> RequestView {
     shown.job_args = json!({ "host": "web-03", "port": 7070 }).as_object().unwrap().clone();
     shown.job_output = Ok(vec![line("stdout", "starting agentd 4.2.1"), line("stderr", "cannot listen")]);
     shown
@@ -165,12 +165,12 @@ fn a_request_in_each_of_its_states() {
         ("pending", shown("PENDING", &json!({ "node": null, "started_at": null }), two(), Vec::new())),
         (
             "failed",
-            Shown { ends: running().ends, ..shown("FAIL", &ended(&json!({})), fleet(), fleet_tries()) },
+            RequestView { ends: running().ends, ..shown("FAIL", &ended(&json!({})), fleet(), fleet_tries()) },
         ),
         ("timed-out", shown("FAIL", &ended(&json!({ "timed_out_at": at(2_880_000) })), two(), built())),
         (
             "stopped",
-            Shown {
+            RequestView {
                 stopped_by: Some("bob".to_owned()),
                 ..shown("STOPPED", &ended(&json!({})), two(), built())
             },
@@ -209,7 +209,7 @@ fn steps_show_why_they_did_not_run_or_did_not_stop_the_request() {
         vec![tried("build", 1, "COMPLETE", 0, Some(900)), tried("lint", 1, "FAIL", 900, Some(999))];
     tries[0].outputs.insert("image".to_owned(), EVIL.into());
     let changes = json!({ "user": format!("trigger {EVIL}"), "trigger": EVIL, "priority": 7 });
-    let shown = Shown { format: SpecFormat::Steps, ..shown("RUNNING", &changes, items, tries) };
+    let shown = RequestView { format: SpecFormat::Steps, ..shown("RUNNING", &changes, items, tries) };
     let page = page(&shown, &at_address("job=build"));
     let markup = page.content().into_string();
     for part in
@@ -251,7 +251,7 @@ fn a_failed_deploy_shows_the_lines_of_its_instance_and_links_to_them() {
     ];
     let ends =
         BTreeMap::from([("web-03-start-agent".to_owned(), copied.map(|text| line("stdout", text)).into())]);
-    let failed = Shown { ends, ..running() };
+    let failed = RequestView { ends, ..running() };
     let html = page(&failed, &Address::default()).content().0;
     for part in ["<pre>no config</pre>", "href=\"/ui/processes/web?index=1&amp;version=2#output\""] {
         assert_eq!(html.matches(part).count(), 1, "{part} in {html}");
@@ -264,7 +264,7 @@ fn only_a_forced_stop_ends_finally() {
         let last =
             named(group("finally", "sequence", vec![job("notify", "PENDING")]), &json!({ "try": try_no }));
         let shown = shown("RUNNING", &json!({ "closing": closing }), vec![last], Vec::new());
-        let shown = Shown { format: SpecFormat::Steps, ..shown };
+        let shown = RequestView { format: SpecFormat::Steps, ..shown };
         page(&shown, &Address::default()).content().into_string().contains("/force-stop")
     };
     assert_eq!([is_forced(false, 0), is_forced(true, 0), is_forced(false, 1)], [false, true, true]);
@@ -273,7 +273,7 @@ fn only_a_forced_stop_ends_finally() {
 #[test]
 fn an_ad_hoc_run_has_no_form_to_start_it_again() {
     let failed = shown("FAIL", &json!({ "finished_at": at(9), "specs": null }), Vec::new(), Vec::new());
-    let shown = Shown { format: SpecFormat::AdHoc, ..failed };
+    let shown = RequestView { format: SpecFormat::AdHoc, ..failed };
     let markup = page(&shown, &at_address("view=spec")).content().into_string();
     assert!(markup.contains("ad hoc run") && !markup.contains("/ui/start/"), "{markup}");
 }
@@ -331,15 +331,15 @@ fn a_request_in_each_view() {
 
 #[test]
 fn a_request_that_is_gone() {
-    let old = Gone {
+    let old = RemovedRequest {
         id: "dc05ckj8di16o61bq710".to_owned(),
         created_at: Some(at(0)),
         kept_days: 30,
         is_old: true,
         request_type: Some("upgrade-fleet".to_owned()),
     };
-    let unknown = Gone { is_old: false, request_type: None, ..old.clone() };
-    let no_id = Gone { id: EVIL.to_owned(), created_at: None, ..unknown.clone() };
+    let unknown = RemovedRequest { is_old: false, request_type: None, ..old.clone() };
+    let no_id = RemovedRequest { id: EVIL.to_owned(), created_at: None, ..unknown.clone() };
     let mut files = golden();
     for (name, of) in [("gone", old), ("unknown", unknown), ("no-id", no_id)] {
         check(&mut files, name, &gone(&of));
@@ -355,7 +355,7 @@ fn a_new_request() {
         }))
         .unwrap(),
         is_list: name == "hosts",
-        accepts: Accepted::default(),
+        accepts: ArgConstraints::default(),
         value,
         wrong: None,
     };
@@ -376,7 +376,7 @@ fn a_new_request() {
         vec![group("hosts", "repeat", vec![host("web-01", ["PENDING"; 4]), host("web-02", ["PENDING"; 4])])];
     let args = json!({ "host": "web-01" }).as_object().unwrap().clone();
     let jobs = [("web-01-drain".to_owned(), args)].into();
-    form.plan = Some(Ok(Plan { outline: outline(items), jobs }));
+    form.plan = Some(Ok(PlanPreview { outline: outline(items), jobs }));
     check(&mut files, "plan", &start::page(&form, &Address::default()));
     form.plan = Some(Err("the request has no arg host".to_owned()));
     check(&mut files, "plan-refused", &start::page(&form, &Address::default()));

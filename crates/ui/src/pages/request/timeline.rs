@@ -9,13 +9,13 @@ use capstan_types::{
 use maud::{Markup, html};
 
 use super::{
-    Shown,
+    RequestView,
     address::Address,
     axis::Axis,
     choice::Choice,
     lane,
     steps::{is_group, look, wait},
-    table::{Columns, Table},
+    table::{Columns, StepTable},
 };
 use crate::{page::Block, pages::text::shortened, parts::took};
 
@@ -65,7 +65,7 @@ struct Lanes<'a> {
 
 /// The timeline, with `panel` below the row of the open job.
 pub(super) fn blocks(
-    shown: &Shown,
+    shown: &RequestView,
     tries: &Tries<'_>,
     address: &Address,
     choice: &Choice<'_>,
@@ -81,7 +81,7 @@ pub(super) fn blocks(
         kept,
         now: shown.now,
     };
-    Table { choice, address, columns: &lanes }.blocks(panel)
+    StepTable { choice, address, columns: &lanes }.blocks(panel)
 }
 
 /// The jobs that only let time pass.

@@ -6,11 +6,11 @@ use capstan_types::{
 };
 use maud::{Markup, html};
 
-use super::{Shown, address::Address, steps::is_failure};
+use super::{RequestView, address::Address, steps::is_failure};
 use crate::{
     page::Block,
     pages::text::shortened,
-    parts::{Look, OutputLine, failure, output_with_search},
+    parts::{OutputLine, StatusStyle, failure, output_with_search},
 };
 
 /// The most lines of output that are read for one try.
@@ -25,7 +25,7 @@ const CONTEXT_LINES: u32 = 5;
 const EVERY_LINE: &str = "^";
 
 /// The lines take at most `bytes_max` of the page.
-pub(super) fn block(shown: &Shown, tried: &JobTry, address: &Address, bytes_max: usize) -> Block {
+pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, bytes_max: usize) -> Block {
     let is_search = address.grep.is_some();
     let id = format!("{}-{}-{}", if is_search { "found" } else { "out" }, tried.job, tried.try_no);
     let read = shown.job_output.as_deref().unwrap_or_default();
@@ -58,7 +58,7 @@ pub(super) fn block(shown: &Shown, tried: &JobTry, address: &Address, bytes_max:
 }
 
 /// The choice of streams, the search field and the download.
-fn tools(shown: &Shown, tried: &JobTry, address: &Address) -> Markup {
+fn tools(shown: &RequestView, tried: &JobTry, address: &Address) -> Markup {
     let (request, job, try_no) = (&shown.request.id, &tried.job, tried.try_no);
     let file = format!("/cluster/v1/requests/{request}/jobs/{job}/output?try={try_no}&download");
     let kept = address.parameters().filter(|(name, _)| *name != "grep");
@@ -101,11 +101,11 @@ fn end(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> Mar
 }
 
 /// The lines that a failed try has written to stderr are probably its error.
-pub(super) fn line_look(tried: &JobTry, line: &JobOutputLine) -> Option<Look> {
+pub(super) fn line_look(tried: &JobTry, line: &JobOutputLine) -> Option<StatusStyle> {
     if line.is_note || line.context.is_some() {
-        return Some(Look::Idle);
+        return Some(StatusStyle::Idle);
     }
-    (is_failure(tried) && line.stream == OutputStream::Stderr).then_some(Look::Bad)
+    (is_failure(tried) && line.stream == OutputStream::Stderr).then_some(StatusStyle::Bad)
 }
 
 /// The place of the first line from which on all lines fit into a page.

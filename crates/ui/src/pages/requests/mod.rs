@@ -21,8 +21,8 @@ use maud::{Markup, html};
 pub(crate) use self::row::table;
 pub use self::{
     names::{FoundNames, NAMES_MAX, NameKind},
-    row::{FailedJob, Failure, JobCounts, ListedRequest},
-    startable::{Startable, start_page},
+    row::{FailedJob, JobCounts, ListedRequest, RequestFailure},
+    startable::{StartableType, start_page},
 };
 use super::text::encoded;
 use crate::{

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use crate::{
     page::{Block, Row},
     pages::crash::FailedDeploy,
-    parts::{Look, at, bar, icon, took},
+    parts::{StatusStyle, at, bar, icon, took},
 };
 
 /// A request in a list, with facts that the lists of the API do not have.
@@ -23,7 +23,7 @@ pub struct ListedRequest {
     /// Whether one of its jobs waits for an approval.
     pub needs_approval: bool,
     /// Why it failed; `None` for other requests.
-    pub failure: Option<Failure>,
+    pub failure: Option<RequestFailure>,
 }
 
 /// The number of jobs that an author wrote, without those that Capstan adds.
@@ -37,7 +37,7 @@ pub struct JobCounts {
 
 /// Why a request failed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Failure {
+pub struct RequestFailure {
     /// The first job that failed; `None` if the request ended for another reason.
     pub job: Option<FailedJob>,
     /// One line.
@@ -60,16 +60,16 @@ pub struct FailedJob {
 
 impl ListedRequest {
     /// The state as a shape and in words.
-    pub(super) fn look(&self) -> (Look, &'static str) {
+    pub(super) fn look(&self) -> (StatusStyle, &'static str) {
         match self.request.state {
-            State::Complete => (Look::Good, "complete"),
-            State::Fail | State::Unknown | State::Reserved => (Look::Bad, "failed"),
-            State::Stopped => (Look::Stopped, "stopped"),
-            _ if self.is_paused => (Look::Again, "paused"),
-            _ if self.needs_approval => (Look::Asks, "needs approval"),
-            _ if self.is_queued => (Look::Idle, "queued"),
-            State::Running => (Look::Runs, "running"),
-            State::Pending | State::Suspended => (Look::Again, "waits for a node"),
+            State::Complete => (StatusStyle::Good, "complete"),
+            State::Fail | State::Unknown | State::Reserved => (StatusStyle::Bad, "failed"),
+            State::Stopped => (StatusStyle::Stopped, "stopped"),
+            _ if self.is_paused => (StatusStyle::Again, "paused"),
+            _ if self.needs_approval => (StatusStyle::Asks, "needs approval"),
+            _ if self.is_queued => (StatusStyle::Idle, "queued"),
+            State::Running => (StatusStyle::Runs, "running"),
+            State::Pending | State::Suspended => (StatusStyle::Again, "waits for a node"),
         }
     }
 
@@ -78,7 +78,7 @@ impl ListedRequest {
     }
 }
 
-impl Failure {
+impl RequestFailure {
     /// The job and the reason, such as `start-agent for web-03: exit status 1`.
     pub(crate) fn line(&self) -> Markup {
         html! {
@@ -120,9 +120,9 @@ fn row(listed: &ListedRequest, now: UtcTime) -> Row {
     let ListedRequest { request, args, jobs, failure, .. } = listed;
     let (look, word) = listed.look();
     let parts = [
-        (Look::Good, u64::from(jobs.complete)),
-        (Look::Runs, u64::from(jobs.running)),
-        (Look::Bad, u64::from(jobs.failed)),
+        (StatusStyle::Good, u64::from(jobs.complete)),
+        (StatusStyle::Runs, u64::from(jobs.running)),
+        (StatusStyle::Bad, u64::from(jobs.failed)),
     ];
     let failed = if jobs.failed > 0 { format!(", {} failed", jobs.failed) } else { String::new() };
     let progress = format!("{} of {} jobs are complete{failed}", jobs.complete, jobs.total);

@@ -4,7 +4,7 @@ use capstan_types::spin_cycle::{Request, State};
 use maud::{Markup, html};
 
 use super::ListedRequest;
-use crate::parts::{Look, duration, icon, ms_between};
+use crate::parts::{StatusStyle, duration, icon, ms_between};
 
 /// The width of a bar with the gap behind it.
 const STEP: usize = 12;
@@ -20,10 +20,10 @@ pub(super) fn runs(listed: &[ListedRequest]) -> Markup {
     let count = |state: State| listed.iter().filter(|listed| listed.request.state == state).count();
     let (complete, failed, stopped) = (count(State::Complete), count(State::Fail), count(State::Stopped));
     let counts = [
-        (Look::Good, "complete", complete),
-        (Look::Bad, "failed", failed),
-        (Look::Stopped, "stopped", stopped),
-        (Look::Runs, "not finished", listed.len() - complete - failed - stopped),
+        (StatusStyle::Good, "complete", complete),
+        (StatusStyle::Bad, "failed", failed),
+        (StatusStyle::Stopped, "stopped", stopped),
+        (StatusStyle::Runs, "not finished", listed.len() - complete - failed - stopped),
     ];
     let width = STEP * listed.len();
     html! {

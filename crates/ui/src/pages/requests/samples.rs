@@ -5,7 +5,7 @@ use std::io::Write;
 use capstan_types::spin_cycle::{Request, State, UtcTime};
 use goldenfile::Mint;
 
-use super::{FailedJob, Failure, JobCounts, ListedRequest};
+use super::{FailedJob, JobCounts, ListedRequest, RequestFailure};
 use crate::page::Page;
 
 /// A name that must stay text.
@@ -54,8 +54,8 @@ pub(crate) fn listed(number: u8, state: State) -> ListedRequest {
     }
 }
 
-fn failure() -> Failure {
-    Failure {
+fn failure() -> RequestFailure {
+    RequestFailure {
         job: Some(FailedJob {
             id: "izp2".to_owned(),
             name: "start-agent".to_owned(),
@@ -74,7 +74,7 @@ pub(crate) fn odd(number: u8) -> ListedRequest {
     let text = || ODD.to_owned();
     (odd.request.kind, odd.request.user, odd.args) = (text(), text(), text());
     let job = FailedJob { id: "aB3x".to_owned(), name: text(), element: text(), try_no: 1 };
-    odd.failure = Some(Failure { job: Some(job), reason: text(), output: text(), deploy: None });
+    odd.failure = Some(RequestFailure { job: Some(job), reason: text(), output: text(), deploy: None });
     odd
 }
 

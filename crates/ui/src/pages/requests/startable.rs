@@ -6,19 +6,19 @@ use maud::{Markup, html};
 use crate::{
     page::{Block, Page, Section},
     pages::text::encoded,
-    parts::{Look, command, empty, head, icon},
+    parts::{StatusStyle, command, empty, head, icon},
 };
 
 /// A request in the specs.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Startable {
+pub struct StartableType {
     pub entry: RequestListEntry,
     /// Why the reader cannot start it; `None` if the reader can.
     pub refused: Option<String>,
 }
 
 /// The list behind the button "Start…", by name.
-pub fn start_page(startable: &[Startable]) -> Page {
+pub fn start_page(startable: &[StartableType]) -> Page {
     let same = command("capstan request start TYPE ARG=TEXT");
     let content = html! {
         (head("Start a request", html! {}, html! {}, &[same]))
@@ -32,14 +32,14 @@ pub fn start_page(startable: &[Startable]) -> Page {
     Page { title: "Start a request".to_owned(), section: Section::Requests, blocks }
 }
 
-fn row(Startable { entry, refused }: &Startable) -> Markup {
+fn row(StartableType { entry, refused }: &StartableType) -> Markup {
     html! {
         li {
             div {
                 @match refused {
                     None => a href={ "/ui/start/" (encoded(&entry.name)) } { (entry.name) },
                     Some(refused) => {
-                        (icon(Look::Stopped, "not allowed")) " " b { (entry.name) } " "
+                        (icon(StatusStyle::Stopped, "not allowed")) " " b { (entry.name) } " "
                         small.refused { (refused) }
                     }
                 }

@@ -5,7 +5,7 @@ use super::{
     samples::{ODD, at, compare, listed, odd},
     *,
 };
-use crate::changes::Sent;
+use crate::changes::SentPage;
 
 fn shown(find: &str, list: Result<List, String>) -> Requests {
     Requests {
@@ -93,12 +93,12 @@ fn startable_requests_have_their_args() {
     };
     let args = vec![arg("host", "The host to stop", ArgKind::Required), arg(ODD, ODD, ArgKind::Optional)];
     let startable = [
-        Startable { entry: RequestListEntry { name: "stop-host".to_owned(), args }, refused: None },
-        Startable {
+        StartableType { entry: RequestListEntry { name: "stop-host".to_owned(), args }, refused: None },
+        StartableType {
             entry: RequestListEntry { name: ODD.to_owned(), args: vec![] },
             refused: Some("needs the role deploy".to_owned()),
         },
-        Startable { entry: RequestListEntry { name: ODD.to_owned(), args: vec![] }, refused: None },
+        StartableType { entry: RequestListEntry { name: ODD.to_owned(), args: vec![] }, refused: None },
     ];
     compare(&start_page(&startable), "requests-startable.html");
     compare(&start_page(&[]), "requests-nothing-startable.html");
@@ -108,7 +108,7 @@ fn startable_requests_have_their_args() {
 fn new_requests_are_counted_and_move_no_row() {
     let before = page(&shown("", Ok(newest(mixed()))));
     let after = page(&shown("", Ok(List { newer: 3, ..newest(mixed()) })));
-    let steps = Sent::of(&before).steps_to(&after).unwrap();
+    let steps = SentPage::of(&before).steps_to(&after).unwrap();
     let replaced: Vec<&Value> = steps.as_array().unwrap().iter().filter(|step| step[0] == "set").collect();
     assert_eq!(replaced.len(), 1, "{steps}");
     assert!(replaced[0][2].as_str().unwrap().contains("3 newer · show"), "{steps}");

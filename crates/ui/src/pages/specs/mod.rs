@@ -22,7 +22,7 @@ pub use self::{
 use super::text::{address, encoded};
 use crate::{
     page::{Block, Page, Row, Section},
-    parts::{Look, at, badge, command, empty, failure, head, icon},
+    parts::{StatusStyle, at, badge, command, empty, failure, head, icon},
 };
 
 /// The most rows of a list on a page.
@@ -135,7 +135,7 @@ fn requests(shown: &Specs) -> Markup {
             @for request in requests.iter().take(ROWS_MAX) {
                 li title=[&request.refused] {
                     @if request.refused.is_some() {
-                        (icon(Look::Stopped, "not allowed")) " " span.dim { (request.name) }
+                        (icon(StatusStyle::Stopped, "not allowed")) " " span.dim { (request.name) }
                     } @else {
                         a.go href={ "/ui/start/" (encoded(&request.name)) } { (request.name) }
                     }
@@ -155,7 +155,7 @@ fn findings(findings: &[SpecFinding], current: Option<&str>) -> Markup {
         ul.findings {
             @for finding in findings.iter().take(ROWS_MAX) {
                 li {
-                    (icon(Look::Again, &finding.level)) " "
+                    (icon(StatusStyle::Again, &finding.level)) " "
                     // Files of nodes have no page.
                     a href=[current.map(|version| place(finding, version))] {
                         (finding.file) @if let Some(line) = finding.line { ":" (line) }
@@ -188,7 +188,7 @@ fn row(version: &SpecsVersion, list: &SpecsList) -> Row {
         tr id=(row) {
             td {
                 a href=(version_address(id)) { code { (short(id)) } }
-                @if is_newest { " " (badge(Look::Good, "in use")) }
+                @if is_newest { " " (badge(StatusStyle::Good, "in use")) }
             }
             td data-name="Pushed" { (at(*pushed_at)) }
             td data-name="By" { (pushed_by) }

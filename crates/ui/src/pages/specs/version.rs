@@ -14,7 +14,7 @@ use crate::{
         amounts::count,
         text::{address, shortened},
     },
-    parts::{Look, badge, command, empty, head},
+    parts::{StatusStyle, badge, command, empty, head},
 };
 
 /// The most files in a list.
@@ -74,7 +74,7 @@ pub fn version_page(shown: &Version) -> Page {
     let id = &*version.version;
     let is_current = id == current;
     let state = if is_current {
-        badge(Look::Good, "in use")
+        badge(StatusStyle::Good, "in use")
     } else {
         html! {}
     };

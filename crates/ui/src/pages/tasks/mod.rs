@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     page::{Block, Page, Row, Section},
-    parts::{Look, command, empty, head, icon, since},
+    parts::{StatusStyle, command, empty, head, icon, since},
 };
 
 /// The most tasks on a page.
@@ -48,14 +48,14 @@ pub struct ListedTask {
 }
 
 impl ListedTask {
-    fn look(&self) -> (Look, &'static str) {
+    fn look(&self) -> (StatusStyle, &'static str) {
         match self.state {
-            _ if self.failure.is_some() => (Look::Bad, "failed"),
-            TaskState::Pending => (Look::Again, "waits for a cell"),
-            TaskState::Running => (Look::Runs, "runs"),
-            TaskState::Completed => (Look::Good, "complete"),
-            TaskState::Resolving => (Look::Good, "complete, its callback is called"),
-            TaskState::Invalid => (Look::Idle, "unknown"),
+            _ if self.failure.is_some() => (StatusStyle::Bad, "failed"),
+            TaskState::Pending => (StatusStyle::Again, "waits for a cell"),
+            TaskState::Running => (StatusStyle::Runs, "runs"),
+            TaskState::Completed => (StatusStyle::Good, "complete"),
+            TaskState::Resolving => (StatusStyle::Good, "complete, its callback is called"),
+            TaskState::Invalid => (StatusStyle::Idle, "unknown"),
         }
     }
 

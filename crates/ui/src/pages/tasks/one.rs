@@ -10,7 +10,7 @@ use super::{ListedTask, PATH};
 use crate::{
     page::{Block, Page, Section},
     pages::text::{encoded, shortened},
-    parts::{Look, OutputLine, at, badge, command, failure, head, output, problem},
+    parts::{OutputLine, StatusStyle, at, badge, command, failure, head, output, problem},
 };
 
 /// The longest line of output, in characters.
@@ -32,7 +32,7 @@ pub fn task_page(shown: &TaskDetail) -> Page {
     let reason = shown.task.as_ref().and_then(|task| task.failure.as_deref());
     let problems = html! {
         @if let Some(reason) = reason {
-            (problem(Look::Bad, "failed", html! { "The task failed: " (reason) }, None, html! {}))
+            (problem(StatusStyle::Bad, "failed", html! { "The task failed: " (reason) }, None, html! {}))
         }
     };
     let blocks = vec![
@@ -49,7 +49,7 @@ fn top(shown: &TaskDetail) -> Markup {
     let all = html! { a.go href=(PATH) { "All tasks" } };
     let Some(task) = &shown.task else {
         let fact = html! { "The cluster has removed the task. Its cell still has the output." };
-        return head(&name, badge(Look::Stopped, "removed"), all, &[fact]);
+        return head(&name, badge(StatusStyle::Stopped, "removed"), all, &[fact]);
     };
     let (look, word) = task.look();
     let facts = [

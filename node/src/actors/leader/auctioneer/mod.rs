@@ -13,8 +13,8 @@ use capstan_model::{
     failpoint,
     machine::{command::Command, state::State},
     placement::auction::{
-        self, Auction, Item, Outcome,
-        work::{AGAIN_AFTER, Work, next_again, work},
+        self, Auction, AuctionResult, Item,
+        work::{AGAIN_AFTER, AuctionWork, next_again, work},
     },
     processes::lrp::tag::as_uuid_v4,
     sometimes,
@@ -66,20 +66,20 @@ pub struct Auctioneer {
     clock: LogClock,
     returning: ReturningCells,
     round: Round,
-    counted: Counted,
+    counted: AuctionMetrics,
     is_proposing: bool,
     /// For the next look.
     timer: Option<SpawnHandle>,
 }
 
-struct Counted {
+struct AuctionMetrics {
     auctions: Counter,
     placements: Counter,
     failures: Counter,
     plan_seconds: Histogram,
 }
 
-impl Counted {
+impl AuctionMetrics {
     fn new() -> Self {
         let outcomes = |outcome| OUTCOMES.as_counter(&[outcome]);
         Self {
@@ -90,7 +90,7 @@ impl Counted {
         }
     }
 
-    fn record(&self, outcomes: &[Outcome], took: Duration) {
+    fn record(&self, outcomes: &[AuctionResult], took: Duration) {
         let placed = outcomes.iter().filter(|outcome| outcome.result.is_ok()).count();
         self.auctions.increment(1);
         self.placements.increment(placed as u64);
@@ -116,7 +116,7 @@ struct Round {
 
 impl Round {
     /// The work for the next auction.
-    fn work(&mut self, state: &State, at: Timestamp, is_braked: bool) -> Vec<Work> {
+    fn work(&mut self, state: &State, at: Timestamp, is_braked: bool) -> Vec<AuctionWork> {
         let (openings, has_unplaced) =
             (self.auction.follow(state, is_braked), state.lrps.first_unplaced().is_some());
         self.has_new_cell = has_unplaced && (self.has_new_cell || openings.has_new_cell);
@@ -133,7 +133,7 @@ impl Round {
     }
 
     /// While the brake holds, a task without a cell waits instead of failing: a worker may take it afterwards.
-    fn plan(&mut self, work: Vec<Work>, is_braked: bool) -> Vec<Outcome> {
+    fn plan(&mut self, work: Vec<AuctionWork>, is_braked: bool) -> Vec<AuctionResult> {
         let mut outcomes = auction::plan(&mut self.auction, work);
         outcomes.retain(|outcome| {
             !is_braked || outcome.result.is_ok() || matches!(outcome.item, Item::Instance { .. })
@@ -159,7 +159,7 @@ impl Auctioneer {
         let now = tools.clock.monotonic();
         let clock = LogClock::new(now);
         let returning = ReturningCells::new(tools.cluster.view().state(), tools.cluster.incarnation(), now);
-        let (round, counted) = (Round::default(), Counted::new());
+        let (round, counted) = (Round::default(), AuctionMetrics::new());
         Self { tools, changes, clock, returning, round, counted, is_proposing: false, timer: None }
     }
 
@@ -247,14 +247,14 @@ mod tests {
         ids::{CommandId, DiskId, Incarnation, NodeId},
         machine::{
             apply::apply,
-            command::{Entry, NodeJoined, Sealed},
+            command::{EncodedCommand, Entry, NodeJoined},
         },
         processes::{
             lrp::{
                 actual::ActualKey,
                 cell::{Announcement, Capacity, RootfsProviders},
                 command::{Desire, LrpCommand},
-                definition::{Changeable, Definition},
+                definition::{Definition, MutableFields},
             },
             task::command::{DesireTask, TaskCommand},
         },
@@ -271,7 +271,7 @@ mod tests {
     pub(crate) fn commit(state: &mut State, time: Timestamp, command: Command) {
         let index = state.index() + 1;
         let id = CommandId { incarnation: incarnation(1), seq: index };
-        let commands = vec![Sealed::new(id, None, command).expect("small")];
+        let commands = vec![EncodedCommand::new(id, None, command).expect("small")];
         apply(state, index, &Entry::V1 { time, settled: vec![], commands });
     }
 
@@ -309,7 +309,7 @@ mod tests {
                 memory_mb,
                 ..Definition::default()
             }),
-            changeable: Changeable { instances: 1, ..Changeable::default() },
+            changeable: MutableFields { instances: 1, ..MutableFields::default() },
             draw: 1,
         };
         commit(state, time, Command::Lrp(LrpCommand::Desire(Arc::new(desire))));

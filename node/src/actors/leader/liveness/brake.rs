@@ -12,7 +12,7 @@ const HALF_OF_MIN: usize = 10;
 const ALL_OF_MIN: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Brake {
+pub(super) enum MassLossBrake {
     Off,
     On {
         since: Duration,
@@ -25,7 +25,7 @@ pub(super) enum Brake {
     Spent,
 }
 
-impl Brake {
+impl MassLossBrake {
     pub(super) fn is_on(self) -> bool {
         matches!(self, Self::On { .. })
     }

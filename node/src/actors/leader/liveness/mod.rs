@@ -19,7 +19,7 @@ use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 pub(crate) use self::plan::misses_server;
 pub use self::step::StepKey;
 use self::{
-    plan::{RECEIVING_MIN, Silence, plan},
+    plan::{HeartbeatView, RECEIVING_MIN, plan},
     step::LivenessChange,
     workers::WorkerJudge,
 };
@@ -96,7 +96,7 @@ impl Liveness {
             lost_after /= 2;
         }
         let workers = self.tools.workers.clone();
-        let silence = Silence {
+        let silence = HeartbeatView {
             seen: &seen,
             has_heard_worker: &|incarnation| workers.has_heard(incarnation),
             leading_for: now.saturating_sub(self.began),

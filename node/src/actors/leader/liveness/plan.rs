@@ -19,7 +19,7 @@ pub(super) const RECEIVING_MIN: Duration = Duration::from_secs(1);
 const ENDED_MAX: usize = 256;
 
 /// The heartbeats that this leader has received, and the limits of silence.
-pub(super) struct Silence<'a> {
+pub(super) struct HeartbeatView<'a> {
     pub(super) seen: &'a [SeenNode],
     /// Whether an incarnation of a worker has sent a heartbeat in this term.
     pub(super) has_heard_worker: &'a dyn Fn(Incarnation) -> bool,
@@ -34,7 +34,7 @@ pub(super) struct Silence<'a> {
     pub(super) cell_silent_after: Duration,
 }
 
-impl Silence<'_> {
+impl HeartbeatView<'_> {
     /// The silence of an incarnation; `None` for some time after reports may have been missed.
     fn of(&self, incarnation: Incarnation) -> Option<Duration> {
         let report = self.seen.iter().find(|node| node.incarnation == incarnation);
@@ -63,7 +63,7 @@ impl Silence<'_> {
 }
 
 /// The steps to propose when log time is `at`.
-pub(super) fn plan(silence: &Silence<'_>, state: &State, at: Timestamp) -> Vec<LivenessChange> {
+pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) -> Vec<LivenessChange> {
     let is_recorded = |node: &SeenNode| {
         let known = state.nodes.get(&node.incarnation.node);
         known.is_some_and(|record| record.incarnation.boot >= node.incarnation.boot)
@@ -123,7 +123,7 @@ pub(crate) fn misses_server(state: &State, seen: &[SeenNode]) -> bool {
 
 /// Whether the owner of a running try reports, so that it can stop the try. After an outage of the whole
 /// cluster, log time jumps. An owner that does not return is lost soon, which ends its tries in another way.
-fn is_owner_reporting(silence: &Silence<'_>, state: &State, expire: &Expire) -> bool {
+fn is_owner_reporting(silence: &HeartbeatView<'_>, state: &State, expire: &Expire) -> bool {
     let Some(live) = state.requests.get(&expire.request) else { return true };
     let Some((job, _)) = expire.try_of else {
         return live.starts_at().is_none() || !misses_server(state, silence.seen);
@@ -141,11 +141,11 @@ mod tests {
         ids::{CommandId, DiskId, JobId, RequestId, TryNo},
         machine::{
             apply::apply,
-            command::{Command, Entry, Sealed},
+            command::{Command, EncodedCommand, Entry},
         },
         processes::lrp::{cell::Announcement, command::LrpCommand},
         requests::{
-            build::graph::{BuildProgress, Builder, Created},
+            build::graph::{BuildProgress, Builder, CreateResponse},
             json::JsonMap,
         },
     };
@@ -173,8 +173,8 @@ mod tests {
     const CELL_SILENT_AFTER: Duration = Duration::from_secs(3);
 
     /// A leader that has led for long, and has just received these reports.
-    fn old_leader(seen: &[SeenNode]) -> Silence<'_> {
-        Silence {
+    fn old_leader(seen: &[SeenNode]) -> HeartbeatView<'_> {
+        HeartbeatView {
             seen,
             has_heard_worker: &|_| false,
             leading_for: LOST_AFTER * 2,
@@ -185,8 +185,8 @@ mod tests {
     }
 
     /// A leader that has just begun to lead, so silence does not count yet.
-    fn new_leader(seen: &[SeenNode]) -> Silence<'_> {
-        Silence { leading_for: Duration::ZERO, ..old_leader(seen) }
+    fn new_leader(seen: &[SeenNode]) -> HeartbeatView<'_> {
+        HeartbeatView { leading_for: Duration::ZERO, ..old_leader(seen) }
     }
 
     fn boot(step: &LivenessChange) -> u64 {
@@ -199,7 +199,7 @@ mod tests {
     fn commit(state: &mut State, index: u64, command: Command) {
         let incarnation = Incarnation { node: NodeId(9), boot: 1, nonce: 7 };
         let commands =
-            vec![Sealed::new(CommandId { incarnation, seq: index }, None, command).expect("small")];
+            vec![EncodedCommand::new(CommandId { incarnation, seq: index }, None, command).expect("small")];
         apply(state, index, &Entry::V1 { time: Timestamp(index), settled: vec![], commands });
     }
 
@@ -207,7 +207,7 @@ mod tests {
     fn commit_by_1(state: &mut State, index: u64, time: Timestamp, command: Command) {
         let incarnation = state.nodes[&NodeId(1)].incarnation;
         let commands =
-            vec![Sealed::new(CommandId { incarnation, seq: index }, None, command).expect("small")];
+            vec![EncodedCommand::new(CommandId { incarnation, seq: index }, None, command).expect("small")];
         let applied = apply(state, index, &Entry::V1 { time, settled: vec![], commands });
         applied.replies[0].1.as_ref().expect("it is not refused");
     }
@@ -245,10 +245,10 @@ mod tests {
             [LivenessChange::Lose(incarnation(2)), LivenessChange::Lose(incarnation(3))],
             "silent, and without a report"
         );
-        let young = Silence { leading_for: LOST_AFTER, ..old_leader(&reports) };
+        let young = HeartbeatView { leading_for: LOST_AFTER, ..old_leader(&reports) };
         assert_eq!(plan(&young, &state, Timestamp::ZERO), [], "a new leader counts from its own beginning");
 
-        let interrupted = Silence { receiving_for: Duration::ZERO, ..old_leader(&reports) };
+        let interrupted = HeartbeatView { receiving_for: Duration::ZERO, ..old_leader(&reports) };
         assert_eq!(
             plan(&interrupted, &state, Timestamp::ZERO),
             [],
@@ -311,7 +311,7 @@ mod tests {
                 BuildProgress::Need(calls) => {
                     let made = calls
                         .into_iter()
-                        .map(|call| Created { job: call.job, result: Ok(Default::default()) });
+                        .map(|call| CreateResponse { job: call.job, result: Ok(Default::default()) });
                     created.extend(made);
                 }
                 BuildProgress::Done(built) => return built.into_command(id, "".into()),
@@ -392,7 +392,7 @@ mod tests {
         let (short, long) = (after(CELL_SILENT_AFTER), after(CELL_SILENT_AFTER + Duration::from_millis(1)));
         assert_eq!(plan(&old_leader(&short), &state, Timestamp::ZERO), []);
         assert_eq!(plan(&old_leader(&long), &state, Timestamp::ZERO), [LivenessChange::Silence(incarnation)]);
-        let interrupted = Silence { receiving_for: Duration::ZERO, ..old_leader(&long) };
+        let interrupted = HeartbeatView { receiving_for: Duration::ZERO, ..old_leader(&long) };
         assert_eq!(
             plan(&interrupted, &state, Timestamp::ZERO),
             [],

@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use capstan_model::{
     cluster::members::KeyHash,
     ids::{Epoch, JobId, RequestId, TryNo},
-    placement::assignment::{Assignment, Report},
+    placement::assignment::{Assignment, HostReport},
     processes::task::definition::TaskDefinition,
     requests::command::{TryEnd, TryReport},
     time::Timestamp,
@@ -25,7 +25,7 @@ use crate::net::{
         protocol::{Acknowledgement, Closure, FromWorker, Heartbeat, Request, ToWorker},
         wire::Wire,
     },
-    link::{Link, Reported},
+    link::{Link, ReportOutcome},
     worker::connection::{Dialer, WorkerLink},
 };
 
@@ -35,7 +35,7 @@ fn a_worker_that_breaks_the_protocol_is_disconnected_and_harms_no_other() {
         let (bad, good) = (world.admit(1).await, world.admit(2).await);
         let link = world.start_cell(good).await.link;
         let connected = link.is_connected();
-        let request = |id| FromWorker::Request(id, Box::new(Request::Report(Report::Away)));
+        let request = |id| FromWorker::Request(id, Box::new(Request::Report(HostReport::Away)));
         let heartbeat = FromWorker::Heartbeat(Heartbeat { sent: Duration::ZERO, has_alarm: false });
         let huge = FromWorker::Reply(1, Ok((9, vec![0; 9 << 20].into())));
         let cases = [
@@ -66,7 +66,7 @@ fn a_worker_that_breaks_the_protocol_is_disconnected_and_harms_no_other() {
         assert_eq!(receive(&mut stranger).await, Ok(ToWorker::Closed(Closure::Revoked)));
 
         let ended = world.place("t", TaskDefinition::default(), good).await;
-        assert_eq!(link.report(ended).await, Ok(Reported::Accepted));
+        assert_eq!(link.report(ended).await, Ok(ReportOutcome::Accepted));
         assert!(!connected.has_changed().unwrap());
     });
 }
@@ -91,7 +91,7 @@ fn a_worker_without_work_cannot_fill_the_log() {
         let machine = world.admit(1).await;
         let link = world.start_cell(machine).await.link;
         let mut repeated = world.place("t", TaskDefinition::default(), machine).await;
-        assert_eq!(link.report(repeated.clone()).await, Ok(Reported::Accepted));
+        assert_eq!(link.report(repeated.clone()).await, Ok(ReportOutcome::Accepted));
 
         let report = Box::new(TryReport {
             end: TryEnd::Complete,
@@ -106,16 +106,16 @@ fn a_worker_without_work_cannot_fill_the_log() {
             artifact: None,
         });
         let (request, job) = (RequestId([1; 12]), JobId(*b"jobA"));
-        let stale = Report::TryEnded { request, job, try_no: TryNo(1), epoch: Epoch(1), report };
+        let stale = HostReport::TryEnded { request, job, try_no: TryNo(1), epoch: Epoch(1), report };
         let index = world.cluster.view().index();
-        assert!(matches!(link.report(stale).await, Ok(Reported::Rejected(_))));
+        assert!(matches!(link.report(stale).await, Ok(ReportOutcome::Rejected(_))));
         assert_eq!(world.cluster.view().index(), index);
 
-        let Report::TaskEnded { outcome, .. } = &mut repeated else { panic!("{repeated:?}") };
+        let HostReport::TaskEnded { outcome, .. } = &mut repeated else { panic!("{repeated:?}") };
         outcome.result = "x".repeat(49 * 1024).into();
         let began = world.clock.monotonic();
         for _ in 0..10 {
-            assert!(matches!(link.report(repeated.clone()).await, Ok(Reported::Rejected(_))));
+            assert!(matches!(link.report(repeated.clone()).await, Ok(ReportOutcome::Rejected(_))));
         }
         let took = (world.clock.monotonic() - began).as_secs_f64();
         assert!((2.9..4.0).contains(&took), "200 KiB at once, then 100 KiB a second: {took}");

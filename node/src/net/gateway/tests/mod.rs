@@ -18,8 +18,8 @@ use capstan_testing::alone::NoPeers;
 
 use self::world::{assigned, run};
 use crate::net::{
-    link::{Link, Reported},
-    worker::connection::Ended,
+    link::{Link, ReportOutcome},
+    worker::connection::DisconnectReason,
 };
 
 #[test]
@@ -33,11 +33,11 @@ fn a_worker_gets_only_its_own_work_and_a_report_returns_with_its_effect() {
         let expected = Assignment::of(world.cluster.view().state(), one.incarnation);
         assert_eq!(*first.assignment(), expected);
 
-        assert_eq!(second.report(ended.clone()).await, Ok(Reported::Foreign(ForeignReport::NotOwn)));
+        assert_eq!(second.report(ended.clone()).await, Ok(ReportOutcome::Foreign(ForeignReport::NotOwn)));
         assert!(second.assignment().tasks.is_empty());
-        assert_eq!(first.report(ended.clone()).await, Ok(Reported::Accepted));
+        assert_eq!(first.report(ended.clone()).await, Ok(ReportOutcome::Accepted));
         assert!(first.assignment().tasks.is_empty(), "the cell would start it again");
-        assert!(matches!(first.report(ended).await, Ok(Reported::Rejected(_))));
+        assert!(matches!(first.report(ended).await, Ok(ReportOutcome::Rejected(_))));
         assert_eq!(first.assignment().index, world.cluster.view().index());
     });
 }
@@ -135,15 +135,18 @@ fn a_lost_incarnation_and_a_revoked_key_end_the_link() {
         let term = world.cluster.view().state().term();
         world.commit(Command::NodeLost { incarnation: one.incarnation, term }).await;
         world.gateway.roster().of_term(term).unwrap().give_up(two.incarnation);
-        assert_eq!((lost.task.await.unwrap(), given_up.task.await.unwrap()), (Ended::Lost, Ended::Lost));
+        assert_eq!(
+            (lost.task.await.unwrap(), given_up.task.await.unwrap()),
+            (DisconnectReason::Lost, DisconnectReason::Lost)
+        );
 
         let revoked = world.start_cell(three).await;
         let remove =
             WorkersCommand::Remove { node: three.incarnation.node, revoke: true, lose_volumes: false };
         world.commit(Command::Workers(remove)).await;
         let committed = world.clock.monotonic();
-        assert_eq!(revoked.task.await.unwrap(), Ended::Revoked);
+        assert_eq!(revoked.task.await.unwrap(), DisconnectReason::Revoked);
         assert!(world.clock.monotonic() - committed < Duration::from_millis(100));
-        assert_eq!(world.start_worker(three.restarted()).task.await.unwrap(), Ended::Revoked);
+        assert_eq!(world.start_worker(three.restarted()).task.await.unwrap(), DisconnectReason::Revoked);
     });
 }

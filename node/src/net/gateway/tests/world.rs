@@ -15,7 +15,7 @@ use capstan_model::{
     },
     ids::{DiskId, Incarnation},
     machine::{command::Command, reply::CommandOutput, versions},
-    placement::assignment::{Assignment, Report},
+    placement::assignment::{Assignment, HostReport},
     processes::{
         lrp::cell::{Capacity, RootfsProviders},
         task::{
@@ -51,8 +51,8 @@ use crate::net::{
         protocol::{FromWorker, Heartbeat, Hello, ToWorker},
         wire::{Wire, WireError},
     },
-    link::{Link, Reported},
-    worker::connection::{Dialer, Ended, WorkerLink, WorkerParts},
+    link::{Link, ReportOutcome},
+    worker::connection::{Dialer, DisconnectReason, WorkerLink, WorkerParts},
 };
 
 /// The key that [`alone`] gives its node.
@@ -74,7 +74,7 @@ pub(super) struct Machine {
 
 pub(super) struct Worker {
     pub(super) link: WorkerLink,
-    pub(super) task: JoinHandle<Ended>,
+    pub(super) task: JoinHandle<DisconnectReason>,
     pub(super) cable: Arc<Cable>,
 }
 
@@ -219,14 +219,14 @@ impl World {
     pub(super) async fn start_cell(&self, machine: Machine) -> Worker {
         let worker = self.start_worker(machine);
         assigned(&worker.link, |assignment| assignment.standing.is_admitted).await;
-        let announce = Report::Announce {
+        let announce = HostReport::Announce {
             zone: "z".into(),
             capacity: Capacity { memory_mb: 1, disk_mb: 1, containers: 99 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Default::default(),
             kept: vec![],
         };
-        assert_eq!(worker.link.report(announce).await, Ok(Reported::Accepted));
+        assert_eq!(worker.link.report(announce).await, Ok(ReportOutcome::Accepted));
         worker
     }
 
@@ -236,7 +236,7 @@ impl World {
     }
 
     /// Places a task on a machine, and returns the report of its end.
-    pub(super) async fn place(&self, guid: &str, definition: TaskDefinition, on: Machine) -> Report {
+    pub(super) async fn place(&self, guid: &str, definition: TaskDefinition, on: Machine) -> HostReport {
         let definition = Arc::new(TaskDefinition { rootfs: "preloaded:host".into(), ..definition });
         let desire = DesireTask { guid: guid.parse().unwrap(), definition };
         self.commit(Command::Task(TaskCommand::Desire(Arc::new(desire)))).await;
@@ -245,7 +245,7 @@ impl World {
             TaskPlacement { guid: task.guid.clone(), updated_at: task.updated_at, cell: on.incarnation };
         let place = PlaceTasks { placements: vec![placement], failures: vec![] };
         self.commit(Command::Task(TaskCommand::Place(Box::new(place)))).await;
-        Report::TaskEnded {
+        HostReport::TaskEnded {
             guid: task.guid.clone(),
             created_at: task.created_at,
             outcome: Default::default(),

@@ -16,7 +16,7 @@ use rustls::{
 };
 use tokio::{task::spawn_blocking, time::interval};
 
-use super::{Configs, Prepared, SESSIONS_MAX, prepare};
+use super::{Configs, SESSIONS_MAX, ServerCertificate, prepare};
 use crate::{config::unreadable::cannot_read, os::clock::SystemClock};
 
 const READ_EVERY: Duration = Duration::from_secs(60);
@@ -26,11 +26,11 @@ const READ_EVERY: Duration = Duration::from_secs(60);
 pub struct OwnCertificate {
     certificate: Arc<Path>,
     key: Arc<Path>,
-    standing: Arc<Mutex<Standing>>,
+    standing: Arc<Mutex<CertificateHealth>>,
 }
 
 #[derive(Debug, Default)]
-struct Standing {
+struct CertificateHealth {
     /// The end of the certificate in use.
     expires_at: Option<Timestamp>,
     /// The reason why the newest files are not in use.
@@ -96,7 +96,7 @@ impl OwnCertificate {
         Some(CertificateStatus { file: self.certificate.display().to_string(), expires_at })
     }
 
-    fn standing(&self) -> MutexGuard<'_, Standing> {
+    fn standing(&self) -> MutexGuard<'_, CertificateHealth> {
         self.standing.lock().expect("no holder of this lock panics")
     }
 
@@ -137,7 +137,11 @@ impl OwnCertificate {
         Ok(Pair { certificate: content(&self.certificate)?, key: content(&self.key)? })
     }
 
-    fn prepare(&self, pair: &Pair, sessions: &Arc<ServerSessionMemoryCache>) -> Result<Prepared, String> {
+    fn prepare(
+        &self,
+        pair: &Pair,
+        sessions: &Arc<ServerSessionMemoryCache>,
+    ) -> Result<ServerCertificate, String> {
         let (certificate, key) = (self.certificate.to_string_lossy(), self.key.to_string_lossy());
         PemPair::read((&*certificate, &pair.certificate[..]), (&*key, &pair.key[..]))?.prepare(sessions)
     }
@@ -173,7 +177,7 @@ impl<'a> PemPair<'a> {
     pub(in crate::net::tls) fn prepare(
         &self,
         sessions: &Arc<ServerSessionMemoryCache>,
-    ) -> Result<Prepared, String> {
+    ) -> Result<ServerCertificate, String> {
         let (certificate, key) = self.origins;
         prepare(self.chain.clone(), self.key.clone_key(), sessions).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => {

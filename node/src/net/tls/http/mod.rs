@@ -47,14 +47,14 @@ const SESSIONS_MAX: usize = 10_240;
 
 /// The circumstances under which a certificate was signed.
 #[derive(Debug)]
-struct Basis {
+struct SigningInputs {
     authority: KeyHash,
     names: Vec<String>,
     /// By the wall clock, which may jump. A certificate from the future is signed again.
     at: Timestamp,
 }
 
-impl Basis {
+impl SigningInputs {
     /// Whether a certificate of this basis is still good under a newer one.
     fn covers(&self, newer: &Self) -> bool {
         let is_recent = self.at <= newer.at && newer.at.since(self.at) < RENEWED_AFTER;
@@ -68,14 +68,14 @@ impl Basis {
 pub async fn follow(cluster: ClusterHandle, key: Arc<NodeKey>, names: Vec<String>, configs: Configs) {
     let key = authority::key_pair(key.pkcs8()).expect("the key of a node is of the right kind");
     let sessions = ServerSessionMemoryCache::new(SESSIONS_MAX);
-    let mut signed: Option<Basis> = None;
+    let mut signed: Option<SigningInputs> = None;
     let mut tick = interval(CHECK_EVERY);
     while !configs.is_closed() {
         tick.tick().await;
         let view = cluster.view();
         let Some(authority) = view.state().members.authority() else { continue };
         let names = names::of_node(view.state(), cluster.node_id(), &names);
-        let basis = Basis { authority: authority.hash, names, at: SystemClock.wall() };
+        let basis = SigningInputs { authority: authority.hash, names, at: SystemClock.wall() };
         if signed.as_ref().is_some_and(|signed| signed.covers(&basis)) {
             continue;
         }
@@ -91,12 +91,12 @@ pub async fn follow(cluster: ClusterHandle, key: Arc<NodeKey>, names: Vec<String
 }
 
 /// A certificate with its key, ready for clients.
-pub(super) struct Prepared {
+pub(super) struct ServerCertificate {
     config: Arc<ServerConfig>,
     expires_at: Option<Timestamp>,
 }
 
-impl Prepared {
+impl ServerCertificate {
     /// Shows it to the clients that connect from now on.
     fn show(self, configs: &Configs) {
         if let Some(expires_at) = self.expires_at {
@@ -109,9 +109,9 @@ impl Prepared {
 fn signed_config(
     authority: &Authority,
     key: &KeyPair,
-    basis: &Basis,
+    basis: &SigningInputs,
     sessions: &Arc<ServerSessionMemoryCache>,
-) -> Result<Prepared, Box<dyn Error + Send + Sync>> {
+) -> Result<ServerCertificate, Box<dyn Error + Send + Sync>> {
     let chain = authority::sign(authority, key, basis.names.clone(), basis.at)?;
     Ok(prepare(chain, PrivatePkcs8KeyDer::from(key.serialize_der()).into(), sessions)?)
 }
@@ -121,7 +121,7 @@ fn prepare(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     sessions: &Arc<ServerSessionMemoryCache>,
-) -> Result<Prepared, rustls::Error> {
+) -> Result<ServerCertificate, rustls::Error> {
     // Clients refuse the chain as soon as one of its certificates has expired.
     let expires_at = chain.iter().filter_map(expiry::of).min();
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
@@ -130,7 +130,7 @@ fn prepare(
         .with_single_cert(chain, key)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     config.session_storage = Arc::clone(sessions) as _;
-    Ok(Prepared { config: Arc::new(config), expires_at })
+    Ok(ServerCertificate { config: Arc::new(config), expires_at })
 }
 
 #[cfg(test)]
@@ -144,9 +144,9 @@ mod tests {
     use super::*;
     use crate::net::tls::authority::RealAuthorities;
 
-    fn basis(authority: &Authority, names: &[&str], at: Timestamp) -> Basis {
+    fn basis(authority: &Authority, names: &[&str], at: Timestamp) -> SigningInputs {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
-        Basis { authority: authority.hash, names, at }
+        SigningInputs { authority: authority.hash, names, at }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use capstan_api::ports::Authorities;
 use capstan_model::{
-    certificates::{Config, PublicKeys, Source},
+    certificates::{CertificateOrigin, Config, PublicKeys},
     cluster::members::Authority,
     time::Timestamp,
 };
@@ -33,7 +33,7 @@ use super::{
 
 pub struct CertificateOrder {
     pub host: String,
-    pub source: Source,
+    pub source: CertificateOrigin,
     pub config: Config,
     /// The value of an own secret, or else the private keys from [`Issuer::generate_keys`].
     pub secret: Vec<u8>,
@@ -110,11 +110,13 @@ impl Issuer for RealIssuer {
                     .map_err(|_| "the keys of the ingress are malformed".to_owned())
             };
             let pem = match source {
-                Source::Own { secret: name, .. } => {
+                CertificateOrigin::Own { secret: name, .. } => {
                     return Ok(check_own(&name, &host, &secret, &[], now)?);
                 }
-                Source::Acme { .. } => self.0.order(&config, keys()?.account, &host, &replaces).await?,
-                Source::Internal => {
+                CertificateOrigin::Acme { .. } => {
+                    self.0.order(&config, keys()?.account, &host, &replaces).await?
+                }
+                CertificateOrigin::Internal => {
                     let key = new_key();
                     let chain = authority::sign(&keys()?.ca, &key, vec![host.clone()], now)
                         .map_err(|error| format!("the internal CA cannot sign: {error}"))?;

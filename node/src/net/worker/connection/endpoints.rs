@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::processes::lrp::endpoints::Table;
+use capstan_model::processes::lrp::endpoints::EndpointTable;
 use tokio::time::{Instant, timeout};
 
 use super::WorkerLink;
@@ -21,19 +21,19 @@ const NAMES_MAX: usize = 1_024;
 
 #[derive(Default)]
 pub(super) struct Cache {
-    tables: Mutex<BTreeMap<String, (Instant, Arc<Table>)>>,
+    tables: Mutex<BTreeMap<String, (Instant, Arc<EndpointTable>)>>,
     /// One fetch runs at a time, so that a flood of queries delays no report.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl Cache {
-    fn get(&self, name: &str, age_max: Duration) -> Option<Arc<Table>> {
+    fn get(&self, name: &str, age_max: Duration) -> Option<Arc<EndpointTable>> {
         let tables = self.lock();
         tables.get(name).filter(|(at, _)| at.elapsed() <= age_max).map(|(_, table)| Arc::clone(table))
     }
 
     /// Beyond the limit it drops names that do not exist before others, the oldest first.
-    fn put(&self, name: &str, table: Table) {
+    fn put(&self, name: &str, table: EndpointTable) {
         let mut tables = self.lock();
         if tables.len() >= NAMES_MAX && !tables.contains_key(name) {
             let least = tables.iter().min_by_key(|(name, (at, table))| (table.list(name).is_some(), *at));
@@ -44,7 +44,7 @@ impl Cache {
         tables.insert(name.to_owned(), (Instant::now(), Arc::new(table)));
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Arc<Table>)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Arc<EndpointTable>)>> {
         self.tables.lock().expect("no holder of this lock panics")
     }
 }
@@ -52,7 +52,7 @@ impl Cache {
 impl WorkerLink {
     /// A table that has this name if it exists. Without a server it is the last one that was fetched; `None`
     /// if there is none.
-    pub async fn endpoints(&self, name: &str) -> Option<Arc<Table>> {
+    pub async fn endpoints(&self, name: &str) -> Option<Arc<EndpointTable>> {
         let (cache, name) = (&self.0.endpoints, name.to_ascii_lowercase());
         let fetch = async {
             let _turn = cache.turn.lock().await;

@@ -23,7 +23,7 @@ use capstan_model::{
     blobs::BlobError,
     cluster::members::KeyHash,
     ids::{DiskId, Incarnation},
-    placement::assignment::{Assignment, Report},
+    placement::assignment::{Assignment, HostReport},
     secrets::SecretName,
 };
 use capstan_raft_store::{
@@ -44,7 +44,7 @@ use crate::net::{
         Stream,
         protocol::{Request, Response},
     },
-    link::{Link, LinkError, Reported},
+    link::{Link, LinkError, ReportOutcome},
 };
 
 /// The time limit of a request, including the wait for a connection. A gateway proposes for 10 s.
@@ -53,12 +53,12 @@ const REQUEST_MAX: Duration = Duration::from_secs(15);
 const BLOB_CALLS: usize = 3;
 
 /// A connection, and the key that its other end has proved.
-pub type Dialled = (Box<dyn Stream>, KeyHash);
+pub type ProvenStream = (Box<dyn Stream>, KeyHash);
 
 /// Opens connections to servers.
 pub trait Dialer: Send + Sync + 'static {
     /// Connects to `host:port`. The caller limits the time, and checks the key.
-    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Dialled>>;
+    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<ProvenStream>>;
 }
 
 /// Serves the calls of [`crate::net::calls`].
@@ -84,7 +84,7 @@ pub struct WorkerParts {
 
 /// Why an incarnation cannot connect any more.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Ended {
+pub enum DisconnectReason {
     /// The worker needs a new incarnation.
     #[error("the cluster has declared this incarnation lost")]
     Lost,
@@ -96,9 +96,9 @@ pub enum Ended {
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct WorkerLink(Arc<Shared>);
+pub struct WorkerLink(Arc<ConnectionState>);
 
-struct Shared {
+struct ConnectionState {
     incarnation: Incarnation,
     assignment: watch::Sender<Arc<Assignment>>,
     changes: watch::Sender<u64>,
@@ -115,7 +115,7 @@ type Responder = oneshot::Sender<Box<Response>>;
 
 /// The part of a link that moves bytes; see [`Connection::run`].
 pub struct Connection {
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionState>,
     parts: WorkerParts,
     requests: mpsc::Receiver<(Box<Request>, Responder)>,
     /// From the last acknowledgement, like the next two fields.
@@ -128,7 +128,7 @@ impl WorkerLink {
     /// A link with an empty assignment and no lease.
     pub fn new(parts: WorkerParts) -> (Self, Connection) {
         let (requests, requested) = mpsc::channel(1);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ConnectionState {
             incarnation: parts.incarnation,
             assignment: watch::Sender::default(),
             changes: watch::Sender::new(0),
@@ -195,7 +195,7 @@ impl Link for WorkerLink {
         self.0.changes.subscribe()
     }
 
-    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, LinkError>> {
+    fn report(&self, report: HostReport) -> BoxFuture<'static, Result<ReportOutcome, LinkError>> {
         let link = self.clone();
         async move {
             match link.clone().request(Request::Report(report)).await? {

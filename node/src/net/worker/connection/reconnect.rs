@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use capstan_model::sometimes;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CallHandler, Connection, Ended, session::Session};
+use super::{CallHandler, Connection, DisconnectReason, session::Session};
 use crate::net::gateway::{
     protocol::{Closure, TO_WORKER_BYTES_MAX},
     wire::Wire,
@@ -22,14 +22,14 @@ impl Connection {
     ///
     /// Call it only once no job of an earlier incarnation runs: the first heartbeat gives those to other
     /// nodes.
-    pub async fn run(mut self, handler: CallHandler) -> Ended {
+    pub async fn run(mut self, handler: CallHandler) -> DisconnectReason {
         let mut turn = self.parts.entropy.u64() as u32 as usize;
         let (mut failures, mut duplicate_since) = (0, None);
         loop {
             let addresses = self.addresses();
             turn += 1;
             let Some(address) = addresses.get(turn % addresses.len().max(1)) else {
-                return Ended::Refused {
+                return DisconnectReason::Refused {
                     reason: "this worker knows no server\nnext: join with a token".into(),
                 };
             };
@@ -42,15 +42,15 @@ impl Connection {
             }
             let reason = closure.to_string();
             match closure {
-                Closure::Lost => return Ended::Lost,
-                Closure::Revoked => return Ended::Revoked,
-                Closure::Refused(reason) => return Ended::Refused { reason },
+                Closure::Lost => return DisconnectReason::Lost,
+                Closure::Revoked => return DisconnectReason::Revoked,
+                Closure::Refused(reason) => return DisconnectReason::Refused { reason },
                 Closure::Duplicate => {
                     // By then the leader has missed a former incarnation that is dead.
                     let patience = self.timing.connection_idle_max() * 3;
                     if duplicate_since.get_or_insert_with(Instant::now).elapsed() > patience {
                         sometimes!("the copy of a worker gives up");
-                        return Ended::Refused { reason };
+                        return DisconnectReason::Refused { reason };
                     }
                     tracing::info!("waiting until the former incarnation of this worker is disconnected");
                 }

@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::{CallHandler, Connection, Responder};
 use crate::net::gateway::{
     protocol::{
-        Acknowledgement, CALLS_MAX, Closure, FROM_WORKER_BYTES_MAX, FromWorker, Heartbeat, Hello, Numbered,
-        RELEASE, REQUESTS_MAX, ToWorker,
+        Acknowledgement, CALLS_MAX, Closure, FROM_WORKER_BYTES_MAX, FromWorker, Heartbeat, Hello,
+        NumberedPayload, RELEASE, REQUESTS_MAX, ToWorker,
     },
     wire::Wire,
 };
@@ -223,9 +223,9 @@ impl<'a> Session<'a> {
 /// Every call gets a reply, because the gateway counts those that lack one.
 fn serve_call(
     handler: &CallHandler,
-    (number, content): Numbered,
+    (number, content): NumberedPayload,
     time_max: Duration,
-) -> impl Future<Output = Result<Numbered, String>> + use<> {
+) -> impl Future<Output = Result<NumberedPayload, String>> + use<> {
     timeout(time_max, handler(Opaque { number, content })).map(|reply| match reply {
         Ok(PeerReply::Application(Opaque { number, content })) if content.len() <= REPLY_BYTES_MAX => {
             Ok((number, content))

@@ -8,7 +8,7 @@ use std::{
     vec,
 };
 
-use capstan_backup::{Header, Reader};
+use capstan_backup::{BackupReader, Header};
 use capstan_client::{input::search::quoted, spin_cycle::UtcTime};
 use capstan_model::{ids::ClusterId, time::Timestamp};
 use capstan_raft_store::entry_log::{EntryReader, LoggedEntry};
@@ -114,7 +114,7 @@ impl Backup {
     /// Reads the header of a file. The error is a text for the operator.
     fn read(path: &Path) -> Result<Self, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
-        let reader = Reader::new(file).map_err(|error| error.to_string())?;
+        let reader = BackupReader::new(file).map_err(|error| error.to_string())?;
         let Header { cluster, index, time, .. } = reader.header();
         let nanos = UtcTime::parse(time).and_then(|time| u64::try_from(time.unix_nanos()).ok());
         let nanos = nanos.ok_or_else(|| format!("its header has the time \"{time}\""))?;
@@ -226,7 +226,7 @@ mod tests {
     use std::io::Write;
 
     use capstan_backup::Writer;
-    use capstan_raft_store::entry_log::Beginning;
+    use capstan_raft_store::entry_log::FileHeader;
 
     use super::*;
 
@@ -254,7 +254,7 @@ mod tests {
 
     fn log(directory: &Path, node: u64, cluster: ClusterId, after: u64) -> PathBuf {
         let path = directory.join(format!("capstan-00000000-node-{node}-{after}.log"));
-        File::create(&path).unwrap().write_all(&Beginning { cluster, after }.encode()).unwrap();
+        File::create(&path).unwrap().write_all(&FileHeader { cluster, after }.encode()).unwrap();
         path
     }
 

@@ -13,13 +13,13 @@ use std::{
     sync::Arc,
 };
 
-use capstan_backup::{Reader, verify};
+use capstan_backup::{BackupReader, verify};
 use capstan_client::input::search::quoted;
 use capstan_model::{secrets::Key, time::Timestamp};
 use capstan_raft_store::{
     engine::{Disk, RocksDisk},
     ports::Clock,
-    restore::{Later, Restore, RestoreError, Restored, restore},
+    restore::{LaterEntries, Restore, RestoreError, RestoredCluster, restore},
 };
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
@@ -28,7 +28,7 @@ use self::files::Files;
 pub use self::files::FilesError;
 use super::joining::Member;
 use crate::{
-    config::{Config, Restoration},
+    config::{Config, RestoreSource},
     net::{keyring::KeyFile, tls::NodeKey},
     os::{clock::SystemClock, entropy::SystemEntropy},
     server::{ADMIN_TOKEN_WANTED, error::ServerError},
@@ -40,7 +40,7 @@ use crate::{
 /// The backup cannot be used, or the data directory cannot.
 pub(crate) async fn begin(
     config: &Config,
-    restoration: &Restoration,
+    restoration: &RestoreSource,
     key: &NodeKey,
     disk: RocksDisk,
 ) -> Result<Member, ServerError> {
@@ -74,11 +74,11 @@ pub(crate) async fn begin(
 
 /// Also returns the keys of secrets that the node has now.
 fn run(
-    restoration: &Restoration,
+    restoration: &RestoreSource,
     data: &Path,
     first: Restore,
     disk: &Arc<dyn Disk>,
-) -> Result<(Restored, Vec<Key>), ServerError> {
+) -> Result<(RestoredCluster, Vec<Key>), ServerError> {
     let Files { backup, logs } = Files::choose(&restoration.from, restoration.until)?;
     info!(backup = %backup.display(), logs = logs.len(), "restoring");
     let file = if restoration.is_stdin() {
@@ -89,7 +89,7 @@ fn run(
     let unusable = |error| failed(&backup, RestoreError::Backup(error));
     let mut file = file.map_err(|error| unusable(error.into()))?;
     // The keys come first, because a node that crashes after the restore does not repeat it.
-    let keys = KeyFile::of(data).add(Reader::new(&file).map_err(unusable)?.keys());
+    let keys = KeyFile::of(data).add(BackupReader::new(&file).map_err(unusable)?.keys());
     let keys = keys.map_err(|source| ServerError::Data { path: data.to_owned(), source })?;
     file.rewind().map_err(|error| unusable(error.into()))?;
     let mut logs_ended = false;
@@ -97,7 +97,8 @@ fn run(
         logs_ended = true;
         None
     }));
-    let later = Later { until: restoration.until.unwrap_or(Timestamp(u64::MAX)), entries: &mut entries };
+    let later =
+        LaterEntries { until: restoration.until.unwrap_or(Timestamp(u64::MAX)), entries: &mut entries };
     let restored = restore(disk, file, first, Some(later), &SystemEntropy);
     let restored = restored.map_err(|error| failed(&backup, error))?;
     drop(entries);
@@ -109,7 +110,7 @@ fn run(
 }
 
 /// Finds the errors that [`begin`] would find in the files, and writes nothing. It leaves a pipe unread.
-pub(crate) fn check(restoration: &Restoration) -> Result<(), ServerError> {
+pub(crate) fn check(restoration: &RestoreSource) -> Result<(), ServerError> {
     let Files { backup, .. } = Files::choose(&restoration.from, restoration.until)?;
     if restoration.is_stdin() || !backup.is_file() {
         return Ok(());
@@ -134,8 +135,8 @@ fn spool(mut pipe: impl Read, data: &Path) -> io::Result<File> {
 }
 
 /// The text for the operator, who may have lost the admin token together with the old machines.
-fn greeting(restored: &Restored, data: &Path) -> String {
-    let Restored { cluster, node, time, .. } = restored;
+fn greeting(restored: &RestoredCluster, data: &Path) -> String {
+    let RestoredCluster { cluster, node, time, .. } = restored;
     format!(
         "restored the state of {} as the new cluster {}, with this machine as node {node}\n\
          Nothing runs yet, because jobs that ended after that time would run again.\n\
@@ -158,7 +159,7 @@ mod tests {
 
     #[test]
     fn the_operator_learns_what_to_do_next() {
-        let restored = Restored {
+        let restored = RestoredCluster {
             cluster: ClusterId(0x4c53_2f13 << 96),
             node: NodeId(4),
             time: Timestamp(1_797_595_500_000_000_000),

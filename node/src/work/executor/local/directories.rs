@@ -16,7 +16,7 @@ use capstan_os::Space;
 use futures::future::{BoxFuture, FutureExt};
 use tokio::{sync::OnceCell, task::spawn_blocking};
 
-use super::{HostExecutor, Shared};
+use super::{ExecutorState, HostExecutor};
 use crate::work::executor::{ProcessKey, StartSpec};
 
 /// The name of a workspace in its scratch directory.
@@ -24,7 +24,7 @@ const WORKSPACE: &str = "workspace";
 /// With the id of its request, this is the name of that directory once the workspace exists.
 const WORKSPACE_PREFIX: &str = "workspace-";
 
-impl Shared {
+impl ExecutorState {
     pub(super) fn workspace(self: &Arc<Self>, request: RequestId) -> BoxFuture<'static, io::Result<String>> {
         let shared = Arc::clone(self);
         let cell = Arc::clone(shared.known().workspaces.entry(request).or_default());

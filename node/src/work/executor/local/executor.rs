@@ -16,8 +16,8 @@ use super::{HostExecutor, space_at};
 use crate::{
     net::blobs::{BlobSource, ImageFiles},
     work::executor::{
-        BootTime, ExecEvent, Executor, GuardianGone, Inheritance, Outcome, OutputPiece, OutputPlace,
-        ProcessKey, Registered, StartRefused, StartSpec, Started, TryKey,
+        BootTime, ExecEvent, Executor, GuardianGone, InheritedJobs, Outcome, OutputPiece, OutputPlace,
+        ProcessKey, RegisterEntry, StartOutcome, StartRefused, StartSpec, TryKey,
         artifacts::{self, ArtifactError, Chunks},
         result_file,
     },
@@ -29,7 +29,7 @@ impl Executor for HostExecutor {
         async move { shared.begin(incarnation, false).await }.boxed()
     }
 
-    fn inheritance(&self) -> Inheritance {
+    fn inheritance(&self) -> InheritedJobs {
         self.shared.known().inheritance.clone()
     }
 
@@ -46,7 +46,7 @@ impl Executor for HostExecutor {
         space_at(work.to_owned()).map(|space| space.is_some_and(Space::is_low)).boxed()
     }
 
-    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>> {
+    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<StartOutcome, StartRefused>> {
         Arc::clone(&self.shared).start(spec).boxed()
     }
 
@@ -60,7 +60,7 @@ impl Executor for HostExecutor {
         }
     }
 
-    fn register(&self) -> BoxFuture<'static, Result<Vec<Registered>, GuardianGone>> {
+    fn register(&self) -> BoxFuture<'static, Result<Vec<RegisterEntry>, GuardianGone>> {
         let shared = Arc::clone(&self.shared);
         async move {
             let entries = shared.client.register().await?;

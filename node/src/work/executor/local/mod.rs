@@ -28,7 +28,7 @@ use capstan_model::ids::Incarnation;
 use tokio::{sync::broadcast, task::spawn_blocking};
 
 pub(crate) use self::directories::space_at;
-use self::register::Known;
+use self::register::KnownProcesses;
 use super::{ExecEvent, GuardianGone};
 use crate::work::images::Images;
 
@@ -38,7 +38,7 @@ const EVENTS_MAX: usize = 1_024;
 /// Runs processes through the guardian.
 #[derive(Debug)]
 pub struct HostExecutor {
-    shared: Arc<Shared>,
+    shared: Arc<ExecutorState>,
     /// A guardian of this node alone. `None` for a service, and after [`HostExecutor::shut_down`].
     guardian: Mutex<Option<Child>>,
     /// Whether the processes of jobs get the ids of their spans.
@@ -48,7 +48,7 @@ pub struct HostExecutor {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ExecutorState {
     data: PathBuf,
     /// The work directory, if work is isolated.
     work: OnceLock<PathBuf>,
@@ -62,7 +62,7 @@ struct Shared {
     /// Counts one-shot calls.
     calls: AtomicU64,
     events: broadcast::Sender<ExecEvent>,
-    known: Mutex<Known>,
+    known: Mutex<KnownProcesses>,
 }
 
 impl HostExecutor {
@@ -74,7 +74,7 @@ impl HostExecutor {
         let is_inherited = guardian.is_inherited();
         let Guardian { socket, process, data } = guardian;
         let (client, reports) = Client::connect(socket)?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ExecutorState {
             data,
             work: OnceLock::new(),
             images: OnceLock::new(),
@@ -187,7 +187,7 @@ impl Drop for HostExecutor {
     }
 }
 
-impl Shared {
+impl ExecutorState {
     /// The directory that holds the scratch directories.
     fn jobs_in(&self) -> &Path {
         self.work.get().unwrap_or(&self.data)
@@ -207,7 +207,7 @@ impl Shared {
         self.has_hung_up.load(Ordering::SeqCst)
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, KnownProcesses> {
         self.known.lock().expect("no holder panics")
     }
 }

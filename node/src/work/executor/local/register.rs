@@ -8,7 +8,7 @@ use std::{
 };
 
 use capstan_guardian::{
-    protocol::{Inheritance, Origin, Stage, StartAnswer},
+    protocol::{InheritedJobs, ProcessStage, StartContext, StartResponse},
     scratch,
 };
 use capstan_model::ids::{Incarnation, NodeId, RequestId};
@@ -17,33 +17,33 @@ use tokio::{
     task::spawn_blocking,
 };
 
-use super::Shared;
+use super::ExecutorState;
 use crate::work::executor::{
-    GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered, Standing, StartRefused,
-    StartSpec, Started,
+    GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, ProcessStatus, RegisterEntry, StartOutcome,
+    StartRefused, StartSpec,
 };
 
 /// The processes of this incarnation.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct KnownProcesses {
     pub(super) node: NodeId,
     /// Until then, the data directory and its processes may belong to another node.
     pub(super) has_begun: bool,
     /// Each with whether its scratch directory stays.
     pub(super) calls: BTreeMap<ProcessKey, (oneshot::Sender<Arc<Outcome>>, bool)>,
     /// Every process that has not ended, with the words for its outcome.
-    pub(super) started: BTreeMap<ProcessKey, Origin>,
+    pub(super) started: BTreeMap<ProcessKey, StartContext>,
     pub(super) ended: BTreeMap<ProcessKey, Arc<Outcome>>,
     /// The ended tries whose scratch directories are gone.
     pub(super) removed: BTreeSet<ProcessKey>,
     /// The directory around each workspace.
     pub(super) workspaces: BTreeMap<RequestId, Arc<OnceCell<PathBuf>>>,
-    pub(super) inheritance: Inheritance,
+    pub(super) inheritance: InheritedJobs,
     /// The tries that are being killed to save the disk, with their errors.
     pub(super) evicted: BTreeMap<ProcessKey, Arc<str>>,
 }
 
-impl Shared {
+impl ExecutorState {
     pub(super) async fn begin(&self, incarnation: Incarnation, keeps: bool) -> Result<(), GuardianGone> {
         self.known().node = incarnation.node;
         self.known().has_begun = true;
@@ -71,7 +71,7 @@ impl Shared {
         })
     }
 
-    pub(super) async fn start(self: Arc<Self>, spec: StartSpec) -> Result<Started, StartRefused> {
+    pub(super) async fn start(self: Arc<Self>, spec: StartSpec) -> Result<StartOutcome, StartRefused> {
         let (key, origin) = (spec.key, spec.origin());
         let answer = self.client.start(spec)?;
         // Before the response: the end may come first.
@@ -91,23 +91,25 @@ impl Shared {
     }
 }
 
-impl Known {
-    fn started_as(&mut self, key: ProcessKey, answer: StartAnswer) -> Result<Started, StartRefused> {
+impl KnownProcesses {
+    fn started_as(&mut self, key: ProcessKey, answer: StartResponse) -> Result<StartOutcome, StartRefused> {
         let refused = match answer {
-            StartAnswer::Started => return Ok(Started::Now),
-            StartAnswer::Registered(Stage::Running) => return Ok(Started::Before(Standing::Running)),
-            StartAnswer::Registered(Stage::Ended) => match self.ended.get(&key) {
+            StartResponse::Started => return Ok(StartOutcome::Now),
+            StartResponse::Registered(ProcessStage::Running) => {
+                return Ok(StartOutcome::Before(ProcessStatus::Running));
+            }
+            StartResponse::Registered(ProcessStage::Ended) => match self.ended.get(&key) {
                 Some(outcome) => {
                     self.started.remove(&key);
-                    return Ok(Started::Before(Standing::Ended(Arc::clone(outcome))));
+                    return Ok(StartOutcome::Before(ProcessStatus::Ended(Arc::clone(outcome))));
                 }
                 // It was acknowledged in the meantime.
                 None => StartRefused::Settled { key },
             },
-            StartAnswer::Settled => StartRefused::Settled { key },
-            StartAnswer::NotBegun => StartRefused::NotBegun,
-            StartAnswer::LeaseOver => StartRefused::LeaseOver,
-            StartAnswer::EarlierProcessesAlive => StartRefused::EarlierProcessesAlive,
+            StartResponse::Settled => StartRefused::Settled { key },
+            StartResponse::NotBegun => StartRefused::NotBegun,
+            StartResponse::LeaseOver => StartRefused::LeaseOver,
+            StartResponse::EarlierProcessesAlive => StartRefused::EarlierProcessesAlive,
         };
         self.started.remove(&key);
         Err(refused)
@@ -120,14 +122,14 @@ impl Known {
 
     /// Joins the list of the guardian with the outcomes. Omits calls, and ends that were acknowledged
     /// meanwhile.
-    pub(super) fn standing_of(&self, entries: Vec<(ProcessKey, Stage)>) -> Vec<Registered> {
+    pub(super) fn standing_of(&self, entries: Vec<(ProcessKey, ProcessStage)>) -> Vec<RegisterEntry> {
         let tries = entries.into_iter().filter(|(key, _)| matches!(key, ProcessKey::Try(_)));
         let standing = |(key, stage)| {
             let standing = match stage {
-                Stage::Running => Standing::Running,
-                Stage::Ended => Standing::Ended(Arc::clone(self.ended.get(&key)?)),
+                ProcessStage::Running => ProcessStatus::Running,
+                ProcessStage::Ended => ProcessStatus::Ended(Arc::clone(self.ended.get(&key)?)),
             };
-            Some(Registered { key, standing })
+            Some(RegisterEntry { key, standing })
         };
         tries.filter_map(standing).collect()
     }

@@ -3,25 +3,25 @@
 use std::{collections::BTreeSet, io, sync::Arc};
 
 use capstan_guardian::{
-    client::{Report, Reports},
+    client::{JobReport, Reports},
     kill_marked,
-    protocol::{EndReport, Inheritance},
+    protocol::{EndReport, InheritedJobs},
     scratch,
 };
 use capstan_model::requests::command::TryEnd;
 use capstan_raft_store::runtime::result_of;
 use tokio::task::spawn_blocking;
 
-use super::{Known, Shared};
+use super::{ExecutorState, KnownProcesses};
 use crate::work::executor::{ExecEvent, Outcome, ProcessKey, outcome::Context, result_file};
 
-impl Shared {
+impl ExecutorState {
     /// Handles every report of the guardian until it is gone.
     pub(super) async fn follow(self: Arc<Self>, mut reports: Reports) {
         loop {
             match reports.next().await {
-                Ok(Some(Report::Begun(inheritance))) => self.inherit(inheritance).await,
-                Ok(Some(Report::Ended { key, report })) => self.note_end(key, report).await,
+                Ok(Some(JobReport::Begun(inheritance))) => self.inherit(inheritance).await,
+                Ok(Some(JobReport::Ended { key, report })) => self.note_end(key, report).await,
                 Ok(None) => break,
                 Err(error) => {
                     tracing::error!("{error}");
@@ -34,13 +34,13 @@ impl Shared {
 
     /// Forgets the jobs of earlier incarnations that the guardian has killed, and removes their directories. Jobs of
     /// this incarnation start after that.
-    async fn inherit(self: &Arc<Self>, inheritance: Inheritance) {
+    async fn inherit(self: &Arc<Self>, inheritance: InheritedJobs) {
         let tries: BTreeSet<String> = inheritance.tries.keys().map(ProcessKey::to_string).collect();
         let is_continued = inheritance.is_continued;
         {
             let mut known = self.known();
             let (node, has_begun, started) = (known.node, known.has_begun, inheritance.tries.clone());
-            *known = Known { node, has_begun, started, inheritance, ..Known::default() };
+            *known = KnownProcesses { node, has_begun, started, inheritance, ..KnownProcesses::default() };
         }
         let shared = Arc::clone(self);
         // Removing a directory does not panic.

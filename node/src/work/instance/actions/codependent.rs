@@ -4,16 +4,16 @@
 use capstan_model::processes::lrp::action::List;
 use futures::stream::StreamExt;
 
-use super::{Ended, Failure, Scope, perform_all};
+use super::{ActionFailure, ActionResult, Scope, perform_all};
 use crate::work::instance::driver::Driver;
 
-pub(super) async fn perform(driver: &dyn Driver, list: &List, scope: Scope) -> Ended {
+pub(super) async fn perform(driver: &dyn Driver, list: &List, scope: Scope) -> ActionResult {
     let scope = scope.sourced(&list.log_source).child();
     let mut steps = perform_all(driver, list, &scope);
     let mut failures = Vec::new();
     while let Some(ended) = steps.next().await {
-        failures.push(ended.err().unwrap_or_else(|| Failure::plain("Codependent step exited")));
+        failures.push(ended.err().unwrap_or_else(|| ActionFailure::plain("Codependent step exited")));
         scope.cancel();
     }
-    Err(Failure::all(&failures))
+    Err(ActionFailure::all(&failures))
 }

@@ -2,10 +2,10 @@
 
 use capstan_model::processes::lrp::action::Download;
 
-use super::{Ended, Failure, Scope, byte_size::byte_size};
+use super::{ActionFailure, ActionResult, Scope, byte_size::byte_size};
 use crate::work::instance::driver::{Driver, Stream};
 
-pub(super) async fn perform(driver: &dyn Driver, download: &Download, scope: Scope) -> Ended {
+pub(super) async fn perform(driver: &dyn Driver, download: &Download, scope: Scope) -> ActionResult {
     let scope = scope.sourced(&download.log_source);
     let say = |name, text: String| {
         if !download.artifact.is_empty() {
@@ -14,16 +14,16 @@ pub(super) async fn perform(driver: &dyn Driver, download: &Download, scope: Sco
     };
     let artifact = &download.artifact;
     if scope.is_cancelled() {
-        return Err(Failure::cancelled());
+        return Err(ActionFailure::cancelled());
     }
     say("start", format!("Downloading {artifact}...\n"));
     let (fetching, unpacking) = (scope.inside(0), scope.inside(1));
     let fetched = tokio::select! {
         biased;
         fetched = driver.fetch(download, &fetching) => {
-            fetched.map_err(|_| Failure::quotable("Downloading failed"))
+            fetched.map_err(|_| ActionFailure::quotable("Downloading failed"))
         }
-        () = scope.cancelled() => Err(Failure::cancelled()),
+        () = scope.cancelled() => Err(ActionFailure::cancelled()),
     };
     let fetched = fetched.inspect_err(|_| say("end", format!("Failed to download {artifact}\n")))?;
     say("end", format!("Downloaded {artifact} ({})\n", byte_size(fetched.bytes)));
@@ -33,9 +33,9 @@ pub(super) async fn perform(driver: &dyn Driver, download: &Download, scope: Sco
             unpacked.map_err(|reason| {
                 // Unlike the reason of a failed fetch, this one cannot contain the URL.
                 scope.say(driver, Stream::Stderr, &format!("Failed to unpack the download: {reason}\n"), "unpack");
-                Failure::quotable("Copying into the container failed")
+                ActionFailure::quotable("Copying into the container failed")
             })
         }
-        () = scope.cancelled() => Err(Failure::cancelled()),
+        () = scope.cancelled() => Err(ActionFailure::cancelled()),
     }
 }

@@ -2,11 +2,11 @@
 
 use capstan_model::processes::lrp::action::EmitProgress;
 
-use super::{Ended, Scope, VALIDATED, perform as perform_action};
+use super::{ActionResult, Scope, VALIDATED, perform as perform_action};
 use crate::work::instance::driver::{Driver, Stream};
 
 /// The source of its messages is not passed to the action, as in Diego.
-pub(super) async fn perform(driver: &dyn Driver, progress: &EmitProgress, scope: Scope) -> Ended {
+pub(super) async fn perform(driver: &dyn Driver, progress: &EmitProgress, scope: Scope) -> ActionResult {
     let own = scope.sourced(&progress.log_source);
     let say = |name, stream, text: &str| {
         if !text.is_empty() {

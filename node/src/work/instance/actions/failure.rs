@@ -4,12 +4,12 @@ use std::fmt;
 
 /// The reason, for the owner of the step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct ActionFailure {
     text: String,
     quotable: bool,
 }
 
-impl Failure {
+impl ActionFailure {
     /// The steps around this one may write the text to the output.
     pub fn quotable(text: impl Into<String>) -> Self {
         Self { text: text.into(), quotable: true }
@@ -40,7 +40,7 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for ActionFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }

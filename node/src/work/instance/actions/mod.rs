@@ -23,32 +23,32 @@ pub mod upload;
 
 use std::sync::Arc;
 
-use capstan_model::processes::lrp::action::{Action, Kind, List};
+use capstan_model::processes::lrp::action::{Action, ActionKind, List};
 use futures::{
     future::{BoxFuture, FutureExt},
     stream::FuturesUnordered,
 };
 
-pub use self::{failure::Failure, scope::Scope};
+pub use self::{failure::ActionFailure, scope::Scope};
 use super::driver::Driver;
 
 /// The end of a step.
-pub type Ended = Result<(), Failure>;
+pub type ActionResult = Result<(), ActionFailure>;
 
 pub(crate) const VALIDATED: &str = "actions are validated before they are stored";
 
 /// Runs an action to its end.
-pub fn perform<'a>(driver: &'a dyn Driver, action: &'a Action, scope: Scope) -> BoxFuture<'a, Ended> {
+pub fn perform<'a>(driver: &'a dyn Driver, action: &'a Action, scope: Scope) -> BoxFuture<'a, ActionResult> {
     match action.kind().expect(VALIDATED) {
-        Kind::Download(download) => download::perform(driver, download, scope).boxed(),
-        Kind::Upload(upload) => upload::perform(driver, upload, scope).boxed(),
-        Kind::Run(run) => run::perform(driver, run, scope).boxed(),
-        Kind::Timeout(timeout) => timeout::perform(driver, timeout, scope).boxed(),
-        Kind::EmitProgress(progress) => emit_progress::perform(driver, progress, scope).boxed(),
-        Kind::Try(attempt) => r#try::perform(driver, attempt, scope).boxed(),
-        Kind::Parallel(list) => parallel::perform(driver, list, scope).boxed(),
-        Kind::Serial(list) => serial::perform(driver, list, scope).boxed(),
-        Kind::Codependent(list) => codependent::perform(driver, list, scope).boxed(),
+        ActionKind::Download(download) => download::perform(driver, download, scope).boxed(),
+        ActionKind::Upload(upload) => upload::perform(driver, upload, scope).boxed(),
+        ActionKind::Run(run) => run::perform(driver, run, scope).boxed(),
+        ActionKind::Timeout(timeout) => timeout::perform(driver, timeout, scope).boxed(),
+        ActionKind::EmitProgress(progress) => emit_progress::perform(driver, progress, scope).boxed(),
+        ActionKind::Try(attempt) => r#try::perform(driver, attempt, scope).boxed(),
+        ActionKind::Parallel(list) => parallel::perform(driver, list, scope).boxed(),
+        ActionKind::Serial(list) => serial::perform(driver, list, scope).boxed(),
+        ActionKind::Codependent(list) => codependent::perform(driver, list, scope).boxed(),
     }
 }
 
@@ -56,13 +56,13 @@ pub fn perform<'a>(driver: &'a dyn Driver, action: &'a Action, scope: Scope) -> 
 pub(crate) fn user_of(action: &Action) -> Arc<str> {
     let inner = |action: &Option<Box<Action>>| user_of(action.as_ref().expect(VALIDATED));
     match action.kind().expect(VALIDATED) {
-        Kind::Download(download) => download.user.clone(),
-        Kind::Upload(upload) => upload.user.clone(),
-        Kind::Run(run) => run.user.clone(),
-        Kind::Timeout(timeout) => inner(&timeout.action),
-        Kind::EmitProgress(progress) => inner(&progress.action),
-        Kind::Try(attempt) => inner(&attempt.action),
-        Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list) => {
+        ActionKind::Download(download) => download.user.clone(),
+        ActionKind::Upload(upload) => upload.user.clone(),
+        ActionKind::Run(run) => run.user.clone(),
+        ActionKind::Timeout(timeout) => inner(&timeout.action),
+        ActionKind::EmitProgress(progress) => inner(&progress.action),
+        ActionKind::Try(attempt) => inner(&attempt.action),
+        ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list) => {
             user_of(list.actions.first().and_then(Option::as_ref).expect(VALIDATED))
         }
     }
@@ -73,7 +73,7 @@ fn perform_all<'a>(
     driver: &'a dyn Driver,
     list: &'a List,
     scope: &Scope,
-) -> FuturesUnordered<BoxFuture<'a, Ended>> {
+) -> FuturesUnordered<BoxFuture<'a, ActionResult>> {
     let actions = list.actions.iter().map(|action| action.as_ref().expect(VALIDATED)).zip(0..);
     actions.map(|(action, number)| perform(driver, action, scope.inside(number))).collect()
 }

@@ -3,15 +3,15 @@
 use capstan_model::processes::lrp::action::List;
 use futures::stream::StreamExt;
 
-use super::{Ended, Failure, Scope, perform_all};
+use super::{ActionFailure, ActionResult, Scope, perform_all};
 use crate::work::instance::driver::Driver;
 
-pub(super) async fn perform(driver: &dyn Driver, list: &List, scope: Scope) -> Ended {
+pub(super) async fn perform(driver: &dyn Driver, list: &List, scope: Scope) -> ActionResult {
     let scope = scope.sourced(&list.log_source);
     let mut steps = perform_all(driver, list, &scope);
     let mut failures = Vec::new();
     while let Some(ended) = steps.next().await {
         failures.extend(ended.err());
     }
-    if failures.is_empty() { Ok(()) } else { Err(Failure::all(&failures)) }
+    if failures.is_empty() { Ok(()) } else { Err(ActionFailure::all(&failures)) }
 }

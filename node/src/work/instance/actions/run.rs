@@ -8,20 +8,20 @@ use capstan_types::words::EXIT_LINE;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
-use super::{Ended, Failure, Scope};
-use crate::work::instance::driver::{Driver, Process, ProcessEnd, ProcessNo, Running, Signal, Stream};
+use super::{ActionFailure, ActionResult, Scope};
+use crate::work::instance::driver::{Driver, Process, ProcessEnd, ProcessNo, RunningProcess, Signal, Stream};
 
 /// The time from SIGTERM to SIGKILL, unless the LRP has another one.
 pub const GRACE: Duration = Duration::from_secs(10);
 /// The time to wait for the end after SIGKILL. Only a broken disk or kernel delays it.
 pub const DEATH_WAIT: Duration = Duration::from_secs(60);
 
-pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> Ended {
+pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> ActionResult {
     let scope = scope.sourced(&run.log_source);
     if scope.is_cancelled() {
-        return Err(Failure::cancelled());
+        return Err(ActionFailure::cancelled());
     }
-    let Running { process, executed, mut end } = driver.start(process(run, &scope)).await?;
+    let RunningProcess { process, executed, mut end } = driver.start(process(run, &scope)).await?;
     let (end, cancelled) = tokio::select! {
         biased;
         never = announce(executed, &scope) => match never {},
@@ -29,13 +29,13 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> End
         never = scope.runs() => match never {},
         () = scope.cancelled() => match stop(driver, process, scope.grace(), &mut end).await {
             Some(end) => (end, true),
-            None => return Err(Failure::plain("process did not exit")),
+            None => return Err(ActionFailure::plain("process did not exit")),
         },
     };
     match end {
         ProcessEnd::Failed(reason) => {
             scope.say(driver, Stream::Stderr, &format!("{reason}\n"), "failed");
-            Err(Failure::plain(reason))
+            Err(ActionFailure::plain(reason))
         }
         ProcessEnd::Exited { status, out_of_memory, held } => {
             scope.hold(&held);
@@ -46,9 +46,9 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> End
             let line = format!("{EXIT_LINE}{status}{suffix}{}\n", stopped.unwrap_or_default());
             scope.report(driver, OutputEvent::Exited { status }, &line);
             match status {
-                _ if cancelled => Err(Failure::cancelled()),
+                _ if cancelled => Err(ActionFailure::cancelled()),
                 0 => Ok(()),
-                status => Err(Failure::quotable(format!("Exited with status {status}{suffix}"))),
+                status => Err(ActionFailure::quotable(format!("Exited with status {status}{suffix}"))),
             }
         }
     }

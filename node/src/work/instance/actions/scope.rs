@@ -25,7 +25,7 @@ pub struct Scope {
     source: Arc<str>,
     /// `None` if no other incarnation of the node continues the step.
     step: Option<StepId>,
-    held: Option<Held>,
+    held: Option<HeldOutput>,
     cancel: CancellationToken,
     /// The time from SIGTERM to SIGKILL.
     grace: Duration,
@@ -42,7 +42,7 @@ type Replay = Arc<SetOnce<()>>;
 
 /// Output that is held back. It may never be shown.
 #[derive(Debug, Clone, Default)]
-pub struct Held(Arc<Mutex<Vec<u8>>>);
+pub struct HeldOutput(Arc<Mutex<Vec<u8>>>);
 
 impl Scope {
     /// For steps that write to the output of the instance, under the name of `source`.
@@ -96,7 +96,7 @@ impl Scope {
     /// The same for a health check: its output goes to `held`, and no other incarnation of the node continues
     /// it.
     #[must_use]
-    pub fn holding(self, held: Held) -> Self {
+    pub fn holding(self, held: HeldOutput) -> Self {
         Self { held: Some(held), step: None, replays: vec![], version: None, ..self }
     }
 
@@ -243,7 +243,7 @@ impl Scope {
     }
 }
 
-impl Held {
+impl HeldOutput {
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.0.lock().expect("no holder panics")).into_owned()
     }

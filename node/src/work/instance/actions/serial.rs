@@ -2,15 +2,15 @@
 
 use capstan_model::processes::lrp::action::List;
 
-use super::{Ended, Failure, Scope, VALIDATED, perform as perform_action};
+use super::{ActionFailure, ActionResult, Scope, VALIDATED, perform as perform_action};
 use crate::work::instance::driver::Driver;
 
 /// The source of its output is not passed to the steps inside, as in Diego.
-pub(super) async fn perform(driver: &dyn Driver, list: &List, scope: Scope) -> Ended {
+pub(super) async fn perform(driver: &dyn Driver, list: &List, scope: Scope) -> ActionResult {
     for (action, number) in list.actions.iter().zip(0..) {
         // A cancelled `try` succeeds, but the next step must not start.
         if scope.is_cancelled() {
-            return Err(Failure::cancelled());
+            return Err(ActionFailure::cancelled());
         }
         perform_action(driver, action.as_ref().expect(VALIDATED), scope.inside(number)).await?;
     }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use capstan_model::processes::lrp::action::{
-    Action, Download, EmitProgress, Kind, List, Run, Timeout, Try, Upload,
+    Action, ActionKind, Download, EmitProgress, List, Run, Timeout, Try, Upload,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Ended, Scope, perform};
+use super::{ActionResult, Scope, perform};
 use crate::work::instance::{
     driver::{ProcessEnd, Signal, UploadError},
     fake::{Fake, Program, action, boxed, list, runs},
@@ -34,7 +34,7 @@ async fn cancelled_after(fake: &Fake, action: &Action, wait: Duration) -> (Resul
     (text(ended), begun.elapsed())
 }
 
-fn text(ended: Ended) -> Result<(), String> {
+fn text(ended: ActionResult) -> Result<(), String> {
     ended.map_err(|failure| failure.to_string())
 }
 
@@ -43,19 +43,19 @@ fn failed(text: &str) -> Result<(), String> {
 }
 
 fn timeout(nanos: i64, inner: Action) -> Action {
-    action(Kind::Timeout(Timeout { action: boxed(inner), timeout_ns: nanos, log_source: "".into() }))
+    action(ActionKind::Timeout(Timeout { action: boxed(inner), timeout_ns: nanos, log_source: "".into() }))
 }
 
 fn parallel(actions: impl IntoIterator<Item = Action>) -> Action {
-    action(Kind::Parallel(list(actions)))
+    action(ActionKind::Parallel(list(actions)))
 }
 
 fn serial(actions: impl IntoIterator<Item = Action>) -> Action {
-    action(Kind::Serial(list(actions)))
+    action(ActionKind::Serial(list(actions)))
 }
 
 fn codependent(actions: impl IntoIterator<Item = Action>) -> Action {
-    action(Kind::Codependent(list(actions)))
+    action(ActionKind::Codependent(list(actions)))
 }
 
 /// Programs that exit with 0 and 17 after one and two seconds, one that serves, and one deaf to SIGTERM.
@@ -120,7 +120,7 @@ async fn nothing_is_started_once_cancelled() {
     let fake = programs();
     let cancel = CancellationToken::new();
     cancel.cancel();
-    let attempt = |path| action(Kind::Try(Try { action: boxed(runs(path)), log_source: "".into() }));
+    let attempt = |path| action(ActionKind::Try(Try { action: boxed(runs(path)), log_source: "".into() }));
     let steps = serial([attempt("good"), attempt("good")]);
     let ended = perform(&fake, &steps, Scope::new("APP".into(), cancel)).await;
     assert_eq!(text(ended), failed("cancelled"));
@@ -153,7 +153,7 @@ async fn a_timeout_has_its_own_text_and_quotes_the_failure_if_allowed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_try_never_fails() {
-    let attempt = action(Kind::Try(Try { action: boxed(runs("bad")), log_source: "".into() }));
+    let attempt = action(ActionKind::Try(Try { action: boxed(runs("bad")), log_source: "".into() }));
     assert_eq!(run(&programs(), &attempt).await, Ok(()));
 }
 
@@ -196,7 +196,7 @@ async fn codependent_ends_all_when_one_ends() {
 #[tokio::test(start_paused = true)]
 async fn progress_is_written_before_and_after() {
     let progress = |inner: Action, prefix: &str| {
-        action(Kind::EmitProgress(EmitProgress {
+        action(ActionKind::EmitProgress(EmitProgress {
             action: boxed(inner),
             start_message: "begins".into(),
             success_message: "done".into(),
@@ -233,31 +233,35 @@ async fn progress_is_written_before_and_after() {
 
 #[tokio::test(start_paused = true)]
 async fn some_kinds_pass_their_source_to_the_steps_inside() {
-    let sourced =
-        |kind: fn(List) -> Kind| action(kind(List { log_source: "OUTER".into(), ..list([runs("good")]) }));
+    let sourced = |kind: fn(List) -> ActionKind| {
+        action(kind(List { log_source: "OUTER".into(), ..list([runs("good")]) }))
+    };
     let inner = boxed(runs("good"));
     let cases = [
         (
-            action(Kind::Timeout(Timeout {
+            action(ActionKind::Timeout(Timeout {
                 action: inner.clone(),
                 timeout_ns: i64::MAX,
                 log_source: "OUTER".into(),
             })),
             "OUTER",
         ),
-        (action(Kind::Try(Try { action: inner.clone(), log_source: "OUTER".into() })), "OUTER"),
-        (sourced(Kind::Parallel), "OUTER"),
-        (sourced(Kind::Codependent), "OUTER"),
-        (sourced(Kind::Serial), "APP"),
+        (action(ActionKind::Try(Try { action: inner.clone(), log_source: "OUTER".into() })), "OUTER"),
+        (sourced(ActionKind::Parallel), "OUTER"),
+        (sourced(ActionKind::Codependent), "OUTER"),
+        (sourced(ActionKind::Serial), "APP"),
         (
-            action(Kind::EmitProgress(EmitProgress {
+            action(ActionKind::EmitProgress(EmitProgress {
                 action: inner,
                 log_source: "OUTER".into(),
                 ..EmitProgress::default()
             })),
             "APP",
         ),
-        (action(Kind::Run(Run { path: "good".into(), log_source: "OWN".into(), ..Run::default() })), "OWN"),
+        (
+            action(ActionKind::Run(Run { path: "good".into(), log_source: "OWN".into(), ..Run::default() })),
+            "OWN",
+        ),
     ];
     for (action, source) in cases {
         let fake = programs();
@@ -271,7 +275,7 @@ async fn some_kinds_pass_their_source_to_the_steps_inside() {
 async fn a_download_is_fetched_then_unpacked() {
     let download = |artifact: &str| {
         let download = Download { artifact: artifact.into(), from: "http://a".into(), ..Download::default() };
-        action(Kind::Download(download))
+        action(ActionKind::Download(download))
     };
     let fetched = |fetched: Result<u64, &str>, unpack: Option<&str>| {
         let mut fake = Fake::default();
@@ -305,7 +309,7 @@ async fn an_upload_fails_with_a_text_for_each_step() {
         (UploadError::Copy, "Failed to copy stream contents into temp file"),
         (UploadError::Call("https://key@host: 500".into()), "https://key@host: 500"),
     ];
-    let upload = action(Kind::Upload(Upload { artifact: "droplet".into(), ..Upload::default() }));
+    let upload = action(ActionKind::Upload(Upload { artifact: "droplet".into(), ..Upload::default() }));
     for (error, text) in cases {
         let mut fake = Fake::default();
         fake.upload = Some(Err(error));
@@ -314,7 +318,7 @@ async fn an_upload_fails_with_a_text_for_each_step() {
             failure_message_prefix: "upload".into(),
             ..EmitProgress::default()
         };
-        assert_eq!(run(&fake, &action(Kind::EmitProgress(wrapped))).await, failed(text));
+        assert_eq!(run(&fake, &action(ActionKind::EmitProgress(wrapped))).await, failed(text));
         assert!(!fake.output().concat().contains("key"), "a secret in the output: {:?}", fake.output());
     }
     let mut fake = Fake::default();

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use capstan_model::processes::lrp::action::Timeout;
 
-use super::{Ended, Failure, Scope, VALIDATED, perform as perform_action};
+use super::{ActionFailure, ActionResult, Scope, VALIDATED, perform as perform_action};
 use crate::work::instance::{driver::Driver, go_duration};
 
-pub(super) async fn perform(driver: &dyn Driver, timeout: &Timeout, scope: Scope) -> Ended {
+pub(super) async fn perform(driver: &dyn Driver, timeout: &Timeout, scope: Scope) -> ActionResult {
     let scope = scope.sourced(&timeout.log_source).child();
     let action = timeout.action.as_deref().expect(VALIDATED);
     let mut inner = perform_action(driver, action, scope.inside(0));
@@ -23,7 +23,7 @@ pub(super) async fn perform(driver: &dyn Driver, timeout: &Timeout, scope: Scope
             {
                 text = format!("{text}; {quote}");
             }
-            Err(Failure::quotable(text))
+            Err(ActionFailure::quotable(text))
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use capstan_model::processes::lrp::action::Try;
 
-use super::{Ended, Scope, VALIDATED, perform as perform_action};
+use super::{ActionResult, Scope, VALIDATED, perform as perform_action};
 use crate::work::instance::driver::Driver;
 
-pub(super) async fn perform(driver: &dyn Driver, attempt: &Try, scope: Scope) -> Ended {
+pub(super) async fn perform(driver: &dyn Driver, attempt: &Try, scope: Scope) -> ActionResult {
     let action = attempt.action.as_deref().expect(VALIDATED);
     let scope = scope.sourced(&attempt.log_source);
     // The action itself writes its failure to the output, if at all.

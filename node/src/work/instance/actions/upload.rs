@@ -2,10 +2,10 @@
 
 use capstan_model::processes::lrp::action::Upload;
 
-use super::{Ended, Failure, Scope, byte_size::byte_size};
+use super::{ActionFailure, ActionResult, Scope, byte_size::byte_size};
 use crate::work::instance::driver::{Driver, Stream, UploadError};
 
-pub(super) async fn perform(driver: &dyn Driver, upload: &Upload, scope: Scope) -> Ended {
+pub(super) async fn perform(driver: &dyn Driver, upload: &Upload, scope: Scope) -> ActionResult {
     let scope = scope.sourced(&upload.log_source);
     let say = |name, text: String| {
         if !upload.artifact.is_empty() {
@@ -14,13 +14,13 @@ pub(super) async fn perform(driver: &dyn Driver, upload: &Upload, scope: Scope) 
     };
     let artifact = &upload.artifact;
     if scope.is_cancelled() {
-        return Err(Failure::cancelled());
+        return Err(ActionFailure::cancelled());
     }
     say("start", format!("Uploading {artifact}...\n"));
     let sent = tokio::select! {
         biased;
         sent = driver.upload(upload, &scope) => sent,
-        () = scope.cancelled() => return Err(Failure::cancelled()),
+        () = scope.cancelled() => return Err(ActionFailure::cancelled()),
     };
     let bytes = sent.map_err(|error| {
         if matches!(error, UploadError::Call(_)) {
@@ -33,13 +33,13 @@ pub(super) async fn perform(driver: &dyn Driver, upload: &Upload, scope: Scope) 
 }
 
 /// The text of a failed call may contain a URL with secrets, so it must not go to the output.
-fn failure(error: UploadError) -> Failure {
+fn failure(error: UploadError) -> ActionFailure {
     match error {
-        UploadError::TempDir => Failure::quotable("Failed to create temp dir"),
-        UploadError::Establish => Failure::quotable("Failed to establish stream from container"),
-        UploadError::NoFile => Failure::quotable("Failed to find first item in tar stream"),
-        UploadError::TempFile => Failure::quotable("Failed to create temp file"),
-        UploadError::Copy => Failure::quotable("Failed to copy stream contents into temp file"),
-        UploadError::Call(text) => Failure::plain(text),
+        UploadError::TempDir => ActionFailure::quotable("Failed to create temp dir"),
+        UploadError::Establish => ActionFailure::quotable("Failed to establish stream from container"),
+        UploadError::NoFile => ActionFailure::quotable("Failed to find first item in tar stream"),
+        UploadError::TempFile => ActionFailure::quotable("Failed to create temp file"),
+        UploadError::Copy => ActionFailure::quotable("Failed to copy stream contents into temp file"),
+        UploadError::Call(text) => ActionFailure::plain(text),
     }
 }

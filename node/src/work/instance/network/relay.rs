@@ -31,7 +31,7 @@ use crate::work::{helper, instance::ports::PortMapping};
 
 /// The task of a relay.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct RelayOrder {
     /// The path of the instance's network.
     pub(crate) network: PathBuf,
     /// The address to listen on, in the network of the machine.
@@ -50,9 +50,9 @@ pub fn main() -> ExitCode {
 }
 
 /// The attempt, and its error.
-type Failed = (String, io::Error);
+type RelayFailure = (String, io::Error);
 
-fn relay(order: &Order) -> Result<Infallible, Failed> {
+fn relay(order: &RelayOrder) -> Result<Infallible, RelayFailure> {
     let failed = |attempt: &'static str| move |error| (attempt.to_owned(), error);
     // Without this, lists of processes show "exe", because it was executed through /proc/self/exe.
     let _ = prctl::set_name(c"capstan-relay");
@@ -69,7 +69,7 @@ fn relay(order: &Order) -> Result<Infallible, Failed> {
 }
 
 /// Listens on all host ports. Each comes with its port inside.
-fn listen(order: &Order) -> Result<Vec<(TcpListener, u16)>, Failed> {
+fn listen(order: &RelayOrder) -> Result<Vec<(TcpListener, u16)>, RelayFailure> {
     let one = |port: &PortMapping| {
         let address = SocketAddr::new(order.listen, port.host);
         let listening = TcpListener::bind(address).map(|listener| (listener, port.container));

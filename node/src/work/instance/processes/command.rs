@@ -20,7 +20,9 @@ use serde::Serialize;
 use super::{HostDriver, ended, kept::FIRST_INSIDE, lost, transfer::Transfer};
 use crate::work::{
     helper::{self, Subcommand},
-    instance::driver::{DriverError, ExecProcess, FileReader, Keep, Process, ProcessEnd, ProcessNo, Running},
+    instance::driver::{
+        DriverError, ExecProcess, FileReader, Keep, Process, ProcessEnd, ProcessNo, RunningProcess,
+    },
     launch::{InstanceLaunch, LaunchRequest},
 };
 
@@ -68,7 +70,7 @@ impl HostDriver {
         InstanceSpec { launch: Some(helper::encode(request)), ..spec }
     }
 
-    pub(super) async fn start(&self, process: Process) -> Result<Running, DriverError> {
+    pub(super) async fn start(&self, process: Process) -> Result<RunningProcess, DriverError> {
         if process.path.is_empty() {
             return self.launch(process.keep, process.step).await;
         }
@@ -81,7 +83,7 @@ impl HostDriver {
         self.start_command(command, process).await
     }
 
-    pub(super) async fn start_reader(&self, reader: FileReader) -> Result<Running, DriverError> {
+    pub(super) async fn start_reader(&self, reader: FileReader) -> Result<RunningProcess, DriverError> {
         if self.contents.container.is_none() {
             return self.start(reader.process()).await;
         }
@@ -96,7 +98,7 @@ impl HostDriver {
     }
 
     /// Starts a command of `capstan exec`, as a health command would start.
-    pub(crate) async fn exec(&self, exec: ExecProcess) -> Result<Running, DriverError> {
+    pub(crate) async fn exec(&self, exec: ExecProcess) -> Result<RunningProcess, DriverError> {
         let ExecProcess { command, user, env, terminal, invitation } = exec;
         self.is_prepared.get().ok_or(DriverError::NotStarted)?;
         let (path, args) = command.split_first().ok_or(DriverError::EmptyCommand)?;
@@ -141,7 +143,7 @@ impl HostDriver {
         &self,
         mut command: Command,
         process: Process,
-    ) -> Result<Running, DriverError> {
+    ) -> Result<RunningProcess, DriverError> {
         if let Some(secrets) = self.secrets().for_launcher() {
             let launch = InstanceLaunch {
                 program: mem::take(&mut command.program),
@@ -183,6 +185,6 @@ impl HostDriver {
         let eviction = Arc::clone(&self.eviction);
         let end = end.map(move |end| eviction.get().cloned().map_or(end, ProcessEnd::Failed));
         let executed = executed.map(|executed| executed.is_ok()).boxed();
-        Ok(Running { process: ProcessNo(id.number), executed, end: end.boxed() })
+        Ok(RunningProcess { process: ProcessNo(id.number), executed, end: end.boxed() })
     }
 }

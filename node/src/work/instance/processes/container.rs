@@ -12,7 +12,7 @@ use std::{
 
 use capstan_container::{
     PROGRAM,
-    request::{Bind, BindSource, Door, Enter, ImageHealth, Launch, Membership, Port},
+    request::{Bind, BindSource, Enter, ImageHealth, Launch, Membership, Port, TunnelPort},
 };
 use capstan_guardian::protocol::End;
 use capstan_model::processes::lrp::version::Health;
@@ -24,7 +24,7 @@ use crate::work::{
     images::Images,
     instance::{
         actions::Scope,
-        driver::{DriverError, Keep, Process, ProcessEnd, Running, StepId},
+        driver::{DriverError, Keep, Process, ProcessEnd, RunningProcess, StepId},
         network::listen_address,
         ports::PortMapping,
     },
@@ -53,7 +53,7 @@ impl HostDriver {
         if !contents.is_idle {
             return Ok(pulled.health.map(health_of));
         }
-        let Running { executed, end, .. } =
+        let RunningProcess { executed, end, .. } =
             self.launch(scope.keep(), Some(StepId::ROOT.named("container"))).await?;
         let end = end.map(why_ended).boxed().shared();
         let is_started = tokio::select! {
@@ -69,7 +69,11 @@ impl HostDriver {
     }
 
     /// Starts the launcher, or continues it. It counts as executed when the container has started.
-    pub(super) async fn launch(&self, keep: Keep, step: Option<StepId>) -> Result<Running, DriverError> {
+    pub(super) async fn launch(
+        &self,
+        keep: Keep,
+        step: Option<StepId>,
+    ) -> Result<RunningProcess, DriverError> {
         let launch = self.launch.get().ok_or(DriverError::NoImage)?;
         let user = self.images()?.user.name.clone();
         let process = Process { keep, step, ..Process::held(PROGRAM.into(), vec![], "".into()) };
@@ -87,7 +91,7 @@ impl HostDriver {
                 _ = ended => false,
             }
         };
-        Ok(Running { process: launcher.process, executed: executed.boxed(), end: end.boxed() })
+        Ok(RunningProcess { process: launcher.process, executed: executed.boxed(), end: end.boxed() })
     }
 
     /// The way into the container for a user; an empty one is the container's own.
@@ -120,7 +124,7 @@ impl HostDriver {
     ) -> Option<Membership> {
         let (first, further) = (contents.network.as_ref()?, &contents.extras.networks);
         let listen = listen_address(self.environment.address);
-        let door = contents.door.as_ref().map(|door| Door {
+        let door = contents.door.as_ref().map(|door| TunnelPort {
             address: listen,
             port: door.host_port(),
             ticket: door.ticket,

@@ -11,7 +11,7 @@ use std::{
 use capstan_container::request::{Bind, FileContent, Invocation, Port};
 use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
 use capstan_model::processes::lrp::{
-    sandbox::{Mount, Network, Source},
+    sandbox::{Mount, MountOrigin, Network},
     version::Health,
 };
 use capstan_types::{Container, Extras, Image};
@@ -67,14 +67,14 @@ pub struct ContainerContents {
     /// Whether process 1 only waits, because the action is not the image's command.
     pub is_idle: bool,
     pub network: Option<Network>,
-    pub door: Option<DoorLease>,
+    pub door: Option<TunnelPortLease>,
     /// The fixed ports.
     pub publish: Vec<Port>,
 }
 
 /// The host port at which the members of a network reach a container, and the ticket for it.
 #[derive(Debug)]
-pub struct DoorLease {
+pub struct TunnelPortLease {
     /// Has one port.
     pub port: PortLease,
     pub ticket: [u8; 16],
@@ -90,7 +90,7 @@ impl Contents {
     }
 }
 
-impl DoorLease {
+impl TunnelPortLease {
     pub fn host_port(&self) -> u16 {
         self.port.ports()[0].host
     }
@@ -131,10 +131,10 @@ impl HostDriver {
     /// instance that this node does not know.
     async fn lock_volumes(&self, scope: &Scope) -> Result<(), DriverError> {
         let file = |mount: &Mount| match &mount.source {
-            Source::Volume(name) if self.environment.identity.is_some() => {
+            MountOrigin::Volume(name) if self.environment.identity.is_some() => {
                 Some(self.cell.volumes.lock_file(name.as_str(), &self.contents.name).display().to_string())
             }
-            Source::Volume(_) | Source::Host(_) => None,
+            MountOrigin::Volume(_) | MountOrigin::Host(_) => None,
         };
         let files: BTreeSet<String> = self.contents.mounts.iter().filter_map(file).collect();
         if files.is_empty() || self.contents.overlaps {
@@ -154,7 +154,7 @@ impl HostDriver {
         let host_user = self.contents.container.is_none().then(|| Arc::clone(&self.contents.user));
         let paths = self.contents.container.as_ref().map(|it| it.extras.paths.clone()).unwrap_or_default();
         let bind = move |mount: Mount| {
-            if let (Source::Volume(name), Some(user)) = (&mount.source, &host_user) {
+            if let (MountOrigin::Volume(name), Some(user)) = (&mount.source, &host_user) {
                 let handed = volumes.hand_over(name.as_str(), user);
                 handed.map_err(|error| DriverError::Volume(name.clone(), Box::new(error.into())))?;
             }

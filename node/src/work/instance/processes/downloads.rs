@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_guardian::protocol::instance::InstanceId;
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 
 /// The size of the cache.
 pub(super) const BYTES_MAX: u64 = 10 * 1024 * 1024 * 1024;
@@ -45,7 +45,7 @@ pub(super) fn create_once(file: &Path, content: &[u8], mode: u32) -> io::Result<
     if file.exists() {
         return Ok(());
     }
-    Draft::create(file.with_extension("part"), mode, content)?.ignore_umask()?.rename(file)
+    DraftFile::create(file.with_extension("part"), mode, content)?.ignore_umask()?.rename(file)
 }
 
 /// Removes the archives and other files of one instance.

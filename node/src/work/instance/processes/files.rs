@@ -21,12 +21,16 @@ use crate::work::{
     helper::Subcommand,
     instance::{
         actions::Scope,
-        driver::{DriverError, Fetched, Process, ProcessEnd, Stream, UploadError},
+        driver::{DriverError, FetchedArchive, Process, ProcessEnd, Stream, UploadError},
     },
 };
 
 impl HostDriver {
-    pub(super) async fn fetch(&self, download: &Download, scope: &Scope) -> Result<Fetched, DriverError> {
+    pub(super) async fn fetch(
+        &self,
+        download: &Download,
+        scope: &Scope,
+    ) -> Result<FetchedArchive, DriverError> {
         let _permit = permit(&self.cell.fetches, scope).await;
         let folder = &self.cell.folders.downloads;
         // With the checksum in its name, an archive is reused only if it has passed this check.
@@ -70,12 +74,12 @@ impl HostDriver {
         let (folder, spared) = (folder.clone(), archive.clone());
         let trimmed = spawn_blocking(move || downloads::trim(&folder, downloads::BYTES_MAX, &spared));
         trimmed.await.map_err(io::Error::other).flatten()?;
-        Ok(Fetched { archive, bytes })
+        Ok(FetchedArchive { archive, bytes })
     }
 
     pub(super) async fn unpack(
         &self,
-        fetched: Fetched,
+        fetched: FetchedArchive,
         download: &Download,
         scope: &Scope,
     ) -> Result<(), DriverError> {

@@ -10,7 +10,7 @@ use std::{
 
 use capstan_guardian::{output, protocol::instance::InstanceId};
 
-use super::{downloads, kept::Kept, output_name};
+use super::{downloads, kept::ResumableInstance, output_name};
 use crate::os::files::make_unlisted;
 
 /// The directory of a container, in the directory of its instance.
@@ -18,7 +18,7 @@ pub(super) const CONTAINER: &str = "container";
 
 /// The directories of a cell. All paths are absolute.
 #[derive(Debug, Clone)]
-pub struct Folders {
+pub struct CellDirectories {
     /// Has a directory for each instance. If instances run as other users, these must be able to reach it.
     pub instances: PathBuf,
     /// Has a directory for the output of each index of each LRP.
@@ -27,7 +27,7 @@ pub struct Folders {
     pub downloads: PathBuf,
 }
 
-impl Folders {
+impl CellDirectories {
     /// The directories in a data directory, whose path is absolute.
     pub fn of(data: &Path) -> Self {
         let cell = data.join("cell");
@@ -58,7 +58,7 @@ impl Folders {
     pub fn clean_up(
         &self,
         output_age_max: Duration,
-        kept: &[Kept],
+        kept: &[ResumableInstance],
         remove: impl Fn(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
         let ids: BTreeSet<String> = kept.iter().map(|kept| kept.id.to_string()).collect();
@@ -129,7 +129,7 @@ mod tests {
     fn files_of_kept_instances_stay() {
         const AGE_MAX: Duration = Duration::from_secs(60);
         let data = tempfile::tempdir().unwrap();
-        let folders = Folders::of(data.path());
+        let folders = CellDirectories::of(data.path());
         let (kept, gone) = (InstanceId(1), InstanceId(2));
         let outputs = ["kept/0", "gone/0"].map(|output| folders.outputs.join(output));
         for folder in [folders.instance(kept), folders.instance(gone)].iter().chain(&outputs) {
@@ -140,7 +140,7 @@ mod tests {
         for output in &outputs {
             File::create(output.join("0000000001.log")).unwrap().set_modified(long_ago).unwrap();
         }
-        let note = Kept {
+        let note = ResumableInstance {
             id: kept,
             output: "kept/0".into(),
             ports: vec![],

@@ -15,9 +15,9 @@ pub(super) const FIRST_INSIDE: u32 = 1 << 16;
 
 /// An instance or a task that a driver can continue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct ResumableInstance {
     pub id: InstanceId,
-    /// The name of its output below [`super::Folders::outputs`].
+    /// The name of its output below [`super::CellDirectories::outputs`].
     pub output: PathBuf,
     pub ports: Vec<PortMapping>,
     /// Whether its processes have their own network.
@@ -51,7 +51,7 @@ impl Note {
     }
 }
 
-impl Kept {
+impl ResumableInstance {
     /// `None` if no driver can continue the instance: its note is of a later program, or it has a relay but
     /// its own processes had not begun. Then only the relay has its network, and no other process can enter
     /// it.
@@ -96,8 +96,8 @@ mod tests {
         Note::V1 { output: "web/3".into(), ports, own_network }
     }
 
-    fn read(note: &Note, last_number: u32) -> Option<Kept> {
-        Kept::read(&KeptInstance { id: ID, note: note.to_bytes(None, None), last_number })
+    fn read(note: &Note, last_number: u32) -> Option<ResumableInstance> {
+        ResumableInstance::read(&KeptInstance { id: ID, note: note.to_bytes(None, None), last_number })
     }
 
     /// Later programs read exactly these bytes.
@@ -106,7 +106,7 @@ mod tests {
         let ports = vec![PortMapping { container: 8080, host: 61_001 }];
         let bytes = [&[0, 5][..], b"web/3", &[1, 0x90, 0x3f, 0xc9, 0xdc, 3, 1]].concat();
         assert_eq!(note(true, ports.clone()).to_bytes(None, None), bytes);
-        let kept = Kept {
+        let kept = ResumableInstance {
             id: ID,
             output: "web/3".into(),
             ports,
@@ -116,7 +116,10 @@ mod tests {
             stop_rules: None,
             crash: None,
         };
-        assert_eq!(Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 70_000 }), Some(kept));
+        assert_eq!(
+            ResumableInstance::read(&KeptInstance { id: ID, note: bytes, last_number: 70_000 }),
+            Some(kept)
+        );
 
         let with_door = Note::WithDoor { output: "a".into(), ports: vec![], door: 5, ticket: [7; 16] };
         assert_eq!(with_door.to_bytes(None, None), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
@@ -130,13 +133,13 @@ mod tests {
         let bytes = note.to_bytes(Some(rules), None);
         assert_eq!(bytes, [note.to_bytes(None, None), vec![20, 0, 90, 0]].concat());
         assert_eq!(postcard::from_bytes::<Note>(&bytes).unwrap(), note);
-        let kept = Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 1 }).unwrap();
+        let kept = ResumableInstance::read(&KeptInstance { id: ID, note: bytes, last_number: 1 }).unwrap();
         assert_eq!((kept.stop_rules, kept.crash), (Some(rules), None));
 
         let crash = Crash { count: 2, reason: Some("x".to_owned()) };
         let bytes = note.to_bytes(Some(rules), Some(&crash));
         assert_eq!(bytes, [note.to_bytes(Some(rules), None), vec![2, 1, 1, b'x']].concat());
-        let kept = Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 1 }).unwrap();
+        let kept = ResumableInstance::read(&KeptInstance { id: ID, note: bytes, last_number: 1 }).unwrap();
         assert_eq!((kept.stop_rules, kept.crash), (Some(rules), Some(crash)));
     }
 
@@ -148,7 +151,7 @@ mod tests {
         assert!(read(&note(true, vec![]), 1).is_some(), "it gets another network");
         assert!(read(&note(false, port()), 1).is_some());
         let later = KeptInstance { id: ID, note: vec![9, 9], last_number: 1 };
-        assert_eq!(Kept::read(&later), None);
-        assert_eq!(Kept::read(&KeptInstance { note: vec![], ..later }), None);
+        assert_eq!(ResumableInstance::read(&later), None);
+        assert_eq!(ResumableInstance::read(&KeptInstance { note: vec![], ..later }), None);
     }
 }

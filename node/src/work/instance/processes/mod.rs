@@ -53,9 +53,9 @@ use tokio::{
 };
 
 pub use self::{
-    contents::{ContainerContents, Contents, DoorLease},
-    folders::Folders,
-    kept::Kept,
+    contents::{ContainerContents, Contents, TunnelPortLease},
+    folders::CellDirectories,
+    kept::ResumableInstance,
     sockets::main as main_sockets,
     transfer::main as main_transfer,
     volumes::Volumes,
@@ -64,8 +64,8 @@ use self::{folders::CONTAINER, kept::Note};
 use super::{
     actions::Scope,
     driver::{
-        Crash, Driver, DriverError, Fetched, FileReader, OpenError, OutputEvent, Process, ProcessEnd,
-        ProcessNo, Running, Secrets, Signal, StepId, Stream, UploadError,
+        Crash, Driver, DriverError, FetchedArchive, FileReader, OpenError, OutputEvent, Process, ProcessEnd,
+        ProcessNo, RunningProcess, Secrets, Signal, StepId, Stream, UploadError,
     },
     environment::Environment,
     network::{Networks, namespace::Namespace},
@@ -78,14 +78,14 @@ use crate::work::images::Images;
 const FETCHES_MAX: usize = 5;
 /// The most files that a cell sends at once.
 const UPLOADS_MAX: usize = 5;
-/// Has the outputs of tasks, below [`Folders::outputs`].
+/// Has the outputs of tasks, below [`CellDirectories::outputs`].
 const TASKS: &str = ".tasks";
 
 /// The same for all instances of a cell.
 #[derive(Debug)]
 pub struct HostCell {
     host: InstanceClient,
-    pub(crate) folders: Folders,
+    pub(crate) folders: CellDirectories,
     may_be_root: bool,
     networks: Networks,
     pub(crate) volumes: Volumes,
@@ -103,7 +103,7 @@ pub struct HostCell {
 pub struct HostDriver {
     cell: Arc<HostCell>,
     id: InstanceId,
-    /// The name of its output below [`Folders::outputs`].
+    /// The name of its output below [`CellDirectories::outputs`].
     pub(crate) output: PathBuf,
     /// Set by [`Driver::tag_output`].
     version: OnceLock<u32>,
@@ -137,13 +137,13 @@ pub struct HostDriver {
     eviction: Arc<OnceLock<String>>,
 }
 
-type Spawning = BoxFuture<'static, Result<InstanceStarted, DriverError>>;
+type SpawnFuture = BoxFuture<'static, Result<InstanceStarted, DriverError>>;
 
 /// An instance to drive.
 #[derive(Debug)]
 pub struct Instance {
     pub id: InstanceId,
-    /// The name of its output below [`Folders::outputs`]; see [`output_name`].
+    /// The name of its output below [`CellDirectories::outputs`]; see [`output_name`].
     pub output: PathBuf,
     pub environment: Environment,
     pub resources: Resources,
@@ -158,7 +158,7 @@ impl HostCell {
     /// one user: the work user, or else that of this process.
     pub fn new(
         host: InstanceClient,
-        folders: Folders,
+        folders: CellDirectories,
         may_be_root: bool,
         networks: Networks,
         volumes: Volumes,
@@ -336,7 +336,7 @@ impl HostDriver {
         &self,
         mut spec: InstanceSpec,
         step: Option<StepId>,
-    ) -> Result<(InstanceProcess, Spawning), DriverError> {
+    ) -> Result<(InstanceProcess, SpawnFuture), DriverError> {
         // Commands of `capstan exec` start from other threads. The guardian needs rising numbers, and would
         // take a process after the end for a new instance. So the first poll, which sends, holds the lock.
         let mut next = self.next_number.lock().expect("no holder panics");
@@ -428,11 +428,11 @@ impl Driver for HostDriver {
         .boxed()
     }
 
-    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, DriverError>> {
+    fn start(&self, process: Process) -> BoxFuture<'_, Result<RunningProcess, DriverError>> {
         self.start(process).boxed()
     }
 
-    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, DriverError>> {
+    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<RunningProcess, DriverError>> {
         self.start_reader(reader).boxed()
     }
 
@@ -448,13 +448,13 @@ impl Driver for HostDriver {
         &'a self,
         download: &'a Download,
         scope: &'a Scope,
-    ) -> BoxFuture<'a, Result<Fetched, DriverError>> {
+    ) -> BoxFuture<'a, Result<FetchedArchive, DriverError>> {
         self.fetch(download, scope).boxed()
     }
 
     fn unpack<'a>(
         &'a self,
-        fetched: Fetched,
+        fetched: FetchedArchive,
         download: &'a Download,
         scope: &'a Scope,
     ) -> BoxFuture<'a, Result<(), DriverError>> {
@@ -505,7 +505,7 @@ impl Driver for HostDriver {
     }
 }
 
-/// The directory for the output of one index, below [`Folders::outputs`]. A hash stands for a guid that is too
+/// The directory for the output of one index, below [`CellDirectories::outputs`]. A hash stands for a guid that is too
 /// long for a file's name.
 pub fn output_name(process_guid: &str, index: u32) -> PathBuf {
     const NAME_BYTES_MAX: usize = 200;

@@ -15,7 +15,7 @@ use crate::work::{
         network::{
             Networks,
             namespace::{Namespace, path_of},
-            relay::Order,
+            relay::RelayOrder,
         },
     },
 };
@@ -72,7 +72,7 @@ impl HostDriver {
         };
         let (ready, mut is_ready) =
             pipe::pipe().map_err(|error| DriverError::Setup("making a pipe", error))?;
-        let order = Order {
+        let order = RelayOrder {
             network: network.path(),
             listen,
             ready: path_of(&ready),
@@ -90,7 +90,7 @@ impl HostDriver {
     }
 
     /// Starts the process of the relay, or continues it.
-    async fn relay(&self, order: Option<Order>) -> Result<RelayEnd, DriverError> {
+    async fn relay(&self, order: Option<RelayOrder>) -> Result<RelayEnd, DriverError> {
         let spec = self.helper(Subcommand::Relay, &order, None);
         let spec = InstanceSpec { place: ProcessPlacement::Beside, ..spec };
         let (_, started) = self.spawn(spec, Some(StepId::ROOT.named("relay")))?;

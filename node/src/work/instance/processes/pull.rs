@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, convert::Infallible, path::Path, time::Duration
 
 use capstan_container::{
     PROGRAM,
-    request::{ImageRequest, Pulled},
+    request::{ImageRequest, PulledImage},
 };
 use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
 use capstan_types::Image;
@@ -40,7 +40,7 @@ impl HostDriver {
         &self,
         contents: &ContainerContents,
         scope: &Scope,
-    ) -> Result<Pulled, DriverError> {
+    ) -> Result<PulledImage, DriverError> {
         let images = self.images()?;
         let pulled = self.pull(images, &contents.image, &scope.at(StepId::ROOT.named("pull"))).await?;
         for files in BTreeSet::from_iter(contents.extras.images()) {
@@ -50,7 +50,7 @@ impl HostDriver {
         Ok(pulled)
     }
 
-    async fn pull(&self, images: &Images, image: &Image, scope: &Scope) -> Result<Pulled, DriverError> {
+    async fn pull(&self, images: &Images, image: &Image, scope: &Scope) -> Result<PulledImage, DriverError> {
         let failed = |reason: &dyn ToString| DriverError::Pull {
             image: image.to_string(),
             reason: reason.to_string(),

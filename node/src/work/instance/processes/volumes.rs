@@ -23,7 +23,7 @@ use capstan_container::{
     request::{Bind, BindSource, Invocation},
     volume::{record_of, removed_of},
 };
-use capstan_model::processes::lrp::sandbox::{Mount, Source};
+use capstan_model::processes::lrp::sandbox::{Mount, MountOrigin};
 use nix::unistd::{User, geteuid};
 
 use crate::{
@@ -54,8 +54,8 @@ impl Volumes {
     /// Finds the source of a mount on this machine. Blocks.
     pub(crate) fn bind(&self, mount: &Mount, may_be_missing: bool) -> Result<Bind, DriverError> {
         let source = match &mount.source {
-            Source::Host(host) => BindSource::Host(allowed_path(host, &self.allowed, may_be_missing)?),
-            Source::Volume(name) => BindSource::Volume(self.path(name.as_str())),
+            MountOrigin::Host(host) => BindSource::Host(allowed_path(host, &self.allowed, may_be_missing)?),
+            MountOrigin::Volume(name) => BindSource::Volume(self.path(name.as_str())),
         };
         Ok(Bind { source, path: mount.path.trim_end_matches('/').to_owned(), read_only: mount.read_only })
     }

@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    actions::{Ended, Failure, Scope, perform, user_of},
+    actions::{ActionFailure, ActionResult, Scope, perform, user_of},
     driver::{Driver, OpenError, OutputEvent, Secrets, StepId, Stream},
     monitor::{Check, Monitor},
     observation::Observation,
@@ -25,7 +25,7 @@ pub const REASON_BYTES_MAX: usize = 1024;
 const LOG_SOURCE: &str = "LOG";
 
 /// Ready when the cluster allows an instance or a task to start, with its secrets.
-pub type Clearance = BoxFuture<'static, Result<Secrets, OpenError>>;
+pub type StartPermission = BoxFuture<'static, Result<Secrets, OpenError>>;
 
 #[derive(Clone)]
 pub struct InstanceRun {
@@ -54,7 +54,7 @@ impl InstanceRun {
     ///
     /// Dropping this early ends nothing, so that the next incarnation of the node can continue the instance.
     /// Other callers have to call [`Driver::close`] then.
-    pub async fn finish(self, clearance: Clearance) {
+    pub async fn finish(self, clearance: StartPermission) {
         let scope = scope_of(&self.definition.log_source, self.continues)
             .with_grace(self.stop_rules.within)
             .with_version(self.version);
@@ -69,7 +69,7 @@ impl InstanceRun {
             Err(OpenError::Failed(reason)) => {
                 scope.say(&*self.driver, Stream::Stderr, "Failed to create container\n", "failed");
                 self.driver.close().await;
-                self.ended(Err(Failure::plain(format!("failed to initialize container: {reason}"))))
+                self.ended(Err(ActionFailure::plain(format!("failed to initialize container: {reason}"))))
             }
             Ok(()) => {
                 let ended = self.run(&scope).await;
@@ -82,7 +82,7 @@ impl InstanceRun {
     }
 
     /// Runs all steps, and passes on the request to stop.
-    async fn run(&self, scope: &Scope) -> Ended {
+    async fn run(&self, scope: &Scope) -> ActionResult {
         scope.report(&*self.driver, OutputEvent::Created, "Successfully created container\n");
         let readiness = Arc::new(Readiness::new(self.was_healthy, self.observations.clone()));
         let after = || {
@@ -97,13 +97,13 @@ impl InstanceRun {
     }
 
     /// Runs the setup, and then the action and the monitor side by side.
-    async fn run_steps(&self, scope: &Scope, readiness: &Arc<Readiness>) -> Ended {
+    async fn run_steps(&self, scope: &Scope, readiness: &Arc<Readiness>) -> ActionResult {
         let of_image = prepare(&*self.driver, scope).await?;
         if let Some(setup) = &self.definition.setup {
             perform(&*self.driver, setup, scope.at(StepId::ROOT.named("setup"))).await?;
         }
         if scope.is_cancelled() {
-            return Err(Failure::cancelled());
+            return Err(ActionFailure::cancelled());
         }
         let acting = scope.at(StepId::ROOT.named("action")).announcing(Arc::clone(readiness));
         let user = user_of(&self.definition.action);
@@ -133,7 +133,7 @@ impl InstanceRun {
         watching: Scope,
         acting: Scope,
         readiness: &Readiness,
-    ) -> Ended {
+    ) -> ActionResult {
         let is_as_diego = matches!(monitor.check, Check::Action(_));
         let mut action = perform(&*self.driver, &self.definition.action, acting.clone());
         let mut monitor = Box::pin(monitor.watch(&*self.driver, watching.clone(), || readiness.healthy()));
@@ -163,7 +163,7 @@ impl InstanceRun {
             }
         }
         // The first failure is the cause. The other step was only cancelled, but Diego lists both.
-        Err(if is_as_diego { Failure::all(&failures) } else { failures.swap_remove(0) })
+        Err(if is_as_diego { ActionFailure::all(&failures) } else { failures.swap_remove(0) })
     }
 
     fn idles_after_success(&self) -> bool {
@@ -181,7 +181,7 @@ impl InstanceRun {
     }
 
     /// After a stop the end is never a crash, even if a step has failed.
-    fn ended(&self, ended: Ended) -> Observation {
+    fn ended(&self, ended: ActionResult) -> Observation {
         if self.stop.is_cancelled() {
             return Observation::Stopped;
         }
@@ -192,16 +192,16 @@ impl InstanceRun {
     }
 }
 
-pub(super) async fn open(driver: &dyn Driver, clearance: Clearance) -> Result<(), OpenError> {
+pub(super) async fn open(driver: &dyn Driver, clearance: StartPermission) -> Result<(), OpenError> {
     driver.open(clearance.await?).await
 }
 
 /// Waits for [`Driver::prepare`], unless the scope is cancelled. No time limit counts meanwhile.
-pub(super) async fn prepare(driver: &dyn Driver, scope: &Scope) -> Result<Option<Health>, Failure> {
+pub(super) async fn prepare(driver: &dyn Driver, scope: &Scope) -> Result<Option<Health>, ActionFailure> {
     tokio::select! {
         biased;
         prepared = driver.prepare(scope) => Ok(prepared?),
-        () = scope.cancelled() => Err(Failure::cancelled()),
+        () = scope.cancelled() => Err(ActionFailure::cancelled()),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use capstan_model::processes::lrp::{
-    action::{Action, Download, EmitProgress, Kind, Timeout},
+    action::{Action, ActionKind, Download, EmitProgress, Timeout},
     definition::Definition,
 };
 use tokio::time::sleep;
@@ -25,11 +25,11 @@ fn continue_it(fake: &Arc<Fake>, definition: Definition, was_healthy: bool) -> R
 
 fn timeout(secs: i64, inner: Action) -> Action {
     let timeout_ns = secs * 1_000_000_000;
-    action(Kind::Timeout(Timeout { action: boxed(inner), timeout_ns, log_source: "".into() }))
+    action(ActionKind::Timeout(Timeout { action: boxed(inner), timeout_ns, log_source: "".into() }))
 }
 
 fn serial(actions: impl IntoIterator<Item = Action>) -> Action {
-    action(Kind::Serial(list(actions)))
+    action(ActionKind::Serial(list(actions)))
 }
 
 fn signals(fake: &Fake) -> Vec<Signal> {
@@ -48,10 +48,10 @@ async fn nothing_is_started_or_said_twice() {
         success_message: "sidecar ends".into(),
         ..EmitProgress::default()
     };
-    let both = [runs("app"), action(Kind::EmitProgress(progress))];
+    let both = [runs("app"), action(ActionKind::EmitProgress(progress))];
     let definition = Definition {
-        setup: Some(serial([action(Kind::Download(download)), runs("prepare")])),
-        action: action(Kind::Parallel(list(both))),
+        setup: Some(serial([action(ActionKind::Download(download)), runs("prepare")])),
+        action: action(ActionKind::Parallel(list(both))),
         ..unwatched("")
     };
     let mut first = start(&fake, definition.clone());

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::processes::lrp::{
-    action::{Action, Kind, Try},
+    action::{Action, ActionKind, Try},
     definition::Definition,
     version::Health,
 };
@@ -128,7 +128,7 @@ async fn an_instance_whose_program_is_never_executed_never_runs() {
     let reason = "2 error(s) occurred:\n\n* no such file\n* cancelled";
     assert_eq!(run.next().await, (crashed(reason), 4));
     // The first program of the action counts, but not those of the setup.
-    let both = action(Kind::Serial(list([runs("first"), runs("app")])));
+    let both = action(ActionKind::Serial(list([runs("first"), runs("app")])));
     let mut run = start(&fake(), Definition { action: both, ..unwatched("") });
     assert_eq!(run.next().await, (Observation::Running, 0));
     let mut run = start(&fake(), Definition { setup: Some(runs("first")), ..unwatched("app") });
@@ -232,20 +232,22 @@ async fn a_check_that_hangs_holds_up_the_next() {
 async fn codependent_steps_crash_together_and_parallel_ones_wait() {
     let fake = machine([("loop", Program::serves()), ("app", exits(0))]);
     let both = || list([runs("loop"), runs("app")]);
-    let mut run = start(&fake, Definition { action: action(Kind::Codependent(both())), ..unwatched("") });
+    let mut run =
+        start(&fake, Definition { action: action(ActionKind::Codependent(both())), ..unwatched("") });
     assert_eq!(run.next().await, (Observation::Running, 0));
     let reason = "2 error(s) occurred:\n\n* Codependent step exited\n* cancelled";
     assert_eq!(run.next().await, (crashed(reason), 4));
 
     let fake = machine([("loop", Program::serves()), ("app", exits(2))]);
-    let mut run = start(&fake, Definition { action: action(Kind::Parallel(both())), ..unwatched("") });
+    let mut run = start(&fake, Definition { action: action(ActionKind::Parallel(both())), ..unwatched("") });
     assert_eq!(run.next().await, (Observation::Running, 0));
     run.nothing_for(1_000 * SEC).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_is_never_a_crash() {
-    let attempt = |inner: Action| action(Kind::Try(Try { action: boxed(inner), log_source: "".into() }));
+    let attempt =
+        |inner: Action| action(ActionKind::Try(Try { action: boxed(inner), log_source: "".into() }));
     let deaf = Program { after_term: None, ..Program::serves() };
     let programs = || {
         machine([

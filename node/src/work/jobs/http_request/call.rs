@@ -14,7 +14,7 @@ use ureq::{
     tls::{RootCerts, TlsConfig},
 };
 
-use super::{Stored, credentials::Target, redirect};
+use super::{HttpJob, credentials::AuthenticatedUrl, redirect};
 use crate::work::helper;
 
 /// The most bytes of a response that are read. The output of the job keeps the last of them.
@@ -30,8 +30,8 @@ pub fn main() -> ExitCode {
     helper::serve(|stored| helper::end_job(run(&stored)))
 }
 
-fn run(stored: &Stored) -> Result<(), String> {
-    let target = Target::of(&stored.url);
+fn run(stored: &HttpJob) -> Result<(), String> {
+    let target = AuthenticatedUrl::of(&stored.url);
     let answer = call(stored, &target)?;
     let status = answer.status();
     copy_body(answer)?;
@@ -46,7 +46,7 @@ fn run(stored: &Stored) -> Result<(), String> {
     }
 }
 
-fn call(stored: &Stored, target: &Target<'_>) -> Result<Response<ureq::Body>, String> {
+fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq::Body>, String> {
     let started = Instant::now();
     let timeout = Duration::from_millis(stored.timeout_ms);
     let failed = |error: &dyn fmt::Display| format!("{} {}: {error}", stored.method, target.url);
@@ -91,7 +91,7 @@ fn call(stored: &Stored, target: &Target<'_>) -> Result<Response<ureq::Body>, St
 }
 
 /// The first call, without its body.
-fn request(stored: &Stored, target: &Target<'_>) -> Result<Request<()>, ureq::http::Error> {
+fn request(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Request<()>, ureq::http::Error> {
     let mut request = Request::builder().method(stored.method.as_str()).uri(&*target.url);
     for (name, value) in &stored.headers {
         request = request.header(name, value);

@@ -7,14 +7,14 @@ use percent_encoding::percent_decode_str;
 
 /// A URL and the credentials it had.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Target<'a> {
+pub(super) struct AuthenticatedUrl<'a> {
     /// The URL without name and password. It can be logged.
     pub(super) url: Cow<'a, str>,
     /// The `Authorization` header for the name and the password, if there are any.
     pub(super) authorization: Option<String>,
 }
 
-impl<'a> Target<'a> {
+impl<'a> AuthenticatedUrl<'a> {
     /// Takes name and password out of a URL. They are percent-encoded there, but not in the header (RFC
     /// 7617). A `%` without two hexadecimal digits after it stands for itself.
     pub(super) fn of(url: &'a str) -> Self {
@@ -54,7 +54,11 @@ mod tests {
         ];
         for (url, called, user) in cases {
             let authorization = user.map(|user| format!("Basic {}", STANDARD.encode(user)));
-            assert_eq!(Target::of(url), Target { url: called.into(), authorization }, "{url}");
+            assert_eq!(
+                AuthenticatedUrl::of(url),
+                AuthenticatedUrl { url: called.into(), authorization },
+                "{url}"
+            );
         }
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Ranges of status codes, as in `2xx`, `200,404` or `200-299,304`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(super) struct Expected {
+pub(super) struct ExpectedStatus {
     text: String,
     ranges: Vec<RangeInclusive<u16>>,
 }
@@ -18,7 +18,7 @@ const CODES: RangeInclusive<u16> = 100..=599;
 const REDIRECTIONS: RangeInclusive<u16> = 300..=399;
 const NOT_MODIFIED: u16 = 304;
 
-impl Expected {
+impl ExpectedStatus {
     pub(super) fn contains(&self, code: u16) -> bool {
         self.ranges.iter().any(|range| range.contains(&code))
     }
@@ -29,13 +29,13 @@ impl Expected {
     }
 }
 
-impl Default for Expected {
+impl Default for ExpectedStatus {
     fn default() -> Self {
         Self { text: "2xx".to_owned(), ranges: vec![200..=299] }
     }
 }
 
-impl FromStr for Expected {
+impl FromStr for ExpectedStatus {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -59,7 +59,7 @@ fn range(part: &str) -> Option<RangeInclusive<u16>> {
     (CODES.contains(&first) && CODES.contains(&last) && first <= last).then_some(first..=last)
 }
 
-impl TryFrom<String> for Expected {
+impl TryFrom<String> for ExpectedStatus {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -67,13 +67,13 @@ impl TryFrom<String> for Expected {
     }
 }
 
-impl From<Expected> for String {
-    fn from(expected: Expected) -> Self {
+impl From<ExpectedStatus> for String {
+    fn from(expected: ExpectedStatus) -> Self {
         expected.text
     }
 }
 
-impl fmt::Display for Expected {
+impl fmt::Display for ExpectedStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn an_expected_redirection_is_known() {
-        let contains = |text: &str| text.parse::<Expected>().unwrap().contains_redirection();
+        let contains = |text: &str| text.parse::<ExpectedStatus>().unwrap().contains_redirection();
         assert!(
             contains("300")
                 && contains("302")
@@ -106,12 +106,12 @@ mod tests {
             (" 200 , 204 ", [true, true, false]),
         ];
         for (text, expected) in cases {
-            let parsed: Expected = text.parse().unwrap();
+            let parsed: ExpectedStatus = text.parse().unwrap();
             assert_eq!([200, 204, 404].map(|code| parsed.contains(code)), expected, "{text}");
             assert_eq!(parsed.to_string(), text);
         }
         for text in ["", "ok", "99", "600", "300-200", "7xx", "2xx,", "65xx", "-1"] {
-            assert!(text.parse::<Expected>().is_err(), "{text:?}");
+            assert!(text.parse::<ExpectedStatus>().is_err(), "{text:?}");
         }
     }
 }

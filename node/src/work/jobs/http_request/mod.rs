@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use ureq::http::{HeaderName, HeaderValue, Method, Uri, header};
 
-use self::expected::Expected;
+use self::expected::ExpectedStatus;
 use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg, quoted, text_arg};
 use crate::work::{
     executor::{Outcome, StartSpec},
@@ -47,7 +47,7 @@ pub struct HttpRequest;
 
 /// The bytes of the job, which the process of each try reads from standard input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct HttpJob {
     method: String,
     url: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -55,7 +55,7 @@ struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     body: Option<String>,
     #[serde(rename = "expectedStatus")]
-    expected_status: Expected,
+    expected_status: ExpectedStatus,
     #[serde(rename = "timeoutMs")]
     timeout_ms: u64,
 }
@@ -78,7 +78,7 @@ impl JobType for HttpRequest {
     }
 
     fn run(&self, input: RunInput) -> Run {
-        match serde_json::from_slice::<Stored>(&input.bytes) {
+        match serde_json::from_slice::<HttpJob>(&input.bytes) {
             Ok(stored) => Run::Process(StartSpec {
                 args: Subcommand::HttpRequest.args(),
                 stdin: input.bytes.to_vec(),
@@ -90,7 +90,7 @@ impl JobType for HttpRequest {
     }
 }
 
-fn parse(args: &JsonMap) -> Result<Stored, ArgError> {
+fn parse(args: &JsonMap) -> Result<HttpJob, ArgError> {
     let url = text_arg(args, "url")?.trim_end_matches(['\r', '\n']).to_owned();
     let parsed: Uri = url.parse().map_err(|error| ArgError::value("url", quoted(&url), error))?;
     if !matches!(parsed.scheme_str(), Some("http" | "https")) || parsed.host().is_none_or(str::is_empty) {
@@ -114,13 +114,13 @@ fn parse(args: &JsonMap) -> Result<Stored, ArgError> {
         let timeout = humantime::format_duration(timeout);
         return Err(ArgError::value("timeout", timeout, "expected more than 0s and at most 1h"));
     }
-    Ok(Stored {
+    Ok(HttpJob {
         method,
         url,
         headers,
         body,
         expected_status: match optional_text_arg(args, "expectedStatus")? {
-            None => Expected::default(),
+            None => ExpectedStatus::default(),
             Some(text) => {
                 text.parse().map_err(|error| ArgError::value("expectedStatus", quoted(&text), error))?
             }
@@ -197,7 +197,7 @@ mod tests {
     use super::*;
     use crate::work::jobs::tests::{args, input};
 
-    fn stored(object: &str) -> Result<Stored, String> {
+    fn stored(object: &str) -> Result<HttpJob, String> {
         let created =
             HttpRequest.create(args(object)).now_or_never().unwrap().map_err(|error| error.to_string())?;
         Ok(serde_json::from_slice(&created.bytes).unwrap())
@@ -207,7 +207,7 @@ mod tests {
     fn args_have_defaults() {
         let stored = stored(r#"{"url":"http://localhost:1/x"}"#).unwrap();
         assert_eq!((&*stored.method, stored.timeout_ms, stored.body), ("GET", 30_000, None));
-        assert_eq!(stored.expected_status, Expected::default());
+        assert_eq!(stored.expected_status, ExpectedStatus::default());
     }
 
     #[test]

@@ -9,7 +9,7 @@ use ureq::http::{
 };
 use url::Url;
 
-use super::credentials::Target;
+use super::credentials::AuthenticatedUrl;
 
 /// The headers that are sent only to the same origin: scheme, host and port.
 const OF_ORIGIN: [ureq::http::HeaderName; 4] = [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE, HOST];
@@ -54,7 +54,7 @@ pub(super) fn after<A>(
             return Err(RedirectError::NotSafe { status, origin: to.origin().ascii_serialization() });
         }
     };
-    let target = Target::of(to.as_str());
+    let target = AuthenticatedUrl::of(to.as_str());
 
     let mut request = Request::builder().method(method).uri(&*target.url).body(())?;
     let headers = request.headers_mut();

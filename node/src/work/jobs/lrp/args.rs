@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use capstan_client::receptor::DesiredLrpUpdate;
 use capstan_formats::{
     manifest,
-    text_file::{Malformed, json_error},
+    text_file::{ParseError, json_error},
 };
 use capstan_model::{
     processes::lrp::{cell, guid::ProcessGuid, validate},
@@ -14,8 +14,8 @@ use capstan_model::{
 use serde::de::DeserializeOwned;
 
 use super::{
-    Kind,
-    order::{OnFailure, Order},
+    LrpJobKind,
+    order::{LrpOrder, OnFailure},
 };
 use crate::work::jobs::{ArgError, optional_text_arg, quoted, text_arg};
 
@@ -30,18 +30,20 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 ///
 /// # Errors
 /// An arg is invalid.
-pub(super) fn order(kind: Kind, args: &JsonMap) -> Result<Order, ArgError> {
+pub(super) fn order(kind: LrpJobKind, args: &JsonMap) -> Result<LrpOrder, ArgError> {
     Ok(match kind {
-        Kind::Desire => desire(args)?,
-        Kind::Update => update(args)?,
-        Kind::Scale => scale(args)?,
-        Kind::WaitRunning => wait_running(args)?,
-        Kind::Delete => Order::Delete { process_guid: guid(args)?, timeout_ms: timeout_ms(args, TIMEOUT)? },
-        Kind::Apply => apply(args)?,
+        LrpJobKind::Desire => desire(args)?,
+        LrpJobKind::Update => update(args)?,
+        LrpJobKind::Scale => scale(args)?,
+        LrpJobKind::WaitRunning => wait_running(args)?,
+        LrpJobKind::Delete => {
+            LrpOrder::Delete { process_guid: guid(args)?, timeout_ms: timeout_ms(args, TIMEOUT)? }
+        }
+        LrpJobKind::Apply => apply(args)?,
     })
 }
 
-fn desire(args: &JsonMap) -> Result<Order, ArgError> {
+fn desire(args: &JsonMap) -> Result<LrpOrder, ArgError> {
     // Stricter than the API, which ignores misspelt members: a shell would run without its script.
     let mut lrp = manifest_arg(args, manifest::lrp_of_text)?;
     if args.get("processGuid").is_some() {
@@ -50,10 +52,10 @@ fn desire(args: &JsonMap) -> Result<Order, ArgError> {
     if lrp.process_guid.parse::<ProcessGuid>().is_err() {
         return Err(ArgError::ManifestGuid(quoted(&lrp.process_guid), GUID_RULE));
     }
-    Ok(Order::Desire { lrp: text_of(&lrp) })
+    Ok(LrpOrder::Desire { lrp: text_of(&lrp) })
 }
 
-fn apply(args: &JsonMap) -> Result<Order, ArgError> {
+fn apply(args: &JsonMap) -> Result<LrpOrder, ArgError> {
     let mut manifest = manifest_arg(args, manifest::versioned_lrp_of_text)?;
     if args.get("processGuid").is_some() {
         manifest.lrp.process_guid = guid(args)?;
@@ -66,18 +68,18 @@ fn apply(args: &JsonMap) -> Result<Order, ArgError> {
     cell::assume_known(&mut checked.lrp.cell);
     validate::extended_manifest(&checked, &checked.extras)
         .map_err(|faults| ArgError::content("lrp", faults))?;
-    Ok(Order::Apply { lrp: text_of(&manifest), timeout_ms: timeout_ms(args, UPDATE_TIMEOUT)? })
+    Ok(LrpOrder::Apply { lrp: text_of(&manifest), timeout_ms: timeout_ms(args, UPDATE_TIMEOUT)? })
 }
 
-fn manifest_arg<T>(args: &JsonMap, read: fn(&str) -> Result<T, Malformed>) -> Result<T, ArgError> {
+fn manifest_arg<T>(args: &JsonMap, read: fn(&str) -> Result<T, ParseError>) -> Result<T, ArgError> {
     let text = json_text(args, "lrp").ok_or(ArgError::Missing("lrp"))?;
     // Only a string still has the lines that its author wrote.
     let is_string = args["lrp"].as_str().starts_with('"');
     read(&text)
-        .map_err(|error| ArgError::content("lrp", Malformed { at: error.at.filter(|_| is_string), ..error }))
+        .map_err(|error| ArgError::content("lrp", ParseError { at: error.at.filter(|_| is_string), ..error }))
 }
 
-fn update(args: &JsonMap) -> Result<Order, ArgError> {
+fn update(args: &JsonMap) -> Result<LrpOrder, ArgError> {
     let update = DesiredLrpUpdate {
         instances: instances(args)?,
         routes: json_arg(args, "routes")?,
@@ -86,22 +88,22 @@ fn update(args: &JsonMap) -> Result<Order, ArgError> {
     if update.instances.is_none() && update.routes.is_none() && update.annotation.is_none() {
         return Err(ArgError::NoChange);
     }
-    Ok(Order::Update { process_guid: guid(args)?, update: text_of(&update) })
+    Ok(LrpOrder::Update { process_guid: guid(args)?, update: text_of(&update) })
 }
 
-fn scale(args: &JsonMap) -> Result<Order, ArgError> {
+fn scale(args: &JsonMap) -> Result<LrpOrder, ArgError> {
     let instances = instances(args)?.ok_or(ArgError::Missing("instances"))?;
     let update = DesiredLrpUpdate { instances: Some(instances), ..DesiredLrpUpdate::default() };
-    Ok(Order::Update { process_guid: guid(args)?, update: text_of(&update) })
+    Ok(LrpOrder::Update { process_guid: guid(args)?, update: text_of(&update) })
 }
 
-fn wait_running(args: &JsonMap) -> Result<Order, ArgError> {
+fn wait_running(args: &JsonMap) -> Result<LrpOrder, ArgError> {
     let (timeout_ms, stable) = (timeout_ms(args, TIMEOUT)?, duration(args, "stableFor")?);
     if let Some(stable) = stable.filter(|stable| millis(*stable) >= timeout_ms) {
         let stable = humantime::format_duration(stable);
         return Err(ArgError::value("stableFor", stable, "expected less than the timeout"));
     }
-    Ok(Order::WaitRunning {
+    Ok(LrpOrder::WaitRunning {
         process_guid: guid(args)?,
         timeout_ms,
         stable_ms: stable.map(millis),
@@ -178,7 +180,7 @@ mod tests {
     use super::*;
     use crate::work::jobs::tests::args;
 
-    fn made(kind: Kind, object: &str) -> Result<Order, String> {
+    fn made(kind: LrpJobKind, object: &str) -> Result<LrpOrder, String> {
         order(kind, &args(object)).map_err(|error| error.to_string())
     }
 
@@ -188,7 +190,9 @@ mod tests {
         let text =
             r#"{"lrp":"{\"domain\":\"d\",\"instances\":2,\"routes\":{\"r\":[1, 2]}}","processGuid":"green"}"#;
         for given in [object, text] {
-            let Order::Desire { lrp } = made(Kind::Desire, given).unwrap() else { panic!("not that order") };
+            let LrpOrder::Desire { lrp } = made(LrpJobKind::Desire, given).unwrap() else {
+                panic!("not that order")
+            };
             let lrp: DesiredLrpCreate = serde_json::from_str(&lrp).unwrap();
             assert_eq!((&*lrp.process_guid, lrp.instances, &*lrp.domain), ("green", 2, "d"));
             assert!(lrp.routes.contains_key("r"));
@@ -198,14 +202,18 @@ mod tests {
     #[test]
     fn an_update_has_only_the_given_members() {
         let update = |kind, object: &str| match made(kind, object).unwrap() {
-            Order::Update { process_guid, update } => (process_guid, update),
+            LrpOrder::Update { process_guid, update } => (process_guid, update),
             other => panic!("{other:?}"),
         };
         let cases = [
-            (Kind::Scale, r#"{"processGuid":"p","instances":"3"}"#, r#"{"instances":3}"#),
-            (Kind::Update, r#"{"processGuid":"p","routes":{"r":{"a":2}}}"#, r#"{"routes":{"r":{"a":2}}}"#),
+            (LrpJobKind::Scale, r#"{"processGuid":"p","instances":"3"}"#, r#"{"instances":3}"#),
             (
-                Kind::Update,
+                LrpJobKind::Update,
+                r#"{"processGuid":"p","routes":{"r":{"a":2}}}"#,
+                r#"{"routes":{"r":{"a":2}}}"#,
+            ),
+            (
+                LrpJobKind::Update,
                 r#"{"processGuid":"p","routes":"{}","annotation":""}"#,
                 r#"{"routes":{},"annotation":""}"#,
             ),
@@ -217,25 +225,25 @@ mod tests {
 
     #[test]
     fn waits_have_defaults() {
-        let waits = made(Kind::WaitRunning, r#"{"processGuid":"p"}"#).unwrap();
-        let expected = Order::WaitRunning {
+        let waits = made(LrpJobKind::WaitRunning, r#"{"processGuid":"p"}"#).unwrap();
+        let expected = LrpOrder::WaitRunning {
             process_guid: "p".to_owned(),
             timeout_ms: 300_000,
             stable_ms: None,
             on_failure: OnFailure::Keep,
         };
         assert_eq!(waits, expected);
-        let waits = made(Kind::WaitRunning, r#"{"processGuid":"p","stableFor":"1500ms"}"#).unwrap();
-        assert!(matches!(waits, Order::WaitRunning { stable_ms: Some(1_500), .. }), "{waits:?}");
-        let deletes = made(Kind::Delete, r#"{"processGuid":"p","timeout":"10s"}"#).unwrap();
-        assert_eq!(deletes, Order::Delete { process_guid: "p".to_owned(), timeout_ms: 10_000 });
+        let waits = made(LrpJobKind::WaitRunning, r#"{"processGuid":"p","stableFor":"1500ms"}"#).unwrap();
+        assert!(matches!(waits, LrpOrder::WaitRunning { stable_ms: Some(1_500), .. }), "{waits:?}");
+        let deletes = made(LrpJobKind::Delete, r#"{"processGuid":"p","timeout":"10s"}"#).unwrap();
+        assert_eq!(deletes, LrpOrder::Delete { process_guid: "p".to_owned(), timeout_ms: 10_000 });
     }
 
     #[test]
     fn a_manifest_with_versions_is_applied_under_another_name() {
         let object = r#"{"lrp":{"domain":"d","action":{"run":{"path":"a","user":"u"}},"update":{"at_once":2}},
             "processGuid":"web","routes":{"names":["w"]}}"#;
-        let Order::Apply { lrp, timeout_ms } = made(Kind::Apply, object).unwrap() else {
+        let LrpOrder::Apply { lrp, timeout_ms } = made(LrpJobKind::Apply, object).unwrap() else {
             panic!("not that order")
         };
         let manifest: LrpManifest = serde_json::from_str(&lrp).unwrap();
@@ -243,13 +251,15 @@ mod tests {
         assert_eq!(manifest.own.update.and_then(|update| update.at_once), Some(2));
         assert_eq!(manifest.lrp.routes["names"].get(), r#"["w"]"#);
         let without_routes = object.replace(r#"{"names":["w"]}"#, "\"\"");
-        assert!(made(Kind::Apply, &without_routes).is_ok());
+        assert!(made(LrpJobKind::Apply, &without_routes).is_ok());
     }
 
     #[test]
     fn a_manifest_may_be_short() {
         let object = r#"{"lrp":"{name: web, image: 'shop/web:1.8', env: {V: 1.10}, label: 2}"}"#;
-        let Order::Apply { lrp, .. } = made(Kind::Apply, object).unwrap() else { panic!("not that order") };
+        let LrpOrder::Apply { lrp, .. } = made(LrpJobKind::Apply, object).unwrap() else {
+            panic!("not that order")
+        };
         let LrpManifest { lrp, own } = serde_json::from_str(&lrp).unwrap();
         assert_eq!((&*lrp.process_guid, &*lrp.rootfs), ("web", "docker:///shop/web#1.8"));
         assert_eq!((&*lrp.env[0].value, own.label.as_deref()), ("1.10", Some("2")));
@@ -258,38 +268,54 @@ mod tests {
     #[test]
     fn errors_name_the_arg_and_the_mistake() {
         let cases = [
-            (Kind::Desire, "{}", "required arg lrp is not set"),
-            (Kind::Desire, r#"{"lrp":{"instances":"2"}}"#, "instances must be a whole number"),
-            (Kind::Desire, r#"{"lrp":{"action":{"run":{"arg":["-c"]}}}}"#, "action.run has no field arg"),
-            (Kind::Desire, r#"{"lrp":{}}"#, "expected letters, digits"),
-            (Kind::Desire, r#"{"lrp":{},"processGuid":"a b"}"#, "arg processGuid is \"a b\""),
-            (Kind::Apply, "{}", "required arg lrp is not set"),
-            (Kind::Apply, r#"{"lrp":{"update":{"canary":1}}}"#, "arg lrp: update has no field canary"),
-            (Kind::Apply, r#"{"lrp":"run: ! grep x f"}"#, "arg lrp: line 1, column 6: YAML drops this '!'"),
-            (Kind::Apply, r#"{"lrp":{"update":{"order":"rolling"}},"processGuid":"p"}"#, "update.order"),
-            (Kind::Update, r#"{"processGuid":"p"}"#, "nothing would change"),
+            (LrpJobKind::Desire, "{}", "required arg lrp is not set"),
+            (LrpJobKind::Desire, r#"{"lrp":{"instances":"2"}}"#, "instances must be a whole number"),
             (
-                Kind::Update,
+                LrpJobKind::Desire,
+                r#"{"lrp":{"action":{"run":{"arg":["-c"]}}}}"#,
+                "action.run has no field arg",
+            ),
+            (LrpJobKind::Desire, r#"{"lrp":{}}"#, "expected letters, digits"),
+            (LrpJobKind::Desire, r#"{"lrp":{},"processGuid":"a b"}"#, "arg processGuid is \"a b\""),
+            (LrpJobKind::Apply, "{}", "required arg lrp is not set"),
+            (LrpJobKind::Apply, r#"{"lrp":{"update":{"canary":1}}}"#, "arg lrp: update has no field canary"),
+            (
+                LrpJobKind::Apply,
+                r#"{"lrp":"run: ! grep x f"}"#,
+                "arg lrp: line 1, column 6: YAML drops this '!'",
+            ),
+            (
+                LrpJobKind::Apply,
+                r#"{"lrp":{"update":{"order":"rolling"}},"processGuid":"p"}"#,
+                "update.order",
+            ),
+            (LrpJobKind::Update, r#"{"processGuid":"p"}"#, "nothing would change"),
+            (
+                LrpJobKind::Update,
                 r#"{"processGuid":"p","routes":[1]}"#,
                 "arg routes: line 1 column 1: found a list, expected an object",
             ),
             (
-                Kind::Update,
+                LrpJobKind::Update,
                 r#"{"processGuid":"p","routes":"{"}"#,
                 "arg routes: line 1 column 1: the JSON ends inside an object",
             ),
-            (Kind::Scale, r#"{"processGuid":"p"}"#, "required arg instances is not set"),
-            (Kind::Scale, r#"{"processGuid":"p","instances":-1}"#, "expected a whole number"),
-            (Kind::WaitRunning, "{}", "required arg processGuid is not set"),
-            (Kind::WaitRunning, r#"{"processGuid":"p","timeout":"25h"}"#, "at most 24h"),
+            (LrpJobKind::Scale, r#"{"processGuid":"p"}"#, "required arg instances is not set"),
+            (LrpJobKind::Scale, r#"{"processGuid":"p","instances":-1}"#, "expected a whole number"),
+            (LrpJobKind::WaitRunning, "{}", "required arg processGuid is not set"),
+            (LrpJobKind::WaitRunning, r#"{"processGuid":"p","timeout":"25h"}"#, "at most 24h"),
             (
-                Kind::WaitRunning,
+                LrpJobKind::WaitRunning,
                 r#"{"processGuid":"p","timeout":"3s","stableFor":"3s"}"#,
                 "expected less than the timeout",
             ),
-            (Kind::WaitRunning, r#"{"processGuid":"p","stableFor":"long"}"#, "arg stableFor is"),
-            (Kind::WaitRunning, r#"{"processGuid":"p","onFailure":"retry"}"#, "expected keep or delete"),
-            (Kind::Delete, r#"{"processGuid":"p","timeout":"soon"}"#, "arg timeout is"),
+            (LrpJobKind::WaitRunning, r#"{"processGuid":"p","stableFor":"long"}"#, "arg stableFor is"),
+            (
+                LrpJobKind::WaitRunning,
+                r#"{"processGuid":"p","onFailure":"retry"}"#,
+                "expected keep or delete",
+            ),
+            (LrpJobKind::Delete, r#"{"processGuid":"p","timeout":"soon"}"#, "arg timeout is"),
         ];
         for (kind, object, part) in cases {
             let error = made(kind, object).unwrap_err();

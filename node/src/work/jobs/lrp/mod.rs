@@ -23,9 +23,9 @@ use capstan_model::{
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::watch;
 
-pub use self::surface::Surface;
+pub use self::surface::ApiClientConfig;
 pub(crate) use self::surface::node_of;
-use self::{order::Order, surface::Input};
+use self::{order::LrpOrder, surface::Input};
 use super::{Description, JobType, Run, RunInput};
 use crate::work::{
     executor::{Outcome, StartSpec},
@@ -37,7 +37,7 @@ use crate::work::{
 const PROCESS_SLACK: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum LrpJobKind {
     /// Creates an LRP: `lrp`, the manifest; and optionally `processGuid`, which replaces the one in it.
     Desire,
     /// Changes an LRP: `processGuid`; and at least one of `instances`, `routes`, `annotation`.
@@ -57,11 +57,11 @@ pub enum Kind {
 
 #[derive(Debug, Clone)]
 pub struct LrpJob {
-    kind: Kind,
-    surface: watch::Receiver<Surface>,
+    kind: LrpJobKind,
+    surface: watch::Receiver<ApiClientConfig>,
 }
 
-impl Kind {
+impl LrpJobKind {
     pub const ALL: [Self; 6] =
         [Self::Desire, Self::Update, Self::Scale, Self::WaitRunning, Self::Delete, Self::Apply];
 
@@ -77,7 +77,7 @@ impl Kind {
     }
 }
 
-impl Kind {
+impl LrpJobKind {
     /// The required args.
     fn needs(self) -> &'static [&'static str] {
         match self {
@@ -89,7 +89,7 @@ impl Kind {
 }
 
 impl LrpJob {
-    pub fn new(kind: Kind, surface: watch::Receiver<Surface>) -> Self {
+    pub fn new(kind: LrpJobKind, surface: watch::Receiver<ApiClientConfig>) -> Self {
         Self { kind, surface }
     }
 }
@@ -116,11 +116,11 @@ impl JobType for LrpJob {
     }
 
     fn run(&self, input: RunInput) -> Run {
-        let order = match serde_json::from_slice::<Order>(&input.bytes) {
+        let order = match serde_json::from_slice::<LrpOrder>(&input.bytes) {
             Ok(order) => order,
             Err(error) => return Run::Done(Box::new(Outcome::unmade(&error.to_string()))),
         };
-        let surface = Surface { project: input.project, ..self.surface.borrow().clone() };
+        let surface = ApiClientConfig { project: input.project, ..self.surface.borrow().clone() };
         if surface.addresses.is_empty() {
             return Run::Done(Box::new(Outcome::unmade("there is no node whose API could be called")));
         }
@@ -146,28 +146,28 @@ mod tests {
     use super::*;
     use crate::work::jobs::tests::{args, input};
 
-    fn job(kind: Kind, surface: Surface) -> LrpJob {
+    fn job(kind: LrpJobKind, surface: ApiClientConfig) -> LrpJob {
         LrpJob::new(kind, watch::channel(surface).1)
     }
 
-    fn created(kind: Kind, object: &str) -> bytes::Bytes {
-        let job = job(kind, Surface::default());
+    fn created(kind: LrpJobKind, object: &str) -> bytes::Bytes {
+        let job = job(kind, ApiClientConfig::default());
         job.create(args(object)).now_or_never().unwrap().unwrap().bytes
     }
 
     #[test]
     fn a_try_is_a_process_of_this_program_that_reads_addresses_and_credentials() {
-        let surface = Surface {
+        let surface = ApiClientConfig {
             addresses: vec!["127.0.0.1:1".to_owned()],
             ca: None,
             token: Some("0123456789abcdef.secret".to_owned()),
             username: Some("u".to_owned()),
             password: Some("secret".to_owned()),
-            ..Surface::default()
+            ..ApiClientConfig::default()
         };
-        let bytes = created(Kind::WaitRunning, r#"{"processGuid":"p","timeout":"2s"}"#);
+        let bytes = created(LrpJobKind::WaitRunning, r#"{"processGuid":"p","timeout":"2s"}"#);
         assert!(!String::from_utf8_lossy(&bytes).contains("secret"), "the replicated bytes have a password");
-        let Run::Process(spec) = job(Kind::WaitRunning, surface).run(input(&bytes)) else {
+        let Run::Process(spec) = job(LrpJobKind::WaitRunning, surface).run(input(&bytes)) else {
             panic!("no process")
         };
         assert_eq!(
@@ -183,15 +183,18 @@ mod tests {
 
     #[test]
     fn a_job_without_addresses_or_order_ends_at_once() {
-        let nowhere = job(Kind::Delete, Surface::default());
-        assert!(matches!(nowhere.run(input(&created(Kind::Delete, r#"{"processGuid":"p"}"#))), Run::Done(_)));
+        let nowhere = job(LrpJobKind::Delete, ApiClientConfig::default());
+        assert!(matches!(
+            nowhere.run(input(&created(LrpJobKind::Delete, r#"{"processGuid":"p"}"#))),
+            Run::Done(_)
+        ));
         assert!(matches!(nowhere.run(input(b"{}")), Run::Done(_)));
     }
 
     #[test]
     fn all_kinds_are_idempotent() {
-        for kind in Kind::ALL {
-            let description = job(kind, Surface::default()).describe();
+        for kind in LrpJobKind::ALL {
+            let description = job(kind, ApiClientConfig::default()).describe();
             assert!(description.idempotent && description.name.starts_with("lrp/"), "{description:?}");
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Bodies are stored as the text to send.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub(super) enum Order {
+pub(super) enum LrpOrder {
     /// Creates an LRP. If the same one exists, changes its instances, routes and annotation.
     Desire {
         /// The JSON of the body.
@@ -48,7 +48,7 @@ pub(super) enum OnFailure {
     Delete,
 }
 
-impl Order {
+impl LrpOrder {
     pub(super) fn wait_max(&self) -> Duration {
         match self {
             Self::Desire { .. } | Self::Update { .. } => Duration::ZERO,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    steps::{self, Report},
+    steps::{self, ProgressSink},
     surface::Input,
 };
 use crate::work::helper;
@@ -31,7 +31,7 @@ fn run(input: &Input) -> Result<(), String> {
 /// Writes results to standard output, and the progress to the file that `CAPSTAN_STATUS` names.
 struct ToFiles;
 
-impl Report for ToFiles {
+impl ProgressSink for ToFiles {
     fn done(&mut self, what: &str) {
         // Without a reader the line is not needed.
         let _ = writeln!(io::stdout(), "{what}");

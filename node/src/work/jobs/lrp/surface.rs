@@ -18,12 +18,12 @@ use capstan_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::order::Order;
+use super::order::LrpOrder;
 use crate::config::{Config, Secret};
 
 /// The HTTP addresses of the nodes, and a token, or the name and password for `/v1`.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct Surface {
+pub struct ApiClientConfig {
     /// As `host:port`; those of this node come first.
     pub addresses: Vec<String>,
     /// Identifies the cluster's certificate authority. With it, calls to other machines are encrypted.
@@ -47,8 +47,8 @@ pub struct Surface {
 /// The standard input of a job's process.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Input {
-    pub(super) surface: Surface,
-    pub(super) order: Order,
+    pub(super) surface: ApiClientConfig,
+    pub(super) order: LrpOrder,
     /// The id of the job's request.
     pub(super) request: String,
     /// The id of the job. A node of 0.3.0 sends none.
@@ -56,14 +56,14 @@ pub(super) struct Input {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SurfaceError {
+pub(crate) enum ApiClientConfigError {
     #[error(transparent)]
     Address(#[from] AddressError),
     #[error("jobs.token: {0}")]
     Token(#[from] InvalidToken),
 }
 
-impl Surface {
+impl ApiClientConfig {
     /// The addresses and credentials that the configuration has. `loopback` is a further address of this node
     /// on this machine.
     pub fn of(config: &Config, loopback: Option<SocketAddr>) -> Self {
@@ -111,7 +111,7 @@ impl Surface {
         awaits
     }
 
-    pub(crate) fn client(&self) -> Result<Client, SurfaceError> {
+    pub(crate) fn client(&self) -> Result<Client, ApiClientConfigError> {
         let ca = self.ca.map(|ca| Ca::Hash(ca.to_string()));
         let options = ClientOptions { ca, ..ClientOptions::default() };
         let mut client = Client::with_options(self.addresses.clone(), options)?;
@@ -126,7 +126,7 @@ impl Surface {
     }
 }
 
-impl fmt::Debug for Surface {
+impl fmt::Debug for ApiClientConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (addresses, username) = (&self.addresses, &self.username);
         f.debug_struct("Surface")
@@ -192,7 +192,7 @@ mod tests {
             state.nodes.insert(NodeId(node), Arc::new(joined(node, address)));
         }
         let configured = ["127.0.0.1:1", "b:1"].map(str::to_owned).to_vec();
-        let surface = Surface { addresses: configured, ..Surface::default() };
+        let surface = ApiClientConfig { addresses: configured, ..ApiClientConfig::default() };
         assert_eq!(surface.within(&state, NodeId(1)).addresses, ["127.0.0.1:1", "b:1", "c:1"]);
     }
 
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_password_is_not_shown() {
-        let surface = Surface { password: Some("secret".to_owned()), ..Surface::default() };
+        let surface = ApiClientConfig { password: Some("secret".to_owned()), ..ApiClientConfig::default() };
         assert!(!format!("{surface:?}").contains("secret"));
     }
 }

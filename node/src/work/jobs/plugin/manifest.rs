@@ -40,7 +40,7 @@ pub enum Create {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
     #[error("its output is not text: {0}")]
-    NotText(#[from] text_file::Malformed),
+    NotText(#[from] text_file::ParseError),
     #[error("its output is not {FORM}: {0}")]
     Json(String),
 }

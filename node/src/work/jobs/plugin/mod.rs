@@ -54,11 +54,11 @@ pub struct Plugin {
     name: Arc<str>,
     program: PathBuf,
     caller: Caller,
-    described: Arc<Mutex<Option<Described>>>,
+    described: Arc<Mutex<Option<DescribeFuture>>>,
 }
 
 /// The response of `describe`, shared by all callers that wait for it.
-type Described = Shared<BoxFuture<'static, Result<Arc<Manifest>, CreateError>>>;
+type DescribeFuture = Shared<BoxFuture<'static, Result<Arc<Manifest>, CreateError>>>;
 
 /// Runs the calls of all plugins of a node, at most [`CALLS_AT_ONCE`] at the same time.
 #[derive(Clone)]
@@ -91,7 +91,7 @@ impl Plugin {
     }
 
     /// Runs `describe` once, and again only after a failure. Must be called within the runtime.
-    fn manifest(&self) -> Described {
+    fn manifest(&self) -> DescribeFuture {
         let mut described = self.described.lock().expect("no holder of this lock panics");
         if let Some(known) = described.as_ref().filter(|known| !matches!(known.peek(), Some(Err(_)))) {
             return known.clone();

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use capstan_api::{Api, Parts};
+use capstan_api::{Api, ApiParts};
 use capstan_model::requests::spec::Specs;
 use capstan_testing::{
     VolatileDisk,
@@ -44,6 +44,6 @@ impl Node {
         let cluster = alone::start(disk, Arc::clone(&clock) as _, &["noop", "sleep"]).await;
         let workflows = Arc::new(FixedSpecs(Arc::clone(&LOADED)));
         let parts = api::parts(&cluster, clock, Arc::new(FixedEntropy::default()));
-        Self { api: Api::new(Parts { workflows, ..parts }) }
+        Self { api: Api::new(ApiParts { workflows, ..parts }) }
     }
 }

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Member, Present, Removed, Role};
+use super::{Member, PresentMember, RemovedMember, Role};
 use crate::{cluster::labels::MachineNames, ids::NodeId, machine::state::State};
 
 /// A node whose last report is older may be down.
@@ -65,7 +65,7 @@ pub enum MembershipChange {
 
 /// A reason why the membership is not as wanted; for operators.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Blocked {
+pub enum MembershipObstacle {
     #[error("{}", self.message(&MachineNames::default()))]
     NotFit { node: NodeId, reason: &'static str },
     #[error("too few nodes vote ({voters}): add a machine with capstan node invite")]
@@ -80,7 +80,7 @@ pub enum Blocked {
     NoSuccessor,
 }
 
-impl Blocked {
+impl MembershipObstacle {
     pub fn message(&self, names: &MachineNames) -> String {
         let Self::NotFit { node, reason } = self else { return self.to_string() };
         format!("node {} does not vote yet: {reason}", names.node(*node))
@@ -88,7 +88,7 @@ impl Blocked {
 }
 
 /// Everything that the plan depends on, while no change of voters is under way.
-struct Situation<'a> {
+struct PlanInput<'a> {
     state: &'a State,
     me: NodeId,
     voters: &'a BTreeSet<NodeId>,
@@ -105,7 +105,7 @@ pub fn plan(
     me: NodeId,
     raft: &RaftMembers,
     seen: &BTreeMap<NodeId, MemberReport>,
-) -> Result<Option<MembershipChange>, Blocked> {
+) -> Result<Option<MembershipChange>, MembershipObstacle> {
     let voters = match &raft.voters[..] {
         [voters] if state.members.are_known() => voters,
         [_, _, ..] if !mutant!("joint-not-finished") => {
@@ -114,7 +114,7 @@ pub fn plan(
         }
         _ => return Ok(None),
     };
-    let situation = Situation { state, me, voters, learners: &raft.learners, seen };
+    let situation = PlanInput { state, me, voters, learners: &raft.learners, seen };
     if let Some(step) = situation.change_learners() {
         return Ok(Some(step));
     }
@@ -125,7 +125,7 @@ pub fn plan(
     }
 }
 
-impl Situation<'_> {
+impl PlanInput<'_> {
     fn change_learners(&self) -> Option<MembershipChange> {
         let is_new = |node: &NodeId| !self.voters.contains(node) && !self.learners.contains(node);
         let members = self.state.members.present();
@@ -143,7 +143,7 @@ impl Situation<'_> {
     }
 
     /// Whether a removed node has had time to learn of its removal. It stops reporting once it knows.
-    fn knows_of_removal(&self, node: NodeId, removed: &Removed) -> bool {
+    fn knows_of_removal(&self, node: NodeId, removed: &RemovedMember) -> bool {
         let is_silent = self.seen.get(&node).is_none_or(|seen| seen.silence >= REMOVED_KEPT);
         is_silent || self.state.log_time().since(removed.at) >= REMOVED_KEPT
     }
@@ -164,7 +164,7 @@ impl Situation<'_> {
     }
 
     /// Whether a member has left, never started, or was silent for too long.
-    fn is_over(&self, node: NodeId, member: &Present) -> bool {
+    fn is_over(&self, node: NodeId, member: &PresentMember) -> bool {
         let is_unwanted = member.role == Role::Leaving;
         let seen = self.seen.get(&node);
         let Some(record) = self.state.nodes.get(&node) else {
@@ -180,7 +180,7 @@ impl Situation<'_> {
             && !self.state.blobs.need(node, self.voters)
     }
 
-    fn member(&self, node: NodeId) -> Option<&Present> {
+    fn member(&self, node: NodeId) -> Option<&PresentMember> {
         match self.state.members.get(node) {
             Some(Member::Present(member)) => Some(member),
             _ => None,

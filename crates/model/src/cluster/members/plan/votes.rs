@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ANSWERS_WITHIN, Blocked, MembershipChange, STEADY_MIN, Situation};
+use super::{ANSWERS_WITHIN, MembershipChange, MembershipObstacle, PlanInput, STEADY_MIN};
 use crate::{
     cluster::members::{Member, Role},
     ids::NodeId,
@@ -19,8 +19,8 @@ use crate::{
 
 type Nodes = BTreeSet<NodeId>;
 
-impl Situation<'_> {
-    pub(super) fn change_votes(&self) -> Result<Option<MembershipChange>, Blocked> {
+impl PlanInput<'_> {
+    pub(super) fn change_votes(&self) -> Result<Option<MembershipChange>, MembershipObstacle> {
         let mut free = self.fit_learners();
         let mut wanted = self.voters.clone();
         self.move_votes(&mut wanted, &mut free);
@@ -34,7 +34,7 @@ impl Situation<'_> {
                 return Ok(Some(MembershipChange::HandLeadershipTo(successor)));
             }
             if wanted.is_subset(self.voters) {
-                return Err(Blocked::NoSuccessor);
+                return Err(MembershipObstacle::NoSuccessor);
             }
             // One of the new voters will lead. Until then this leader keeps its vote.
             wanted.insert(self.me);
@@ -158,18 +158,18 @@ impl Situation<'_> {
     }
 
     /// Refuses a set of voters of which no majority responds.
-    fn check_majority(&self, voters: &Nodes) -> Result<(), Blocked> {
+    fn check_majority(&self, voters: &Nodes) -> Result<(), MembershipObstacle> {
         let answers = |node: &NodeId| self.seen.get(node).is_some_and(|seen| seen.silence <= ANSWERS_WITHIN);
         let up = voters.iter().filter(|node| **node == self.me || answers(node)).count();
         let voters = voters.len();
-        if up > voters / 2 { Ok(()) } else { Err(Blocked::NoMajority { up, voters }) }
+        if up > voters / 2 { Ok(()) } else { Err(MembershipObstacle::NoMajority { up, voters }) }
     }
 
     /// Names the reason why no more nodes vote, if more should.
-    fn check_number(&self) -> Result<(), Blocked> {
+    fn check_number(&self) -> Result<(), MembershipObstacle> {
         let voters = self.voters.len();
         if self.voters.iter().all(|voter| self.gives_up(*voter)) {
-            return Err(Blocked::TooFew { voters });
+            return Err(MembershipObstacle::TooFew { voters });
         }
         let more = next_odd(voters);
         if more > self.state.settings.voters_max() {
@@ -181,10 +181,10 @@ impl Situation<'_> {
             && let Some((node, reason)) =
                 learners.into_iter().find_map(|node| Some((node, self.check_fit(node).err()?)))
         {
-            return Err(Blocked::NotFit { node, reason });
+            return Err(MembershipObstacle::NotFit { node, reason });
         }
         let is_alone = self.state.members.present().count() == 1;
-        if voters < 3 && !is_alone { Err(Blocked::TooFew { voters }) } else { Ok(()) }
+        if voters < 3 && !is_alone { Err(MembershipObstacle::TooFew { voters }) } else { Ok(()) }
     }
 }
 

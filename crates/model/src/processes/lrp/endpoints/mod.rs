@@ -1,6 +1,6 @@
 //! The healthy endpoints of LRPs, by name.
 //!
-//! Each node has one [`Table`] for its HTTP API and its DNS server. [`Endpoints`] brings it up to date with a
+//! Each node has one [`EndpointTable`] for its HTTP API and its DNS server. [`Endpoints`] brings it up to date with a
 //! state. It looks only at the LRPs and instances that differ from the state before, so a change costs the
 //! same in a cluster of any size.
 
@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, NetInfo, Phase, PortMapping},
-    desired::Desired,
+    actual::{ActualKey, ActualRecord, InstancePhase, NetInfo, PortMapping},
+    desired::DesiredRecord,
     guid::ProcessGuid,
 };
 use crate::{ids::NodeId, machine::state::State, placement::assignment::diff};
@@ -32,12 +32,12 @@ const LABEL_BYTES_MAX: usize = 63;
 #[derive(Debug, Clone, Default)]
 pub struct Endpoints {
     seen: Lrps,
-    table: Table,
+    table: EndpointTable,
 }
 
 /// All lists at one moment. A clone shares everything with its original.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Table {
+pub struct EndpointTable {
     index: u64,
     /// By name in lower case, because DNS ignores case.
     lists: OrdMap<Arc<str>, List>,
@@ -48,7 +48,7 @@ pub struct Table {
     zones: OrdMap<NodeId, Arc<str>>,
 }
 
-/// The list of healthy instances under a name. [`Table::endpoints`] has its content.
+/// The list of healthy instances under a name. [`EndpointTable::endpoints`] has its content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
     name: Arc<str>,
@@ -78,7 +78,7 @@ pub struct Endpoint<'a> {
 
 /// The changes between two states.
 struct Changes<'a> {
-    table: &'a mut Table,
+    table: &'a mut EndpointTable,
     /// The LRPs of the newer state.
     lrps: &'a Lrps,
     /// The log index of the newer state.
@@ -87,7 +87,7 @@ struct Changes<'a> {
 
 /// The names of an LRP in lower case: those in `routes.names`, or else its guid. An LRP with an empty list
 /// has no name. Other values belong to other routers, and do not count.
-pub fn names_of(desired: &Desired) -> BTreeSet<Arc<str>> {
+pub fn names_of(desired: &DesiredRecord) -> BTreeSet<Arc<str>> {
     let lower = |name: &str| Arc::from(name.to_ascii_lowercase());
     match desired.changeable.routes.get(NAMES).and_then(|value| names_in(value)) {
         Some(names) => names.iter().filter(|name| !name.is_empty()).map(|name| lower(name)).collect(),
@@ -111,7 +111,7 @@ pub fn is_label(name: &str) -> bool {
     (1..=LABEL_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_legal)
 }
 
-/// The place of an instance in [`Table::instances`].
+/// The place of an instance in [`EndpointTable::instances`].
 fn place(list: &List, key: &ActualKey) -> (Arc<str>, ActualKey) {
     (list.name.clone(), key.clone())
 }
@@ -131,8 +131,8 @@ pub(crate) fn last_resorts<'a>(
     lrps.last_resorts(guid).filter_map(|(key, actual)| Some((key, reachable(actual)?)))
 }
 
-fn reachable(actual: &Actual) -> Option<Instance> {
-    let Phase::Running { instance, net, stopping: None } = &actual.phase else { return None };
+fn reachable(actual: &ActualRecord) -> Option<Instance> {
+    let InstancePhase::Running { instance, net, stopping: None } = &actual.phase else { return None };
     let mut net = net.clone();
     for fixed in actual.bindings.iter().flat_map(|bindings| &bindings.ports) {
         // A proxy would give an instance with two ways to one port twice its share.
@@ -145,7 +145,7 @@ fn reachable(actual: &Actual) -> Option<Instance> {
 }
 
 impl Endpoints {
-    pub fn table(&self) -> &Table {
+    pub fn table(&self) -> &EndpointTable {
         &self.table
     }
 
@@ -191,13 +191,19 @@ impl Endpoints {
 impl Changes<'_> {
     /// Follows a change of an LRP: its names, and the number of its instances. Changes of the instances
     /// themselves come afterwards.
-    fn lrp(&mut self, guid: &ProcessGuid, before: Option<&Arc<Desired>>, now: Option<&Arc<Desired>>) {
-        let names =
-            |desired: Option<&Arc<Desired>>| desired.map(|desired| names_of(desired)).unwrap_or_default();
+    fn lrp(
+        &mut self,
+        guid: &ProcessGuid,
+        before: Option<&Arc<DesiredRecord>>,
+        now: Option<&Arc<DesiredRecord>>,
+    ) {
+        let names = |desired: Option<&Arc<DesiredRecord>>| {
+            desired.map(|desired| names_of(desired)).unwrap_or_default()
+        };
         let (had, has) = (names(before), names(now));
         had.difference(&has).for_each(|name| self.leave(name, guid));
         has.difference(&had).for_each(|name| self.join(name, guid));
-        let count = |desired: Option<&Arc<Desired>>| desired.map_or(0, |desired| desired.instances());
+        let count = |desired: Option<&Arc<DesiredRecord>>| desired.map_or(0, |desired| desired.instances());
         let (had, has) = (count(before), count(now));
         // The records of a system LRP change whenever its number does.
         if had != has && !self.lrps.is_system(guid) {
@@ -273,7 +279,7 @@ impl Changes<'_> {
     }
 }
 
-impl Table {
+impl EndpointTable {
     /// The log index of the first state with these lists that this node has seen. It never falls, even if the
     /// cluster is restored from a backup.
     pub fn index(&self) -> u64 {
@@ -345,7 +351,7 @@ impl Table {
 }
 
 impl List {
-    /// As [`Table::index`], for this list alone.
+    /// As [`EndpointTable::index`], for this list alone.
     pub fn index(&self) -> u64 {
         self.index
     }

@@ -6,10 +6,10 @@ use super::*;
 use crate::{
     ids::Incarnation,
     processes::lrp::{
-        actual::{Actual, InstanceKey, Needs, StopCause},
+        actual::{ActualRecord, InstanceKey, ResourceNeeds, StopCause},
         bindings::Bindings,
         cell::{Capacity, Cell, RootfsProviders},
-        definition::Changeable,
+        definition::MutableFields,
         isolation::Isolation,
         tag::ModificationTag,
         version,
@@ -74,7 +74,7 @@ fn guid(lrp: usize) -> ProcessGuid {
     LRPS[lrp].parse().unwrap()
 }
 
-fn record(kind: Kind) -> Arc<Actual> {
+fn record(kind: Kind) -> Arc<ActualRecord> {
     let cell = Incarnation { node: NodeId(1), boot: 1, nonce: 0 };
     let instance = InstanceKey { instance_guid: 1, cell };
     let running = |ports: &[u16], stopping| {
@@ -84,18 +84,18 @@ fn record(kind: Kind) -> Arc<Actual> {
             ports: ports.iter().map(port).collect(),
             ..NetInfo::default()
         };
-        Phase::Running { instance, net: Arc::new(net), stopping }
+        InstancePhase::Running { instance, net: Arc::new(net), stopping }
     };
     let phase = match kind {
-        Kind::Waiting => Phase::unclaimed(),
-        Kind::Starting => Phase::Claimed { instance, stopping: None },
+        Kind::Waiting => InstancePhase::unclaimed(),
+        Kind::Starting => InstancePhase::Claimed { instance, stopping: None },
         Kind::Healthy { port } => running(&[port], None),
         Kind::WithoutPorts => running(&[], None),
         Kind::Stopping => running(&[9], Some(StopCause::Killed)),
     };
-    Arc::new(Actual {
+    Arc::new(ActualRecord {
         domain: "d".into(),
-        needs: Needs::default(),
+        needs: ResourceNeeds::default(),
         phase,
         crash_count: 0,
         crash_reason: "".into(),
@@ -110,13 +110,17 @@ fn record(kind: Kind) -> Arc<Actual> {
     })
 }
 
-fn desired(lrp: usize, routes: usize, instances: u32) -> Arc<Desired> {
+fn desired(lrp: usize, routes: usize, instances: u32) -> Arc<DesiredRecord> {
     let (names, _) = ROUTES[routes];
     let routes = if names.is_empty() { None } else { Some((NAMES.into(), names.into())) };
-    Arc::new(Desired {
+    Arc::new(DesiredRecord {
         guid: guid(lrp),
         definition: Arc::default(),
-        changeable: Changeable { instances, routes: routes.into_iter().collect(), ..Changeable::default() },
+        changeable: MutableFields {
+            instances,
+            routes: routes.into_iter().collect(),
+            ..MutableFields::default()
+        },
         tag: ModificationTag { epoch: 1, index: 0 },
     })
 }
@@ -153,14 +157,14 @@ fn computed(lrps: &Lrps) -> Shown {
         let mut ports = vec![];
         for index in 0..desired.instances() {
             let Some(group) = lrps.actual.get(&ActualKey::new(&desired.guid, index)) else { continue };
-            let is_healthy = |actual: &Actual| actual.is_running() && actual.stopping().is_none();
+            let is_healthy = |actual: &ActualRecord| actual.is_running() && actual.stopping().is_none();
             let visible = match (&group.instance, &group.evacuating) {
                 (Some(ordinary), Some(_)) if is_healthy(ordinary) => ordinary,
                 (_, Some(evacuating)) => evacuating,
                 (Some(ordinary), None) => ordinary,
                 (None, None) => panic!("a group has a record"),
             };
-            if let Phase::Running { net, stopping: None, .. } = &visible.phase {
+            if let InstancePhase::Running { net, stopping: None, .. } = &visible.phase {
                 ports.extend(net.ports.iter().map(|p| (desired.guid.to_string(), index, p.host_port)));
             }
         }
@@ -173,7 +177,7 @@ fn computed(lrps: &Lrps) -> Shown {
     shown
 }
 
-fn shown(table: &Table) -> Shown {
+fn shown(table: &EndpointTable) -> Shown {
     let lists = table.lists().map(|(name, list)| {
         let port = |endpoint: Endpoint<'_>| {
             (endpoint.key.guid.to_string(), endpoint.key.index, endpoint.port.host_port)
@@ -271,7 +275,7 @@ fn fixed_tcp_ports_are_listed_if_the_address_of_the_cell_has_them() {
         change(&mut state.lrps, &Op::Desire { lrp: 0, routes: 0, instances: 1 });
         let ports = fixed.iter().map(|port| port.parse().unwrap()).collect();
         let bindings = Some(Arc::new(Bindings { ports, ..Bindings::default() }));
-        let actual = Arc::new(Actual { bindings, ..Actual::clone(&record(kind)) });
+        let actual = Arc::new(ActualRecord { bindings, ..ActualRecord::clone(&record(kind)) });
         state.lrps.actual.entry(ActualKey::new(&guid(0), 0)).or_default().instance = Some(actual);
         state.index = 1;
         endpoints.follow(&state);

@@ -3,29 +3,31 @@
 use std::time::Duration;
 
 use super::{
-    Rollout, Rules, Stage, duration,
+    Rollout, RolloutStage, Rules, duration,
     obstacle::{self, Severity},
-    progress::{Motion, Progress, Service},
+    progress::{Motion, RolloutCounts, Service},
     records,
-    steps::{RolloutStep, Turn},
+    steps::{RolloutStep, RolloutTransition},
     upcoming,
 };
 use crate::{
     machine::{state::State, versions},
-    processes::lrp::{Lrps, actual::ActualKey, convergence::STEPS_MAX, desired::Desired, guid::ProcessGuid},
+    processes::lrp::{
+        Lrps, actual::ActualKey, convergence::STEPS_MAX, desired::DesiredRecord, guid::ProcessGuid,
+    },
     time::Timestamp,
 };
 
 #[derive(Clone, Copy)]
-pub(super) struct Active<'a> {
-    pub(super) desired: &'a Desired,
+pub(super) struct ActiveRollout<'a> {
+    pub(super) desired: &'a DesiredRecord,
     pub(super) rollout: &'a Rollout,
     pub(super) state: &'a State,
-    progress: &'a Progress,
+    progress: &'a RolloutCounts,
     at: Timestamp,
 }
 
-impl<'a> Active<'a> {
+impl<'a> ActiveRollout<'a> {
     /// The updates that may continue. In a restored cluster, none may before its release.
     pub(super) fn all(state: &'a State, at: Timestamp) -> impl Iterator<Item = Self> {
         let updates = state.lrps.indexes.updates.iter().filter(move |_| !state.is_held());
@@ -37,7 +39,7 @@ impl<'a> Active<'a> {
         Self::new(state, guid, state.lrps.indexes.updates.get(guid)?, at)
     }
 
-    fn new(state: &'a State, guid: &ProcessGuid, progress: &'a Progress, at: Timestamp) -> Option<Self> {
+    fn new(state: &'a State, guid: &ProcessGuid, progress: &'a RolloutCounts, at: Timestamp) -> Option<Self> {
         let (desired, rollout) = (state.lrps.desired(guid.as_str())?, state.lrps.rollout(guid.as_str())?);
         Some(Self { desired, rollout, state, progress, at })
     }
@@ -119,7 +121,7 @@ impl<'a> Active<'a> {
 
     /// Whether the indexes beside the canaries have to return to the good version.
     fn restores_others(&self) -> bool {
-        self.rollout.stage == Stage::Canaries && self.state.allows(versions::V4)
+        self.rollout.stage == RolloutStage::Canaries && self.state.allows(versions::V4)
     }
 
     /// The indexes that still have the version of an earlier update, which a newer one has replaced.
@@ -149,7 +151,7 @@ impl<'a> Active<'a> {
         });
         let healthy = since.chain(self.recent().next()).map(|since| since.after(rules.healthy_for()));
         let limit = match (stage, waits_since) {
-            (Stage::Canaries, Some(since)) => rules.promote_after().map(|wait| (*since, wait)),
+            (RolloutStage::Canaries, Some(since)) => rules.promote_after().map(|wait| (*since, wait)),
             _ => self.rollout.good.map(|_| (*progress_at, self.patience())),
         };
         // As in `State::has_waited`.
@@ -193,31 +195,35 @@ impl<'a> Active<'a> {
         since.after(self.rollout.rules.healthy_for()) <= self.at
     }
 
-    fn turn(&self) -> Option<Turn> {
+    fn turn(&self) -> Option<RolloutTransition> {
         let Rollout { rules, stage, waits_since, term, .. } = self.rollout;
         // Without a good version to return to, the update keeps trying.
         let may_fail = self.rollout.good.is_some();
         if may_fail && self.moving().next().is_some_and(|(motion, _)| motion == Motion::Crashed) {
             return Some(self.failed());
         }
-        if *stage == Stage::Canaries && rules.canaries == 0 {
-            return Some(Turn::Promoted);
+        if *stage == RolloutStage::Canaries && rules.canaries == 0 {
+            return Some(RolloutTransition::Promoted);
         }
         let is_done = self.is_done();
         if let Some(since) = waits_since {
             let wait = rules.promote_after();
             let is_due = wait.is_some_and(|wait| self.state.has_waited(*since, wait, self.at));
             return match (self.canaries() < self.canaries_max(), is_due && is_done) {
-                (true, _) => Some(Turn::Canaries),
-                (false, true) => Some(Turn::Promoted),
+                (true, _) => Some(RolloutTransition::Canaries),
+                (false, true) => Some(RolloutTransition::Promoted),
                 (false, false) => None,
             };
         }
         if is_done {
-            return Some(if *stage == Stage::Canaries { Turn::Waiting } else { Turn::Complete });
+            return Some(if *stage == RolloutStage::Canaries {
+                RolloutTransition::Waiting
+            } else {
+                RolloutTransition::Complete
+            });
         }
         if *term != self.state.term() {
-            return Some(Turn::Granted);
+            return Some(RolloutTransition::Granted);
         }
         (may_fail && self.is_late()).then(|| self.failed())
     }
@@ -227,7 +233,7 @@ impl<'a> Active<'a> {
         self.state.has_waited(self.rollout.progress_at, self.patience(), self.at)
     }
 
-    fn failed(&self) -> Turn {
+    fn failed(&self) -> RolloutTransition {
         let with_deadline = |(severity, mut reason, cause): (Severity, String, _)| {
             if severity == Severity::Slow && self.state.allows(versions::V6) {
                 let within = duration(self.rollout.rules.within_ms);
@@ -238,14 +244,14 @@ impl<'a> Active<'a> {
         let (reason, cause) = obstacle::worst(self).map(with_deadline).unzip();
         let reason = reason.or_else(|| self.awaited_preparation());
         let reason = reason.as_deref().unwrap_or("no further instance became healthy").into();
-        Turn::Failed { reason, cause: cause.filter(|_| self.state.allows(versions::V5)) }
+        RolloutTransition::Failed { reason, cause: cause.filter(|_| self.state.allows(versions::V5)) }
     }
 
     /// Whether all indexes, or all canaries, have the wanted version and have been healthy for long enough.
     fn is_done(&self) -> bool {
         let is_settled = self.recent().next().is_none();
         match self.rollout.stage {
-            Stage::Canaries => {
+            RolloutStage::Canaries => {
                 let is_moving = self.moving().any(|(motion, _)| motion.is_wanted());
                 let are_healthy = is_settled && !is_moving && self.canaries() >= self.canaries_max();
                 // Healthy canaries do not fail because the good version is slow to return.
@@ -280,13 +286,13 @@ impl<'a> Active<'a> {
     /// have the good one.
     fn suits(&self, version: u32) -> bool {
         let Rollout { stage, wanted, good, .. } = self.rollout;
-        version == *wanted || (*stage == Stage::Canaries && good.is_none_or(|good| good == version))
+        version == *wanted || (*stage == RolloutStage::Canaries && good.is_none_or(|good| good == version))
     }
 
     /// The version of an index that is no canary.
     fn others(&self) -> u32 {
         let Rollout { stage, wanted, good, .. } = self.rollout;
-        good.filter(|_| *stage == Stage::Canaries).unwrap_or(*wanted)
+        good.filter(|_| *stage == RolloutStage::Canaries).unwrap_or(*wanted)
     }
 
     fn step_of(&self, motion: Motion, index: u32) -> Option<RolloutStep> {
@@ -318,7 +324,7 @@ impl<'a> Active<'a> {
 
     /// Adds the renewals of at most `free` indexes that the update has not reached yet.
     fn renew(&self, free: usize, steps: &mut Vec<RolloutStep>) {
-        if self.rollout.stage != Stage::Canaries {
+        if self.rollout.stage != RolloutStage::Canaries {
             let version = self.rollout.wanted;
             return steps
                 .extend(self.outdated().take(free).map(|(_, key)| RolloutStep::Renew { key, version }));

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use capstan_types::cluster::UpdateFailure;
 
 use super::{
-    Failure, OnFailure, Rollout, Stage, UpdateNews, UpdateStep, progress::Motion, records, steps::take_back,
+    OnFailure, Rollout, RolloutFailure, RolloutStage, UpdateNews, UpdateStep, progress::Motion, records,
+    steps::take_back,
 };
 use crate::{
     ingress::declared::{self, HOSTS},
     machine::versions,
     processes::lrp::{
-        actual::{ActualKey, Group, Phase, Presence},
+        actual::{ActualKey, Group, InstancePhase, Presence},
         definition::Update,
-        desired::Desired,
-        draft::Draft,
+        desired::DesiredRecord,
+        draft::LrpDraft,
         event::LrpEvent,
         guid::ProcessGuid,
         version::{LrpVersion, Program},
@@ -23,7 +24,7 @@ use crate::{
 
 /// An update that a command changes.
 pub(super) struct Change<'a> {
-    pub(super) draft: &'a mut Draft,
+    pub(super) draft: &'a mut LrpDraft,
     pub(super) guid: &'a ProcessGuid,
     /// The next form of the update.
     pub(super) rollout: Rollout,
@@ -53,13 +54,13 @@ impl Change<'_> {
 
     /// Begins an update to a stored version. `update` changes the rest of the LRP. `because` is the failure
     /// from which the LRP returns. An owner begins without one, even if the same version has failed before.
-    pub(super) fn begin(&mut self, to: u32, update: &Update, because: Option<Failure>) {
+    pub(super) fn begin(&mut self, to: u32, update: &Update, because: Option<RolloutFailure>) {
         let has_canaries = self.rollout.rules.canaries > 0 && self.is_untried(to);
         let restored = self.take_good_hosts(to).filter(|_| *update == Update::default());
         self.redefine(to, restored.as_ref().unwrap_or(update));
         self.rollout.failed = because;
         self.rollout.wanted = to;
-        self.rollout.stage = if has_canaries { Stage::Canaries } else { Stage::Rolling };
+        self.rollout.stage = if has_canaries { RolloutStage::Canaries } else { RolloutStage::Rolling };
         self.rollout.waits_since = None;
         self.rollout.healthy_max = 0;
         self.rollout.has_lost_copy = false;
@@ -87,7 +88,7 @@ impl Change<'_> {
     pub(super) fn retry_crashed(&mut self) {
         let has_crashed = |group: &Group| {
             let of_wanted = group.instance.as_ref().filter(|actual| actual.version == self.rollout.wanted);
-            of_wanted.is_some_and(|actual| actual.phase == Phase::Crashed)
+            of_wanted.is_some_and(|actual| actual.phase == InstancePhase::Crashed)
         };
         let crashed = self.draft.lrps.groups_of(self.guid).filter(|(_, group)| has_crashed(group));
         for key in crashed.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
@@ -108,7 +109,7 @@ impl Change<'_> {
     pub(super) fn redefine(&mut self, to: u32, update: &Update) {
         let Some(before) = self.draft.lrps.desired(self.guid.as_str()).cloned() else { return };
         let definition = self.stored(to).map_or(&before.definition, |stored| &stored.definition).clone();
-        let after = Desired { definition, ..before.updated(update) };
+        let after = DesiredRecord { definition, ..before.updated(update) };
         if after.definition != before.definition || after.changeable != before.changeable {
             self.draft.record(LrpEvent::DesiredChanged { before, after: Arc::new(after) });
         }
@@ -134,7 +135,7 @@ impl Change<'_> {
 
     /// Continues after the canaries. `by` is empty if the update does that by itself.
     pub(super) fn promote(&mut self, by: &Arc<str>) {
-        self.rollout.stage = Stage::Rolling;
+        self.rollout.stage = RolloutStage::Rolling;
         self.rollout.waits_since = None;
         self.grant();
         self.report(self.rollout.wanted, UpdateStep::Promoted { by: by.clone() });
@@ -142,7 +143,7 @@ impl Change<'_> {
 
     pub(super) fn complete(&mut self) {
         let wanted = self.rollout.wanted;
-        self.rollout.stage = Stage::Complete;
+        self.rollout.stage = RolloutStage::Complete;
         let untried = self.stored(wanted).filter(|stored| !stored.was_complete).cloned();
         // An update of no instances proves nothing. See `records::scaled`.
         let has_run = self.draft.lrps.instances(self.guid) > 0 || !self.draft.allows(versions::V4);
@@ -165,7 +166,7 @@ impl Change<'_> {
         let back_to = self.rollout.good.filter(|good| reverts && *good != wanted);
         sometimes!("an update returns to the good version", back_to.is_some());
         sometimes!("an update fails and stays as it is", back_to.is_none());
-        let failure = Failure { version: wanted, reason: reason.clone(), at: self.draft.at, cause };
+        let failure = RolloutFailure { version: wanted, reason: reason.clone(), at: self.draft.at, cause };
         match back_to {
             Some(good) => self.begin(good, &Update::default(), Some(failure)),
             None => self.halt(failure),
@@ -173,7 +174,7 @@ impl Change<'_> {
         self.report(wanted, UpdateStep::Failed { reason: reason.clone(), back_to });
     }
 
-    fn halt(&mut self, because: Failure) {
+    fn halt(&mut self, because: RolloutFailure) {
         // Each index keeps its healthy copy. Of two healthy copies, the newer one continues, as in a drain.
         for key in self.moving(|_| true) {
             let copy = self.draft.actual(&key, Presence::Evacuating);
@@ -188,7 +189,7 @@ impl Change<'_> {
             }
         }
         self.rollout.failed = Some(because);
-        self.rollout.stage = Stage::Halted;
+        self.rollout.stage = RolloutStage::Halted;
         self.rollout.waits_since = None;
         self.save();
     }

@@ -1,9 +1,9 @@
 //! Invariants of versions and updates.
 
-use super::{Rollout, Stage};
+use super::{Rollout, RolloutStage};
 use crate::processes::lrp::{
     Lrps,
-    actual::{Actual, ActualKey},
+    actual::{ActualKey, ActualRecord},
     guid::ProcessGuid,
 };
 
@@ -33,7 +33,7 @@ fn check_rollout(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Result<(
     if lrps.versions_of(guid).any(|(number, _)| number > *newest) {
         return Err(format!("it has a version after {newest}"));
     }
-    if waits_since.is_some() && *stage != Stage::Canaries {
+    if waits_since.is_some() && *stage != RolloutStage::Canaries {
         return Err("it waits for a promotion without canaries".to_owned());
     }
     for (key, group) in lrps.desired_groups(desired) {
@@ -41,7 +41,7 @@ fn check_rollout(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Result<(
             if stored(actual.version).is_none() {
                 return Err(format!("{key} has version {}, which is not stored", actual.version));
             }
-            if *stage == Stage::Complete && actual.version != *wanted {
+            if *stage == RolloutStage::Complete && actual.version != *wanted {
                 return Err(format!("{key} has version {} after the update", actual.version));
             }
         }
@@ -53,8 +53,8 @@ fn check_rollout(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Result<(
 pub(in crate::processes::lrp) fn may_both_run(
     lrps: &Lrps,
     key: &ActualKey,
-    new: &Actual,
-    old: &Actual,
+    new: &ActualRecord,
+    old: &ActualRecord,
 ) -> bool {
     let is_updated = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| rollout.is_active());
     new.version != old.version && (is_updated || new.stopping().is_some())

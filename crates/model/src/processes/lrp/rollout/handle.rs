@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use super::{Rollout, Rules, Stage, UpdateStep, change::Change};
+use super::{Rollout, RolloutStage, Rules, UpdateStep, change::Change};
 use crate::{
     ingress::{declared::HOSTS, routes},
     machine::{rejection::Rejection, reply::CommandOutput, state::State, versions},
     processes::lrp::{
         Lrps,
         command::{Apply, Desire, LrpCommand, OfVersion},
-        definition::{Changeable, Update},
-        desired::Desired,
-        draft::Draft,
+        definition::{MutableFields, Update},
+        desired::DesiredRecord,
+        draft::LrpDraft,
         event::LrpEvent,
         guid::ProcessGuid,
-        handle::{self, Decision},
+        handle::{self, LrpDecision},
         version::{self, LrpVersion, Program},
     },
     time::Timestamp,
@@ -22,7 +22,7 @@ use crate::{
 
 /// A manifest that is equal to the wanted version creates no new one, and neither does one that is equal to
 /// the good version. So an update that is taken back touches no instance that still has the good version.
-pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Decision {
+pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> LrpDecision {
     let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label, request } = apply;
     if state.certificates.config().is_some() {
         routes::check(state, apply)?;
@@ -39,7 +39,7 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     }
     handle::check_instances(state, guid, definition, had, has)?;
     handle::check_definition(state, guid, definition, has)?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     let mut change = changed(state, &mut draft, desired, *draw);
     (change.rollout.rules, change.rollout.request) = (*rules, *request);
     let program = Program { definition: definition.clone(), health: health.clone() };
@@ -49,7 +49,7 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     let equal = known.find(|version| change.program(*version).map(comparable) == given);
     let to = equal.unwrap_or_else(|| change.add_version(program, by, label.clone()));
     change.relabel(to, label);
-    let is_halted = change.rollout.stage == Stage::Halted;
+    let is_halted = change.rollout.stage == RolloutStage::Halted;
     let begins = is_halted || to != change.rollout.wanted || state.lrps.rollout(guid.as_str()).is_none();
     sometimes!("a newer manifest replaces an unfinished update", begins && change.rollout.is_active());
     if begins {
@@ -72,12 +72,12 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     Ok(draft.into_events())
 }
 
-fn create(state: &State, at: Timestamp, apply: &Apply) -> Decision {
+fn create(state: &State, at: Timestamp, apply: &Apply) -> LrpDecision {
     let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label, request } = apply;
     if if_version.is_some() {
         return Err(Rejection::NoSuchLrp { guid: guid.clone() });
     }
-    let changeable = Changeable::of_new(definition).updated(changeable);
+    let changeable = MutableFields::of_new(definition).updated(changeable);
     let desire = Desire { guid: guid.clone(), definition: definition.clone(), changeable, draw: *draw };
     let mut draft = handle::add(state, at, &desire)?;
     // `add_version` takes the next number, which is that of the first version.
@@ -92,9 +92,9 @@ fn create(state: &State, at: Timestamp, apply: &Apply) -> Decision {
     Ok(draft.into_events())
 }
 
-pub(in crate::processes::lrp) fn restart_all(state: &State, at: Timestamp, of: &OfVersion) -> Decision {
+pub(in crate::processes::lrp) fn restart_all(state: &State, at: Timestamp, of: &OfVersion) -> LrpDecision {
     let desired = find(state, of)?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     let mut change = changed(state, &mut draft, desired, of.draw);
     let program = change.program(change.rollout.wanted);
     let program = program.unwrap_or_else(|| Program { definition: desired.definition.clone(), health: None });
@@ -104,13 +104,13 @@ pub(in crate::processes::lrp) fn restart_all(state: &State, at: Timestamp, of: &
     Ok(draft.into_events())
 }
 
-pub(in crate::processes::lrp) fn promote(state: &State, at: Timestamp, of: &OfVersion) -> Decision {
+pub(in crate::processes::lrp) fn promote(state: &State, at: Timestamp, of: &OfVersion) -> LrpDecision {
     let desired = find(state, of)?;
     let waits = state.lrps.rollout(of.guid.as_str()).is_some_and(|rollout| rollout.waits_since.is_some());
     if !waits {
         return Err(Rejection::NothingToPromote { guid: of.guid.clone() });
     }
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     changed(state, &mut draft, desired, of.draw).promote(&of.by);
     Ok(draft.into_events())
 }
@@ -120,9 +120,9 @@ pub(in crate::processes::lrp) fn revert(
     at: Timestamp,
     of: &OfVersion,
     to: Option<u32>,
-) -> Decision {
+) -> LrpDecision {
     let desired = find(state, of)?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = LrpDraft::new(state, at);
     let mut change = changed(state, &mut draft, desired, of.draw);
     let to = match to {
         Some(version) if change.program(version).is_some() => version,
@@ -130,7 +130,7 @@ pub(in crate::processes::lrp) fn revert(
         None => earlier(&change.draft.lrps, &of.guid, &change.rollout)
             .ok_or_else(|| Rejection::NoEarlierLrpVersion { guid: of.guid.clone() })?,
     };
-    if to == change.rollout.wanted && change.rollout.stage != Stage::Halted {
+    if to == change.rollout.wanted && change.rollout.stage != RolloutStage::Halted {
         return Ok(vec![]);
     }
     if let Some(program) = change.program(to) {
@@ -177,7 +177,7 @@ pub(crate) fn answer(state: &State, command: &LrpCommand, events: &[LrpEvent]) -
     CommandOutput::LrpVersion { version, created: version > newest }
 }
 
-fn find<'a>(state: &'a State, of: &OfVersion) -> Result<&'a Arc<Desired>, Rejection> {
+fn find<'a>(state: &'a State, of: &OfVersion) -> Result<&'a Arc<DesiredRecord>, Rejection> {
     let found = state.lrps.desired(of.guid.as_str());
     let desired = found.ok_or_else(|| Rejection::NoSuchLrp { guid: of.guid.clone() })?;
     check_version(state, &of.guid, of.if_version)?;
@@ -197,7 +197,7 @@ fn check_version(state: &State, guid: &ProcessGuid, if_version: Option<u32>) -> 
 
 /// The change of an LRP's last update. The present definition of an LRP without versions becomes the first
 /// one. It is good if any instance of it is healthy.
-fn changed<'a>(state: &State, draft: &'a mut Draft, desired: &'a Desired, draw: u128) -> Change<'a> {
+fn changed<'a>(state: &State, draft: &'a mut LrpDraft, desired: &'a DesiredRecord, draw: u128) -> Change<'a> {
     let (guid, term) = (&desired.guid, state.term());
     if let Some(known) = state.lrps.rollout(guid.as_str()) {
         return Change { draft, guid, rollout: (**known).clone(), term, draw };

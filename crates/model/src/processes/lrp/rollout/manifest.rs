@@ -2,14 +2,14 @@
 
 use capstan_types::{self as wire, Extended, LrpManifest, OwnMembers, StopRules, UpdateRules};
 
-use super::{OnFailure, Order, Rules};
+use super::{OnFailure, ReplacementOrder, Rules};
 use crate::{
     machine::state::State,
     processes::lrp::{
         command::Apply,
         convert::Convert,
-        definition::Changeable,
-        desired::Desired,
+        definition::MutableFields,
+        desired::DesiredRecord,
         guid::ProcessGuid,
         tag::ModificationTag,
         version::{Health, Program},
@@ -30,8 +30,8 @@ pub fn manifest(state: &State, guid: &ProcessGuid, version: u32) -> Option<Exten
 pub fn manifest_after(state: &State, apply: &Apply) -> Extended<LrpManifest> {
     let Apply { guid, definition, health, changeable, rules, label, .. } = apply;
     let before = state.lrps.desired(guid.as_str()).map(|desired| desired.changeable.clone());
-    let before = before.unwrap_or_else(|| Changeable::of_new(definition));
-    let desired = Desired {
+    let before = before.unwrap_or_else(|| MutableFields::of_new(definition));
+    let desired = DesiredRecord {
         guid: guid.clone(),
         definition: definition.clone(),
         changeable: before.updated(changeable),
@@ -40,8 +40,8 @@ pub fn manifest_after(state: &State, apply: &Apply) -> Extended<LrpManifest> {
     shown(&desired, &Program { definition: definition.clone(), health: health.clone() }, rules, label)
 }
 
-fn shown(desired: &Desired, program: &Program, rules: &Rules, label: &str) -> Extended<LrpManifest> {
-    let lrp = Desired { definition: program.definition.clone(), ..desired.clone() }.manifest();
+fn shown(desired: &DesiredRecord, program: &Program, rules: &Rules, label: &str) -> Extended<LrpManifest> {
+    let lrp = DesiredRecord { definition: program.definition.clone(), ..desired.clone() }.manifest();
     let own = OwnMembers {
         instances: (!desired.is_system()).then(|| desired.instances().into()),
         health: program.health.as_ref().map(health),
@@ -80,8 +80,8 @@ fn stop(rules: &Rules) -> Option<StopRules> {
 fn update(rules: &Rules) -> Option<UpdateRules> {
     let usual = Rules::default();
     let order = |order| match order {
-        Order::StartFirst => "start-first".to_owned(),
-        Order::StopFirst => "stop-first".to_owned(),
+        ReplacementOrder::StartFirst => "start-first".to_owned(),
+        ReplacementOrder::StopFirst => "stop-first".to_owned(),
     };
     let on_failure = |on_failure| match on_failure {
         OnFailure::Revert => "revert".to_owned(),

@@ -38,7 +38,7 @@ pub(super) use self::{
     handle::{apply, promote, restart_all, revert},
     manifest::duration,
     preparation::prepared,
-    progress::Progress,
+    progress::RolloutCounts,
     records::{
         forget, has_safe_old_copy, is_replaced, keeps_old_copy, next_version, note_health, note_stop,
         restore_lost_copy, scaled, wants_old_copy,
@@ -50,7 +50,7 @@ pub(crate) use self::{
 };
 pub use self::{
     manifest::{manifest, manifest_after},
-    plan::{Plan, plan},
+    plan::{RolloutPlan, plan},
     status::{Status, status},
     steps::RolloutStep,
 };
@@ -66,11 +66,11 @@ pub struct Rollout {
     pub newest: u32,
     /// The version of the last complete update, if that version has run.
     pub good: Option<u32>,
-    pub stage: Stage,
+    pub stage: RolloutStage,
     /// The log time at which the canaries were healthy and the update began to wait for a promotion.
     pub waits_since: Option<Timestamp>,
     /// The version that failed last, until an owner begins the next update.
-    pub failed: Option<Failure>,
+    pub failed: Option<RolloutFailure>,
     /// The term in which `progress_at` was set. A new leader grants the whole time again.
     pub term: u64,
     /// The log time from which the limit without progress counts.
@@ -94,7 +94,7 @@ pub struct Rollout {
 
 /// New variants go at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stage {
+pub enum RolloutStage {
     /// The canaries get the new version. When all are healthy, the update waits for a promotion.
     Canaries,
     /// All indexes get the wanted version.
@@ -106,7 +106,7 @@ pub enum Stage {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct RolloutFailure {
     pub version: u32,
     /// For people to read.
     pub reason: Arc<str>,
@@ -123,7 +123,7 @@ pub struct Rules {
     pub stop_after_ms: u64,
     /// The time from SIGTERM to SIGKILL.
     pub stop_within_ms: u64,
-    pub order: Order,
+    pub order: ReplacementOrder,
     /// The most indexes that are replaced at the same time.
     pub at_once: u32,
     /// The time for which a new instance must be healthy before its old one stops.
@@ -147,7 +147,7 @@ impl Rules {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
+pub enum ReplacementOrder {
     /// A new instance starts beside the old one.
     #[default]
     StartFirst,
@@ -207,7 +207,7 @@ impl Rollout {
             wanted: version::FIRST,
             newest: version::FIRST,
             good: None,
-            stage: Stage::Complete,
+            stage: RolloutStage::Complete,
             waits_since: None,
             failed: None,
             term: 0,
@@ -222,7 +222,7 @@ impl Rollout {
 
     /// Whether the update may still change instances.
     pub fn is_active(&self) -> bool {
-        matches!(self.stage, Stage::Canaries | Stage::Rolling)
+        matches!(self.stage, RolloutStage::Canaries | RolloutStage::Rolling)
     }
 }
 
@@ -246,7 +246,7 @@ impl Default for Rules {
         Self {
             stop_after_ms: 5_000,
             stop_within_ms: 30_000,
-            order: Order::StartFirst,
+            order: ReplacementOrder::StartFirst,
             at_once: 1,
             healthy_for_ms: 10_000,
             canaries: 0,

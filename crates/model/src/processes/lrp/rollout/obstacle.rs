@@ -2,10 +2,10 @@
 
 use capstan_types::cluster::UpdateFailure;
 
-use super::active::Active;
+use super::active::ActiveRollout;
 use crate::{
     machine::versions,
-    processes::lrp::actual::{Actual, ActualKey, Phase, Presence},
+    processes::lrp::actual::{ActualKey, ActualRecord, InstancePhase, Presence},
 };
 
 /// The longest part of an instance's own reason, in characters.
@@ -24,7 +24,7 @@ pub(super) enum Severity {
 
 /// The worst obstacle among the indexes that an update is replacing; `None` if there is none. Of equal ones,
 /// those of the wanted version come first.
-pub(super) fn worst(active: &Active<'_>) -> Option<(Severity, String, UpdateFailure)> {
+pub(super) fn worst(active: &ActiveRollout<'_>) -> Option<(Severity, String, UpdateFailure)> {
     let guid = &active.desired.guid;
     let found = active.moving().filter_map(|(motion, index)| {
         let key = ActualKey::new(guid, index);
@@ -42,20 +42,24 @@ pub(super) fn worst(active: &Active<'_>) -> Option<(Severity, String, UpdateFail
     Some((severity, describe(&key, actual, &cause), cause))
 }
 
-fn severity(actual: &Actual) -> Option<Severity> {
+fn severity(actual: &ActualRecord) -> Option<Severity> {
     match &actual.phase {
-        Phase::Crashed => Some(Severity::Crashed),
-        Phase::Unclaimed { placement_error } if !placement_error.is_empty() => Some(Severity::Unplaced),
-        Phase::Unclaimed { .. } | Phase::Claimed { .. } if actual.crash_count > 0 => Some(Severity::Crashing),
-        Phase::Unclaimed { .. } | Phase::Claimed { .. } => Some(Severity::Slow),
-        Phase::Running { .. } => None,
+        InstancePhase::Crashed => Some(Severity::Crashed),
+        InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+            Some(Severity::Unplaced)
+        }
+        InstancePhase::Unclaimed { .. } | InstancePhase::Claimed { .. } if actual.crash_count > 0 => {
+            Some(Severity::Crashing)
+        }
+        InstancePhase::Unclaimed { .. } | InstancePhase::Claimed { .. } => Some(Severity::Slow),
+        InstancePhase::Running { .. } => None,
     }
 }
 
-fn describe(key: &ActualKey, actual: &Actual, cause: &UpdateFailure) -> String {
+fn describe(key: &ActualKey, actual: &ActualRecord, cause: &UpdateFailure) -> String {
     let version = actual.version;
     match &actual.phase {
-        Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+        InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             let beside = if cause.beside_old_copy { " beside its old copy" } else { "" };
             let lacking =
                 cause.placement.as_ref().map(|error| &error.lacking).filter(|names| !names.is_empty());

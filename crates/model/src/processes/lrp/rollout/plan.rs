@@ -7,18 +7,18 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use capstan_types::cluster::PlacementError;
 
 use super::{
-    active::Active,
-    steps::{self, RolloutStep, Turn},
+    active::ActiveRollout,
+    steps::{self, RolloutStep, RolloutTransition},
 };
 use crate::{
     ids::Incarnation,
     machine::{command::Command, rejection::Rejection, state::State},
-    placement::auction::{self, Auction, Work},
+    placement::auction::{self, Auction, AuctionWork},
     processes::lrp::{
-        actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence},
+        actual::{ActualKey, ActualRecord, InstanceKey, InstancePhase, NetInfo, Presence},
         command::{Apply, LrpCommand},
         convergence::STEPS_MAX,
-        draft::Draft,
+        draft::LrpDraft,
         event::LrpEvent,
         guid::ProcessGuid,
         handle, report, version,
@@ -34,7 +34,7 @@ const OTHER_ROUNDS: u32 = 25_000;
 
 /// The effect that a manifest would have now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct RolloutPlan {
     /// The present version; `None` for a new LRP.
     pub replaces: Option<u32>,
     /// The version that the LRP would get.
@@ -58,7 +58,7 @@ pub struct Plan {
 ///
 /// # Errors
 /// The manifest would be refused.
-pub fn plan(state: &State, at: Timestamp, apply: &Apply) -> Result<Plan, Rejection> {
+pub fn plan(state: &State, at: Timestamp, apply: &Apply) -> Result<RolloutPlan, Rejection> {
     let guid = &apply.guid;
     let is_known = state.lrps.desired(guid.as_str()).is_some();
     let present = state.lrps.rollout(guid.as_str()).map_or(version::FIRST, |rollout| rollout.wanted);
@@ -67,7 +67,7 @@ pub fn plan(state: &State, at: Timestamp, apply: &Apply) -> Result<Plan, Rejecti
     trial.take(events);
     trial.run();
     let rollout = trial.state.lrps.rollout(guid.as_str());
-    Ok(Plan {
+    Ok(RolloutPlan {
         replaces: is_known.then_some(present),
         version: rollout.map_or(present, |rollout| rollout.wanted),
         waits_for_promotion: rollout.is_some_and(|rollout| rollout.waits_since.is_some()),
@@ -129,12 +129,14 @@ impl<'a> Trial<'a> {
             for (presence, actual) in group.records() {
                 match (&actual.phase, actual.stopping()) {
                     (_, Some(_)) => trial.stopping.push((key.clone(), presence)),
-                    (Phase::Unclaimed { placement_error }, _) if placement_error.is_empty() => {
+                    (InstancePhase::Unclaimed { placement_error }, _) if placement_error.is_empty() => {
                         trial.waiting.push(key.clone());
                     }
-                    (Phase::Unclaimed { .. }, _) => trial.postponed.push(key.clone()),
-                    (Phase::Claimed { instance, .. }, _) => trial.starting.push((key.clone(), *instance)),
-                    (Phase::Running { .. } | Phase::Crashed, _) => {}
+                    (InstancePhase::Unclaimed { .. }, _) => trial.postponed.push(key.clone()),
+                    (InstancePhase::Claimed { instance, .. }, _) => {
+                        trial.starting.push((key.clone(), *instance));
+                    }
+                    (InstancePhase::Running { .. } | InstancePhase::Crashed, _) => {}
                 }
             }
         }
@@ -149,12 +151,13 @@ impl<'a> Trial<'a> {
             if !self.unplaced.is_empty() && self.stopping.is_empty() {
                 return;
             }
-            let active = Active::find(&self.state, self.guid, self.at);
+            let active = ActiveRollout::find(&self.state, self.guid, self.at);
             let active = active.filter(|active| active.rollout.waits_since.is_none());
-            let due = active.as_ref().map(Active::steps_if_prepared).unwrap_or_default();
+            let due = active.as_ref().map(ActiveRollout::steps_if_prepared).unwrap_or_default();
             // An instance that crashed earlier causes this failure, not the update.
-            let has_failed =
-                due.iter().any(|step| matches!(step, RolloutStep::Turn { turn: Turn::Failed { .. }, .. }));
+            let has_failed = due
+                .iter()
+                .any(|step| matches!(step, RolloutStep::Turn { turn: RolloutTransition::Failed { .. }, .. }));
             if !due.is_empty() && !has_failed {
                 self.execute(&due);
             } else if !self.stopping.is_empty() {
@@ -176,7 +179,7 @@ impl<'a> Trial<'a> {
     }
 
     fn execute(&mut self, due: &[RolloutStep]) {
-        let mut draft = Draft::new(&self.state, self.at);
+        let mut draft = LrpDraft::new(&self.state, self.at);
         let draw = self.draw();
         due.iter().take(STEPS_MAX).for_each(|step| steps::execute(&self.state, &mut draft, step, draw));
         self.take(draft.into_events());
@@ -195,7 +198,7 @@ impl<'a> Trial<'a> {
         for (key, presence) in std::mem::take(&mut self.stopping) {
             let actual = self.state.lrps.group(&key).and_then(|group| group.get(presence));
             let Some(instance) = actual.and_then(|actual| actual.instance()) else { continue };
-            let end = report::End { key: &key, instance, draw: self.draw() };
+            let end = report::EndedInstance { key: &key, instance, draw: self.draw() };
             self.take(report::stopped(&self.state, self.at, end).unwrap_or_default());
         }
     }
@@ -204,10 +207,11 @@ impl<'a> Trial<'a> {
         let keys = std::mem::take(&mut self.waiting);
         let waits = |key: &&ActualKey| {
             let actual = self.state.lrps.group(key).and_then(|group| group.instance.as_ref());
-            actual.is_some_and(|actual| matches!(actual.phase, Phase::Unclaimed { .. }))
+            actual.is_some_and(|actual| matches!(actual.phase, InstancePhase::Unclaimed { .. }))
         };
         let waiting = keys.iter().filter(waits);
-        let work: Vec<Work> = waiting.filter_map(|key| Work::of_index(&self.state, key)).collect();
+        let work: Vec<AuctionWork> =
+            waiting.filter_map(|key| AuctionWork::of_index(&self.state, key)).collect();
         if work.is_empty() {
             return;
         }
@@ -261,28 +265,28 @@ impl<'a> Trial<'a> {
 
     /// Notes the next need of an ordinary record. `is_new` tells whether the update gives the index another
     /// instance.
-    fn note(&mut self, key: ActualKey, actual: &Actual, is_new: bool) {
+    fn note(&mut self, key: ActualKey, actual: &ActualRecord, is_new: bool) {
         match &actual.phase {
-            Phase::Unclaimed { placement_error } if placement_error.is_empty() => {
+            InstancePhase::Unclaimed { placement_error } if placement_error.is_empty() => {
                 if is_new {
                     self.replaced.push(key.index);
                 }
                 self.waiting.push(key);
             }
-            Phase::Unclaimed { placement_error } => {
+            InstancePhase::Unclaimed { placement_error } => {
                 self.unplaced
                     .extend(actual.placement_error().map(|cause| (key, placement_error.clone(), cause)));
             }
-            Phase::Claimed { instance, stopping: None } => {
+            InstancePhase::Claimed { instance, stopping: None } => {
                 self.cells.insert(instance.cell);
                 self.starting.push((key, *instance));
             }
-            Phase::Claimed { .. } | Phase::Running { .. } | Phase::Crashed => {}
+            InstancePhase::Claimed { .. } | InstancePhase::Running { .. } | InstancePhase::Crashed => {}
         }
     }
 }
 
 /// The memory that an instance takes of its cell.
-fn memory(actual: &Actual) -> i64 {
+fn memory(actual: &ActualRecord) -> i64 {
     if actual.instance().is_some() { i64::from(actual.needs.memory_mb) } else { 0 }
 }

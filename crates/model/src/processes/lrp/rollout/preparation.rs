@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use capstan_types::Image;
 
-use super::{Order, change::Change, obstacle};
+use super::{ReplacementOrder, change::Change, obstacle};
 use crate::{
     machine::{state::State, versions},
     processes::{
         lrp::{
-            actual::{Actual, ActualKey, InstanceKey, Presence},
-            draft::Draft,
+            actual::{ActualKey, ActualRecord, InstanceKey, Presence},
+            draft::LrpDraft,
             event::LrpEvent,
-            handle::Decision,
+            handle::LrpDecision,
             report,
         },
         volumes,
@@ -24,7 +24,7 @@ use crate::{
 ///
 /// A return to the good version never waits. Neither does an instance that will run on another cell, or whose
 /// successor starts beside it.
-pub(crate) fn upcoming(state: &State, key: &ActualKey, actual: &Actual) -> Option<u32> {
+pub(crate) fn upcoming(state: &State, key: &ActualKey, actual: &ActualRecord) -> Option<u32> {
     let rollout = state.lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
     let wanted = rollout.wanted;
     let is_due = actual.is_serving() && ![rollout.good?, actual.version].contains(&wanted);
@@ -38,7 +38,8 @@ pub(crate) fn upcoming(state: &State, key: &ActualKey, actual: &Actual) -> Optio
     let pin = bindings.and_then(|bindings| volumes::pin(&state.volumes, &bindings).ok()?);
     let may_stay = pin.is_none_or(|pin| pin == node) && state.matches(node, next.selector());
     let can_pull = Image::from_rootfs(&next.rootfs).is_some() && cell.rootfs.runs_images();
-    let is_useful = (is_exclusive || rollout.rules.order == Order::StopFirst) && may_stay && can_pull;
+    let is_useful =
+        (is_exclusive || rollout.rules.order == ReplacementOrder::StopFirst) && may_stay && can_pull;
     (is_useful && state.allows_on(node, versions::V6)).then_some(wanted)
 }
 
@@ -49,13 +50,13 @@ pub(in crate::processes::lrp) fn prepared(
     (key, instance): (&ActualKey, InstanceKey),
     version: u32,
     error: Option<&Arc<str>>,
-) -> Decision {
+) -> LrpDecision {
     let (presence, actual) = report::find(state, key, instance)?;
     let is_awaited = presence == Presence::Ordinary && upcoming(state, key, actual) == Some(version);
     let Some(rollout) = state.lrps.rollout(key.guid.as_str()).filter(|_| is_awaited) else {
         return Ok(vec![]);
     };
-    let (mut draft, draw) = (Draft::new(state, at), instance.instance_guid ^ u128::from(state.index()));
+    let (mut draft, draw) = (LrpDraft::new(state, at), instance.instance_guid ^ u128::from(state.index()));
     let mut change =
         Change { draft: &mut draft, guid: &key.guid, rollout: (**rollout).clone(), term: state.term(), draw };
     if let Some(error) = error {

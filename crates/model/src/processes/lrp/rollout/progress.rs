@@ -9,14 +9,14 @@ use imbl::OrdSet;
 
 use crate::{
     processes::lrp::{
-        actual::{Actual, ActualKey, Group, Phase, StopCause},
+        actual::{ActualKey, ActualRecord, Group, InstancePhase, StopCause},
         crash,
     },
     time::Timestamp,
 };
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(in crate::processes::lrp) struct Progress {
+pub(in crate::processes::lrp) struct RolloutCounts {
     /// The version that the update leads to.
     wanted: u32,
     /// Indexes between two versions, and those of the wanted version that are not healthy.
@@ -59,7 +59,7 @@ pub(super) enum Motion {
     Stopping,
 }
 
-enum Standing {
+enum IndexStatus {
     Moving(Motion),
     Healthy { since: Timestamp },
     Outdated { service: Service, version: u32 },
@@ -72,7 +72,7 @@ impl Motion {
     }
 }
 
-impl Progress {
+impl RolloutCounts {
     pub(in crate::processes::lrp) fn of<'a>(
         wanted: u32,
         groups: impl Iterator<Item = (&'a ActualKey, &'a Group)>,
@@ -88,9 +88,9 @@ impl Progress {
 
     pub(in crate::processes::lrp) fn add(&mut self, index: u32, group: &Group) {
         match standing(self.wanted, group) {
-            Some(Standing::Moving(motion)) => _ = self.moving.insert((motion, index)),
-            Some(Standing::Healthy { since }) => _ = self.healthy.insert((since, index)),
-            Some(Standing::Outdated { service, version }) => {
+            Some(IndexStatus::Moving(motion)) => _ = self.moving.insert((motion, index)),
+            Some(IndexStatus::Healthy { since }) => _ = self.healthy.insert((since, index)),
+            Some(IndexStatus::Outdated { service, version }) => {
                 self.outdated.insert((service, Reverse(index)));
                 self.by_version.insert((version, index));
             }
@@ -98,12 +98,12 @@ impl Progress {
         }
     }
 
-    /// `group` is that of the last call of [`Progress::add`] for the index.
+    /// `group` is that of the last call of [`RolloutCounts::add`] for the index.
     pub(in crate::processes::lrp) fn remove(&mut self, index: u32, group: &Group) {
         match standing(self.wanted, group) {
-            Some(Standing::Moving(motion)) => _ = self.moving.remove(&(motion, index)),
-            Some(Standing::Healthy { since }) => _ = self.healthy.remove(&(since, index)),
-            Some(Standing::Outdated { service, version }) => {
+            Some(IndexStatus::Moving(motion)) => _ = self.moving.remove(&(motion, index)),
+            Some(IndexStatus::Healthy { since }) => _ = self.healthy.remove(&(since, index)),
+            Some(IndexStatus::Outdated { service, version }) => {
                 self.outdated.remove(&(service, Reverse(index)));
                 self.by_version.remove(&(version, index));
             }
@@ -129,11 +129,11 @@ impl Progress {
 }
 
 /// `None` without an ordinary record, because such an index is not desired.
-fn standing(wanted: u32, group: &Group) -> Option<Standing> {
+fn standing(wanted: u32, group: &Group) -> Option<IndexStatus> {
     let actual = group.instance.as_ref()?;
     let copy = group.evacuating.as_ref().filter(|copy| copy.stopping().is_none());
     let is_wanted = actual.version == wanted;
-    let outdated = |service| Standing::Outdated { service, version: actual.version };
+    let outdated = |service| IndexStatus::Outdated { service, version: actual.version };
     let motion = match (actual.stopping(), &actual.phase, copy) {
         (Some(_), ..) if is_wanted => Motion::Starting,
         (Some(StopCause::Renewed), ..) => Motion::Renewing,
@@ -143,27 +143,32 @@ fn standing(wanted: u32, group: &Group) -> Option<Standing> {
         }
         (None, _, Some(_)) if !is_wanted => return Some(outdated(Service::Up)),
         (None, _, None) if !is_wanted => return Some(outdated(service(actual))),
-        (None, Phase::Running { .. }, None) => return Some(Standing::Healthy { since: actual.since }),
-        (None, Phase::Running { .. }, Some(_)) => Motion::Paired { since: actual.since },
+        (None, InstancePhase::Running { .. }, None) => {
+            return Some(IndexStatus::Healthy { since: actual.since });
+        }
+        (None, InstancePhase::Running { .. }, Some(_)) => Motion::Paired { since: actual.since },
         // A drain moves an index that is done.
         (None, _, Some(copy)) if copy.version == wanted => {
-            return Some(Standing::Healthy { since: copy.since });
+            return Some(IndexStatus::Healthy { since: copy.since });
         }
-        (None, Phase::Crashed, _) if crash::Restarts::of(actual).fail_update(actual.crash_count) => {
+        (None, InstancePhase::Crashed, _) if crash::Restarts::of(actual).fail_update(actual.crash_count) => {
             Motion::Crashed
         }
         (None, ..) => Motion::Starting,
     };
-    Some(Standing::Moving(motion))
+    Some(IndexStatus::Moving(motion))
 }
 
 /// `actual` is the only record of its index.
-fn service(actual: &Actual) -> Service {
+fn service(actual: &ActualRecord) -> Service {
     let found_no_cell =
-        matches!(&actual.phase, Phase::Unclaimed { placement_error } if !placement_error.is_empty());
+        matches!(&actual.phase, InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty());
     if actual.is_running() {
         Service::Up
-    } else if found_no_cell || actual.phase == Phase::Crashed || actual.crash_count >= crash::WAITS_FROM {
+    } else if found_no_cell
+        || actual.phase == InstancePhase::Crashed
+        || actual.crash_count >= crash::WAITS_FROM
+    {
         Service::Stuck
     } else {
         Service::Down

@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Order, Rollout, Stage, progress::Motion};
+use super::{ReplacementOrder, Rollout, RolloutStage, progress::Motion};
 use crate::{
     machine::versions,
     processes::lrp::{
         Lrps,
-        actual::{Actual, ActualKey, Group, Presence, StopCause},
+        actual::{ActualKey, ActualRecord, Group, Presence, StopCause},
         cell::Cell,
-        desired::Desired,
-        draft::Draft,
+        desired::DesiredRecord,
+        draft::LrpDraft,
         event::LrpEvent,
         guid::ProcessGuid,
         version,
@@ -21,13 +21,13 @@ use crate::{
 /// of a drain, a lost cell or a kill keeps its version.
 pub(in crate::processes::lrp) fn next_version(
     lrps: &Lrps,
-    desired: &Desired,
-    before: Option<&Actual>,
+    desired: &DesiredRecord,
+    before: Option<&ActualRecord>,
 ) -> u32 {
     let Some(rollout) = lrps.rollout(desired.guid.as_str()) else { return version::FIRST };
-    let has_moved = |before: &&Actual| {
+    let has_moved = |before: &&ActualRecord| {
         let is_replaced = matches!(before.stopping(), Some(StopCause::Renewed | StopCause::Retired));
-        rollout.stage != Stage::Complete && !is_replaced
+        rollout.stage != RolloutStage::Complete && !is_replaced
     };
     let kept = before.filter(has_moved).map(|before| before.version);
     let kept = kept.filter(|version| lrps.versions.contains_key(&(desired.guid.clone(), *version)));
@@ -35,7 +35,7 @@ pub(in crate::processes::lrp) fn next_version(
 }
 
 /// The wanted version. If there are enough canaries, and after a failure, it is the good one.
-fn version_of_new(lrps: &Lrps, desired: &Desired, rollout: &Rollout) -> u32 {
+fn version_of_new(lrps: &Lrps, desired: &DesiredRecord, rollout: &Rollout) -> u32 {
     let Rollout { stage, wanted, good, rules, .. } = rollout;
     let has_all_canaries = || {
         let progress = lrps.indexes.updates.get(&desired.guid);
@@ -47,16 +47,16 @@ fn version_of_new(lrps: &Lrps, desired: &Desired, rollout: &Rollout) -> u32 {
         canaries >= rules.canaries.min(desired.instances()) as usize
     };
     let gets_good = match stage {
-        Stage::Canaries => has_all_canaries(),
-        Stage::Halted => true,
-        Stage::Rolling | Stage::Complete => false,
+        RolloutStage::Canaries => has_all_canaries(),
+        RolloutStage::Halted => true,
+        RolloutStage::Rolling | RolloutStage::Complete => false,
     };
     good.filter(|_| gets_good).unwrap_or(*wanted)
 }
 
 /// Removes the oldest versions beyond [`version::KEPT`]. The wanted one, the good one, and those that still
 /// run stay. So do the newest that were complete, to which a release may have to return after many failures.
-pub(super) fn drop_old(draft: &mut Draft, guid: &ProcessGuid) {
+pub(super) fn drop_old(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let lrps = &draft.lrps;
     let surplus = lrps.versions_of(guid).count().saturating_sub(version::KEPT);
     let Some(rollout) = lrps.rollout(guid.as_str()).filter(|_| surplus > 0) else { return };
@@ -74,7 +74,7 @@ pub(super) fn drop_old(draft: &mut Draft, guid: &ProcessGuid) {
 }
 
 /// Removes the update and all versions of an LRP that is no longer desired.
-pub(in crate::processes::lrp) fn forget(draft: &mut Draft, guid: &ProcessGuid) {
+pub(in crate::processes::lrp) fn forget(draft: &mut LrpDraft, guid: &ProcessGuid) {
     if draft.lrps.rollout(guid.as_str()).is_none() {
         return;
     }
@@ -89,7 +89,7 @@ pub(in crate::processes::lrp) fn forget(draft: &mut Draft, guid: &ProcessGuid) {
 /// one has been healthy for long enough. It does not hold up the drain of its cell.
 pub(in crate::processes::lrp) fn keeps_old_copy(lrps: &Lrps, key: &ActualKey) -> bool {
     let rollout = lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active());
-    if rollout.is_none_or(|rollout| rollout.rules.order == Order::StopFirst) {
+    if rollout.is_none_or(|rollout| rollout.rules.order == ReplacementOrder::StopFirst) {
         return false;
     }
     let Some(Group { instance: Some(actual), evacuating: Some(copy) }) = lrps.group(key) else {
@@ -103,7 +103,8 @@ pub(in crate::processes::lrp) fn keeps_old_copy(lrps: &Lrps, key: &ActualKey) ->
 pub(in crate::processes::lrp) fn wants_old_copy(lrps: &Lrps, key: &ActualKey) -> bool {
     let rollout = lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active());
     let (Some(rollout), Some(group)) = (rollout, lrps.group(key)) else { return false };
-    let is_wanted = |actual: &Arc<Actual>| actual.version == rollout.wanted && actual.stopping().is_none();
+    let is_wanted =
+        |actual: &Arc<ActualRecord>| actual.version == rollout.wanted && actual.stopping().is_none();
     group.evacuating.as_ref().is_some_and(is_wanted) && !group.instance.as_ref().is_some_and(is_wanted)
 }
 
@@ -128,7 +129,7 @@ fn has_safe(lrps: &Lrps, key: &ActualKey, presence: Presence) -> bool {
 
 /// Notes that an instance is healthy. If more indexes have the wanted version and are healthy than ever
 /// before in this update, the limit without progress begins again.
-pub(in crate::processes::lrp) fn note_health(draft: &mut Draft, guid: &ProcessGuid) {
+pub(in crate::processes::lrp) fn note_health(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let Some(progress) = draft.lrps.indexes.updates.get(guid) else { return };
     let healthy = u32::try_from(progress.updated()).unwrap_or(u32::MAX);
     let at = draft.at;
@@ -142,7 +143,7 @@ pub(in crate::processes::lrp) fn note_health(draft: &mut Draft, guid: &ProcessGu
 }
 
 /// Notes that an old instance has made way. The new one gets the whole time to become healthy.
-pub(in crate::processes::lrp) fn note_stop(draft: &mut Draft, guid: &ProcessGuid) {
+pub(in crate::processes::lrp) fn note_stop(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let at = draft.at;
     if draft.allows(versions::V6) {
         measure_again(draft, guid, |rollout| {
@@ -153,18 +154,22 @@ pub(in crate::processes::lrp) fn note_stop(draft: &mut Draft, guid: &ProcessGuid
 
 /// Notes that the number of instances has changed. This resets the progress deadline of an update. An update
 /// that was complete without instances continues, so that its version becomes the good one or fails.
-pub(in crate::processes::lrp) fn scaled(draft: &mut Draft, guid: &ProcessGuid) {
+pub(in crate::processes::lrp) fn scaled(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let at = draft.at;
     measure_again(draft, guid, |rollout| {
-        let is_untried = rollout.stage == Stage::Complete && rollout.good != Some(rollout.wanted);
-        let stage = if is_untried { Stage::Rolling } else { rollout.stage };
+        let is_untried = rollout.stage == RolloutStage::Complete && rollout.good != Some(rollout.wanted);
+        let stage = if is_untried { RolloutStage::Rolling } else { rollout.stage };
         Some(Rollout { stage, healthy_max: 0, progress_at: at, ..rollout.clone() }).filter(Rollout::is_active)
     });
 }
 
 /// Gives an index the good version back, if its old `copy` was lost before the new one is healthy: that may never
 /// happen. Only the first loss resets the progress deadline, so that the update ends.
-pub(in crate::processes::lrp) fn restore_lost_copy(draft: &mut Draft, key: &ActualKey, copy: &Actual) {
+pub(in crate::processes::lrp) fn restore_lost_copy(
+    draft: &mut LrpDraft,
+    key: &ActualKey,
+    copy: &ActualRecord,
+) {
     let (lrps, at) = (&draft.lrps, draft.at);
     let was_good = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| {
         rollout.is_active() && rollout.good == Some(copy.version) && rollout.wanted != copy.version
@@ -188,7 +193,7 @@ pub(in crate::processes::lrp) fn restore_lost_copy(draft: &mut Draft, key: &Actu
     }
 }
 
-fn measure_again(draft: &mut Draft, guid: &ProcessGuid, next: impl FnOnce(&Rollout) -> Option<Rollout>) {
+fn measure_again(draft: &mut LrpDraft, guid: &ProcessGuid, next: impl FnOnce(&Rollout) -> Option<Rollout>) {
     let now = draft.lrps.rollout(guid.as_str()).and_then(|rollout| next(rollout)).map(Arc::new);
     if now.is_some() {
         draft.record(LrpEvent::RolloutChanged { guid: guid.clone(), now });

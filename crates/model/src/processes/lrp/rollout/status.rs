@@ -3,13 +3,13 @@
 use capstan_types::cluster::UpdateFailure;
 
 use super::{
-    Stage,
-    active::Active,
+    RolloutStage,
+    active::ActiveRollout,
     obstacle::{self, Severity},
 };
 use crate::{
     machine::state::State,
-    processes::lrp::{actual::Actual, desired::Desired},
+    processes::lrp::{actual::ActualRecord, desired::DesiredRecord},
     time::Timestamp,
 };
 
@@ -29,10 +29,10 @@ pub struct Status {
 }
 
 /// `None` for an LRP without versions. `at` is the present log time.
-pub fn status(state: &State, desired: &Desired, at: Timestamp) -> Option<Status> {
+pub fn status(state: &State, desired: &DesiredRecord, at: Timestamp) -> Option<Status> {
     let rollout = state.lrps.rollout(desired.guid.as_str())?;
-    let Some(active) = Active::find(state, &desired.guid, at) else {
-        let failure = rollout.failed.as_ref().filter(|_| rollout.stage == Stage::Halted);
+    let Some(active) = ActiveRollout::find(state, &desired.guid, at) else {
+        let failure = rollout.failed.as_ref().filter(|_| rollout.stage == RolloutStage::Halted);
         let waits_for = failure.map_or_else(String::new, |failure| failure.reason.to_string());
         let updated = updated(state, desired, rollout.wanted);
         return Some(Status { updated, waits_for, ..Status::default() });
@@ -60,8 +60,8 @@ pub fn status(state: &State, desired: &Desired, at: Timestamp) -> Option<Status>
 }
 
 /// Counts the healthy indexes of a version if no update is active.
-fn updated(state: &State, desired: &Desired, version: u32) -> u32 {
-    let is_healthy = |actual: &Actual| actual.version == version && actual.is_running();
+fn updated(state: &State, desired: &DesiredRecord, version: u32) -> u32 {
+    let is_healthy = |actual: &ActualRecord| actual.version == version && actual.is_running();
     let groups = state.lrps.desired_groups(desired);
     count(groups.filter(|(_, group)| group.records().any(|(_, actual)| is_healthy(actual))).count())
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use capstan_types::cluster::UpdateFailure;
 
-use super::{Order, active::Active, change::Change, note_stop, records::is_replaced};
+use super::{ReplacementOrder, active::ActiveRollout, change::Change, note_stop, records::is_replaced};
 use crate::{
     machine::{state::State, versions},
     processes::lrp::{
         actual::{ActualKey, Presence, StopCause},
-        draft::Draft,
+        draft::LrpDraft,
         guid::ProcessGuid,
     },
     time::Timestamp,
@@ -25,11 +25,11 @@ pub enum RolloutStep {
     /// The old copy of an index continues, because its version is wanted again.
     TakeBack { key: ActualKey },
     /// The whole update continues or ends.
-    Turn { guid: ProcessGuid, turn: Turn },
+    Turn { guid: ProcessGuid, turn: RolloutTransition },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Turn {
+pub enum RolloutTransition {
     /// A new leader grants the whole limit without progress again.
     Granted,
     /// The canaries are healthy, and the update waits for a promotion.
@@ -47,16 +47,21 @@ pub enum Turn {
 }
 
 pub(in crate::processes::lrp) fn due(state: &State, at: Timestamp) -> impl Iterator<Item = RolloutStep> {
-    Active::all(state, at).flat_map(|active| active.steps())
+    ActiveRollout::all(state, at).flat_map(|active| active.steps())
 }
 
 /// The next time at which a step is due, if nothing else happens.
 pub(in crate::processes::lrp) fn next_due(state: &State, at: Timestamp) -> Option<Timestamp> {
-    Active::all(state, at).filter_map(|active| active.next_due()).min()
+    ActiveRollout::all(state, at).filter_map(|active| active.next_due()).min()
 }
 
 /// `draw` is the random number of the command.
-pub(in crate::processes::lrp) fn execute(state: &State, draft: &mut Draft, step: &RolloutStep, draw: u128) {
+pub(in crate::processes::lrp) fn execute(
+    state: &State,
+    draft: &mut LrpDraft,
+    step: &RolloutStep,
+    draw: u128,
+) {
     match step {
         RolloutStep::Renew { key, version } => renew(draft, key, *version, draw),
         // An earlier step may have moved the new copy.
@@ -71,12 +76,12 @@ pub(in crate::processes::lrp) fn execute(state: &State, draft: &mut Draft, step:
             };
             let mut change = Change { draft, guid, rollout, term: state.term(), draw };
             match turn {
-                Turn::Granted => change.grant(),
-                Turn::Waiting => change.wait(),
-                Turn::Canaries => change.return_to_canaries(),
-                Turn::Promoted => change.promote(&"".into()),
-                Turn::Complete => change.complete(),
-                Turn::Failed { reason, cause } => change.fail(reason, cause.clone()),
+                RolloutTransition::Granted => change.grant(),
+                RolloutTransition::Waiting => change.wait(),
+                RolloutTransition::Canaries => change.return_to_canaries(),
+                RolloutTransition::Promoted => change.promote(&"".into()),
+                RolloutTransition::Complete => change.complete(),
+                RolloutTransition::Failed { reason, cause } => change.fail(reason, cause.clone()),
             }
         }
     }
@@ -85,7 +90,7 @@ pub(in crate::processes::lrp) fn execute(state: &State, draft: &mut Draft, step:
 /// Gives an index another version. A healthy copy stays until the new one has been healthy for long enough,
 /// or ends first if the LRP's rules say so. It also ends first if either version has volumes or fixed ports,
 /// because a revert keeps the rules of the last manifest. With `overlap`, volumes do not count.
-fn renew(draft: &mut Draft, key: &ActualKey, version: u32, draw: u128) {
+fn renew(draft: &mut LrpDraft, key: &ActualKey, version: u32, draw: u128) {
     let Some(actual) = draft.actual(key, Presence::Ordinary) else { return };
     let rules = draft.lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules);
     let next = draft.lrps.program(&key.guid, version).and_then(|program| program.definition.bindings());
@@ -94,7 +99,7 @@ fn renew(draft: &mut Draft, key: &ActualKey, version: u32, draw: u128) {
         && actual.fixed_ports().is_empty();
     let is_exclusive =
         !overlaps && actual.bindings.iter().chain(&next).any(|bindings| bindings.is_exclusive());
-    let stops_first = is_exclusive || rules.is_some_and(|rules| rules.order == Order::StopFirst);
+    let stops_first = is_exclusive || rules.is_some_and(|rules| rules.order == ReplacementOrder::StopFirst);
     sometimes!("an update ends the old copy first", stops_first && actual.is_running());
     sometimes!("an update replaces an index that does not run", !actual.is_running());
     if stops_first && actual.instance().is_some() {
@@ -113,7 +118,7 @@ fn renew(draft: &mut Draft, key: &ActualKey, version: u32, draw: u128) {
 }
 
 /// Makes the old copy the ordinary record again. The new one leaves State, so its cell ends it.
-pub(super) fn take_back(draft: &mut Draft, key: &ActualKey, draw: u128) {
+pub(super) fn take_back(draft: &mut LrpDraft, key: &ActualKey, draw: u128) {
     let Some(copy) = draft.actual(key, Presence::Evacuating) else { return };
     sometimes!("an old copy continues because its version is wanted again");
     if mutant!("revert-restarts-good") {

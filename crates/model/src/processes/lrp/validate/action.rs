@@ -2,7 +2,7 @@
 
 use super::variable;
 use crate::{
-    processes::lrp::action::{Action, EnvVar, Kind, List},
+    processes::lrp::action::{Action, ActionKind, EnvVar, List},
     requests::json,
 };
 
@@ -14,11 +14,11 @@ pub(super) const DEPTH_MAX: usize = json::DEPTH_MAX / 3;
 pub(super) struct Fault {
     /// The path to the action, such as `action.serial.actions[1].run`.
     pub(super) place: String,
-    pub(super) what: What,
+    pub(super) what: ActionProblem,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum ActionProblem {
     /// Actions are nested more than [`DEPTH_MAX`] deep.
     TooDeep,
     /// No member names the kind of the action.
@@ -34,7 +34,7 @@ pub(super) enum What {
 /// The faults of the action in this field.
 pub(super) fn faults(field: &str, action: &Action) -> Vec<Fault> {
     if is_deeper(action, DEPTH_MAX) {
-        return vec![Fault { place: field.to_owned(), what: What::TooDeep }];
+        return vec![Fault { place: field.to_owned(), what: ActionProblem::TooDeep }];
     }
     found(field, action)
 }
@@ -43,13 +43,13 @@ fn is_deeper(action: &Action, levels: usize) -> bool {
     let Some(below) = levels.checked_sub(1) else { return true };
     let is_too_deep = |inner: &Action| is_deeper(inner, below);
     match action.kind() {
-        Some(Kind::Timeout(timeout)) => timeout.action.as_deref().is_some_and(is_too_deep),
-        Some(Kind::EmitProgress(progress)) => progress.action.as_deref().is_some_and(is_too_deep),
-        Some(Kind::Try(r#try)) => r#try.action.as_deref().is_some_and(is_too_deep),
-        Some(Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list)) => {
+        Some(ActionKind::Timeout(timeout)) => timeout.action.as_deref().is_some_and(is_too_deep),
+        Some(ActionKind::EmitProgress(progress)) => progress.action.as_deref().is_some_and(is_too_deep),
+        Some(ActionKind::Try(r#try)) => r#try.action.as_deref().is_some_and(is_too_deep),
+        Some(ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list)) => {
             list.actions.iter().flatten().any(is_too_deep)
         }
-        Some(Kind::Download(_) | Kind::Upload(_) | Kind::Run(_)) | None => false,
+        Some(ActionKind::Download(_) | ActionKind::Upload(_) | ActionKind::Run(_)) | None => false,
     }
 }
 
@@ -57,48 +57,50 @@ fn is_deeper(action: &Action, levels: usize) -> bool {
 /// is checked.
 fn found(place: &str, action: &Action) -> Vec<Fault> {
     let Some(kind) = action.kind() else {
-        return vec![Fault { place: place.to_owned(), what: What::NoKind }];
+        return vec![Fault { place: place.to_owned(), what: ActionProblem::NoKind }];
     };
     let mut search = Search { place: format!("{place}.{}", name(kind)), faults: vec![] };
     match kind {
-        Kind::Download(download) => {
+        ActionKind::Download(download) => {
             search.text("from", &download.from);
             search.text("to", &download.to);
             search.text("user", &download.user);
         }
-        Kind::Upload(upload) => {
+        ActionKind::Upload(upload) => {
             search.text("to", &upload.to);
             search.text("from", &upload.from);
             search.text("user", &upload.user);
         }
-        Kind::Run(run) => {
+        ActionKind::Run(run) => {
             search.text("path", &run.path);
             search.text("user", &run.user);
             search.env(&run.env);
         }
-        Kind::Timeout(timeout) => {
+        ActionKind::Timeout(timeout) => {
             search.inner(timeout.action.as_deref());
             search.member("timeout", timeout.timeout_ns > 0);
         }
-        Kind::EmitProgress(progress) => search.inner(progress.action.as_deref()),
-        Kind::Try(r#try) => search.inner(r#try.action.as_deref()),
-        Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list) => search.each(list),
+        ActionKind::EmitProgress(progress) => search.inner(progress.action.as_deref()),
+        ActionKind::Try(r#try) => search.inner(r#try.action.as_deref()),
+        ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list) => {
+            search.each(list);
+        }
     }
     search.faults
 }
 
 /// The member of a manifest that holds this kind.
-pub(super) fn name(kind: &Kind) -> &'static str {
+pub(super) fn name(kind: &ActionKind) -> &'static str {
     match kind {
-        Kind::Download(_) => "download",
-        Kind::Upload(_) => "upload",
-        Kind::Run(_) => "run",
-        Kind::Timeout(_) => "timeout",
-        Kind::EmitProgress(_) => "emit_progress",
-        Kind::Try(_) => "try",
-        Kind::Parallel(_) => "parallel",
-        Kind::Serial(_) => "serial",
-        Kind::Codependent(_) => "codependent",
+        ActionKind::Download(_) => "download",
+        ActionKind::Upload(_) => "upload",
+        ActionKind::Run(_) => "run",
+        ActionKind::Timeout(_) => "timeout",
+        ActionKind::EmitProgress(_) => "emit_progress",
+        ActionKind::Try(_) => "try",
+        ActionKind::Parallel(_) => "parallel",
+        ActionKind::Serial(_) => "serial",
+        ActionKind::Codependent(_) => "codependent",
     }
 }
 
@@ -108,13 +110,13 @@ struct Search {
 }
 
 impl Search {
-    fn add(&mut self, what: What) {
+    fn add(&mut self, what: ActionProblem) {
         self.faults.push(Fault { place: self.place.clone(), what });
     }
 
     fn member(&mut self, name: &'static str, holds: bool) {
         if !holds {
-            self.add(What::Member(name));
+            self.add(ActionProblem::Member(name));
         }
     }
 
@@ -123,13 +125,13 @@ impl Search {
     }
 
     fn env(&mut self, env: &[EnvVar]) {
-        env.iter().filter_map(variable::fault).for_each(|fault| self.add(What::Variable(fault)));
+        env.iter().filter_map(variable::fault).for_each(|fault| self.add(ActionProblem::Variable(fault)));
     }
 
     fn inner(&mut self, action: Option<&Action>) {
         match action {
             Some(action) => self.faults.append(&mut found(&format!("{}.action", self.place), action)),
-            None => self.add(What::Member("action")),
+            None => self.add(ActionProblem::Member("action")),
         }
     }
 
@@ -141,7 +143,7 @@ impl Search {
                     let place = format!("{}.actions[{index}]", self.place);
                     self.faults.append(&mut found(&place, action));
                 }
-                None => self.add(What::Null(index)),
+                None => self.add(ActionProblem::Null(index)),
             }
         }
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use super::{
     action::name,
-    faults::{Faults, Wording, quote},
+    faults::{Faults, MessageStyle, quote},
 };
-use crate::processes::lrp::action::{Action, Download, Kind};
+use crate::processes::lrp::action::{Action, ActionKind, Download};
 
 /// The most headers of one download.
 pub const HEADERS_MAX: usize = 32;
@@ -23,12 +23,12 @@ impl Faults {
         let Some(kind) = action.and_then(Action::kind) else { return };
         let place = format!("{place}.{}", name(kind));
         let inner = match kind {
-            Kind::Download(download) => return self.download(&place, download, secrets),
-            Kind::Upload(_) | Kind::Run(_) => return,
-            Kind::Timeout(timeout) => &timeout.action,
-            Kind::EmitProgress(progress) => &progress.action,
-            Kind::Try(r#try) => &r#try.action,
-            Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list) => {
+            ActionKind::Download(download) => return self.download(&place, download, secrets),
+            ActionKind::Upload(_) | ActionKind::Run(_) => return,
+            ActionKind::Timeout(timeout) => &timeout.action,
+            ActionKind::EmitProgress(progress) => &progress.action,
+            ActionKind::Try(r#try) => &r#try.action,
+            ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list) => {
                 for (index, action) in list.actions.iter().enumerate() {
                     self.downloads(&format!("{place}.actions[{index}]"), action.as_ref(), secrets);
                 }
@@ -40,7 +40,7 @@ impl Faults {
 
     fn download(&mut self, place: &str, download: &Download, secrets: &BTreeMap<String, String>) {
         let Download { checksum, headers, .. } = download;
-        let mut found = Self::new(Wording::Manifest);
+        let mut found = Self::new(MessageStyle::Manifest);
         let is_hash =
             |hex: &str| hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         let is_checksum = checksum.is_empty() || checksum.strip_prefix("sha256:").is_some_and(is_hash);

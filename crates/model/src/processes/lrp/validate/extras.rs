@@ -6,9 +6,9 @@ use capstan_types::{Extras, Image, OneOff, PathOptions};
 
 use super::{
     faults::{Faults, quote},
-    sandbox::{MOUNTS_MAX, Sent, is_host_name, is_image},
+    sandbox::{MOUNTS_MAX, SandboxFields, is_host_name, is_image},
 };
-use crate::processes::lrp::{action::Kind, definition::Definition, endpoints::is_label};
+use crate::processes::lrp::{action::ActionKind, definition::Definition, endpoints::is_label};
 
 /// The most entries of `networks`.
 pub const FURTHER_NETWORKS_MAX: usize = 15;
@@ -19,7 +19,7 @@ const NAMESPACED: [&str; 6] =
     ["net.", "fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm", "kernel.domainname"];
 
 impl Faults {
-    pub(super) fn extras(&mut self, extras: &Extras, sent: &Sent<'_>) {
+    pub(super) fn extras(&mut self, extras: &Extras, sent: &SandboxFields<'_>) {
         if !extras.is_empty() && !is_image(sent.rootfs) {
             for (field, _) in serde_json::json!(extras).as_object().into_iter().flatten() {
                 let suits_host = matches!(&**field, "overlap" | "sockets" | "health_host");
@@ -93,7 +93,7 @@ impl Faults {
         fixed.sort_unstable();
         let form = "one name for each entry of publish, which has the same TCP port twice";
         self.must(named == fixed, "sockets", form, "different");
-        let is_one_program = matches!(definition.action.kind(), Some(Kind::Run(run))
+        let is_one_program = matches!(definition.action.kind(), Some(ActionKind::Run(run))
             if run.is_image_command() || !is_image(&definition.rootfs));
         let others = [
             ("action", !is_one_program),
@@ -112,7 +112,7 @@ impl Faults {
         }
     }
 
-    fn networks(&mut self, extras: &Extras, sent: &Sent<'_>) {
+    fn networks(&mut self, extras: &Extras, sent: &SandboxFields<'_>) {
         let Extras { networks, extra_hosts, dns, dns_search, endpoint_mode: mode, .. } = extras;
         for (field, is_set) in [("networks", !networks.is_empty()), ("endpoint_mode", !mode.is_empty())] {
             self.must(!is_set || sent.network.is_some(), field, "left out without network", "set");
@@ -154,7 +154,7 @@ impl Faults {
     }
 
     /// Refuses options that would have no effect at their path.
-    fn path_options(&mut self, path: &str, options: &PathOptions, extras: &Extras, sent: &Sent<'_>) {
+    fn path_options(&mut self, path: &str, options: &PathOptions, extras: &Extras, sent: &SandboxFields<'_>) {
         let PathOptions { subpath, nocopy, mount, directory, secret, mode, uid, gid, image, .. } = options;
         let tmpfs =
             || sent.container.iter().flat_map(|it| &it.tmpfs).filter_map(|tmpfs| tmpfs.split(':').next());

@@ -10,7 +10,7 @@ use capstan_types::Routes;
 
 use super::{
     ANNOTATION_BYTES_MAX, COUNT_MAX, CPU_WEIGHT_MAX, ROUTES_BYTES_MAX,
-    action::{self, What},
+    action::{self, ActionProblem},
     egress, has_scheme,
     sandbox::is_image,
     variable,
@@ -29,7 +29,7 @@ use crate::{
 pub(super) const SHOWN_CHARS_MAX: usize = 100;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Wording {
+pub(super) enum MessageStyle {
     /// `Invalid field: NAME`, which Diego's clients know.
     #[default]
     Diego,
@@ -41,17 +41,17 @@ pub(super) enum Wording {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Faults {
     pub(super) messages: Vec<String>,
-    pub(super) wording: Wording,
+    pub(super) wording: MessageStyle,
 }
 
 impl Faults {
-    pub(super) fn new(wording: Wording) -> Self {
+    pub(super) fn new(wording: MessageStyle) -> Self {
         Self { messages: vec![], wording }
     }
 
     /// A single fault with this message.
     pub(crate) fn only(message: String) -> Self {
-        Self { messages: vec![message], wording: Wording::Diego }
+        Self { messages: vec![message], wording: MessageStyle::Diego }
     }
 
     /// Fails if there are any.
@@ -72,8 +72,8 @@ impl Faults {
     pub(super) fn must(&mut self, holds: bool, field: &str, form: &str, found: impl Display) {
         match self.wording {
             _ if holds => {}
-            Wording::Diego => self.field(field),
-            Wording::Manifest => self.messages.push(format!("{field} must be {form} but is {found}")),
+            MessageStyle::Diego => self.field(field),
+            MessageStyle::Manifest => self.messages.push(format!("{field} must be {form} but is {found}")),
         }
     }
 
@@ -102,25 +102,33 @@ impl Faults {
     pub(super) fn action(&mut self, field: &str, action: Option<&Action>, rootfs: &str) {
         let mut found = action.map(|action| action::faults(field, action)).unwrap_or_default();
         // An image has a user of its own.
-        found.retain(|fault| fault.what != What::Member("user") || !is_image(rootfs));
-        if self.wording == Wording::Diego {
+        found.retain(|fault| fault.what != ActionProblem::Member("user") || !is_image(rootfs));
+        if self.wording == MessageStyle::Diego {
             self.field_unless(field, found.is_empty());
         }
         for action::Fault { place, what } in found {
             self.messages.push(match (self.wording, what) {
-                (_, What::TooDeep) => format!("actions may be nested at most {} deep", action::DEPTH_MAX),
-                (Wording::Diego, What::NoKind) => "Invalid field: inner-action".to_owned(),
-                (Wording::Diego, What::Member(name)) => format!("Invalid field: {name}"),
-                (Wording::Diego, What::Null(index)) => format!("Invalid field: action at index {index}"),
-                (Wording::Diego, What::Variable(fault)) => fault.for_diego(),
-                (_, What::NoKind) => format!("{place} must have one kind of action such as run"),
-                (_, What::Member("timeout")) => {
+                (_, ActionProblem::TooDeep) => {
+                    format!("actions may be nested at most {} deep", action::DEPTH_MAX)
+                }
+                (MessageStyle::Diego, ActionProblem::NoKind) => "Invalid field: inner-action".to_owned(),
+                (MessageStyle::Diego, ActionProblem::Member(name)) => format!("Invalid field: {name}"),
+                (MessageStyle::Diego, ActionProblem::Null(index)) => {
+                    format!("Invalid field: action at index {index}")
+                }
+                (MessageStyle::Diego, ActionProblem::Variable(fault)) => fault.for_diego(),
+                (_, ActionProblem::NoKind) => format!("{place} must have one kind of action such as run"),
+                (_, ActionProblem::Member("timeout")) => {
                     format!("{place}.timeout must be a number of nanoseconds above 0")
                 }
-                (_, What::Member("actions")) => format!("{place}.actions must have at least one action"),
-                (_, What::Member(name)) => format!("{place}.{name} is missing"),
-                (_, What::Null(index)) => format!("{place}.actions[{index}] must be an action but is null"),
-                (_, What::Variable(fault)) => format!("{place}.env: {fault}"),
+                (_, ActionProblem::Member("actions")) => {
+                    format!("{place}.actions must have at least one action")
+                }
+                (_, ActionProblem::Member(name)) => format!("{place}.{name} is missing"),
+                (_, ActionProblem::Null(index)) => {
+                    format!("{place}.actions[{index}] must be an action but is null")
+                }
+                (_, ActionProblem::Variable(fault)) => format!("{place}.env: {fault}"),
             });
         }
     }
@@ -130,8 +138,8 @@ impl Faults {
         match (action, self.wording) {
             (Some(_), _) => self.action("action", action, rootfs),
             (None, _) if is_image(rootfs) => {}
-            (None, Wording::Diego) => self.messages.push("invalid action type".to_owned()),
-            (None, Wording::Manifest) => self.must(false, "action", "an action such as run", "missing"),
+            (None, MessageStyle::Diego) => self.messages.push("invalid action type".to_owned()),
+            (None, MessageStyle::Manifest) => self.must(false, "action", "an action such as run", "missing"),
         }
     }
 
@@ -156,7 +164,7 @@ impl Faults {
     }
 
     pub(super) fn routes(&mut self, routes: &Routes) {
-        let mut found = Self::new(Wording::Manifest);
+        let mut found = Self::new(MessageStyle::Manifest);
         for (name, value) in routes {
             let (field, value) = (format!("routes.{}", cut(name)), value.get());
             found.must(value != "null", &field, "any value except null", value);
@@ -165,8 +173,8 @@ impl Faults {
         let form = format!("values of at most {ROUTES_BYTES_MAX} bytes together");
         found.must(bytes <= ROUTES_BYTES_MAX, "routes", &form, format!("{bytes} bytes"));
         match self.wording {
-            Wording::Diego => self.field_unless("routes", found.messages.is_empty()),
-            Wording::Manifest => self.messages.append(&mut found.messages),
+            MessageStyle::Diego => self.field_unless("routes", found.messages.is_empty()),
+            MessageStyle::Manifest => self.messages.append(&mut found.messages),
         }
         if routes.values().any(|value| json::depth(value.get()) > json::DEPTH_MAX) {
             self.messages.push(format!("routes may be nested at most {} deep", json::DEPTH_MAX));
@@ -176,7 +184,7 @@ impl Faults {
     pub(super) fn egress_rules(&mut self, rules: &[EgressRule]) {
         for (index, rule) in rules.iter().enumerate() {
             let found = egress::faults(rule);
-            if self.wording == Wording::Diego {
+            if self.wording == MessageStyle::Diego {
                 self.field_unless("egress_rules", found.is_empty());
                 self.messages.extend(found.iter().map(egress::EgressFault::for_diego));
             } else {
@@ -193,7 +201,7 @@ impl Faults {
 
     pub(crate) fn env(&mut self, env: &[EnvVar]) {
         for fault in env.iter().filter_map(variable::fault) {
-            self.messages.push(if self.wording == Wording::Diego {
+            self.messages.push(if self.wording == MessageStyle::Diego {
                 fault.for_diego()
             } else {
                 format!("env: {fault}")

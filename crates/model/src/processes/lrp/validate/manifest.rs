@@ -6,19 +6,19 @@ use capstan_types::{self as wire, DesiredLrpCreate, Extras, LrpManifest, Routes,
 
 use super::{
     Faults, ValidDesired, checked,
-    faults::{SHOWN_CHARS_MAX, Wording, quote},
+    faults::{MessageStyle, SHOWN_CHARS_MAX, quote},
     routes::compact,
     sandbox::is_host_name,
 };
 use crate::{
     processes::lrp::{
         convert::Convert,
-        definition::{Changeable, Definition, Update},
+        definition::{Definition, MutableFields, Update},
         desired::INSTANCES_MAX,
         endpoints,
         guid::ProcessGuid,
         publish::Publish,
-        rollout::{OnFailure, Order, Rules, duration},
+        rollout::{OnFailure, ReplacementOrder, Rules, duration},
         version::Health,
     },
     requests::spec::{Wait, unit_hint},
@@ -59,7 +59,7 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
     if lrp.rootfs.is_empty() {
         lrp.rootfs = ROOTFS.to_owned();
     }
-    let mut faults = Faults::new(Wording::Manifest);
+    let mut faults = Faults::new(MessageStyle::Manifest);
     let desired = checked(&lrp, extras, &mut faults);
     faults.names(&lrp.routes);
     let health = own.health.as_ref().and_then(|health| faults.health(health, &lrp));
@@ -75,7 +75,7 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
             "true",
         );
         faults.must(
-            rules.order == Order::StartFirst,
+            rules.order == ReplacementOrder::StartFirst,
             "update.order",
             "start-first with overlap",
             "\"stop-first\"",
@@ -84,7 +84,7 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
         // The author of a manifest may not know that its image has a `VOLUME`.
         let starts_first = update.order.as_deref() == Some("start-first") && !bindings.has_local_data();
         faults.must(!starts_first, "update.order", "stop-first with volumes or publish", "\"start-first\"");
-        rules.order = Order::StopFirst;
+        rules.order = ReplacementOrder::StopFirst;
     }
     let label = own.label.as_deref().unwrap_or_default();
     let is_label = label.len() <= LABEL_BYTES_MAX && !label.contains(char::is_control);
@@ -92,7 +92,7 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
     faults.none()?;
     let ValidDesired { process_guid, definition, changeable } =
         desired.expect("an LRP without faults has a guid");
-    let Changeable { instances, routes, annotation, .. } = changeable;
+    let MutableFields { instances, routes, annotation, .. } = changeable;
     let changeable = Update {
         instances: own.instances.filter(|_| definition.everywhere.is_none()).map(|_| instances),
         routes: Some(routes),
@@ -184,8 +184,8 @@ impl Faults {
     fn rules(&mut self, stop: &StopRules, update: &UpdateRules) -> Rules {
         let usual = Rules::default();
         let order = match update.order.as_deref() {
-            None | Some("start-first") => Order::StartFirst,
-            Some("stop-first") => Order::StopFirst,
+            None | Some("start-first") => ReplacementOrder::StartFirst,
+            Some("stop-first") => ReplacementOrder::StopFirst,
             Some(other) => {
                 self.must(false, "update.order", "start-first or stop-first", quote(other));
                 usual.order

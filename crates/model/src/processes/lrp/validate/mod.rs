@@ -31,10 +31,10 @@ pub use self::{
     manifest::{HEALTH_RETRIES_MAX, LABEL_BYTES_MAX, ValidManifest, extended_manifest, manifest},
     sandbox::{FILES_MAX, FIXED_PORTS_MAX, MANIFEST_BYTES_MAX, MOUNTS_MAX, mounts},
 };
-use self::{faults::Wording, routes::compacted};
+use self::{faults::MessageStyle, routes::compacted};
 use super::{
     convert::Convert,
-    definition::{Changeable, Definition, Update},
+    definition::{Definition, MutableFields, Update},
     guid::ProcessGuid,
 };
 
@@ -54,7 +54,7 @@ const COUNT_MAX: i64 = i32::MAX as i64;
 pub struct ValidDesired {
     pub process_guid: ProcessGuid,
     pub definition: Definition,
-    pub changeable: Changeable,
+    pub changeable: MutableFields,
 }
 
 /// Checks a new LRP.
@@ -67,7 +67,7 @@ pub fn desired(lrp: &DesiredLrpCreate) -> Result<ValidDesired, Faults> {
 
 /// The same with further fields.
 pub fn extended_desired(lrp: &DesiredLrpCreate, extras: &Extras) -> Result<ValidDesired, Faults> {
-    let mut faults = Faults::new(Wording::Diego);
+    let mut faults = Faults::new(MessageStyle::Diego);
     let desired = checked(lrp, extras, &mut faults);
     faults.health_host(extras, false);
     faults.none()?;
@@ -101,11 +101,11 @@ fn checked(lrp: &DesiredLrpCreate, extras: &Extras, faults: &mut Faults) -> Opti
     {
         faults.downloads(field, action, &lrp.secrets);
     }
-    let changeable = Changeable {
+    let changeable = MutableFields {
         instances,
         routes: compacted(&lrp.routes),
         annotation: lrp.annotation.convert(),
-        ..Changeable::default()
+        ..MutableFields::default()
     };
     Some(ValidDesired { process_guid: process_guid?, definition, changeable })
 }

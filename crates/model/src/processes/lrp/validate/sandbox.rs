@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_types::{self as wire, Container, DesiredLrpCreate, Extras, Image, TaskCreate};
 use serde::Serialize;
 
-use super::faults::{Faults, Wording, quote};
+use super::faults::{Faults, MessageStyle, quote};
 use crate::{
     cluster::labels::Selector,
     machine::encoding,
@@ -35,7 +35,7 @@ pub const FIXED_PORTS_MAX: usize = 256;
 const PATH_BYTES: usize = 4_095;
 
 /// The fields that LRPs and tasks share.
-pub(super) struct Sent<'a> {
+pub(super) struct SandboxFields<'a> {
     pub(super) rootfs: &'a str,
     has_action: bool,
     pub(super) container: Option<&'a Container>,
@@ -48,7 +48,7 @@ pub(super) struct Sent<'a> {
 
 macro_rules! sent {
     ($manifest:ident) => {
-        Sent {
+        SandboxFields {
             rootfs: &$manifest.rootfs,
             has_action: $manifest.action.is_some(),
             container: $manifest.container.as_ref(),
@@ -66,7 +66,7 @@ macro_rules! sent {
 /// # Errors
 /// A task could not have them either.
 pub fn mounts(mounts: &[wire::Mount], has_image: bool) -> Result<Vec<Mount>, Faults> {
-    let mut found = Faults::new(Wording::Manifest);
+    let mut found = Faults::new(MessageStyle::Manifest);
     found.mounts(mounts, has_image);
     found.none().map(|()| mounts.iter().map(Convert::convert).collect())
 }
@@ -129,9 +129,9 @@ impl Faults {
         self.messages.append(&mut found.messages);
     }
 
-    fn sandbox(&self, sent: &Sent<'_>, extras: &Extras, definition: &impl Serialize) -> Self {
-        let Sent { rootfs, has_action, container, network, volumes, files, cell, .. } = *sent;
-        let mut found = Self::new(Wording::Manifest);
+    fn sandbox(&self, sent: &SandboxFields<'_>, extras: &Extras, definition: &impl Serialize) -> Self {
+        let SandboxFields { rootfs, has_action, container, network, volumes, files, cell, .. } = *sent;
+        let mut found = Self::new(MessageStyle::Manifest);
         let is_used = container.is_some()
             || network.is_some()
             || !volumes.is_empty()
@@ -139,7 +139,7 @@ impl Faults {
             || !extras.is_empty();
         // Diego's clients may send any URL.
         if let Some(Err(fault)) = Image::from_rootfs(rootfs)
-            && (is_used || !has_action || self.wording == Wording::Manifest)
+            && (is_used || !has_action || self.wording == MessageStyle::Manifest)
         {
             found.messages.push(format!("rootfs {} is not a valid image: {fault}", quote(rootfs)));
         }
@@ -208,7 +208,7 @@ impl Faults {
     }
 
     /// The command of an image is process 1, so nothing in its container can run before or after it.
-    fn needs_action(&mut self, field: &str, is_set: bool, sent: &Sent<'_>) {
+    fn needs_action(&mut self, field: &str, is_set: bool, sent: &SandboxFields<'_>) {
         let is_image_command = is_image(sent.rootfs) && !sent.has_action;
         self.must(!is_set || !is_image_command, field, "left out without an action", "set");
     }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::faults::{Faults, Wording, quote};
+use super::faults::{Faults, MessageStyle, quote};
 use crate::secrets::{SECRETS_USED_MAX, SecretName, is_reserved_variable};
 
 const KEY_BYTES_MAX: usize = 128;
 
 impl Faults {
     pub(crate) fn secrets(&mut self, env: &BTreeMap<String, String>, files: &BTreeMap<String, String>) {
-        let mut found = Self::new(Wording::Manifest);
+        let mut found = Self::new(MessageStyle::Manifest);
         for key in env.keys().take(SECRETS_USED_MAX) {
             let is_legal = consists_of(key, b"_")
                 && !key.starts_with(|c: char| c.is_ascii_digit())

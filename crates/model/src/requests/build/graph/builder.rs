@@ -6,10 +6,10 @@ use std::{
 };
 
 use super::{
-    BuildError, BuildProgress, Built, CreateCall, Created,
+    BuildError, BuildProgress, BuiltRequest, CreateCall, CreateResponse,
     args::{fill_in, record_args},
-    calls::{Around, Calls, ExpansionAt, NodeAt, NodeProgress, SequenceCall, work_name},
-    plan::{Plan, Span, unordered},
+    calls::{BoundaryJobs, Calls, ExpansionAt, NodeAt, NodeProgress, SequenceCall, work_name},
+    plan::{ChainPlan, Span, unordered},
     spread::{self, EqualJobs, Machine},
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
         job::{is_noop, takes_slot},
         json::{self, JsonMap, JsonText},
         placement::locks::Lock,
-        spec::{Backoff, Node, Placement, RequestOptions, Sequence, Specs, Wait, Work},
+        spec::{Backoff, Node, NodeWork, Placement, RequestOptions, Sequence, Specs, Wait},
         steps::{StepError, StepsBuilder},
         terms::JobTerms,
     },
@@ -39,12 +39,12 @@ pub struct Builder<D> {
     /// The time limit of the request.
     timeout: Option<Wait>,
     /// `None` once the chain is made from it.
-    plan: Option<Plan<D>>,
+    plan: Option<ChainPlan<D>>,
     calls: Calls,
     /// Nodes that can be built, in the order in which they became so.
     ready: VecDeque<NodeAt>,
     /// Jobs that are being created.
-    creating: BTreeMap<JobId, Creating>,
+    creating: BTreeMap<JobId, PendingJob>,
     refused: Option<BuildError>,
     /// Whether the chain keeps the facts for an outline.
     has_outline: bool,
@@ -58,7 +58,7 @@ pub struct Builder<D> {
     equal_jobs: EqualJobs,
 }
 
-struct Creating {
+struct PendingJob {
     at: ExpansionAt,
     job: usize,
     args: JsonMap,
@@ -82,7 +82,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let mut builder = Self {
             args: Vec::new(),
             timeout: None,
-            plan: Some(Plan::new(draw_id)),
+            plan: Some(ChainPlan::new(draw_id)),
             calls: Calls { specs, list: Vec::new() },
             ready: VecDeque::new(),
             creating: BTreeMap::new(),
@@ -114,7 +114,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
     }
 
     /// Takes the created jobs, and continues as far as it can. Jobs that it does not wait for are ignored.
-    pub fn step(&mut self, created: Vec<Created>) -> BuildProgress {
+    pub fn step(&mut self, created: Vec<CreateResponse>) -> BuildProgress {
         let progress = match self.steps.as_mut().filter(|_| self.refused.is_none()) {
             Some(steps) => steps.advance(created),
             None => self.advance(created).map(|calls| match calls.is_empty() && self.creating.is_empty() {
@@ -176,7 +176,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.begin_call(&sequence.name, given.clone(), call)
     }
 
-    fn advance(&mut self, mut created: Vec<Created>) -> Result<Vec<CreateCall>, BuildError> {
+    fn advance(&mut self, mut created: Vec<CreateResponse>) -> Result<Vec<CreateCall>, BuildError> {
         if let Some(refused) = &self.refused {
             return Err(refused.clone());
         }
@@ -194,12 +194,12 @@ impl<D: FnMut() -> JobId> Builder<D> {
         }
     }
 
-    fn plan(&mut self) -> &mut Plan<D> {
+    fn plan(&mut self) -> &mut ChainPlan<D> {
         self.plan.as_mut().expect("a finished builder is not used again")
     }
 
-    fn take(&mut self, Created { job, result }: Created) -> Result<(), BuildError> {
-        let Some(Creating { at, job, mut args }) = self.creating.remove(&job) else { return Ok(()) };
+    fn take(&mut self, CreateResponse { job, result }: CreateResponse) -> Result<(), BuildError> {
+        let Some(PendingJob { at, job, mut args }) = self.creating.remove(&job) else { return Ok(()) };
         match result {
             Ok(output) => {
                 self.plan().add_bytes(output.bytes.len())?;
@@ -285,7 +285,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
             self.plan().label(span.first, &Label::Empty(work_name(node)));
             return self.end_node(at, span);
         }
-        let is_job = matches!(node.work, Work::Job(_));
+        let is_job = matches!(node.work, NodeWork::Job(_));
         let args = self.calls.args_of(at, node)?;
         let machines = self.machines_of(at, node, &args)?;
         let count = machines.as_ref().map_or(elements.len(), Vec::len);
@@ -355,13 +355,13 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.plan().label(first, &Label::Element(element));
     }
 
-    fn add_around(&mut self, node: &Node, sequence: SequencePlace) -> Result<Around, BuildError> {
+    fn add_around(&mut self, node: &Node, sequence: SequencePlace) -> Result<BoundaryJobs, BuildError> {
         let name = format!("repeat_{}", node.name);
         let outer = self.plan().add_wrappers(&name, sequence)?;
         let inner = self.plan().add_wrappers(&name, sequence)?;
         self.plan().link(outer.first, inner.first);
         self.plan().link(inner.last, outer.last);
-        Ok(Around { outer, inner })
+        Ok(BoundaryJobs { outer, inner })
     }
 
     fn build_expansion(
@@ -372,12 +372,12 @@ impl<D: FnMut() -> JobId> Builder<D> {
         selector: Option<Selector>,
     ) -> Result<Option<CreateCall>, BuildError> {
         match &node.work {
-            Work::Job(job_type) => self.build_job(at, node, job_type, args, selector),
-            Work::Sequence(called) => {
+            NodeWork::Job(job_type) => self.build_job(at, node, job_type, args, selector),
+            NodeWork::Sequence(called) => {
                 self.call(called, args, &format!("sequence_{}", node.name), node, (at, selector))?;
                 Ok(None)
             }
-            Work::Conditional(condition) => {
+            NodeWork::Conditional(condition) => {
                 let value = self.calls.arg_of(at.node, node, &condition.arg);
                 let value =
                     value.cloned().ok_or_else(|| self.calls.not_set(at.node, node, &condition.arg))?;
@@ -434,7 +434,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
             self.end_expansion(at, Span { first: job, last: job }, args)?;
             return Ok(None);
         }
-        self.creating.insert(id, Creating { at, job, args: args.clone() });
+        self.creating.insert(id, PendingJob { at, job, args: args.clone() });
         let call = CreateCall { job: id, job_type: job_type.clone(), name: node.name.clone(), args };
         Ok(if self.is_everywhere(at.node) { self.equal_jobs.add(call) } else { Some(call) })
     }
@@ -477,7 +477,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let progress = &self.calls.list[at.call].nodes[at.node];
         let spans: Vec<Span> =
             progress.expansions.iter().map(|span| span.expect("all expansions are built")).collect();
-        let Some(Around { outer, inner }) = progress.around else { return spans[0] };
+        let Some(BoundaryJobs { outer, inner }) = progress.around else { return spans[0] };
         for span in &spans {
             self.plan().link(inner.first, span.first);
             self.plan().link(span.last, inner.last);
@@ -537,14 +537,14 @@ impl<D: FnMut() -> JobId> Builder<D> {
         args
     }
 
-    fn finish(&mut self) -> Built {
+    fn finish(&mut self) -> BuiltRequest {
         let mut plan = self.plan.take().expect("a builder finishes once");
         if self.has_outline {
             plan.keep_outline(&self.calls.in_spec_order());
         }
         let request_type = self.calls.list[0].name.clone();
         let (chain, terms) = plan.into_chain();
-        Built { request_type, args: std::mem::take(&mut self.args), chain, terms, specs: None }
+        BuiltRequest { request_type, args: std::mem::take(&mut self.args), chain, terms, specs: None }
     }
 }
 

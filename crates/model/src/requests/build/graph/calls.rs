@@ -7,7 +7,7 @@ use crate::requests::{
     build::chain::{JOBS_MAX, SequencePlace},
     json::{JsonMap, JsonText},
     placement::parts::PartPlace,
-    spec::{Condition, Node, Rename, Specs, Work},
+    spec::{BranchCondition, Node, NodeWork, Rename, Specs},
 };
 
 /// All sequences so far, in the order in which they began; the first is the request's own.
@@ -43,7 +43,7 @@ pub(super) struct NodeProgress {
     pub(super) expansions: Vec<Option<Span>>,
     pub(super) expansions_left: usize,
     /// The jobs around all expansions, if there are several.
-    pub(super) around: Option<Around>,
+    pub(super) around: Option<BoundaryJobs>,
     /// The jobs at both ends of the node.
     pub(super) span: Option<Span>,
     /// The args it returned, under the sequence's names.
@@ -52,7 +52,7 @@ pub(super) struct NodeProgress {
 
 /// The two pairs of jobs around expansions.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Around {
+pub(super) struct BoundaryJobs {
     pub(super) outer: Span,
     pub(super) inner: Span,
 }
@@ -87,7 +87,7 @@ impl Calls {
     pub(super) fn choose(
         &self,
         at: NodeAt,
-        condition: &Condition,
+        condition: &BranchCondition,
         value: &JsonText,
     ) -> Result<Arc<str>, BuildError> {
         let arg = condition.arg.clone();
@@ -167,7 +167,7 @@ impl From<EachError> for EachFault {
 /// The job type or sequence of a node; for a conditional, its name.
 pub(super) fn work_name(node: &Node) -> Arc<str> {
     match &node.work {
-        Work::Job(name) | Work::Sequence(name) => name.clone(),
-        Work::Conditional(_) => node.name.clone(),
+        NodeWork::Job(name) | NodeWork::Sequence(name) => name.clone(),
+        NodeWork::Conditional(_) => node.name.clone(),
     }
 }

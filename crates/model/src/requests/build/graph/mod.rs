@@ -30,7 +30,7 @@ use crate::{
         json::JsonMap,
         spec::Wait,
         spec_store::SpecsId,
-        steps::Shape,
+        steps::FrameShape,
         terms::RequestPolicy,
     },
 };
@@ -55,7 +55,7 @@ pub enum BuildProgress {
     /// These jobs have to be created first. Empty while others are still missing.
     Need(Vec<CreateCall>),
     /// The chain is complete.
-    Done(Box<Built>),
+    Done(Box<BuiltRequest>),
     /// The request cannot be built. Later steps return the same error.
     Refused(BuildError),
 }
@@ -74,7 +74,7 @@ pub struct CreateCall {
 
 /// The response of a job type.
 #[derive(Debug, Clone)]
-pub struct Created {
+pub struct CreateResponse {
     pub job: JobId,
     pub result: Result<CreateOutput, CreateError>,
 }
@@ -105,7 +105,7 @@ pub enum CreateError {
 
 /// A request that was built, without its id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Built {
+pub struct BuiltRequest {
     /// The name of its spec.
     pub request_type: Arc<str>,
     /// As they are recorded.
@@ -118,11 +118,11 @@ pub struct Built {
     pub specs: Option<SpecsId>,
 }
 
-impl Built {
+impl BuiltRequest {
     /// Adds a timeout, unless the request has a shorter one. `finally` ignores it.
     pub fn limit_time(&mut self, timeout: Option<Wait>) {
         let own = match &mut self.terms.frame {
-            Some(frame) if frame.shape == Shape::Guarded => &mut Arc::make_mut(frame).steps[0].timeout,
+            Some(frame) if frame.shape == FrameShape::Guarded => &mut Arc::make_mut(frame).steps[0].timeout,
             _ => &mut self.terms.timeout,
         };
         *own = own.take().into_iter().chain(timeout).min_by_key(Wait::duration);

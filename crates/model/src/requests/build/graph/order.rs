@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, iter};
 
-use super::calls::{Around, Calls, NodeProgress, SequenceCall};
+use super::calls::{BoundaryJobs, Calls, NodeProgress, SequenceCall};
 
 impl Calls {
     /// All jobs of a complete request, in the order of its specs. Those of a called sequence are together, at
@@ -29,7 +29,7 @@ impl NodeProgress {
     fn in_order(&self) -> Vec<usize> {
         let expansions = self.expansions.iter().flatten().map(|span| span.first);
         match (self.around, self.span) {
-            (Some(Around { outer, inner }), _) => [outer.first, inner.first]
+            (Some(BoundaryJobs { outer, inner }), _) => [outer.first, inner.first]
                 .into_iter()
                 .chain(expansions)
                 .chain([inner.last, outer.last])

@@ -18,7 +18,7 @@ use crate::{
             label::Label,
         },
         json::{self, JsonMap},
-        placement::parts::{Needs, PartList, PartPlace, Sharing},
+        placement::parts::{HostNeeds, HostSharing, PartList, PartPlace},
         run::parallel::{Expansion, ParallelSpec},
         spec::{Backoff, Wait},
         terms::{JobTerms, RequestPolicy},
@@ -33,7 +33,7 @@ const WAIT_BYTES: usize = 8;
 const LABELLED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 2;
 
 /// Jobs, their order, and their sequences. Until the chain is ordered, a job's place is its position here.
-pub(super) struct Plan<D> {
+pub(super) struct ChainPlan<D> {
     draw_id: D,
     jobs: Vec<NewJob>,
     ids: BTreeSet<JobId>,
@@ -60,7 +60,7 @@ pub(super) struct Span {
     pub(super) last: usize,
 }
 
-impl<D: FnMut() -> JobId> Plan<D> {
+impl<D: FnMut() -> JobId> ChainPlan<D> {
     /// No jobs; `draw_id` draws an id at random.
     pub(super) fn new(draw_id: D) -> Self {
         Self {
@@ -163,8 +163,8 @@ impl<D: FnMut() -> JobId> Plan<D> {
         let words = selector.terms().flat_map(|(key, values)| values.iter().chain([key]));
         let (bytes, known) =
             (JOB_BYTES + words.map(|word| word.len() + 2).sum::<usize>(), self.parts.parts.len());
-        let sharing = if job_type.is_some() { Sharing::Alone } else { Sharing::Part };
-        let part = self.parts.add(Needs::new(selector, job_type.into_iter().cloned().collect()), sharing);
+        let sharing = if job_type.is_some() { HostSharing::Alone } else { HostSharing::Part };
+        let part = self.parts.add(HostNeeds::new(selector, job_type.into_iter().cloned().collect()), sharing);
         self.add_bytes(if self.parts.parts.len() > known { bytes } else { 0 })?;
         Ok(part)
     }

@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{BuildError, CreateCall, CreateOutput, Created, NodePath};
+use super::{BuildError, CreateCall, CreateOutput, CreateResponse, NodePath};
 use crate::{
     cluster::labels::Selector,
     ids::JobId,
     machine::state::State,
     requests::{
         json::JsonMap,
-        placement::parts::{Target, TargetsError},
+        placement::parts::{TargetNode, TargetsError},
         steps::{Data, Scope},
     },
 };
@@ -40,7 +40,7 @@ pub(super) fn machines(
     skip_down: bool,
 ) -> Result<Vec<Machine>, TargetsError> {
     let Some(state) = state else { return Ok(vec![Machine::Any(selector)]) };
-    let machine = |Target { name, is_down }| match is_down {
+    let machine = |TargetNode { name, is_down }| match is_down {
         true => Machine::Skipped(name),
         false => Machine::Named(name.clone(), selector.only(name)),
     };
@@ -70,18 +70,18 @@ impl EqualJobs {
         Some(call)
     }
 
-    pub(super) fn note(&mut self, created: &Created) {
+    pub(super) fn note(&mut self, created: &CreateResponse) {
         if let Some(output) = self.outputs.get_mut(&created.job) {
             *output = created.result.clone().ok();
         }
     }
 
     /// The results for the jobs whose first job is created.
-    pub(super) fn take_created(&mut self) -> Vec<Created> {
+    pub(super) fn take_created(&mut self) -> Vec<CreateResponse> {
         let mut created = Vec::new();
         self.waiting.retain(|(job, first)| {
             let Some(Some(output)) = self.outputs.get(first) else { return true };
-            created.push(Created { job: *job, result: Ok(output.clone()) });
+            created.push(CreateResponse { job: *job, result: Ok(output.clone()) });
             false
         });
         created

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Refused, matching};
+use super::{RetryRefusal, matching};
 use crate::requests::{
     build::chain::{JobPlace, ValidChain},
     job::{is_approval, is_noop},
@@ -13,7 +13,7 @@ use crate::requests::{
 pub(super) fn without_approvals(
     chain: &ValidChain,
     complete: BTreeSet<JobPlace>,
-) -> Result<BTreeSet<JobPlace>, Refused> {
+) -> Result<BTreeSet<JobPlace>, RetryRefusal> {
     let mut approved_by = BTreeMap::<JobPlace, JobPlace>::new();
     for place in chain.in_order().into_iter().filter(|place| complete.contains(place)) {
         let spec = chain.job(place);
@@ -23,7 +23,7 @@ pub(super) fn without_approvals(
         let Some(approval) = approved_by.get(&place).copied() else { continue };
         if !is_approval(&spec.job_type) && !is_noop(&spec.job_type) {
             let (job, approval) = (matching::path(chain, place), matching::path(chain, approval));
-            return Err(Refused::Approved { job, approval });
+            return Err(RetryRefusal::Approved { job, approval });
         }
         for next in &spec.successors {
             approved_by.entry(*next).or_insert(approval);

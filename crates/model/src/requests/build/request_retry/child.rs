@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finished, RequestRetry};
+use super::{ArchivedRequest, RequestRetry};
 use crate::requests::{
-    build::{chain::JobPlace, graph::Built},
+    build::{chain::JobPlace, graph::BuiltRequest},
     job::{JobState, Mark},
     request::RequestState,
-    steps::{Frame, Shape},
+    steps::{Frame, FrameShape},
     terms::{JobData, RequestPolicy},
 };
 
-impl Finished {
+impl ArchivedRequest {
     /// The jobs that the next child of its step keeps; `None` if that one runs from its beginning. `now` is the frame
     /// that it has, or that of its spec.
     pub fn kept_in(&self, now: Option<&Frame>) -> Option<BTreeSet<JobPlace>> {
@@ -23,16 +23,16 @@ impl Finished {
         };
         match frame.shape {
             _ if self.needs_its_workspace() => None,
-            Shape::Finally => None,
+            FrameShape::Finally => None,
             // With `continue_on_error`, its only step has failed and yet counts as complete.
-            Shape::Single if self.detail.jobs.iter().any(|job| job.mark == Some(Mark::Failed)) => None,
-            Shape::Each { .. } => self.complete_items(frame),
-            Shape::Steps | Shape::Single | Shape::Guarded => self.complete().ok(),
+            FrameShape::Single if self.detail.jobs.iter().any(|job| job.mark == Some(Mark::Failed)) => None,
+            FrameShape::Each { .. } => self.complete_items(frame),
+            FrameShape::Steps | FrameShape::Single | FrameShape::Guarded => self.complete().ok(),
         }
     }
 
     /// Continues it as `built`, which its step has built again.
-    pub(crate) fn retry_as(&self, built: &Built) -> Option<RequestRetry> {
+    pub(crate) fn retry_as(&self, built: &BuiltRequest) -> Option<RequestRetry> {
         let now = built.terms.frame.as_deref();
         let kept = self.kept_in(now).filter(|_| self.detail.created.args == built.args)?;
         let Some((frame, now)) = self.terms.frame.as_deref().zip(now) else { return self.retry().ok() };
@@ -50,7 +50,7 @@ impl Finished {
         terms.check(&chain).ok()?;
         let data =
             self.kept_data().ok()?.iter().filter_map(|(job, map)| Some((*places.get(&job)?, map.clone())));
-        let Built { request_type, args, .. } = built;
+        let BuiltRequest { request_type, args, .. } = built;
         Some(RequestRetry {
             request_type: request_type.clone(),
             args: args.clone(),

@@ -14,10 +14,10 @@ use std::{
     sync::Arc,
 };
 
-use self::matching::{Matching, Mismatch};
+use self::matching::{ChainMatch, Mismatch};
 use super::{
     chain::{JobPlace, ValidChain},
-    graph::Built,
+    graph::BuiltRequest,
 };
 use crate::{
     ids::RequestId,
@@ -29,16 +29,16 @@ use crate::{
         json::JsonMap,
         request::RequestState,
         spec_store::SpecsId,
-        steps::{Shape, Workspace},
+        steps::{FrameShape, Workspace},
         terms::{InvalidTerms, JobData, RequestPolicy, RetryOf, StepEnds},
-        triggers::Origin,
+        triggers::TriggerOrigin,
         view::RequestDetail,
     },
 };
 
 /// A finished request, as the archive has it.
 #[derive(Debug, Clone)]
-pub struct Finished {
+pub struct ArchivedRequest {
     /// Its args, chain, and the results of its jobs.
     pub detail: RequestDetail,
     /// The parts that Spin Cycle does not have.
@@ -85,7 +85,7 @@ pub struct RequestRetry {
 
 /// The reason why a request cannot be retried, and the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum RetryRefusal {
     /// Every job is complete.
     #[error("request {0} is complete: no job is left to run; start a new request")]
     Complete(RequestId),
@@ -136,7 +136,7 @@ pub enum Refused {
     ArgsOfSteps(RequestId),
 }
 
-impl Finished {
+impl ArchivedRequest {
     /// Its args, overridden by the given ones: the args for building its graph again.
     pub fn args_with(&self, given: &JsonMap) -> JsonMap {
         let mut args: JsonMap = self
@@ -159,7 +159,7 @@ impl Finished {
 
     /// A retry with the old chain; approvals stay valid. Fails if nothing is left to run, or the job data was
     /// not kept.
-    pub fn retry(&self) -> Result<RequestRetry, Refused> {
+    pub fn retry(&self) -> Result<RequestRetry, RetryRefusal> {
         let (kept, data) = (self.complete()?, self.kept_data()?);
         let CreateRequest { request_type, args, chain, .. } = &*self.detail.created;
         let (request_type, args, chain) = (request_type.clone(), args.clone(), chain.clone());
@@ -184,37 +184,41 @@ impl Finished {
 
     /// A retry with a graph that was built again with [`Self::args_with`]; approvals need new decisions.
     /// Fails if a complete job is missing in it or follows an approval, or if the args change nothing.
-    pub fn retry_with(&self, built: Built, given: &JsonMap) -> Result<RequestRetry, Refused> {
+    pub fn retry_with(&self, built: BuiltRequest, given: &JsonMap) -> Result<RequestRetry, RetryRefusal> {
         let (complete, data) = (self.complete()?, self.kept_data()?);
         if self.terms.frame.is_some() || built.terms.frame.is_some() {
-            return Err(Refused::ArgsOfSteps(self.detail.summary.id));
+            return Err(RetryRefusal::ArgsOfSteps(self.detail.summary.id));
         }
         let known = |name: &Arc<str>| built.args.iter().any(|arg| arg.name == *name);
         if let Some(arg) = given.keys().find(|name| !known(name)) {
             let known = built.args.iter().map(|arg| arg.name.clone()).collect();
-            return Err(Refused::UnknownArg { request_type: built.request_type, arg: arg.clone(), known });
+            return Err(RetryRefusal::UnknownArg {
+                request_type: built.request_type,
+                arg: arg.clone(),
+                known,
+            });
         }
         let old = &self.detail.created.chain;
-        let matching = Matching::new(old, &built.chain);
+        let matching = ChainMatch::new(old, &built.chain);
         let found = matching
             .find(&approvals::without_approvals(old, complete)?)
-            .map_err(|(job, mismatch)| Refused::Other { job: matching::path(old, job), mismatch })?;
+            .map_err(|(job, mismatch)| RetryRefusal::Other { job: matching::path(old, job), mismatch })?;
         let changed = changed_args(&self.detail.created.args, &built.args);
         let selector = |terms: &RequestPolicy, job| terms.part(job).map(|part| part.needs.selector.clone());
         let moved =
             found.iter().find(|(old, new)| selector(&self.terms, **old) != selector(&built.terms, **new));
         if let Some((job, _)) = moved {
-            return Err(Refused::Other { job: matching::path(old, *job), mismatch: Mismatch::Machine });
+            return Err(RetryRefusal::Other { job: matching::path(old, *job), mismatch: Mismatch::Machine });
         }
         if !changed.is_empty() && matching.leaves_the_same(&found) && self.terms.parts == built.terms.parts {
-            return Err(Refused::NoUse { args: changed });
+            return Err(RetryRefusal::NoUse { args: changed });
         }
         let data =
             JobData::new(data.iter().filter_map(|(place, map)| Some((*found.get(&place)?, map.clone()))));
         let terms =
             RequestPolicy { retry_of: Some(self.retry_of(&found)), origin: self.origin(), ..built.terms };
         terms.check(&built.chain)?;
-        let Built { request_type, args, chain, specs, .. } = built;
+        let BuiltRequest { request_type, args, chain, specs, .. } = built;
         Ok(RequestRetry { request_type, args, chain, terms, data, specs })
     }
 
@@ -225,23 +229,25 @@ impl Finished {
     }
 
     /// A retry belongs to the same trigger, and its steps read the same `request.scheduled_at`.
-    fn origin(&self) -> Option<Origin> {
+    fn origin(&self) -> Option<TriggerOrigin> {
         let triggers = self.terms.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
         let due = Some(self.terms.scheduled_at(self.detail.summary.created_at));
         let is_needed = self.terms.frame.is_some() || !triggers.is_empty();
-        is_needed.then_some(Origin { triggers, due, cascade: None })
+        is_needed.then_some(TriggerOrigin { triggers, due, cascade: None })
     }
 
-    fn complete(&self) -> Result<BTreeSet<JobPlace>, Refused> {
+    fn complete(&self) -> Result<BTreeSet<JobPlace>, RetryRefusal> {
         if self.detail.summary.state == RequestState::Complete {
-            return Err(Refused::Complete(self.detail.summary.id));
+            return Err(RetryRefusal::Complete(self.detail.summary.id));
         }
         let places = self.detail.created.chain.places().zip(&self.detail.jobs);
         let complete = places.filter(|(_, job)| job.state == JobState::Complete);
         let kept = complete.filter(|(place, job)| match self.terms.frame.as_deref() {
             // The files of a workspace are gone, and `finally` always runs again.
             Some(_) if self.needs_its_workspace() => place.0 == 0,
-            Some(frame) if frame.shape == Shape::Guarded => place.0 <= 1 && job.mark < Some(Mark::Stopped),
+            Some(frame) if frame.shape == FrameShape::Guarded => {
+                place.0 <= 1 && job.mark < Some(Mark::Stopped)
+            }
             _ => true,
         });
         Ok(kept.map(|(place, _)| place).collect())
@@ -252,14 +258,14 @@ impl Finished {
     fn needs_its_workspace(&self) -> bool {
         let Some(frame) = self.terms.frame.as_deref() else { return false };
         let is_complete = || self.detail.jobs[1].real_state() == JobState::Complete;
-        frame.workspace != Workspace::None && !(frame.shape == Shape::Guarded && is_complete())
+        frame.workspace != Workspace::None && !(frame.shape == FrameShape::Guarded && is_complete())
     }
 
-    fn kept_data(&self) -> Result<&JobData, Refused> {
+    fn kept_data(&self) -> Result<&JobData, RetryRefusal> {
         match &self.data {
             FinishedData::Kept(data) => Ok(data),
             FinishedData::TooLarge { bytes } => {
-                Err(Refused::DataTooLarge { request: self.detail.summary.id, bytes: *bytes })
+                Err(RetryRefusal::DataTooLarge { request: self.detail.summary.id, bytes: *bytes })
             }
         }
     }

@@ -11,7 +11,7 @@ use super::{
     Fault, VALUE_BYTES_MAX, WITHHELD,
     budget::{Budget, ELEMENT_BYTES},
 };
-use crate::requests::json::{self, JsonText, Shallow};
+use crate::requests::json::{self, JsonText, ShallowJson};
 
 /// A number that a float would print differently, such as `1.10`.
 #[derive(Debug)]
@@ -80,21 +80,21 @@ pub(super) fn from_json(json: &str, budget: &Budget) -> Result<Value, Fault> {
         return Err(Fault::too_large());
     }
     budget.spend(json.len())?;
-    Ok(match Shallow::of(json) {
-        Shallow::List(list) => {
+    Ok(match ShallowJson::of(json) {
+        ShallowJson::List(list) => {
             list.into_iter().map(|element| from_json(element, budget)).collect::<Result<_, _>>()?
         }
-        Shallow::Mapping(fields) => {
+        ShallowJson::Mapping(fields) => {
             // A map allocates room for a dozen fields.
             budget.spend(4 * ELEMENT_BYTES)?;
             let fields =
                 fields.into_iter().map(|(key, field)| Ok((Value::from(key), from_json(field, budget)?)));
             Value::from(fields.collect::<Result<BTreeMap<_, _>, Fault>>()?)
         }
-        Shallow::String(text) => text.into(),
-        Shallow::Literal("null") => ().into(),
-        Shallow::Literal(word @ ("true" | "false")) => (word == "true").into(),
-        Shallow::Literal(digits) => parse_number(digits)
+        ShallowJson::String(text) => text.into(),
+        ShallowJson::Literal("null") => ().into(),
+        ShallowJson::Literal(word @ ("true" | "false")) => (word == "true").into(),
+        ShallowJson::Literal(digits) => parse_number(digits)
             .filter(|number| serde_json::to_string(number).is_ok_and(|printed| printed == digits))
             .unwrap_or_else(|| Value::from_object(Digits(digits.to_owned()))),
     })

@@ -18,10 +18,10 @@ use capstan_raft_store::timing::WorkerTiming;
 use capstan_types::cluster::{WorkerCount, WorkerHealth};
 
 use super::{
-    brake::Brake,
+    brake::MassLossBrake,
     step::{LivenessChange, StepKey},
 };
-use crate::net::gateway::roster::Table;
+use crate::net::gateway::roster::RosterTable;
 
 /// The scans of all workers in one period of heartbeats.
 const SCANS: u32 = 4;
@@ -38,7 +38,7 @@ pub(super) struct WorkerJudge {
     receiving_since: Duration,
     /// Silence counts from then: the end of the last break, or of the brake.
     judging_since: Duration,
-    brake: Brake,
+    brake: MassLossBrake,
 }
 
 impl WorkerJudge {
@@ -49,14 +49,14 @@ impl WorkerJudge {
             scan_due: now,
             receiving_since: now,
             judging_since: now,
-            brake: Brake::Off,
+            brake: MassLossBrake::Off,
         }
     }
 
     /// At most `room` steps that are not `proposed` yet. Gives up the incarnations that they declare lost.
     pub(super) fn plan(
         &mut self,
-        table: &mut Table,
+        table: &mut RosterTable,
         state: &State,
         now: Duration,
         room: usize,
@@ -90,7 +90,7 @@ impl WorkerJudge {
     }
 
     /// Counts the workers with problems, and sets the brake.
-    fn survey(&mut self, table: &Table, state: &State, now: Duration) -> WorkerHealth {
+    fn survey(&mut self, table: &RosterTable, state: &State, now: Duration) -> WorkerHealth {
         let mut health = WorkerHealth::default();
         let (mut running, mut silent) = (0, 0);
         for (node, worker) in state.workers.iter().filter(|(_, worker)| !worker.is_revoked) {
@@ -121,7 +121,7 @@ impl WorkerJudge {
 
     fn judge(
         &self,
-        table: &Table,
+        table: &RosterTable,
         state: &State,
         record: &NodeRecord,
         now: Duration,
@@ -152,7 +152,7 @@ impl WorkerJudge {
     }
 }
 
-fn alarm(table: &Table, state: &State, record: &NodeRecord) -> Option<LivenessChange> {
+fn alarm(table: &RosterTable, state: &State, record: &NodeRecord) -> Option<LivenessChange> {
     let heard =
         table.heard(record.incarnation.node).filter(|heard| heard.incarnation == record.incarnation)?;
     let is_news = heard.has_alarm != record.is_impaired && state.allows(versions::V5);

@@ -10,7 +10,7 @@ use capstan_model::{
     ids::{ClusterId, CommandId, DiskId, Incarnation},
     machine::{
         apply::apply,
-        command::{Act, Command, Entry, NodeJoined, Sealed},
+        command::{Act, Command, EncodedCommand, Entry, NodeJoined},
         versions,
     },
     processes::lrp::{cell::Announcement, command::LrpCommand},
@@ -19,14 +19,14 @@ use capstan_model::{
 use capstan_raft_store::{peer::NodeFacts, timing::Timing};
 
 use super::*;
-use crate::net::gateway::{Batch, heartbeats::Relayed};
+use crate::net::gateway::{Batch, heartbeats::RelayedHeartbeat};
 
 const SERVER: Incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 7 };
 
 /// A leader that polls ten times a second, and commits its steps at once.
 struct Leader {
     state: State,
-    table: Table,
+    table: RosterTable,
     judge: WorkerJudge,
     now: Duration,
     workers: Vec<Incarnation>,
@@ -37,7 +37,7 @@ impl Leader {
     /// With this many workers, which are cells and have just sent heartbeats.
     fn new(count: u8) -> Self {
         let timing = Timing::default().workers();
-        let (table, judge) = (Table::new(1, timing), WorkerJudge::new(timing, Duration::ZERO));
+        let (table, judge) = (RosterTable::new(1, timing), WorkerJudge::new(timing, Duration::ZERO));
         let mut leader =
             Self { state: founded(), table, judge, now: Duration::ZERO, workers: vec![], room: 512 };
         let (invitation, hash) = (InvitationId([1; 8]), SecretHash([2; 32]));
@@ -86,15 +86,16 @@ impl Leader {
     }
 }
 
-fn heartbeat(incarnation: Incarnation) -> Relayed {
+fn heartbeat(incarnation: Incarnation) -> RelayedHeartbeat {
     let facts = NodeFacts { peer_address: "".into(), http_address: "".into(), slots: 1, job_types: vec![] };
     let joining = Some(Box::new((facts, versions::NEWEST)));
-    Relayed { incarnation, disk: DiskId(1), has_alarm: false, has_other_binary: true, joining }
+    RelayedHeartbeat { incarnation, disk: DiskId(1), has_alarm: false, has_other_binary: true, joining }
 }
 
 fn commit(state: &mut State, command: Command) {
     let index = state.index() + 1;
-    let commands = vec![Sealed::new(CommandId { incarnation: SERVER, seq: index }, None, command).unwrap()];
+    let commands =
+        vec![EncodedCommand::new(CommandId { incarnation: SERVER, seq: index }, None, command).unwrap()];
     let applied = apply(state, index, &Entry::V1 { time: Timestamp(index), settled: vec![], commands });
     applied.replies[0].1.as_ref().unwrap();
 }
@@ -149,7 +150,7 @@ fn silence_counts_anew_for_a_new_leader_and_after_a_break() {
     leader.now += Duration::from_secs(60);
     assert_eq!(leader.run(20, 1..2), (0, 0));
     let timing = Timing::default().workers();
-    (leader.table, leader.judge) = (Table::new(2, timing), WorkerJudge::new(timing, leader.now));
+    (leader.table, leader.judge) = (RosterTable::new(2, timing), WorkerJudge::new(timing, leader.now));
     assert_eq!(leader.run(20, 1..2), (0, 0));
     assert_eq!(leader.run(10, 1..2), (1, 0));
     assert_eq!(leader.run(1, 1..2).1, 1);

@@ -12,7 +12,7 @@ use capstan_guardian::memory_file;
 use flate2::read::MultiGzDecoder;
 use nix::sys::stat::{Mode, umask};
 
-use super::{Failed, Transfer, failed, open};
+use super::{Transfer, TransferFailure, failed, open};
 use crate::work::helper::{self, Subcommand};
 
 /// Prints the zip archive `$0` as a tar archive, with the tools of the cell.
@@ -43,7 +43,7 @@ fn unpack_tar(mut stream: impl Read, to: &str, container: &Enter) -> io::Result<
 }
 
 /// Prints the beginning of a file.
-pub(super) fn print(file: &str, bytes_max: u64, container: &Enter) -> Result<(), Failed> {
+pub(super) fn print(file: &str, bytes_max: u64, container: &Enter) -> Result<(), TransferFailure> {
     container.join().map_err(failed)?;
     let mut stdout = io::stdout().lock();
     io::copy(&mut open(file)?.take(bytes_max), &mut stdout).map_err(failed)?;
@@ -52,7 +52,7 @@ pub(super) fn print(file: &str, bytes_max: u64, container: &Enter) -> Result<(),
 
 /// Copies a file to the cell. Another process reads it, because an upload needs the resolver and the
 /// certificates of the cell.
-pub(super) fn copy_out(file: String, container: Enter) -> Result<File, Failed> {
+pub(super) fn copy_out(file: String, container: Enter) -> Result<File, TransferFailure> {
     let name = format!("upload-{}", process::id());
     let mut copy = File::create_new(&name).map_err(failed)?;
     fs::remove_file(name).map_err(failed)?;

@@ -13,7 +13,7 @@ use std::{
 };
 
 use capstan_container::request::Enter;
-use capstan_os::Draft;
+use capstan_os::DraftFile;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use ureq::{
@@ -43,7 +43,7 @@ struct Validators {
 }
 
 /// The exit status and the text of a failed transfer.
-type Failed = (i32, String);
+type TransferFailure = (i32, String);
 
 /// The request of the helper. Without a `container`, the files are those of a host process.
 #[derive(Serialize, Deserialize)]
@@ -89,7 +89,7 @@ pub fn main() -> ExitCode {
     })
 }
 
-fn run(transfer: Transfer) -> Result<(), Failed> {
+fn run(transfer: Transfer) -> Result<(), TransferFailure> {
     let print = |bytes: u64| println!("{bytes}");
     match transfer {
         Transfer::Fetch(request) => fetch(&request).map(print),
@@ -105,7 +105,7 @@ fn run(transfer: Transfer) -> Result<(), Failed> {
     }
 }
 
-fn failed(error: impl ToString) -> Failed {
+fn failed(error: impl ToString) -> TransferFailure {
     (1, error.to_string())
 }
 
@@ -120,7 +120,7 @@ fn agent() -> Agent {
 }
 
 /// Fetches an archive, unless the existing one is up to date. Returns its length in bytes.
-fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> Result<u64, Failed> {
+fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> Result<u64, TransferFailure> {
     let known = known_of(archive);
     let mut request = agent().get(url);
     for (name, value) in headers {
@@ -149,7 +149,8 @@ fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> R
     let text = |name| answer.headers().get(name).and_then(|value| Some(value.to_str().ok()?.to_owned()));
     let new = Validators { etag: text(header::ETAG), last_modified: text(header::LAST_MODIFIED) };
     // The user that unpacks the archive must be able to read it.
-    let mut draft = Draft::create(part.clone(), 0o644, &[]).and_then(Draft::ignore_umask).map_err(failed)?;
+    let mut draft =
+        DraftFile::create(part.clone(), 0o644, &[]).and_then(DraftFile::ignore_umask).map_err(failed)?;
     let (bytes, checksum) =
         copy_hashing(answer.into_body().into_reader(), &mut draft.file).map_err(failed)?;
     if !expected.is_empty() && checksum != *expected {
@@ -191,14 +192,14 @@ fn known_of(archive: &Path) -> Validators {
 }
 
 /// Opens a regular file.
-fn open(path: &str) -> Result<File, Failed> {
+fn open(path: &str) -> Result<File, TransferFailure> {
     let file = File::open(path).map_err(|error| (UNREADABLE, error.to_string()))?;
     let metadata = file.metadata().map_err(|error| (UNREADABLE, error.to_string()))?;
     if metadata.is_file() { Ok(file) } else { Err((NO_FILE, "not a plain file".to_owned())) }
 }
 
 /// Returns the length of the file in bytes.
-fn send(file: File, url: &str) -> Result<u64, Failed> {
+fn send(file: File, url: &str) -> Result<u64, TransferFailure> {
     let bytes = file.metadata().map_err(failed)?.len();
     let request = agent()
         .post(url)

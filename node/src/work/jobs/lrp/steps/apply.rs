@@ -9,7 +9,7 @@ use capstan_client::{
 };
 use humantime::format_duration;
 
-use super::{LrpJobError, Report, Watch, show_output};
+use super::{LrpJobError, ProgressSink, Watch, show_output};
 
 /// After a lost try, the API changes nothing and responds with the version of that try.
 pub(super) async fn apply(
@@ -17,7 +17,7 @@ pub(super) async fn apply(
     manifest: &Extended<LrpManifest>,
     origin: (&str, Option<&str>),
     wait_max: Duration,
-    report: &mut impl Report,
+    report: &mut impl ProgressSink,
 ) -> Result<(), LrpJobError> {
     let guid = &manifest.lrp.process_guid;
     let (applied, not_enforced) = client.apply_extended_lrp(manifest, None, Some(origin)).await?;
@@ -38,7 +38,7 @@ async fn wait(
     guid: &str,
     version: u32,
     wait_max: Duration,
-    report: &mut impl Report,
+    report: &mut impl ProgressSink,
 ) -> Result<(), LrpJobError> {
     let mut watch = Watch::new(wait_max);
     loop {

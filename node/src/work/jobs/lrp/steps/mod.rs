@@ -20,16 +20,16 @@ use tokio::time::timeout;
 
 use self::{
     error::LrpJobError,
-    steady::{Steady, steady_for},
+    steady::{StabilityTimer, steady_for},
 };
-use super::order::{OnFailure, Order};
+use super::order::{LrpOrder, OnFailure};
 
 /// A failed job copies this many lines of the instance that caused the failure, within this time.
 const OUTPUT_LINES_MAX: u64 = 20;
 const OUTPUT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Receives the progress of a job.
-pub(super) trait Report {
+pub(super) trait ProgressSink {
     fn done(&mut self, what: &str);
     fn status(&mut self, progress: &str);
 }
@@ -37,18 +37,18 @@ pub(super) trait Report {
 /// `origin` has the ids of the request and the job.
 pub(super) async fn follow(
     client: &Client,
-    order: &Order,
+    order: &LrpOrder,
     origin: (&str, Option<&str>),
-    report: &mut impl Report,
+    report: &mut impl ProgressSink,
 ) -> Result<(), LrpJobError> {
     match order {
-        Order::Desire { lrp } => desire(client, &read(lrp)?, report).await,
-        Order::Update { process_guid, update } => {
+        LrpOrder::Desire { lrp } => desire(client, &read(lrp)?, report).await,
+        LrpOrder::Update { process_guid, update } => {
             client.update_lrp(process_guid, &read(update)?).await?;
             report.done(&format!("updated {process_guid}: {update}"));
             Ok(())
         }
-        Order::WaitRunning { process_guid, stable_ms, on_failure, .. } => {
+        LrpOrder::WaitRunning { process_guid, stable_ms, on_failure, .. } => {
             let stable_for = stable_ms.map(Duration::from_millis);
             let waited = wait_running(client, process_guid, order.wait_max(), stable_for, report).await;
             if let Some(index) = waited.as_ref().err().and_then(LrpJobError::index) {
@@ -61,8 +61,10 @@ pub(super) async fn follow(
                 waited => waited,
             }
         }
-        Order::Delete { process_guid, .. } => delete(client, process_guid, order.wait_max(), report).await,
-        Order::Apply { lrp, .. } => apply::apply(client, &read(lrp)?, origin, order.wait_max(), report).await,
+        LrpOrder::Delete { process_guid, .. } => delete(client, process_guid, order.wait_max(), report).await,
+        LrpOrder::Apply { lrp, .. } => {
+            apply::apply(client, &read(lrp)?, origin, order.wait_max(), report).await
+        }
     }
 }
 
@@ -73,7 +75,7 @@ fn read<T: serde::de::DeserializeOwned>(body: &str) -> Result<T, LrpJobError> {
 async fn desire(
     client: &Client,
     create: &DesiredLrpCreate,
-    report: &mut impl Report,
+    report: &mut impl ProgressSink,
 ) -> Result<(), LrpJobError> {
     let guid = &create.process_guid;
     match client.desire_lrp(create).await {
@@ -118,9 +120,9 @@ async fn wait_running(
     guid: &str,
     wait_max: Duration,
     stable_for: Option<Duration>,
-    report: &mut impl Report,
+    report: &mut impl ProgressSink,
 ) -> Result<(), LrpJobError> {
-    let (mut watch, mut steady) = (Watch::new(wait_max), Steady::default());
+    let (mut watch, mut steady) = (Watch::new(wait_max), StabilityTimer::default());
     loop {
         let (rollout, (desired, instances)) = watch.next(|| poll(client, guid), report).await?;
         if !rollout.is_done() {
@@ -162,7 +164,7 @@ async fn delete(
     client: &Client,
     guid: &str,
     wait_max: Duration,
-    report: &mut impl Report,
+    report: &mut impl ProgressSink,
 ) -> Result<(), LrpJobError> {
     match client.remove_lrp(guid).await {
         Ok(()) => report.done(&format!("removed {guid}")),
@@ -193,7 +195,7 @@ async fn show_output(
     guid: &str,
     version: Option<u32>,
     index: u32,
-    report: &mut impl Report,
+    report: &mut impl ProgressSink,
 ) {
     report.done(&CopiedFrom { guid: guid.to_owned(), index, version }.to_string());
     let copied = timeout(OUTPUT_WAIT_MAX, async {
@@ -239,7 +241,7 @@ impl Watch {
     async fn next<P: Display, T, F: Future<Output = Result<(P, T), CallError>>>(
         &mut self,
         call: impl Fn() -> F,
-        report: &mut impl Report,
+        report: &mut impl ProgressSink,
     ) -> Result<(P, T), LrpJobError> {
         while !self.is_late {
             self.is_late = !self.poller.tick().await || self.wait_max.is_zero();

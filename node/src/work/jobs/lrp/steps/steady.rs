@@ -11,7 +11,7 @@ const UNMONITORED: Duration = Duration::from_secs(5);
 
 /// The instances that run, and the time since which they do.
 #[derive(Debug, Default)]
-pub(super) struct Steady {
+pub(super) struct StabilityTimer {
     since: Option<(Instant, Vec<String>)>,
 }
 
@@ -23,7 +23,7 @@ pub(super) fn steady_for(given: Option<Duration>, desired: &DesiredLrp, wait_max
     given.unwrap_or_else(unmonitored)
 }
 
-impl Steady {
+impl StabilityTimer {
     /// Returns the time for which these instances have run. All of them run now.
     pub(super) fn see(&mut self, instances: &[ActualLrp]) -> Duration {
         let guids: Vec<_> = instances.iter().map(|instance| instance.instance_guid.clone()).collect();

@@ -73,7 +73,7 @@ fn is_whole(call: &[u8]) -> bool {
 #[derive(Default)]
 struct Notes(Vec<String>);
 
-impl Report for Notes {
+impl ProgressSink for Notes {
     fn done(&mut self, what: &str) {
         self.0.push(what.to_owned());
     }
@@ -83,7 +83,7 @@ impl Report for Notes {
     }
 }
 
-async fn followed(node: &Node, order: &Order) -> (Result<(), String>, Vec<String>) {
+async fn followed(node: &Node, order: &LrpOrder) -> (Result<(), String>, Vec<String>) {
     let mut notes = Notes::default();
     let result = follow(&node.client, order, ("r1", Some("job1")), &mut notes).await;
     (result.map_err(|error| error.to_string()), notes.0)
@@ -126,13 +126,13 @@ fn list(of: &[Value]) -> String {
     Value::from(of.to_vec()).to_string()
 }
 
-fn order_to_desire() -> Order {
+fn order_to_desire() -> LrpOrder {
     let create: DesiredLrpCreate = serde_json::from_str(&manifest(64).to_string()).unwrap();
-    Order::Desire { lrp: serde_json::to_string(&create).unwrap() }
+    LrpOrder::Desire { lrp: serde_json::to_string(&create).unwrap() }
 }
 
-fn order_to_wait(timeout_ms: u64, on_failure: OnFailure) -> Order {
-    Order::WaitRunning { process_guid: "p".to_owned(), timeout_ms, stable_ms: Some(0), on_failure }
+fn order_to_wait(timeout_ms: u64, on_failure: OnFailure) -> LrpOrder {
+    LrpOrder::WaitRunning { process_guid: "p".to_owned(), timeout_ms, stable_ms: Some(0), on_failure }
 }
 
 #[tokio::test]
@@ -186,7 +186,7 @@ async fn instances_without_a_monitor_must_keep_running() {
         lrp["instance_guid"] = instance_guid.into();
         list(&[lrp])
     };
-    let order = |stable_ms| Order::WaitRunning {
+    let order = |stable_ms| LrpOrder::WaitRunning {
         process_guid: "p".to_owned(),
         timeout_ms: 2_000,
         stable_ms,
@@ -264,7 +264,7 @@ async fn a_timeout_names_the_obstacle_of_each_instance() {
 
 #[tokio::test]
 async fn a_delete_waits_until_all_instances_have_stopped_and_can_be_repeated() {
-    let order = Order::Delete { process_guid: "p".to_owned(), timeout_ms: 60_000 };
+    let order = LrpOrder::Delete { process_guid: "p".to_owned(), timeout_ms: 60_000 };
     let node = Node::start(vec![
         (REMOVE, 204, String::new()),
         (INSTANCES, 200, list(&[instance(0, "RUNNING", "")])),
@@ -298,7 +298,7 @@ fn update(version: u32, stage: &str, updated: u32, failed: Option<u32>) -> Expec
 #[tokio::test]
 async fn an_update_ends_with_its_version_or_its_failure() {
     let manifest = json!({"process_guid": "p", "domain": "d", "update": {"canaries": 1}}).to_string();
-    let order = |timeout_ms| Order::Apply { lrp: manifest.clone(), timeout_ms };
+    let order = |timeout_ms| LrpOrder::Apply { lrp: manifest.clone(), timeout_ms };
     let applied = || {
         let body = json!({"process_guid": "p", "version": 8, "created": true});
         ("PUT /cluster/v1/lrps/p?request=r1&job=job1 ", 202, body.to_string())
@@ -345,7 +345,7 @@ async fn an_update_ends_with_its_version_or_its_failure() {
 
 #[tokio::test]
 async fn an_apply_step_comes_to_the_common_verdict() {
-    let order = Order::Apply { lrp: json!({"process_guid": "web"}).to_string(), timeout_ms: 60_000 };
+    let order = LrpOrder::Apply { lrp: json!({"process_guid": "web"}).to_string(), timeout_ms: 60_000 };
     let applied = json!({"process_guid": "web", "version": 8, "created": true}).to_string();
     for case in capstan_testing::deployment_cases() {
         let polls = case

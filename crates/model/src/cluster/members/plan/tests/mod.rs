@@ -8,7 +8,7 @@ use super::*;
 use crate::{
     cluster::{
         members::{KeyHash, Members},
-        new_cluster::Unreleased,
+        new_cluster::ClusterHold,
         nodes::NodeRecord,
         settings::Setting,
     },
@@ -73,7 +73,7 @@ impl World {
             guardian: None,
         };
         self.state.nodes.insert(node, Arc::new(record));
-        let member = Present {
+        let member = PresentMember {
             key: KeyHash([u8::try_from(node.0).unwrap(); 32]),
             address: "".into(),
             role: Role::Any,
@@ -85,12 +85,12 @@ impl World {
         self.seen.insert(node, FIT);
     }
 
-    fn change(mut self, node: u64, change: impl FnOnce(&mut Present)) -> Self {
+    fn change(mut self, node: u64, change: impl FnOnce(&mut PresentMember)) -> Self {
         self.edit(NodeId(node), change);
         self
     }
 
-    fn edit(&mut self, node: NodeId, change: impl FnOnce(&mut Present)) {
+    fn edit(&mut self, node: NodeId, change: impl FnOnce(&mut PresentMember)) {
         let member = self.state.members.members.get_mut(&node).unwrap();
         let Member::Present(present) = Arc::make_mut(member) else { panic!("node {node} was removed") };
         change(present);
@@ -117,7 +117,7 @@ impl World {
 
     fn remove(&mut self, node: NodeId) {
         let key = self.state.members.get(node).unwrap().key();
-        let removed = Removed { key, at: self.state.log_time(), by: "".into(), changed: 2 };
+        let removed = RemovedMember { key, at: self.state.log_time(), by: "".into(), changed: 2 };
         self.state.members.members.insert(node, Arc::new(Member::Removed(removed)));
         self.record(node, |record| record.lost = true);
     }
@@ -154,7 +154,7 @@ impl World {
     }
 
     fn held(mut self) -> Self {
-        self.state.unreleased = Some(Unreleased { since: Timestamp::ZERO });
+        self.state.unreleased = Some(ClusterHold { since: Timestamp::ZERO });
         self
     }
 
@@ -205,28 +205,30 @@ impl World {
         self
     }
 
-    fn plan(&self) -> Result<Option<MembershipChange>, Blocked> {
+    fn plan(&self) -> Result<Option<MembershipChange>, MembershipObstacle> {
         plan(&self.state, self.me, &self.raft, &self.seen)
     }
 }
 
-fn set_voters<const N: usize>(ids: [u64; N]) -> Result<Option<MembershipChange>, Blocked> {
+fn set_voters<const N: usize>(ids: [u64; N]) -> Result<Option<MembershipChange>, MembershipObstacle> {
     Ok(Some(MembershipChange::SetVoters(nodes(ids))))
 }
 
-fn forget(node: u64) -> Result<Option<MembershipChange>, Blocked> {
+fn forget(node: u64) -> Result<Option<MembershipChange>, MembershipObstacle> {
     Ok(Some(MembershipChange::Forget(NodeId(node))))
 }
 
-fn dismiss(node: u64) -> Result<Option<MembershipChange>, Blocked> {
+fn dismiss(node: u64) -> Result<Option<MembershipChange>, MembershipObstacle> {
     Ok(Some(MembershipChange::Dismiss(NodeId(node))))
 }
 
-fn not_fit(node: u64, reason: &'static str) -> Result<Option<MembershipChange>, Blocked> {
-    Err(Blocked::NotFit { node: NodeId(node), reason })
+fn not_fit(node: u64, reason: &'static str) -> Result<Option<MembershipChange>, MembershipObstacle> {
+    Err(MembershipObstacle::NotFit { node: NodeId(node), reason })
 }
 
-fn check(cases: impl IntoIterator<Item = (&'static str, World, Result<Option<MembershipChange>, Blocked>)>) {
+fn check(
+    cases: impl IntoIterator<Item = (&'static str, World, Result<Option<MembershipChange>, MembershipObstacle>)>,
+) {
     for (case, world, expected) in cases {
         assert_eq!(world.plan(), expected, "{case}");
     }
@@ -237,9 +239,13 @@ fn the_number_of_voters_follows_the_number_of_members() {
     let voters = Setting::Voters;
     check([
         ("one node", World::new([1], []), Ok(None)),
-        ("two of them would both have to be up", World::new([1], [2]), Err(Blocked::TooFew { voters: 1 })),
+        (
+            "two of them would both have to be up",
+            World::new([1], [2]),
+            Err(MembershipObstacle::TooFew { voters: 1 }),
+        ),
         ("three at once", World::new([1], [2, 3]), set_voters([1, 2, 3])),
-        ("two stay two", World::new([1, 2], []), Err(Blocked::TooFew { voters: 2 })),
+        ("two stay two", World::new([1, 2], []), Err(MembershipObstacle::TooFew { voters: 2 })),
         ("a third for two", World::new([1, 2], [3]), set_voters([1, 2, 3])),
         ("no fourth", World::new([1, 2, 3], [4]), Ok(None)),
         ("five", World::new([1, 2, 3], [4, 5]), set_voters([1, 2, 3, 4, 5])),
@@ -256,7 +262,7 @@ fn the_number_of_voters_follows_the_number_of_members() {
         (
             "a node that must not vote",
             World::new([1], [2, 3]).role(3, Role::Learner),
-            Err(Blocked::TooFew { voters: 1 }),
+            Err(MembershipObstacle::TooFew { voters: 1 }),
         ),
     ]);
 }
@@ -333,7 +339,7 @@ fn a_leaving_node_gives_its_vote_up_and_goes() {
         (
             "the others could not decide",
             leaving(World::new([1, 2, 3], [])).seen(2, DOWN),
-            Err(Blocked::NoMajority { up: 1, voters: 2 }),
+            Err(MembershipObstacle::NoMajority { up: 1, voters: 2 }),
         ),
         ("it has no vote", leaving(World::new([1, 2], [3])), forget(3)),
         ("it never got data", leaving(World::new([1, 2, 3], [])).without(3), forget(3)),
@@ -347,10 +353,14 @@ fn a_leaving_node_gives_its_vote_up_and_goes() {
         (
             "the leader, and nobody can lead",
             World::new([1, 2, 3], []).role(1, Role::Leaving).seen(2, DOWN).seen(3, DOWN),
-            Err(Blocked::NoSuccessor),
+            Err(MembershipObstacle::NoSuccessor),
         ),
         ("the only voter", World::new([1], [2]).role(1, Role::Leaving), set_voters([1, 2])),
-        ("the last member", World::new([1], []).role(1, Role::Leaving), Err(Blocked::TooFew { voters: 1 })),
+        (
+            "the last member",
+            World::new([1], []).role(1, Role::Leaving),
+            Err(MembershipObstacle::TooFew { voters: 1 }),
+        ),
     ]);
 }
 
@@ -363,7 +373,7 @@ fn a_node_that_the_raise_left_out_loses_its_vote() {
         (
             "the others could not decide",
             lost(World::new([1, 2, 3], [])).seen(2, DOWN),
-            Err(Blocked::NoMajority { up: 1, voters: 3 }),
+            Err(MembershipObstacle::NoMajority { up: 1, voters: 3 }),
         ),
         ("it gets no more data", lost(World::new([1, 2], [3])), Ok(Some(MembershipChange::Drop(nodes([3]))))),
         (

@@ -49,14 +49,14 @@ impl fmt::Display for Mismatch {
 }
 
 /// Two chains, and the numbers that match their sequences.
-pub(super) struct Matching<'a> {
+pub(super) struct ChainMatch<'a> {
     old: &'a ValidChain,
     new: &'a ValidChain,
     old_sequences: Vec<SequenceNumber>,
     new_sequences: Vec<SequenceNumber>,
 }
 
-impl<'a> Matching<'a> {
+impl<'a> ChainMatch<'a> {
     pub(super) fn new(old: &'a ValidChain, new: &'a ValidChain) -> Self {
         let mut numbers = BTreeMap::<SequenceKey<'a>, SequenceNumber>::new();
         let old_sequences = number_sequences(old, &mut numbers);

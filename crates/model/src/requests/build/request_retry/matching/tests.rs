@@ -1,7 +1,7 @@
 use capstan_model::{
     ids::JobId,
     requests::{
-        build::graph::{BuildProgress, Builder, Created},
+        build::graph::{BuildProgress, Builder, CreateResponse},
         json::JsonText,
     },
 };
@@ -41,7 +41,7 @@ fn chain(text: &str, args: &[(&str, &str)], ids: Ids) -> ValidChain {
             }
             BuildProgress::Refused(refused) => panic!("{refused}"),
             BuildProgress::Need(calls) => {
-                let answer = |job| Created { job, result: Ok(Default::default()) };
+                let answer = |job| CreateResponse { job, result: Ok(Default::default()) };
                 created.extend(calls.into_iter().map(|call| answer(call.job)));
             }
         }
@@ -56,7 +56,7 @@ fn expansions(chain: &ValidChain) -> Vec<JobPlace> {
 
 /// The path at which each complete job is found.
 fn found(old: &ValidChain, new: &ValidChain, complete: &BTreeSet<JobPlace>) -> Vec<(String, String)> {
-    let found = Matching::new(old, new).find(complete).unwrap();
+    let found = ChainMatch::new(old, new).find(complete).unwrap();
     found.iter().map(|(before, after)| (path(old, *before), path(new, *after))).collect()
 }
 
@@ -74,7 +74,7 @@ sequences:
     for ids in [Ids::Ascending, Ids::Descending] {
         let (old, new) = (chain(text, &args, Ids::Ascending), chain(text, &args, ids));
         let complete: BTreeSet<JobPlace> = expansions(&old).into_iter().take(2).collect();
-        let found = Matching::new(&old, &new).find(&complete).unwrap();
+        let found = ChainMatch::new(&old, &new).find(&complete).unwrap();
         let kept: BTreeSet<JobPlace> = found.into_values().collect();
         assert_eq!(kept, expansions(&new).into_iter().take(2).collect());
     }
@@ -134,5 +134,5 @@ sequences:
     assert_eq!(found(&old, &same, &complete).len(), 1);
     let other = chain(&text("T"), &[("x", r#""two""#)], Ids::Descending);
     let [job] = complete.iter().copied().collect::<Vec<_>>()[..] else { panic!("{complete:?}") };
-    assert_eq!(Matching::new(&old, &other).find(&complete), Err((job, Mismatch::Gone)));
+    assert_eq!(ChainMatch::new(&old, &other).find(&complete), Err((job, Mismatch::Gone)));
 }
